@@ -33,7 +33,8 @@ fi
 
 # The mark holds what the environment was made from. The tree's path is in it because an environment cannot be
 # moved: its scripts and the editable install name the place where they were made.
-want="$(cat "$lock" pyproject.toml orchestrator/entry/hvc | cksum) $PWD"
+made_from() { printf '%s' "$(cat "$1" pyproject.toml orchestrator/entry/hvc | cksum) $PWD"; }
+want=$(made_from "$lock")
 holds() { [ -f ".venv/.ready-$1" ] && [ "$(cat ".venv/.ready-$1")" = "$2" ]; }
 if [ -x .venv/bin/python ] && holds "$kind" "$want"; then
   exit 0
@@ -85,7 +86,7 @@ pip install -qq --no-deps --require-hashes --requirement "$lock" ||
 pip install -qq --no-deps --no-build-isolation --editable .
 pip check >/dev/null || fail "the installed packages contradict each other; '.venv/bin/pip check' says how" "make clean, then call again"
 # What needs less runs with it as well.
-mark() { printf '%s' "$(cat "$2" pyproject.toml | cksum) $PWD" >".venv/.ready-$1"; }
+mark() { made_from "$2" >".venv/.ready-$1"; }
 case $kind in
   console) mark run requirements.lock ;;
   dev) mark run requirements.lock && mark console requirements-console.lock ;;
