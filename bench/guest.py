@@ -20,7 +20,7 @@ from bench.failover import DEADLINE_S, PROBE_S, QUIET_S, Kill, cut_up, figures, 
 from model.cluster.policy import Policy
 from model.cluster.properties import Timing, defaults, with_values
 from model.cluster.vocabulary import LunId, NodeId
-from model.storage.transport import Transport
+from model.storage.scsi import Transport
 from orchestrator.clients.probe import Probe
 from orchestrator.driver.state import LabDir
 from orchestrator.lab.lab import Lab, LabLun, LabNode, LabVm

@@ -22,8 +22,7 @@ from typing import Final
 
 from bench.san import BLOCKS, LUN, NAME, TARGET, measure
 from model.cluster.vocabulary import BLOCK_BYTES, PathName
-from model.storage.scsi import Result, TestUnitReady, Write
-from model.storage.transport import Transport
+from model.storage.scsi import Result, TestUnitReady, Transport, Write
 from node.array.initiator import Initiator
 from runtime.process import loop, parent, ready
 

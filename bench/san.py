@@ -36,8 +36,7 @@ from model.storage.scsi import (
 from node.array.initiator import Initiator
 from runtime.process import loop, parent, ready
 from san.core.array import Array
-from san.core.effects import ArrayImage, LunImage, Respond
-from san.core.events import CommandReceived, Login
+from san.core.interface import ArrayImage, CommandReceived, Login, LunImage, Respond
 
 LUN: Final = LunId(2)
 PATH: Final = PathName("A")

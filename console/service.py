@@ -17,7 +17,7 @@ from starlette.middleware.trustedhost import TrustedHostMiddleware
 
 from orchestrator.errors import Failure
 
-from .api import problems, routes
+from .api import routes
 from .feed.watch import Watch
 from .metrics import route as metrics
 
@@ -50,9 +50,9 @@ def application(watch: Watch, *beside: Runs, hosts: Sequence[str] = LOCAL) -> Fa
             await asyncio.wait(tasks)
 
     app: FastAPI = FastAPIOffline(title="hvcluster", version="1", description=DESCRIPTION, lifespan=life)
-    app.add_exception_handler(Failure, problems.failed)
-    app.add_exception_handler(RequestValidationError, problems.invalid)
-    app.add_exception_handler(HTTPException, problems.refused)
+    app.add_exception_handler(Failure, routes.failed)
+    app.add_exception_handler(RequestValidationError, routes.invalid)
+    app.add_exception_handler(HTTPException, routes.refused)
     app.add_middleware(TrustedHostMiddleware, allowed_hosts=list(hosts))
     app.include_router(routes.router(watch))
     app.include_router(metrics.router(watch))

@@ -21,7 +21,6 @@ from model.storage.scsi import UNKNOWN, Command, Result
 from model.storage.witness_file import ShareAnswer, ShareRequest
 from runtime.process.logs import OncePerSender
 
-from .addresses import Addresses
 from .array.disk_export import DiskRelay
 from .array.initiator import Initiator
 from .array.path import Direction as Lost
@@ -31,11 +30,10 @@ from .core.interface import events as ev
 from .core.interface.messages import GuestImage, Heartbeat, Message
 from .core.owner.redirected_io import is_redirected, path_through
 from .driver import Service
-from .guest.host import VmHost
+from .guest.host import Contagion, VmHost
 from .guest.interface import Placement
 from .guest.program import ProgramFile
-from .guest.virus_spread import Contagion
-from .net import codec, peers_by_bus
+from .net import codec, peers
 from .net.bus import Announcer, HeartbeatBus, MqttBus
 from .net.codec import Delivery, Membership
 from .net.migration_stream import MemoryStreams
@@ -43,8 +41,8 @@ from .net.peers import Peers, hand_on
 from .net.wire_faults import Cuts, Direction, Wire
 from .net.witness_client import NAME as WITNESS_NAME
 from .net.witness_client import ShareWire
-from .rhs.monitor import WAYS_TO_BREAK
-from .rhs.resources import Roles
+from .options import Addresses
+from .rhs.monitor import WAYS_TO_BREAK, Roles
 from .state.fact_log import FactLog
 
 ANNOUNCED_BY: Final = frozenset({
@@ -98,7 +96,7 @@ class Adapters:
         self.peers = Peers(
             addresses.peers, self.membership, self.cuts, self.ignored, log, timing.delay / US_PER_S, self._tell
         )
-        self._parts = peers_by_bus.Sender(node), peers_by_bus.Receiver()
+        self._parts = peers.Fragmenter(node), peers.Reassembler()
         self.memory = MemoryStreams(addresses.peers, self.membership, self.cuts)
         self.initiator = Initiator(
             initiator_name(definition.node_name(node)),

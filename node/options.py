@@ -8,25 +8,54 @@ from __future__ import annotations
 import argparse
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TypeVar
 
 from model.cluster.definition import ClusterDefinition, TagWitnessKind
 from model.cluster.vocabulary import MAX_NODES, NodeId, PathName
 from model.formats import canonical_json
-from model.storage.transport import Transport
+from model.storage.scsi import Transport
 from runtime.iscsi import chap_secrets
 from runtime.iscsi.chap import Credentials
 from runtime.iscsi.isid import MAX_SPELLED, can_spell
 from runtime.process import logs, loop, parent, ports, ready
 from runtime.witness import blob_account
 
-from .addresses import TARGET_NAME, Addresses
 from .core.quorum.force_quorum import Start
 from .guest import program
 from .guest.program import ProgramFile
 from .net.witness_client import WitnessAddress
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The addresses of everything that a node talks to. `options` reads them from the command line.
+
+TARGET_NAME: Final = "iqn.2026-01.lab.hvcluster:array"
+"""The array's name when none is given: the default of `python -m san`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Addresses:
+    """Where everything is. `advertise` is the host that others reach this node's guests and gRPC server by."""
+
+    peers: Mapping[NodeId, tuple[str, int]]
+    buses: Mapping[str, tuple[str, int]]
+    paths: Mapping[PathName, tuple[str, int]]
+    guest_bind: str
+    advertise: str
+    target: str = TARGET_NAME
+    witness: WitnessAddress | None = None
+    """Of the file share or cloud witness, where the cluster has one."""
+    transports: Mapping[PathName, Transport] = field(default_factory=dict)
+    """Of the paths that are not Fibre Channel."""
+    credentials: Credentials | None = None
+    """With what this node proves who it is over iSCSI."""
+    life: int = 0
+    """Which life of its VM a guest node is, 0 for a host: each life has ports of its own at the array."""
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The command line.
 
 STOP_TIMEOUT_S = 30.0
 T = TypeVar("T")

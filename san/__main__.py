@@ -27,8 +27,7 @@ from runtime.iscsi.chap import Secrets
 from runtime.process import logs, loop, parent, ports, ready
 from runtime.rpc import servers
 
-from .core.effects import AdminError
-from .core.events import AdminEvent, CreateLun, ResizeLun, Unmask
+from .core.interface import AdminError, AdminEvent, CreateLun, ResizeLun, Unmask
 from .iscsi.portal import MAX_CONNECTIONS, MAX_PORTALS, Portals, address_text
 from .services import CHAOS_SERVICES, GRPC, SERVICES, Admin, Chaos, Paths, numbers
 from .target.backing_store import Media, MediaError

@@ -20,8 +20,7 @@ from model.storage.scsi import Nexus, Registration
 from runtime.process.logs import OncePerSender
 from runtime.rpc import scsi_codec
 
-from .core.effects import AdminError, LunImage
-from .core.events import AdminEvent, CreateLun, DeleteLun, Mask, ResizeLun, Unmask
+from .core.interface import AdminError, AdminEvent, CreateLun, DeleteLun, LunImage, Mask, ResizeLun, Unmask
 from .core.reservations import ALL_REGISTRANTS
 from .iscsi.portal import Portals
 from .target.backing_store import Media

@@ -1,8 +1,4 @@
-"""The HTTP API: nouns are read, actions are posted. Both say what `hvc` says, in the same words.
-
-Everything is read from the newest look at the lab, or from what its nodes recorded; every action goes through the
-function of `orchestrator.operate` that `hvc` calls.
-"""
+"""The HTTP API of a lab: its routes, and the problems with which they answer a mistake."""
 
 from __future__ import annotations
 
@@ -10,11 +6,14 @@ import asyncio
 import json
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
+from http import HTTPStatus
 from typing import Annotated, Any, Final
 
-from fastapi import APIRouter, Query
-from fastapi.responses import PlainTextResponse, StreamingResponse
-from pydantic import BaseModel
+from fastapi import APIRouter, Query, Request
+from fastapi.exceptions import RequestValidationError
+from fastapi.responses import JSONResponse, PlainTextResponse, StreamingResponse
+from pydantic import BaseModel, Field
+from starlette.exceptions import HTTPException
 from typing_extensions import TypedDict
 
 from console.feed.actions import ACTIONS, Action
@@ -25,12 +24,84 @@ from orchestrator.driver.driver import member
 from orchestrator.driver.state import Role
 from orchestrator.errors import Exit, Failure, find
 from orchestrator.lab.lab import BUS_NAMES
-from orchestrator.observe import accounts, json_models, json_views, logs
+from orchestrator.observe import causes, json_models, json_views, logs
 from orchestrator.observe.inventory import network_state, properties_of
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.records import Recorded
 
-from .problems import MEDIA_TYPE, Problem
+# ----------------------------------------------------------------------------------------------------------------------
+# Errors as RFC 9457 problems: what happened, and what to do next.
+
+MEDIA_TYPE: Final = "application/problem+json"
+_STATUSES: Final = {
+    Exit.USAGE: HTTPStatus.UNPROCESSABLE_ENTITY,
+    Exit.NOT_FOUND: HTTPStatus.NOT_FOUND,
+    Exit.REFUSED: HTTPStatus.CONFLICT,
+    Exit.TIMEOUT: HTTPStatus.GATEWAY_TIMEOUT,
+    Exit.LAB_INVALID: HTTPStatus.UNPROCESSABLE_ENTITY,
+    Exit.UNREACHABLE: HTTPStatus.SERVICE_UNAVAILABLE,
+}
+"""HTTP's word for each exit status of `hvc`; any other failure is a conflict with how the lab is now."""
+
+
+class Problem(BaseModel):
+    """What every error answers. `exit` is the status with which `hvc` would have ended."""
+
+    type: Annotated[str, Field(examples=["urn:hvcluster:not-found"])]
+    title: Annotated[str, Field(examples=["Not found"])]
+    status: Annotated[int, Field(examples=[404])]
+    detail: Annotated[str, Field(examples=["there is no VM 'D7'"])]
+    instance: Annotated[str, Field(examples=["/api/v1/move"])]
+    remedy: Annotated[str, Field(examples=["did you mean 'D1'?"])] = ""
+    exit: Annotated[int, Field(examples=[3])] = int(Exit.FAILED)
+
+
+def _answer(
+    request: Request, status: int, exit_status: Exit, detail: str, remedy: str = "", headers: Any = None
+) -> JSONResponse:
+    word = exit_status.name.lower().replace("_", "-")
+    problem = Problem(
+        type=f"urn:hvcluster:{word}",
+        title=word.replace("-", " ").capitalize(),
+        status=status,
+        detail=detail,
+        instance=request.url.path,
+        remedy=remedy,
+        exit=exit_status,
+    )
+    return JSONResponse(problem.model_dump(), status, headers=headers, media_type=MEDIA_TYPE)
+
+
+async def failed(request: Request, failure: Exception) -> JSONResponse:
+    """A Failure, as `hvc` would report it."""
+    assert isinstance(failure, Failure)
+    status = _STATUSES.get(failure.status, HTTPStatus.CONFLICT)
+    return _answer(request, status, failure.status, failure.text, failure.remedy)
+
+
+async def invalid(request: Request, error: Exception) -> JSONResponse:
+    """A request that does not fit the documentation: the first thing that is wrong, and how many more there are."""
+    assert isinstance(error, RequestValidationError)
+    found = error.errors()
+    first = found[0]
+    where = ".".join(str(part) for part in first["loc"] if part != "body")
+    more = f", and {len(found) - 1} more" if len(found) > 1 else ""
+    detail = f"{where}: {first['msg']}{more}" if where else f"{first['msg']}{more}"
+    return _answer(request, HTTPStatus.UNPROCESSABLE_ENTITY, Exit.USAGE, detail, "see /docs")
+
+
+async def refused(request: Request, error: Exception) -> JSONResponse:
+    """What the server itself refuses: no such page, or not with this method."""
+    assert isinstance(error, HTTPException)
+    exit_status = Exit.NOT_FOUND if error.status_code == HTTPStatus.NOT_FOUND else Exit.USAGE
+    return _answer(request, error.status_code, exit_status, str(error.detail), "see /docs", error.headers)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The HTTP API: nouns are read, actions are posted. Both say what `hvc` says, in the same words.
+#
+# Everything is read from the newest look at the lab, or from what its nodes recorded; every action goes through the
+# function of `orchestrator.operate` that `hvc` calls.
 
 PREFIX: Final = "/api/v1"
 ALIVE_S: Final = 15.0
@@ -158,8 +229,8 @@ def _reads(api: APIRouter, watch: Watch) -> None:
     ) -> json_models.Account:
         """Why a group is where it is: from its assignment back to the first cause, and on to its VM."""
         lab = watch.of()
-        answer = await accounts.why(lab.observer, group, generation)
-        return accounts.as_document(answer.account, lab.definition, answer.unknown)
+        answer = await causes.why(lab.observer, group, generation)
+        return causes.as_document(answer.account, lab.definition, answer.unknown)
 
 
 def _records(api: APIRouter, watch: Watch) -> None:

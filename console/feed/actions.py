@@ -17,7 +17,7 @@ from pydantic import BaseModel, ConfigDict, Field, create_model
 
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import cluster_aware_updating, faults, groups, nodes, settings
+from orchestrator.operate import faults, groups, nodes, settings
 from orchestrator.operate.done import Done
 
 _GIVEN: Final = {"observer", "driver", "tell"}
@@ -122,7 +122,7 @@ _ACTIONS: Final = (
     Action("set-affinity-rule", "cluster", settings.set_affinity_rule, {"name": "apart", "kind": "different-node"}),
     Action("remove-affinity-rule", "cluster", settings.remove_affinity_rule, {"name": "apart"}),
     Action("clear-disk-reservation", "cluster", settings.clear_disk_reservation, {"disks": ["2"]}),
-    Action("update", "cluster", cluster_aware_updating.update, {"nodes": []}),
+    Action("update", "cluster", nodes.update, {"nodes": []}),
 )
 ACTIONS: Final = {action.name: action for action in _ACTIONS}
 """All actions by name."""

@@ -19,8 +19,7 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition
 from model.history.facts import FactKind
 from orchestrator.demos import catalogue, lab_files
-from orchestrator.demos.stage import PREFIX, Outcome, Stage, opened
-from orchestrator.demos.story import Plan, Step
+from orchestrator.demos.stage import PREFIX, Outcome, Plan, Stage, Step, opened
 from orchestrator.errors import Exit, Failure
 from orchestrator.launch import launcher
 from orchestrator.observe.narrator import Narrator, Parts

@@ -18,9 +18,8 @@ from orchestrator.errors import Exit, Failure
 from sim.scenario.branches import Branch, Change, brought_to, play_all
 from sim.world.watcher import Broken
 
-from .histories import History, recorded
 from .playback import Playback, Reel
-from .recordings import Recording
+from .recordings import History, Recording, recorded
 from .scene import Scene
 from .shown import Shown
 

@@ -18,7 +18,7 @@ from orchestrator.observe.json_views import lun_use
 from orchestrator.observe.snapshot import Snapshot
 
 from . import emulator, product
-from .tally import Tally
+from .emulator import Tally
 
 
 @dataclass(frozen=True, slots=True)

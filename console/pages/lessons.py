@@ -16,7 +16,7 @@ from orchestrator.demos.stage import NOBODY, Outcome
 
 from .frame import frame
 from .panel import title, what
-from .topology import Topology
+from .widgets import Topology
 
 EVERY_S: Final = 0.15
 """Between two looks at a lesson; what has not changed is not sent again."""

@@ -11,10 +11,9 @@ from console.feed.clocks import Clock
 from console.feed.watch import Lab, Watch
 from model.cluster.vocabulary import NodeId
 
-from .facts import cells, matters
 from .frame import follow, frame
 from .panel import Panel
-from .topology import Topology
+from .widgets import Topology, cells, matters
 
 SHOWN: Final = 12
 """Happenings on the page."""

@@ -9,12 +9,11 @@ from dataclasses import replace
 from nicegui import ui
 
 from console.feed.shown import Shown, Source
-from sim.study.situation import MOST, WITNESSES, Setup, Situation, replayed
-from sim.study.situation_table import MOST_NODES
+from sim.study.situation import MOST, MOST_NODES, WITNESSES, Setup, Situation, replayed
 
 from .frame import frame
 from .quorum_page import ADDRESS
-from .versions import VERSIONS
+from .widgets import VERSIONS
 
 
 class Calculator:

@@ -12,11 +12,10 @@ from typing import Final
 from fastapi import FastAPI
 from fastapi.responses import HTMLResponse, PlainTextResponse, Response
 
-from sim.study.situation import Setup, replayed
-from sim.study.situation_table import MOST_NODES, table
+from sim.study.situation import MOST_NODES, Setup, replayed, table
 
 from .frame import STYLE
-from .versions import VERSIONS
+from .widgets import VERSIONS
 
 PAGE: Final = Path(__file__).with_name("quorum_page.html")
 ADDRESS: Final = "/quorum.html"

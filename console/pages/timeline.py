@@ -9,17 +9,16 @@ from typing import Any, Final
 from nicegui import events, ui
 
 from console.feed.clocks import CLIENT, PROCESS
-from console.feed.incidents import Logs
 from console.feed.playback import Reel
+from console.feed.recordings import Logs
 from console.feed.shown import Shown, Source
 from model.history.event_ids import Level, level_of
 from orchestrator.explain.story import capital
-from orchestrator.observe import accounts, causes
+from orchestrator.observe import causes
 from orchestrator.observe.records import Recorded, named
 
-from .facts import cells, matters
 from .frame import follow, frame
-from .topology import Topology
+from .widgets import Topology, cells, matters
 
 WIDTH: Final = 1000
 """Units of the axis."""
@@ -190,7 +189,7 @@ class Timeline:
             seconds = (step.fact.wall_us - account.zero_us) / 1e6
             who, reason = lab.definition.node_name(step.fact.node), named(step.fact.reason, lab.definition)
             steps.append((f"{seconds:+.3f} s {who}, {step.phase.value}: {reason}", lab.reel.number(step.fact)))
-        return accounts.sentence(account, lab.definition), steps
+        return causes.sentence(account, lab.definition), steps
 
     def _tell_causes(self, logs: Logs) -> None:
         """What a real cluster's logs give away; each line that proves it leads to its instant."""

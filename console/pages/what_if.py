@@ -10,8 +10,7 @@ from typing import Any, Final
 from nicegui import background_tasks, events, ui
 
 from console.feed import what_if
-from console.feed.histories import History
-from console.feed.incidents import Logs
+from console.feed.recordings import History, Logs
 from console.feed.shown import Shown, Source
 from console.feed.what_if import FOR_S, Played
 from model.scenario.faults import Fault, FaultWord
@@ -20,8 +19,7 @@ from sim.scenario.branches import Change
 from sim.study.situation import WITNESSES
 
 from .frame import follow, frame
-from .topology import Topology
-from .versions import VERSIONS
+from .widgets import VERSIONS, Topology
 
 MOST_ROWS: Final = 12
 """VMs that a branch names; it counts the others."""

@@ -22,9 +22,8 @@ from model.cluster.definition import (
 from model.cluster.policy import AffinityRule, GroupSet, complaints
 from model.cluster.properties import DEFAULT_PROFILE, PROFILES, Properties, defaults, knows_sites, problems, with_values
 from model.cluster.vocabulary import MAX_NODES, LunId, NodeId, PathName
-from model.formats.diagnostics import WHOLE_LIMIT, Complaints, NotToml, listed, shown, toml
-from model.formats.toml_lines import Path
-from model.formats.toml_policies import POLICY_KEYS, RULE_KEYS, SET_KEYS, read_policy, read_rule, read_set
+from model.formats.diagnostics import WHOLE_LIMIT, Complaints, NotToml, Path, listed, shown, toml
+from model.formats.toml_groups import POLICY_KEYS, RULE_KEYS, SET_KEYS, read_policy, read_rule, read_set
 
 from .guest_cluster import BOOT_MS, MAX_GUESTS, as_guest, guest_cluster, guest_names, read_roles
 from .read_groups import read_groups

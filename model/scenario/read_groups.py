@@ -13,9 +13,8 @@ from model.cluster.definition import GroupDefinition
 from model.cluster.policy import Policy
 from model.cluster.resources import ResourceDefinition, ResourcePolicy
 from model.cluster.vocabulary import LunId, NodeId
-from model.formats.diagnostics import Complaints, listed, shown
-from model.formats.toml_lines import Path
-from model.formats.toml_resources import KEYS, LIMITS, read_resource, together
+from model.formats.diagnostics import Complaints, Path, listed, shown
+from model.formats.toml_groups import RESOURCE_KEYS, RESOURCE_LIMITS, read_resource, together
 
 MAX_GROUPS: Final = 16
 NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9._-]{0,63}")
@@ -71,7 +70,7 @@ def _resources(path: Path, table: Mapping[str, Any], lun: LunId, wrong: Complain
         return ()
     found: list[ResourceDefinition] = []
     for at, each in enumerate(tables):
-        wrong.known((*path, "resource", at), each, KEYS)
+        wrong.known((*path, "resource", at), each, RESOURCE_KEYS)
         resource, complaints = read_resource(each)
         for key, text in complaints:
             wrong.add((*path, "resource", at), text, key)
@@ -96,6 +95,6 @@ def resource_values(resource: ResourceDefinition) -> Iterator[tuple[str, Any]]:
     usual, policy = ResourcePolicy(), resource.policy
     if policy.restart_action is not usual.restart_action:
         yield "restart_action", policy.restart_action.name.lower().replace("_", "-")
-    for key in LIMITS:
+    for key in RESOURCE_LIMITS:
         if getattr(policy, key) != getattr(usual, key):
             yield key, getattr(policy, key)

@@ -11,8 +11,7 @@ from typing import Any, Final
 
 from model.cluster.properties import CHANGEABLE
 from model.cluster.vocabulary import US_PER_S, NodeState
-from model.formats.diagnostics import Complaints, listed
-from model.formats.toml_lines import Path
+from model.formats.diagnostics import Complaints, Path, listed
 
 from .faults import (
     A_FOLLOWER,

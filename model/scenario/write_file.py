@@ -12,7 +12,7 @@ from typing import Any
 from model.cluster.definition import ClusterDefinition, GroupDefinition
 from model.cluster.properties import DEFAULT_PROFILE, Properties, defaults
 from model.cluster.vocabulary import US_PER_S
-from model.formats.toml_policies import policy_values, rule_values, set_values
+from model.formats.toml_groups import policy_values, rule_values, set_values
 
 from .faults import AMOUNTS, TARGETS, Direction, Fault
 from .read_groups import group_values, resource_values

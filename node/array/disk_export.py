@@ -21,7 +21,7 @@ from typing import Final, Protocol, TypeVar
 from structlog.typing import FilteringBoundLogger
 
 from model.cluster.vocabulary import US_PER_S, Generation, LunId, NodeId, PathName, ReservationKey
-from model.storage.transport import Transport
+from model.storage.scsi import Transport
 from node.core.fencing.disk_online import join_path
 from node.core.fencing.reservation import enrol
 from node.core.interface.procedure import Answers, Ask, Steps

@@ -11,8 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from model.cluster.vocabulary import LunId, PathName
-from model.storage.scsi import Command
-from model.storage.transport import Transport
+from model.storage.scsi import Command, Transport
 from runtime.iscsi.chap import Credentials
 
 from .grpc_path import GrpcPath

@@ -22,8 +22,7 @@ import grpc.aio
 from hvcluster.v1 import san_pb2, san_pb2_grpc
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.vocabulary import LunId, NodeId, PathName
-from model.storage.scsi import Result, Status
-from model.storage.transport import Transport
+from model.storage.scsi import Result, Status, Transport
 from node.core.owner.redirected_io import path_through
 from node.net.wire_faults import Cuts, Direction, Wire
 from runtime.rpc import channels, scsi_codec

@@ -1,6 +1,6 @@
 """Makes the parts of a cluster service and connects them with each other.
 
-Each part is made after those that it needs. What happens to the parts is decided in `node` and `ready_loop`.
+Each part is made after those that it needs. What happens to the parts is decided in `node`.
 """
 
 from __future__ import annotations

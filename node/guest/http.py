@@ -25,8 +25,8 @@ import aiohttp
 from aiohttp import web
 
 from model.storage.journal import FIRST_SEQUENCE, MAX_PAYLOAD_BYTES, Kind, Record
+from node.core.guest.disk import MAX_FETCH
 from node.core.guest.interface import Acknowledge, Fetched, Refuse
-from node.core.guest.reads import MAX_FETCH
 
 WAIT_S: Final = 10.0
 """How long a request is held for the new address: longer than any hand-over that ends well."""

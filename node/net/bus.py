@@ -106,7 +106,7 @@ class Listener(Protocol):
     def will(self, bus: str, node: NodeId, incarnation: Incarnation) -> None: ...
 
     def part(self, bus: str, message: bytes) -> None:
-        """Part of a message from a peer to this node alone; see `peers_by_bus`."""
+        """Part of a message from a peer to this node alone; see `peers.Fragmenter`."""
 
 
 class HeartbeatBus(Protocol):
@@ -122,7 +122,7 @@ class HeartbeatBus(Protocol):
         """Publish a heartbeat for one node or for all (NOBODY), or lose it."""
 
     def tell(self, node: NodeId, part: bytes) -> None:
-        """Publish part of a message to one peer alone, or lose it; see `peers_by_bus`."""
+        """Publish part of a message to one peer alone, or lose it; see `peers.Fragmenter`."""
 
     def announce(self, kind: str, name: str, payload: bytes) -> None:
         """Retain a fact for onlookers, now and after every reconnection."""

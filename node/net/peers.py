@@ -1,4 +1,4 @@
-"""Direct wires between nodes: the Consensus service, the queue to each peer, and the probe of a peer's port.
+"""Messages between nodes: the Consensus service, the queue to each peer, probes, and the way over the buses.
 
 Messages to one peer leave in order, with one call in flight. What has waited longer than a call may take is dropped,
 and so is what a failed call carried: messages may be lost, and their answers are messages of their own. Whatever waits
@@ -13,9 +13,10 @@ from __future__ import annotations
 
 import asyncio
 import random
+import struct
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final, Protocol, TypeAlias
 
 import grpc
@@ -23,7 +24,7 @@ import grpc.aio
 from structlog.typing import FilteringBoundLogger
 
 from hvcluster.v1 import consensus_pb2
-from model.cluster.vocabulary import US_PER_S, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import MAX_NODES, US_PER_S, Incarnation, NodeId, StoreId
 from node.core.interface.events import ProbeOutcome
 from node.core.interface.messages import Heartbeat, Message
 from runtime.process.logs import OncePerSender
@@ -270,3 +271,62 @@ def add_to_server(
 def _origin(peer: str) -> str:
     """`ipv4:10.0.0.1:4711` without the port, which changes with every connection."""
     return peer.rpartition(":")[0] or peer
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Messages between peers over the heartbeat networks, where direct calls fail: cut into parts that a broker takes.
+#
+# What the messages say is not read here. Parts may be lost, and come once from each bus; a payload is handed on when it
+# is whole, and only once.
+
+MAX_PART_BYTES: Final = 60 * 1024
+"""Brokers are set up for packets of 64 KiB, with a header and a topic."""
+MAX_PARTS: Final = MAX_ENVELOPE_BYTES // MAX_PART_BYTES + 1
+REMEMBERED: Final = 256
+"""Payloads of one peer that have been handed on; their copies from the other bus are not far behind."""
+_HEADER: Final = struct.Struct(">HQHH")
+"""Sender, number of the payload, which part of it this is, and how many there are."""
+
+
+class Fragmenter:
+    """Cuts what one node says. Numbers begin anywhere, so that a restarted node is not taken for its old self."""
+
+    def __init__(self, node: NodeId) -> None:
+        self._node = node
+        self._number = random.getrandbits(63)
+
+    def parts(self, payload: bytes) -> Iterator[bytes]:
+        """A payload of up to MAX_ENVELOPE_BYTES as messages for a bus."""
+        self._number += 1
+        count = max(1, -(-len(payload) // MAX_PART_BYTES))
+        for at in range(count):
+            data = payload[at * MAX_PART_BYTES : (at + 1) * MAX_PART_BYTES]
+            yield _HEADER.pack(self._node, self._number, at, count) + data
+
+
+class Reassembler:
+    """Joins what peers say: of each peer and bus the payload that came last."""
+
+    def __init__(self) -> None:
+        self._begun: dict[tuple[str, int], tuple[int, dict[int, bytes]]] = {}
+        self._taken: dict[int, deque[int]] = {}
+
+    def take(self, bus: str, message: bytes) -> bytes | None:
+        """The payload that this part completes, if it does. Raises Rejected."""
+        if not _HEADER.size <= len(message) <= _HEADER.size + MAX_PART_BYTES:
+            raise Rejected(Reason.MALFORMED, f"a part of {len(message)} bytes")
+        sender, number, at, count = _HEADER.unpack_from(message)
+        if not 0 < sender <= MAX_NODES or not at < count <= MAX_PARTS:
+            raise Rejected(Reason.OUT_OF_RANGE, f"part {at} of {count} of node {sender}")
+        taken = self._taken.setdefault(sender, deque(maxlen=REMEMBERED))
+        if number in taken:
+            return None
+        known = self._begun.get((bus, sender))
+        if known is None or known[0] != number:
+            known = self._begun[bus, sender] = (number, {})
+        known[1][at] = message[_HEADER.size :]
+        if len(known[1]) < count:
+            return None
+        del self._begun[bus, sender]
+        taken.append(number)
+        return b"".join(known[1][each] for each in sorted(known[1]))

@@ -37,10 +37,10 @@ TYPES: Final[dict[str, Callable[[Mapping[str, str]], Resource]]] = {
     "Generic Service": Application,
     "Generic Script": Script,
     "Database": _of("services.database", "Database"),
-    "File Server": _of("services.file_server", "FileServer"),
+    "File Server": _of("services.file_services", "FileServer"),
     "Print Spooler": _of("services.print_spooler", "PrintSpooler"),
     "Virtual Machine": _of("services.virtual_machine", "VirtualMachine"),
-    "Web Server": _of("services.web_server", "WebServer"),
+    "Web Server": _of("services.file_services", "WebServer"),
 }
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import Incarnation, NodeId, StoreId
-from node.core.database import initial_state
+from node.core.database import database
 from node.core.interface.saved_state import SavedState
 from runtime.process import durable_files
 
@@ -94,10 +94,10 @@ def _first(marker: Path, definition: ClusterDefinition, node: NodeId, rejoin_emp
     """The first state of a disk that has none; the marker is there before it."""
     if rejoin_empty or marker.exists():
         # Seconds since 1970: above any count of starts that the lost disk can have reached.
-        state = initial_state.wiped(StoreId(secrets.randbits(STORE_BITS)), Incarnation(int(time.time())))
+        state = database.wiped(StoreId(secrets.randbits(STORE_BITS)), Incarnation(int(time.time())))
         origin = Origin.REJOINED if rejoin_empty else Origin.WIPED
     else:
-        state, origin = initial_state.founded(definition, node), Origin.FOUNDED
+        state, origin = database.founded(definition, node), Origin.FOUNDED
     if not marker.exists():
         durable_files.make_directory(marker.parent)
         durable_files.write_text(marker, f"node {node} of cluster {definition.id} was given its first saved state\n")

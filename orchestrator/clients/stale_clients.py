@@ -15,7 +15,7 @@ from typing import Final
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
-from orchestrator.switch.routes import split_address
+from orchestrator.switch.relay import split_address
 
 CLIENTS: Final = 4
 LATE: Final = 8

@@ -15,7 +15,7 @@ from orchestrator.errors import Failure
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from .story import Step
+    from .stage import Step
 
 DEFAULT: Final = "host-cluster"
 
@@ -95,7 +95,7 @@ async def run(name: str, home: Path, connection_loss: bool) -> bool:
     Who owns what is drawn whenever that has changed. Raises Failure for a story that did not come to its first broken
     promise.
     """
-    from orchestrator.observe.terminal import Terminal
+    from orchestrator.observe.narrator import Terminal
 
     from . import lab_files, topology
     from .stage import opened, table

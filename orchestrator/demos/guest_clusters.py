@@ -12,8 +12,7 @@ from orchestrator.driver.state import Life
 from orchestrator.errors import Failure
 from orchestrator.operate import faults, groups
 
-from .stage import HEALTHY_S, Outcome, Owner, Stage, Struck
-from .story import Plan, Step, kept, noticed
+from .stage import HEALTHY_S, Outcome, Owner, Plan, Stage, Step, Struck, kept, noticed
 
 ROLE: Final = "Orders"
 GONE_S: Final = 4.0

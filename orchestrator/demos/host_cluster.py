@@ -17,8 +17,7 @@ from orchestrator.observe.narrator import cut
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 
-from .stage import NOBODY, Outcome, Owner, Stage, Struck, owner_in
-from .story import Plan, Step, kept, noticed
+from .stage import NOBODY, Outcome, Owner, Plan, Stage, Step, Struck, kept, noticed, owner_in
 
 VM: Final = "D1"
 BACK_S: Final = 60.0

@@ -13,8 +13,7 @@ from model.history.facts import FactKind
 from orchestrator.disks import checkpoint
 from orchestrator.operate import faults
 
-from .stage import NOBODY, TAKEOVER_S, Outcome, Stage
-from .story import Plan, Step, kept, noticed
+from .stage import NOBODY, TAKEOVER_S, Outcome, Plan, Stage, Step, kept, noticed
 
 ROLE: Final = "Orders"
 SYSTEM: Final = "os-corruption"

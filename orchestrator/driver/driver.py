@@ -1,6 +1,6 @@
 """The interface of a lab, whoever runs its processes: what it can be asked, and what can be done to it.
 
-Implemented by `local` (processes of this machine), `compose` and `compose_inside` (containers), and
+Implemented by `local` (processes of this machine), `compose` (containers), and
 `orchestrator.operate.guest_lab` (guest clusters). The same commands drive them all.
 """
 

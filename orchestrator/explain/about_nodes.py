@@ -9,10 +9,9 @@ from collections.abc import Iterator
 from datetime import timedelta
 from typing import Final
 
-from .cause import AT_ONCE, LOSSES, SOON, Cause, Sure, both, clock, holder, just_before, near
+from .cause import AT_ONCE, LOSSES, SOON, Cause, Sure, both, clock, holder, just_before, meaning, near
 from .logs.case import Case
 from .logs.events import Event, Kind
-from .status import meaning
 
 
 def stopped_on_purpose(case: Case) -> Iterator[Cause]:

@@ -8,11 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from .cause import AT_ONCE, Cause, Sure, both, clock, holder, just_before, near
+from .cause import AT_ONCE, Cause, Sure, both, clock, holder, just_before, meaning, near
 from .logs import signs
 from .logs.case import Case
 from .logs.events import Event, Kind
-from .status import meaning
 
 
 def _by(field: str, found: Iterable[Event]) -> dict[str, list[Event]]:

@@ -1,4 +1,4 @@
-"""What a cause is, how sure it may be, and the words and spans of time that rules have in common."""
+"""What a cause is, how sure it may be, and the words, status codes and spans of time that rules have in common."""
 
 from __future__ import annotations
 
@@ -135,3 +135,24 @@ def both(names: Iterable[str]) -> str:
 def clock(case: Case, event: Event) -> str:
     """When something happened, and by which clock."""
     return f"{event.line.at:%Y-%m-%d %H:%M:%S} {case.log.clock}"
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# What status codes mean where a cluster log has them. Source: docs/explain.md.
+
+MEANINGS: Final = {
+    "5": "access denied",
+    "21": "the device is not ready",
+    "53": "its server was not found",
+    "64": "its server went away",
+    "67": "the share was not found",
+    "121": "no answer in time",
+    "170": "busy: somebody else holds the reservation",
+    "1117": "an I/O error, or a storage that knows no reservations",
+    "10060": "no answer on TCP 3343",
+}
+
+
+def meaning(status: str) -> str:
+    """A status in words; "an error" for one that is not known here."""
+    return MEANINGS.get(status, "an error")

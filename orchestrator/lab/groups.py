@@ -1,6 +1,6 @@
 """Reads the groups of a lab file: policies of VMs, roles with their resources, affinity rules and sets.
 
-Hands the tables to `model.formats.toml_policies` and `model.formats.toml_resources`, and reports what is wrong with
+Hands the tables to `model.formats.toml_groups` and `model.formats.toml_groups`, and reports what is wrong with
 them at its line.
 """
 
@@ -14,7 +14,7 @@ from model.cluster.definition import GroupDefinition
 from model.cluster.policy import AffinityRule, GroupSet, Policy, complaints
 from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import MAX_LUNS, LunId, NodeId
-from model.formats import toml_policies, toml_resources
+from model.formats import toml_groups
 
 from .lab import VM_NAME, LabVm
 from .toml_reader import Section
@@ -22,7 +22,7 @@ from .toml_reader import Section
 
 def policy(section: Section) -> Policy:
     """The policy in the table of a VM."""
-    found, wrong = toml_policies.read_policy(section.picked(toml_policies.POLICY_KEYS))
+    found, wrong = toml_groups.read_policy(section.picked(toml_groups.POLICY_KEYS))
     _complain(section, wrong)
     return found
 
@@ -32,12 +32,12 @@ def rules_and_sets(top: Section, vms: list[str]) -> tuple[tuple[AffinityRule, ..
     rules: list[AffinityRule] = []
     sets: list[GroupSet] = []
     for section in top.sections("affinity"):
-        rule, wrong = toml_policies.read_rule(section.picked(toml_policies.RULE_KEYS), vms)
+        rule, wrong = toml_groups.read_rule(section.picked(toml_groups.RULE_KEYS), vms)
         _complain(section, wrong)
         section.finish()
         rules.append(rule)
     for section in top.sections("set"):
-        each, wrong = toml_policies.read_set(section.picked(toml_policies.SET_KEYS), vms)
+        each, wrong = toml_groups.read_set(section.picked(toml_groups.SET_KEYS), vms)
         _complain(section, wrong)
         section.finish()
         sets.append(each)
@@ -49,7 +49,7 @@ def rules_and_sets(top: Section, vms: list[str]) -> tuple[tuple[AffinityRule, ..
 
 GROUP_KEYS: Final = tuple(
     key
-    for key in toml_policies.POLICY_KEYS
+    for key in toml_groups.POLICY_KEYS
     if not key.startswith("restart_") and key not in ("check_heartbeat", "protected_network")
 )
 """The policy keys of a role; those about restarts belong to its resources."""
@@ -82,7 +82,7 @@ def groups(
             section.complain("name", f"there is a group or VM {name!r} already", "give each a name of its own")
         names.add(name.lower())
         lun = _disk(top, section, name, luns, taken)
-        policy, wrong = toml_policies.read_policy(section.picked(GROUP_KEYS))
+        policy, wrong = toml_groups.read_policy(section.picked(GROUP_KEYS))
         _complain(section, wrong)
         preferred, possible, first = owners(section, "preferred"), owners(section, "possible"), owner(section)
         if possible and not {*preferred, *([first] if first is not None else [])} <= set(possible):
@@ -129,14 +129,14 @@ def _resources(top: Section, section: Section, lun: LunId) -> tuple[ResourceDefi
     found: list[ResourceDefinition] = []
     tables = section.sections("resource")
     for table in tables:
-        resource, wrong = toml_resources.read_resource(table.picked(toml_resources.KEYS))
+        resource, wrong = toml_groups.read_resource(table.picked(toml_groups.RESOURCE_KEYS))
         _complain(table, wrong)
         table.finish()
         found.append(resource)
     if not found:
         remedy = f"add {section.header('resource')}, or make it a {top.header('vm')}"
         section.complain(None, "the group has no resource", remedy)
-    for at, key, sentence in toml_resources.together(lun, found):
+    for at, key, sentence in toml_groups.together(lun, found):
         _complain(tables[at], [(key, sentence)])
     return tuple(found)
 

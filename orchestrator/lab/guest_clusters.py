@@ -15,8 +15,8 @@ from typing import Final
 
 from model.cluster.properties import Properties
 from model.cluster.vocabulary import BLOCK_BYTES
-from model.formats.toml_lines import Path as TomlPath
-from model.storage.transport import Transport
+from model.formats.diagnostics import Path as TomlPath
+from model.storage.scsi import Transport
 
 from .lab import BUS_NAMES, Lab, LabVm, size_text
 from .toml_reader import Report, Section

@@ -23,7 +23,7 @@ from model.cluster.policy import AffinityRule, GroupSet, Policy
 from model.cluster.properties import Properties
 from model.cluster.resources import SERVICES
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId, PathName
-from model.storage.transport import Transport
+from model.storage.scsi import Transport
 
 BusKind = Literal["auto", "mosquitto", "embedded"]
 BUS_KINDS: Final[tuple[BusKind, ...]] = ("auto", "mosquitto", "embedded")

@@ -1,4 +1,4 @@
-"""Reads and judges a lab file: reports all its problems at once, each with file, line and remedy.
+"""The lab file: reads one and reports all its problems, each with line and remedy; and the template of a new one.
 
 Starts nothing and guesses nothing: a file with a single problem makes no lab.
 """
@@ -15,11 +15,9 @@ from model.cluster import properties as cluster_properties
 from model.cluster.definition import NETWORK_NAME
 from model.cluster.properties import DEFAULT_PROFILE, PROFILES, Properties
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUNS, MAX_NODES, LunId, NodeId
-from model.formats.diagnostics import WHOLE_LIMIT, NotToml, toml
-from model.formats.toml_lines import Lines
+from model.formats.diagnostics import WHOLE_LIMIT, Lines, NotToml, toml
 
 from . import groups, guest_clusters, storage
-from . import witness as lab_witness
 from .lab import (
     BUS_KINDS,
     BUS_NAMES,
@@ -95,7 +93,7 @@ def _lab(top: Section) -> Lab:
     luns = _luns(top)
     on_volumes: dict[str, tuple[str, int]] = {}
     vms = _vms(top, nodes, on_volumes)
-    witness = lab_witness.witness(top, {lun.id for lun in luns}, vms, properties.profile)
+    witness = storage.witness(top, {lun.id for lun in luns}, vms, properties.profile)
     owners = partial(_owners, nodes=nodes), partial(_owner, nodes=nodes)
     volumes = storage.volumes(top, luns, witness.lun)
     vms = storage.placed(top, vms, on_volumes, volumes, luns)
@@ -386,3 +384,76 @@ def _san(top: Section) -> tuple[tuple[int, ...], int, bool]:
     if ports is not None and paths is not None and paths != len(ports):
         section.complain("ports", f"{len(ports)} ports for {paths} paths", "write one port per path, 0 for a free one")
     return ports or (0,) * (paths or 1), metrics_port, aptpl
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The lab file that `hvc new lab` writes: three nodes, a witness and VM D1, with a comment for every choice.
+#
+# A test reads it back, so that it always fits the reader.
+
+TEMPLATE: Final = """\
+# A lab of hvcluster: start it with `hvc up {file}`, end it with `hvc down`.
+#
+# The scene: VM D1 lives in D1.vhd on LUN 2 of a SAN array and runs on HyperV-1. HyperV-2 and HyperV-3 are
+# configured identically and see the same storage. When HyperV-1 dies, another node takes the LUN and D1 goes on,
+# at the same address.
+
+[cluster]
+name = "{name}"           # 15 characters at most; labs of different names run side by side
+profile = "ws2012r2"       # ws2008r2 ws2012 ws2012r2 ws2016 ws2019 ws2022 ws2025: semantics and defaults
+timing = "lab"             # "windows": faithful; "lab": ten times faster, and a refused connection counts
+# time_scale = 0.1         # multiplies every Windows timing, 0.01 to 10; 1.0 is faithful
+
+# Any cluster property, by its Windows name in snake case with its unit.
+[properties]
+# same_subnet_delay_ms = 1000        # one heartbeat per bus
+# same_subnet_threshold = 10         # this many missed: the route is down
+# connection_loss_detection = true   # last will and refused probe together: down at once
+# dynamic_quorum = true
+# lower_quorum_priority_node_id = 0  # the node that loses its vote first in a tie
+
+[[node]]
+name = "HyperV-1"          # id = 1 and weight = 1 go without saying
+
+[[node]]
+name = "HyperV-2"
+
+[[node]]
+name = "HyperV-3"
+
+[[lun]]
+id = 1                     # the disk witness
+size = "64 MiB"
+
+[[lun]]
+id = 2                     # holds D1.vhd
+size = "64 MiB"
+
+[witness]
+lun = 1                    # leave [witness] out for Node Majority
+
+[[vm]]
+name = "D1"
+lun = 2                    # one VM, one LUN: the reservation is per LUN
+owner = "HyperV-1"         # where it starts the first time
+# preferred = ["HyperV-1", "HyperV-2"]   # in this order
+# possible = ["HyperV-1", "HyperV-2"]    # nowhere else; leave out for every node
+boot_delay_ms = 2000       # how long its guest takes to boot; scaled by time_scale like every duration
+# port = 8081              # its client port on the virtual switch; leave out for a free one
+
+[buses]
+kind = "auto"              # "mosquitto", "embedded", or whichever is installed
+# ports = [1883, 1884]
+
+[san]
+# paths = 2                # ports of the array: every node has one path to each
+# ports = [3260]
+
+[network]
+# bind = "127.0.0.1"       # everything stays on loopback unless told otherwise
+"""
+
+
+def render(name: str, file: str) -> str:
+    """The commented lab file for a cluster of this name."""
+    return TEMPLATE.format(name=name, file=file)

@@ -10,9 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
-from model.formats.diagnostics import WHOLE_LIMIT
+from model.formats.diagnostics import WHOLE_LIMIT, Lines, Path
 from model.formats.diagnostics import near as near
-from model.formats.toml_lines import Lines, Path
 
 T = TypeVar("T")
 

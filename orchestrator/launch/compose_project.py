@@ -18,7 +18,7 @@ from typing import Any, Final
 from model.cluster.definition import ClusterDefinition, TagWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.formats import canonical_json
-from model.storage.transport import Transport
+from model.storage.scsi import Transport
 from orchestrator.driver import compose
 from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.driver.driver import Driver

@@ -18,7 +18,7 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.formats import canonical_json
-from model.storage.transport import Transport
+from model.storage.scsi import Transport
 from orchestrator.driver import state
 from orchestrator.driver.processes import python
 from orchestrator.driver.state import LabDir, ProcessRecord, ProcessSpec, Role, Runtime, VmPort, labs

@@ -1,4 +1,4 @@
-"""Finds out why a group is where it is: from its newest assignment back to the first recorded cause, and on to its VM.
+"""Finds out why a group is where it is, from its newest assignment back to the first recorded cause, and tells it.
 
 Reads facts and orders them, and adds nothing to what nodes recorded. What no fact says is listed as not known.
 """
@@ -13,8 +13,14 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NOBODY, NodeId
+from model.history.facts import FactKind
+from orchestrator.errors import Exit, Failure, find
 
-from .records import Recorded, named
+from . import json_models, records
+from .logs import stamp
+from .observer import Observer
+from .records import Recorded, Records, named
+from .snapshot import Snapshot
 
 
 class Trigger(Enum):
@@ -321,3 +327,122 @@ class _Inquiry:
         if fact.node == previous and not self._is(fact, generation) and fact.kind != "DISK_PREEMPTED":
             return Phase.OLD_OWNER if fact.wall_us > chosen.wall_us else Phase.CAUSE
         return known or Phase.VM
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Tells why a group is where it is: what `causes` found, as a sentence, as lines, and as plain values.
+#
+# Lays out, and decides nothing about causes.
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """The account of a group, what is not known beside it, and how the lab looked at that moment."""
+
+    account: Account
+    unknown: list[str]
+    snapshot: Snapshot
+    records: Records
+
+
+async def why(observer: Observer, group: str, generation: int = 0) -> Answer:
+    """Why a group is where it is, or was in that generation; 0: the newest. Raises Failure: nobody knows."""
+    definition = observer.driver.definition
+    name = find("group", group, (each.name for each in definition.groups))
+    found = await records.read(observer)
+    if not found.facts and found.unread:
+        raise Failure(Exit.UNREACHABLE, "no node's record can be read", "see `hvc status`")
+    snapshot = await observer.look()
+    account = explain(found.facts, definition, name, generation, found.unread)
+    if account is None:
+        what = f"generation {generation} of {name}" if generation else name
+        raise Failure(Exit.FAILED, f"not known: no log that can be read says who got {what}", "see `hvc status`")
+    unknown = list(account.unknown)
+    row = snapshot.group(name) if snapshot.quorum else None
+    if row is not None and not generation and row.generation > account.generation:
+        unknown.append(f"the newest: the database has generation {row.generation}, whose assignment is in no log")
+    return Answer(account, unknown, snapshot, found)
+
+
+def sentence(account: Account, definition: ClusterDefinition) -> str:
+    """The account in one sentence."""
+    owner = definition.node_name(account.owner)
+    name = f"{account.group} (generation {account.generation})"
+    before = f" from {definition.node_name(account.previous)}" if account.previous else ""
+    reason = account.reason
+    match account.trigger:
+        case Trigger.MOVE:
+            return f"{name} was moved{before} to {owner} as planned: {reason}."
+        case Trigger.NODE:
+            lost = definition.node_name(account.previous)
+            return f"{name} went{before} to {owner} because {lost} was removed from membership: {reason}."
+        case Trigger.FAILURE if account.previous == account.owner:
+            return f"{name} was started again on {owner} because it failed there: {reason}."
+        case Trigger.FAILURE:
+            return f"{name} went{before} to {owner} because it failed where it was: {reason}."
+        case Trigger.PREEMPTED:
+            return f"{name} gave up its place{before} to a group of higher priority and got {owner}: {reason}."
+        case Trigger.ONLINE:
+            return f"{name} was brought online again on {owner}; it had been taken offline on purpose: {reason}."
+        case Trigger.FORMED:
+            return f"{name} was given to {owner} when the cluster formed: {reason}."
+        case Trigger.UNKNOWN:
+            return f"{name} was given to {owner}; the leader recorded: {reason}."
+
+
+def told(account: Account, definition: ClusterDefinition, unknown: list[str]) -> list[str]:
+    """The account as lines for people."""
+    able = ", ".join(definition.node_name(node) for node in account.candidates) or "nobody else"
+    lines = [
+        sentence(account, definition),
+        f"Chosen among {able} by {definition.node_name(account.leader)}; the rule: {named(account.rule, definition)}.",
+        f"Times from the first recorded cause, {stamp(account.zero_us)} GMT:",
+    ]
+    width = max(len(definition.node_name(step.fact.node)) for step in account.steps)
+    for step in account.steps:
+        seconds = (step.fact.wall_us - account.zero_us) / 1e6
+        name = definition.node_name(step.fact.node)
+        lines.append(f"  {seconds:+9.3f} s  {name:<{width}}  {step.phase.value:<9}  {_text(step, definition)}")
+    if account.online_us is not None:
+        lines.append(f"Online {(account.online_us - account.zero_us) / 1e6:.3f} s after the first recorded cause.")
+    else:
+        lines.append("Nobody recorded that this generation came online.")
+    return lines + [f"Not known: {text}." for text in unknown]
+
+
+def _text(step: Step, definition: ClusterDefinition) -> str:
+    kind = FactKind.__members__.get(step.fact.kind)
+    meaning = kind.meaning if kind is not None else step.fact.kind.lower().replace("_", " ")
+    event = f" [event {step.fact.event_id}]" if step.fact.event_id else ""
+    return f"{named(f'{meaning}: {step.fact.reason}', definition)}{event}"
+
+
+def as_document(account: Account, definition: ClusterDefinition, unknown: list[str]) -> json_models.Account:
+    """The account as plain values."""
+    return {
+        "group": account.group,
+        "generation": account.generation,
+        "owner": definition.node_name(account.owner),
+        "previous_owner": definition.node_name(account.previous) if account.previous else None,
+        "trigger": account.trigger.name.lower(),
+        "summary": sentence(account, definition),
+        "reason": account.reason,
+        "rule": account.rule,
+        "candidates": [definition.node_name(node) for node in account.candidates],
+        "decided_by": definition.node_name(account.leader),
+        "first_cause_wall_us": account.zero_us,
+        "online_after_us": None if account.online_us is None else account.online_us - account.zero_us,
+        "steps": [
+            {
+                "after_us": step.fact.wall_us - account.zero_us,
+                "node": definition.node_name(step.fact.node),
+                "phase": step.phase.value,
+                "fact": step.fact.kind,
+                "event_id": step.fact.event_id or None,
+                "reason": step.fact.reason,
+                "about": dict(step.fact.about),
+            }
+            for step in account.steps
+        ],
+        "unknown": [*unknown],
+    }

@@ -16,8 +16,8 @@ from model.cluster.properties import CHANGEABLE, Properties, changed
 from model.cluster.resources import SERVICES
 from model.cluster.vocabulary import NodeId
 from model.formats import canonical_json
-from model.formats.toml_policies import policy_values
-from model.storage.transport import Transport
+from model.formats.toml_groups import policy_values
+from model.storage.scsi import Transport
 from orchestrator.driver.driver import Addresses
 from orchestrator.driver.state import Life
 from orchestrator.lab.lab import BUS_NAMES

@@ -10,16 +10,21 @@ client saw, all on the machine's monotonic clock. A part whose fact is missing i
 from __future__ import annotations
 
 import asyncio
+import shutil
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+import click
+
 from hvcluster.v1 import node_pb2
 from model.history.facts import FactKind
 
 if TYPE_CHECKING:
+    from rich.console import RenderableType
+
     from model.cluster.definition import ClusterDefinition
     from model.cluster.vocabulary import NodeId
     from orchestrator.driver.driver import Address
@@ -207,3 +212,109 @@ class Narrator(ABC):
                     if identity not in seen and told.line.monotonic_us >= self._zero_us:
                         seen.add(identity)
                         self.fact(told, cluster)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Tells a story in a terminal, line by line.
+
+MAX_LINE: Final = 150
+INDENT: Final = "   "
+MOST_ROWS: Final = 6
+"""Rows of the array's journal that are shown."""
+_LOUD: Final = {
+    "VM_ONLINE": "green",
+    "NODE_UNREACHABLE": "yellow",
+    "DISK_PREEMPTED": "yellow",
+    "DISK_LOST": "yellow",
+    "VM_STOPPED": "yellow",
+    "GROUP_FAILED": "red",
+    "GROUP_ASSIGNED": "cyan",
+    "LEADER_ELECTED": "cyan",
+}
+
+
+class Terminal(Narrator):
+    """Prints everything as soon as it is told."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._began_s = time.monotonic()
+
+    def chapter(self, title: str) -> None:
+        """A heading, with the time since the beginning."""
+        click.echo()
+        click.secho(f"== {title} ", bold=True, nl=False)
+        click.secho(f"[{time.monotonic() - self._began_s:.1f} s]", dim=True)
+
+    def announce(self, does: str, expect: str) -> None:
+        """Both as sentences, as wide as the terminal."""
+        width = shutil.get_terminal_size((MAX_LINE, 0)).columns
+        click.echo(click.wrap_text(does, width, INDENT, INDENT))
+        word = click.style("expect", fg="cyan")
+        click.echo(click.wrap_text(expect, width, f"{INDENT}{word}  ", f"{INDENT}        "))
+
+    def say(self, text: str) -> None:
+        """A line."""
+        click.echo(f"   {text}")
+
+    def promise(self, held: bool, text: str) -> None:
+        """A line that begins with whether it held."""
+        word = click.style("held", fg="green") + "  " if held else click.style("BROKEN", fg="red", bold=True)
+        click.echo(f"   {word}  {text}")
+
+    def fact(self, told: Told, cluster: ClusterDefinition) -> None:
+        """A line as the cluster log has it."""
+        line = told.line
+        text = line.line if len(line.line) <= MAX_LINE else line.line[: MAX_LINE - 3] + "..."
+        colour = _LOUD.get(line.kind)
+        self._timed(line.monotonic_us, cluster.node_name(told.node), click.style(text, fg=colour) if colour else text)
+
+    def done(self, text: str) -> None:
+        """A line among the facts."""
+        self._timed(self.now_us(), "hvc", text)
+
+    def _timed(self, at_us: int, who: str, text: str) -> None:
+        click.echo(f"   {self.since_zero_s(at_us):+8.3f} s  {who:<9} {text}")
+
+    def cut(self, parts: Parts, explained: Mapping[str, str]) -> None:
+        """A bar for each part."""
+        total = sum(value for _, value in parts.steps() if value is not None) or 1.0
+        for name, value in parts.steps():
+            if value is None:
+                self.say(f"{name:<12} not recorded")
+                continue
+            bar = "#" * max(1, round(40 * max(0.0, value) / total))
+            self.say(f"{name:<12}{value * 1000:8.0f} ms  {bar:<40}  {explained.get(name, '')}")
+
+    def journal(self, lines: Iterable[str]) -> None:
+        """The first rows."""
+        rows = list(lines)
+        for row in rows[:MOST_ROWS]:
+            click.echo(click.style("   array  ", dim=True) + row)
+        if len(rows) > MOST_ROWS:
+            self.say(f"... and {len(rows) - MOST_ROWS} more")
+
+    def show(self, drawn: RenderableType) -> None:
+        """Something with lines of its own, as wide as the terminal; in a file as wide as it needs to be."""
+        from rich.console import Console
+        from rich.padding import Padding
+
+        console = Console(highlight=False)
+        if not console.is_terminal:
+            console.width = MAX_LINE
+        with console.capture() as captured:
+            console.print(Padding(drawn, (0, 0, 0, 3), expand=False))
+        for line in captured.get().splitlines():
+            click.echo(line.rstrip())
+
+    def end(self) -> bool:
+        """The last words; True if every promise held."""
+        click.echo()
+        seconds = time.monotonic() - self._began_s
+        if self.broken:
+            click.secho(f"{len(self.broken)} promise(s) did not hold:", fg="red", bold=True)
+            for text in self.broken:
+                click.echo(f"   {text}")
+            return False
+        click.secho(f"Every promise held. [{seconds:.1f} s]", fg="green", bold=True)
+        return True

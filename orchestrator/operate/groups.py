@@ -14,7 +14,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.policy import Policy
 from model.cluster.vocabulary import MoveKind
 from model.formats import canonical_json
-from model.formats.toml_policies import MOVE_KINDS
+from model.formats.toml_groups import MOVE_KINDS
 from orchestrator.driver.driver import Addresses, member
 from orchestrator.driver.state import Role
 from orchestrator.errors import Exit, Failure, find

@@ -10,15 +10,19 @@ a frozen one cannot be told: both are told as soon as they run.
 from __future__ import annotations
 
 import asyncio
+import tempfile
 from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import replace
+from pathlib import Path
 from typing import Final, Protocol
 
 from hvcluster.v1 import node_pb2
 from hvcluster.v1 import node_pb2 as pb
 from model.cluster.vocabulary import US_PER_MS, NodeId
 from model.scenario.faults import A_FOLLOWER, BREAKS, HOLDER, LEADER, ONE_WIRE, OWNER_OF, Direction, Fault, FaultWord
+from orchestrator.clients.probe import Probe
 from orchestrator.clients.stale_clients import StaleClients
+from orchestrator.disks import checkpoint
 from orchestrator.driver.driver import Cut, Driver, How, Quality, Way, Wire
 from orchestrator.driver.state import Life, Role
 from orchestrator.errors import Exit, Failure
@@ -26,7 +30,52 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 
-from .checkpoints import Checkpoints
+# ----------------------------------------------------------------------------------------------------------------------
+# Takes and restores the checkpoints of a story on real processes: one file for each VM.
+#
+# Does what `hvc checkpoint vm` and `hvc restore vm` do. What clients wrote after a checkpoint is gone with a restore,
+# and does not count as lost.
+
+
+class Checkpoints:
+    """The newest checkpoint of each VM. `clients`: those who write to the VMs meanwhile."""
+
+    def __init__(self, observer: Observer) -> None:
+        self._observer = observer
+        self._folder: tempfile.TemporaryDirectory[str] | None = None
+        self._known: dict[str, dict[str, int]] = {}
+        self.clients: Probe | None = None
+
+    async def take(self, vm: str) -> None:
+        """Write a VM to its file. Raises Failure."""
+        if self._folder is None:
+            self._folder = tempfile.TemporaryDirectory(prefix="hvcluster-checkpoints-")
+
+        def offline(_: int) -> None:
+            if self.clients is not None:
+                self._known[vm] = dict(self.clients.seen[vm].acknowledged)
+
+        await checkpoint.checkpoint(self._observer, vm, Path(self._folder.name) / f"{vm}.vhd", offline, force=True)
+
+    async def restore(self, vm: str) -> None:
+        """Put a VM back to its file. Raises Failure."""
+        if self._folder is None:
+            raise Failure(Exit.USAGE, f"{vm} has no checkpoint", "write `checkpoint_vm` before `restore_vm`")
+
+        def offline(_: int) -> None:
+            if self.clients is not None:
+                self.clients.seen[vm].acknowledged = dict(self._known[vm])
+
+        await checkpoint.restore(self._observer, vm, Path(self._folder.name) / f"{vm}.vhd", offline)
+
+    def end(self) -> None:
+        """Remove all files."""
+        if self._folder is not None:
+            self._folder.cleanup()
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The faults.
 
 
 def request_of(fault: Fault, node: int = 0) -> pb.OperatorRequest | None:

@@ -14,7 +14,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.scenario.faults import SIMULATED_ONLY, FaultWord
 from model.scenario.scenario import Scenario
-from model.storage.transport import Transport
+from model.storage.scsi import Transport
 from orchestrator.errors import Exit, Failure
 from orchestrator.lab import guest_clusters
 from orchestrator.lab.lab import LAB_TIME_SCALE, Lab, LabLun, LabNode, LabVm

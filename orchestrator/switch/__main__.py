@@ -23,8 +23,7 @@ from hvcluster.v1 import heartbeat_pb2, node_pb2, node_pb2_grpc
 from runtime.process import logs, loop, parent, ports, ready
 from runtime.rpc import channels
 
-from .relay import Port
-from .routes import Heard, Routes, split_address
+from .relay import Heard, Port, Routes, split_address
 
 BUSY_EXIT_STATUS: Final = 3
 RECONNECT_S: Final = 0.25

@@ -18,7 +18,7 @@ from orchestrator.scenario.injector import look
 
 from . import configuration, storage
 from .report import Category, Finding, Line, Report, failed, skipped
-from .scratch_disks import Scratch, scratch
+from .storage import Scratch, scratch
 
 OnSnapshot = Callable[[Snapshot], list[Line]]
 OnDisks = Callable[[Scratch], Awaitable[list[Line]]]

@@ -43,37 +43,32 @@ from model.storage.scsi import (
 )
 
 from . import sense
-from .administration import Administration
 from .command_checks import NEEDS_MEDIUM, refusal
-from .effects import (
+from .interface import (
     ArrayImage,
-    EndSession,
-    FlushBlocks,
-    LoginAnswer,
-    LoginError,
-    LunImage,
-    Respond,
-)
-from .events import (
     BlocksMapped,
     BlocksRead,
     CommandReceived,
     CreateLun,
     DeleteLun,
+    EndSession,
     Event,
+    FlushBlocks,
     Login,
+    LoginAnswer,
+    LoginError,
     Logout,
+    LunImage,
     Mask,
     ResetUnit,
     ResizeLun,
+    Respond,
     Unmask,
 )
-from .io_permits import CHANGE_NO_PERMIT, IoPermit, permitted
-from .logical_unit import LogicalUnit, describe, operate, reserved_for_another
-from .medium import Medium
+from .logical_unit import Administration, LogicalUnit, describe, operate, reserved_for_another
+from .medium import CHANGE_NO_PERMIT, IoPermit, Medium, permitted
 from .reservations import access_of
-from .responses import Effects, Session, good, journal, refuse
-from .unit_attentions import UnitAttentions, take
+from .responses import Effects, Session, UnitAttentions, good, journal, refuse, take
 
 _EVER: Final = frozenset({Topic.INQUIRY, Topic.REPORT_LUNS, Topic.REQUEST_SENSE})
 """What is answered whatever is reserved, pending or missing (SPC-4 5.6)."""

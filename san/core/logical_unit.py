@@ -1,16 +1,18 @@
-"""One logical unit as the core keeps it, and the commands that ask about it or change its state as a whole.
+"""Logical units as the core keeps them, and what initiators and administrators ask of a unit as a whole.
 
 Nothing here changes a block or a persistent reservation. Whether a command may run at all is decided in `array`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from typing import assert_never
 
-from model.cluster.vocabulary import LunId
+from model.cluster.vocabulary import MAX_LUNS, LunId
 from model.storage.scsi import (
     CONFLICT,
     GOOD,
+    MAX_INITIATOR_NAME,
     Ask,
     DeviceCommand,
     Nexus,
@@ -25,10 +27,23 @@ from model.storage.scsi import (
 )
 
 from . import sense
-from .effects import LunImage, SaveImage
+from .command_checks import MAX_INITIATORS, MAX_LUN_BLOCKS
+from .interface import (
+    AdminAnswer,
+    AdminError,
+    AdminEvent,
+    AllocateBlocks,
+    CreateLun,
+    DeleteLun,
+    DiscardBlocks,
+    LunImage,
+    Mask,
+    ResizeLun,
+    SaveImage,
+    Unmask,
+)
 from .reservations import Reservations
-from .responses import Session
-from .unit_attentions import take
+from .responses import Effects, Session, UnitAttentions, take
 
 
 def describe(session: Session, units: Iterable[LogicalUnit], lun: LogicalUnit | None, command: Ask) -> Result:
@@ -139,3 +154,76 @@ class LogicalUnit:
         """LOGICAL UNIT RESET (SAM-4 6.3.3): persistent reservations stay."""
         self.prevented_by.clear()
         self.reserved_by = None
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Carries out what an administrator asks: LUNs are made, grown and deleted, shown to initiators and hidden from them.
+#
+# Each request gets one answer, and one that is refused changes nothing.
+
+
+class Administration:
+    """The LUNs of an array, as their administrator sees them."""
+
+    __slots__ = ("_attentions", "_luns", "_make")
+
+    def __init__(
+        self, luns: dict[LunId, LogicalUnit], attentions: UnitAttentions, make: Callable[[LunImage], LogicalUnit]
+    ) -> None:
+        self._luns = luns
+        self._attentions = attentions
+        self._make = make
+
+    def handle(self, event: AdminEvent) -> Effects:
+        lun = self._luns.get(event.lun)
+        if isinstance(event, CreateLun):
+            return self._create(event)
+        if lun is None:
+            return (AdminAnswer(event.request, AdminError.NO_SUCH_LUN),)
+        match event:
+            case ResizeLun():
+                return self._resize(event, lun)
+            case DeleteLun():
+                return self._delete(event, lun)
+            case Mask():
+                lun.initiators.discard(event.initiator)
+            case Unmask():
+                if not 0 < len(event.initiator) <= MAX_INITIATOR_NAME:
+                    return (AdminAnswer(event.request, AdminError.BAD_INITIATOR),)
+                if event.initiator not in lun.initiators and len(lun.initiators) >= MAX_INITIATORS:
+                    return (AdminAnswer(event.request, AdminError.TOO_MANY_INITIATORS),)
+                lun.initiators.add(event.initiator)
+            case _:
+                assert_never(event)
+        return lun.save(), AdminAnswer(event.request)
+
+    def _create(self, event: CreateLun) -> Effects:
+        error = None
+        if not 0 <= event.lun < MAX_LUNS:
+            error = AdminError.BAD_LUN
+        elif event.lun in self._luns:
+            error = AdminError.LUN_EXISTS
+        elif not 0 < event.blocks <= MAX_LUN_BLOCKS:
+            error = AdminError.BAD_SIZE
+        if error is not None:
+            return (AdminAnswer(event.request, error),)
+        lun = self._luns[event.lun] = self._make(LunImage(event.lun, event.blocks))
+        return AllocateBlocks(lun.id, lun.blocks, True), lun.save(), AdminAnswer(event.request)
+
+    def _resize(self, event: ResizeLun, lun: LogicalUnit) -> Effects:
+        if not 0 < event.blocks <= MAX_LUN_BLOCKS:
+            return (AdminAnswer(event.request, AdminError.BAD_SIZE),)
+        if event.blocks < lun.blocks:
+            return (AdminAnswer(event.request, AdminError.SHRINK),)
+        if event.blocks == lun.blocks:
+            return (AdminAnswer(event.request),)
+        lun.blocks = event.blocks
+        self._attentions.add_for_all(lun.id, sense.CAPACITY_CHANGED)
+        return AllocateBlocks(lun.id, lun.blocks, False), lun.save(), AdminAnswer(event.request)
+
+    def _delete(self, event: DeleteLun, lun: LogicalUnit) -> Effects:
+        if lun.reservations.parts()[1] and not event.force:
+            return (AdminAnswer(event.request, AdminError.REGISTERED),)
+        del self._luns[lun.id]
+        self._attentions.forget(lun.id)
+        return SaveImage(lun.id, None), DiscardBlocks(lun.id), AdminAnswer(event.request)

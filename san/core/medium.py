@@ -6,17 +6,27 @@ event.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+from typing import Final
+
 from model.cluster.vocabulary import BLOCK_BYTES, Instant
 from model.storage.scsi import (
     GOOD,
     MAX_COMPARE_BLOCKS,
+    Ask,
     CompareAndWrite,
     GetLbaStatus,
     Mapping,
+    Nexus,
     OrWrite,
+    PersistentReserveIn,
+    Prefetch,
     Read,
+    ReadCapacity,
     Result,
     Status,
+    SynchronizeCache,
+    TestUnitReady,
     Unmap,
     Verify,
     Write,
@@ -25,9 +35,19 @@ from model.storage.scsi import (
 
 from . import sense
 from .command_checks import MAX_UNMAP_EXTENTS, MAX_WRITE_SAME_BLOCKS, extent_of, refusal
-from .effects import FillBlocks, JournalEntry, MapBlocks, ReadBlocks, Respond, WriteBlocks
-from .events import BlocksMapped, BlocksRead, CommandReceived
+from .interface import (
+    BlocksMapped,
+    BlocksRead,
+    CommandReceived,
+    FillBlocks,
+    JournalEntry,
+    MapBlocks,
+    ReadBlocks,
+    Respond,
+    WriteBlocks,
+)
 from .logical_unit import LogicalUnit
+from .reservations import Access
 from .responses import Effects, Session, extent, good, journal, refuse
 
 
@@ -175,3 +195,59 @@ class Medium:
 def _either(old: bytes, new: bytes) -> bytes:
     """Bitwise OR of two byte strings of the same length."""
     return (int.from_bytes(old, "little") | int.from_bytes(new, "little")).to_bytes(len(old), "little")
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Decides once what plain reads and writes of a nexus may do, instead of once for each of them.
+#
+# A permit says what `Array.handle` would say of every READ and WRITE within it, and it holds as long as
+# `Array.revision` does not change (decision 0020). A command that no permit covers goes to `Array.handle`.
+
+CHANGE_NO_PERMIT: Final = frozenset(
+    {
+        Ask,
+        CompareAndWrite,
+        GetLbaStatus,
+        OrWrite,
+        PersistentReserveIn,
+        Prefetch,
+        Read,
+        ReadCapacity,
+        SynchronizeCache,
+        TestUnitReady,
+        Unmap,
+        Verify,
+        Write,
+        WriteSame,
+    }
+)
+"""Commands after which everybody may do what they could before. Whatever is not named here ends all permits."""
+
+
+@dataclass(frozen=True, slots=True)
+class IoPermit:
+    """GOOD for every READ or WRITE of up to `most` blocks that ends within `blocks`.
+
+    `key`: registered for the nexus, as the journal says it of each write.
+    """
+
+    nexus: Nexus
+    key: int | None
+    reads: bool
+    writes: bool
+    blocks: int
+    most: int
+
+
+def permitted(session: Session, lun: LogicalUnit) -> IoPermit | None:
+    """What a session may do on a unit.
+
+    None where a unit attention waits, the medium is ejected, or the unit is masked or held by RESERVE (6) of another.
+    """
+    nexus = session.nexus
+    told = not session.attentions.get(lun.id)
+    if not told or lun.ejected or not lun.shows(nexus.initiator) or lun.reserved_by not in (None, nexus):
+        return None
+    key, permits = lun.reservations.key_of(nexus), lun.reservations.permits
+    reads, writes = permits(Access.READS, nexus, key), permits(Access.WRITES, nexus, key)
+    return IoPermit(nexus, key, reads, writes, lun.blocks, session.max_blocks)

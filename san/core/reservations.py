@@ -54,7 +54,7 @@ from model.storage.scsi import (
 from model.values import value
 
 from . import sense
-from .effects import LunImage
+from .interface import LunImage
 
 
 class Rank(IntEnum):

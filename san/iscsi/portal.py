@@ -23,8 +23,8 @@ from runtime.iscsi.chap import Secrets
 from runtime.process import ports
 from runtime.process.logs import OncePerSender
 from san.scsi.device_server import NOWHERE, DeviceServer
+from san.scsi.operations import port_of
 from san.scsi.parameter_data import MAX_TRANSFER
-from san.scsi.persistent_reserve_out import port_of
 from san.target.counters import EVERY
 from san.target.driver import Target
 

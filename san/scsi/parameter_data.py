@@ -29,8 +29,7 @@ from san.core import sense
 from san.core.command_checks import MAX_UNMAP_EXTENTS, MAX_WRITE_SAME_BLOCKS
 
 from . import extended_copy
-from .operations import ALL, OPERATIONS, Operation
-from .persistent_reserve_out import port_parts, transport_id
+from .operations import ALL, OPERATIONS, Operation, port_parts, transport_id
 
 VENDOR: Final = b"HVCLUSTR"
 PRODUCT: Final = b"VIRTUAL DISK    "

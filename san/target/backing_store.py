@@ -20,7 +20,7 @@ from typing import Final
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.formats import canonical_json
 from runtime.process import durable_files
-from san.core.effects import ArrayImage, LunImage
+from san.core.interface import ArrayImage, LunImage
 
 FORMAT: Final = 1
 MAX_CACHED_BLOCKS: Final = 65_536  # 32 MiB in the write cache, as small arrays have; then it is written out

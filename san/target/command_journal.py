@@ -31,7 +31,7 @@ from typing import Final
 from hvcluster.v1 import san_pb2
 from runtime.process import durable_files
 from runtime.rpc import scsi_codec
-from san.core.effects import JournalEntry
+from san.core.interface import JournalEntry
 
 from .backing_store import MediaError
 

@@ -10,43 +10,107 @@ A medium that fails ends the process: after a failed flush the array can no long
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
 from hvcluster.v1 import san_pb2
-from model.cluster.vocabulary import Instant, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, Instant, LunId
 from model.storage.scsi import DeviceCommand, Nexus, Result, Status
 from runtime.rpc import scsi_codec
 from san.core.array import Array
 from san.core.command_checks import MAX_OUTSTANDING_COMMANDS
-from san.core.effects import (
+from san.core.interface import (
     AdminAnswer,
     AdminError,
+    AdminEvent,
     AllocateBlocks,
     ArrayImage,
+    BlocksMapped,
+    BlocksRead,
+    CommandReceived,
     DiscardBlocks,
     Effect,
     EndSession,
+    Event,
     FillBlocks,
     FlushBlocks,
     JournalEntry,
+    Login,
     LoginAnswer,
     LoginError,
+    Logout,
     MapBlocks,
     ReadBlocks,
+    ResetUnit,
     Respond,
     SaveImage,
     WriteBlocks,
 )
-from san.core.events import AdminEvent, BlocksMapped, BlocksRead, CommandReceived, Event, Login, Logout, ResetUnit
+from san.core.medium import IoPermit
 
 from .backing_store import Media
-from .command_journal import Journal
-from .counters import Tallies
-from .fast_path import FastPath
+from .command_journal import Journal, Kind
+from .counters import Tallies, Tally
 from .faults import Fault, Faults
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Plain reads and writes of one nexus on one unit, done at once under a permit of the core.
+#
+# A fast path does what the core permitted and nothing else. It is void once its `revision` is no longer the core's: its
+# user asks for another one. As always, what was written is durable at the target's next `settle`.
+
+_WRITE: Final = "WRITE"
+
+
+class FastPath:
+    """`reads`, `writes`, `blocks` and `most`: as permitted."""
+
+    __slots__ = (
+        "_file", "_journal", "_kind", "_lun", "_media", "_tally", "blocks", "core", "most", "reads", "revision",
+        "writes",
+    )  # fmt: skip
+
+    def __init__(self, core: Array, permit: IoPermit, lun: LunId, media: Media, journal: Journal, tally: Tally) -> None:
+        self.core = core
+        self.revision = core.revision
+        self.reads = permit.reads
+        self.writes = permit.writes
+        self.blocks = permit.blocks
+        self.most = permit.most
+        self._tally = tally
+        self._lun = lun
+        self._media = media
+        self._file = media.file(lun)
+        self._journal = journal
+        self._kind: Kind = journal.kind(
+            JournalEntry(Instant(0), permit.nexus, lun, _WRITE, Status.GOOD, None, permit.key)
+        )
+
+    def read(self, lba: int, size: int) -> bytes | None:
+        """`size` bytes from a block on; None where the device cannot read them."""
+        try:
+            data = os.pread(self._file, size, lba * BLOCK_BYTES)
+        except OSError:
+            return None
+        if len(data) != size:
+            return None
+        self._tally.reads += 1
+        self._tally.read_bytes += size
+        return data
+
+    def write(self, lba: int, blocks: int, data: memoryview) -> None:
+        """Whole blocks. Raises OSError when the medium fails, as `Media.write`."""
+        self._media.write(self._lun, lba, data, False)
+        self._journal.write(self._kind, lba, blocks)
+        self._tally.writes += 1
+        self._tally.written_bytes += len(data)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The driver.
 
 MAX_EVENTS_PER_TURN: Final = 4_096  # a turn ends within tens of milliseconds even when flooded
 MAX_OUTBOX_BYTES: Final = 8 * 1024 * 1024  # read data that waits for a slow reader of one session

@@ -10,21 +10,202 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
+import fcntl
+import os
+import re
 import sys
 from collections.abc import Awaitable, Callable, Sequence
+from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
+from urllib.parse import urlsplit
 
+import grpc
 import grpc.aio
 from aiohttp import web
 
-from hvcluster.v1 import share_pb2_grpc
+from hvcluster.v1 import share_pb2, share_pb2_grpc
 from model.cluster.definition import TagWitnessKind
+from model.storage.witness_file import (
+    MAX_FILE_BYTES,
+    NO_FILE,
+    ReadFile,
+    ShareAnswer,
+    ShareOutcome,
+    ShareRequest,
+    StoredFile,
+    WriteFile,
+    carried_out,
+)
 from runtime.process import logs, loop, parent, ports, ready
 from runtime.rpc import servers
-from runtime.witness import blob_account
+from runtime.witness import blob_account, witness_file
+from runtime.witness.blob_account import BlobAccount
+from runtime.witness.witness_file import FILE, LOCK
 
-from .server import SERVICE, Failed, FileShare, Share, ShareError, blobs
+# ----------------------------------------------------------------------------------------------------------------------
+# Serves witness files, one for each cluster: over gRPC as a file share, over HTTP as blobs.
+#
+# Each file lies in a folder of its own, and one process has the directory, by a lock on it. An answer leaves when what
+# it says is on the disk. A file carries its version, so that no version is used twice. A request that makes no sense is
+# refused; a disk that refuses ends the process, for what it had may be lost.
+
+MAX_CLUSTERS: Final = 1_000
+"""A share serves the labs of one machine; more folders than that are somebody's mistake."""
+CLUSTER_ID: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+"""What may be the name of a folder: it comes from the wire."""
+
+
+class ShareError(Exception):
+    """The directory cannot be used, or what lies in it is not ours."""
+
+
+class Share:
+    """All witness files in one directory. Raises OSError when the disk refuses: nothing may be answered then."""
+
+    def __init__(self, directory: Path, power_loss_safe: bool = True) -> None:
+        self._directory = directory
+        self._safe = power_loss_safe
+        directory.mkdir(parents=True, exist_ok=True)
+        self._lock = os.open(directory / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError:
+            os.close(self._lock)
+            raise ShareError(f"{directory} is in use by another process") from None
+        self._files: dict[str, StoredFile] = {}
+
+    def close(self) -> None:
+        """Let another process have the directory."""
+        with contextlib.suppress(OSError):
+            os.close(self._lock)
+
+    def ask(self, cluster_id: str, request: ShareRequest) -> ShareAnswer:
+        """Carry out one request, durably. Raises ShareError, OSError."""
+        before = self._read(cluster_id)
+        after, answer = carried_out(before, request)
+        if after is not before:
+            witness_file.store(self._path(cluster_id), after, self._safe)
+            self._files[cluster_id] = after
+        return answer
+
+    def _path(self, cluster_id: str) -> Path:
+        return self._directory / cluster_id / FILE
+
+    def _read(self, cluster_id: str) -> StoredFile:
+        if not CLUSTER_ID.fullmatch(cluster_id):
+            raise ShareError(f"{cluster_id[:64]!r} is no cluster id")
+        known = self._files.get(cluster_id)
+        if known is None:
+            if len(self._files) >= MAX_CLUSTERS:
+                raise ShareError(f"more than {MAX_CLUSTERS} clusters")
+            known = self._files[cluster_id] = self._load(cluster_id)
+        return known
+
+    def _load(self, cluster_id: str) -> StoredFile:
+        try:
+            return witness_file.load(self._path(cluster_id))
+        except witness_file.NotAWitness as error:
+            raise ShareError(str(error)) from None
+
+
+SERVICE: Final = share_pb2.DESCRIPTOR.services_by_name["FileShare"].full_name
+CONTAINER: Final = "msft-cloud-witness"
+
+Failed = Callable[[OSError], None]
+Handler: TypeAlias = Callable[[web.Request], Awaitable[web.StreamResponse]]
+_AUTHENTICATION_FAILED: Final = {"x-ms-error-code": "AuthenticationFailed"}
+
+
+class FileShare(share_pb2_grpc.FileShareServicer):
+    """The file share. `failed` is told when the disk refuses."""
+
+    def __init__(self, share: Share, failed: Failed) -> None:
+        self._share = share
+        self._failed = failed
+
+    async def Read(
+        self,
+        request: share_pb2.ReadFileRequest,
+        context: grpc.aio.ServicerContext[share_pb2.ReadFileRequest, share_pb2.FileReply],
+    ) -> share_pb2.FileReply:
+        """What stands in the file."""
+        try:
+            return _reply(self._share.ask(request.cluster_id, ReadFile()))
+        except ShareError as error:
+            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, str(error))
+        except OSError as error:
+            self._failed(error)
+            await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
+
+    async def Replace(
+        self,
+        request: share_pb2.ReplaceFileRequest,
+        context: grpc.aio.ServicerContext[share_pb2.ReplaceFileRequest, share_pb2.FileReply],
+    ) -> share_pb2.FileReply:
+        """Write the file over the version that was read."""
+        try:
+            return _reply(self._share.ask(request.cluster_id, WriteFile(request.data, request.expected)))
+        except ShareError as error:
+            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, str(error))
+        except OSError as error:
+            self._failed(error)
+            await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
+
+
+def _reply(answer: ShareAnswer) -> share_pb2.FileReply:
+    return share_pb2.FileReply(done=answer.outcome is ShareOutcome.DONE, data=answer.data, version=answer.version)
+
+
+def blobs(share: Share, failed: Failed, account: BlobAccount | None = None) -> web.Application:
+    """What a cloud witness needs of a blob service: GET, HEAD and a conditional PUT of one blob a cluster.
+
+    With an account, only requests that are signed with its key are served, under `/ACCOUNT/`.
+    """
+
+    @web.middleware
+    async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
+        if account is not None and not account.admits(
+            request.method, str(request.url), dict(request.headers), datetime.now(UTC)
+        ):
+            raise web.HTTPForbidden(text="the signature is not this account's", headers=_AUTHENTICATION_FAILED)
+        return await handler(request)
+
+    def ask(request: web.Request, question: ShareRequest) -> ShareAnswer:
+        try:
+            return share.ask(request.match_info["cluster"], question)
+        except ShareError as error:
+            raise web.HTTPConflict(text=str(error)) from None
+        except OSError as error:
+            failed(error)
+            raise web.HTTPServiceUnavailable(text=str(error)) from None
+
+    async def get(request: web.Request) -> web.Response:
+        answer = ask(request, ReadFile())
+        if answer.version == NO_FILE:
+            raise web.HTTPNotFound(text="there is no such blob", headers={"x-ms-error-code": "BlobNotFound"})
+        return web.Response(body=answer.data, headers={"ETag": f'"{answer.version}"'})
+
+    async def put(request: web.Request) -> web.Response:
+        match, none_match = request.headers.get("If-Match"), request.headers.get("If-None-Match")
+        if (match is None) == (none_match is None) or none_match not in (None, "*"):
+            raise web.HTTPBadRequest(text="say If-Match with an ETag, or If-None-Match: *")
+        expected = NO_FILE if match is None else match.strip('"')
+        answer = ask(request, WriteFile(await request.read(), expected))
+        if answer.outcome is not ShareOutcome.DONE:
+            raise web.HTTPPreconditionFailed(text="the blob has another ETag")
+        return web.Response(status=201, headers={"ETag": f'"{answer.version}"'})
+
+    application = web.Application(client_max_size=MAX_FILE_BYTES, middlewares=[admit])
+    prefix = "" if account is None else urlsplit(account.endpoint).path
+    application.router.add_get(f"{prefix}/{CONTAINER}/{{cluster}}", get)
+    application.router.add_put(f"{prefix}/{CONTAINER}/{{cluster}}", put)
+    return application
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The process.
 
 EXIT_USAGE: Final = 2
 EXIT_BUSY_PORT: Final = 3

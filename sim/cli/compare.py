@@ -18,8 +18,7 @@ from model.formats.diagnostics import NotToml, toml
 from sim.study.compare import Cell, Topology, Trouble, play
 from sim.study.compare_report import TABLE_MARKS, YEARS_MARKS, cells_json, cells_text, draw, years_json, years_text
 from sim.study.compare_years import NAMES, SHORT_S, years
-from sim.study.plot import SUFFIXES, NoPlots, library
-from sim.study.report import into, unusable
+from sim.study.report import SUFFIXES, NoPlots, into, library, unusable
 from sim.study.study_file import MAX_YEARS, Question, StudyError, read_question
 from sim.study.worker_pool import WorkersLost, spread
 

@@ -13,8 +13,7 @@ from dataclasses import fields, replace
 from typing import Any
 
 from model.formats.diagnostics import near
-from sim.exhaustive.search import Limits, Report, Search
-from sim.exhaustive.starts import BOUNDS, Bound, start
+from sim.exhaustive.search import BOUNDS, Bound, Limits, Report, Search, start
 from sim.exhaustive.steps import Faults
 
 EPILOG = """\

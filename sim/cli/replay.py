@@ -8,9 +8,8 @@ import sys
 from pathlib import Path
 
 from model.scenario.read_file import parse
-from sim.explore.timeline import story
+from sim.explore.trace import HEAD, difference, digest, story, trace
 from sim.scenario.run import run
-from sim.world.trace import HEAD, difference, digest, trace
 
 
 def parser() -> argparse.ArgumentParser:

@@ -10,9 +10,9 @@ from pathlib import Path
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
 from model.scenario.read_file import parse
+from sim.explore.trace import digest, trace
 from sim.scenario.branches import Start
 from sim.scenario.run import run
-from sim.world.trace import digest, trace
 
 EPILOG = """\
 examples:

@@ -16,8 +16,7 @@ from pathlib import Path
 
 from model.formats.diagnostics import NotToml, toml
 from sim.study.measure import Disagreement
-from sim.study.plot import SUFFIXES, NoPlots, draw, library
-from sim.study.report import as_json, into, text, unusable
+from sim.study.report import SUFFIXES, NoPlots, as_json, draw, into, library, text, unusable
 from sim.study.study import SEEDS, Answer, MeasurePart, YearsPart, run
 from sim.study.study_file import MAX_YEARS, Study, StudyError, read
 from sim.study.worker_pool import WorkersLost

@@ -31,7 +31,7 @@ from sim.world.machine import Machine
 from sim.world.network import Network
 from sim.world.vm import SimGuest
 
-from .pending import is_timer, wire_of
+from .steps import is_timer, wire_of
 
 Plain: TypeAlias = Any
 """Nested tuples of numbers, text, bytes and None: what `marshal` writes the same way every time."""

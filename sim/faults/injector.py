@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import BLOCK_BYTES, NOBODY, US_PER_MS, US_PER_S, GroupState, LunId, NodeId
 from model.cluster.votes import Voter
-from model.formats.toml_policies import MOVE_KINDS
+from model.formats.toml_groups import MOVE_KINDS
 from model.scenario.faults import (
     A_FOLLOWER,
     BREAKS,

@@ -21,7 +21,7 @@ from node.core.database.database import Group
 from node.core.interface.effects import CallResource, Save, Send, StartVm
 from node.core.node import NodeCore
 from node.core.raft.log import Quorums
-from san.core.effects import JournalEntry
+from san.core.interface import JournalEntry
 from sim.world.watcher import Watcher
 
 from .disks import Disks

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from model.cluster.dependencies import holds
-from model.cluster.resources import Entry, ResourceDefinition, disk_name
+from model.cluster.resources import Entry, ResourceDefinition, disk_name, holds
 from model.cluster.vocabulary import Generation, GroupState, NodeId, ResourceState
 from model.history.facts import Fact
 

@@ -1,12 +1,13 @@
 """Judges changes of votes: one voter at a time, one change after another, and no vote lost for a slow answer.
 
-Reads disks and what leaders write. `survivors` judges whether the nodes that are left after a change can form a
+Reads disks and what leaders write. Also judges whether the nodes that are left after a change can form a
 cluster.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from itertools import combinations
+from typing import TYPE_CHECKING, Final
 
 from model.cluster.force_epochs import epoch_of, first_term, forced_node
 from model.cluster.vocabulary import US_PER_MS, NodeId
@@ -14,9 +15,9 @@ from model.cluster.votes import WITNESS_FAILED, Configuration
 from node.core.interface.commands import Configure
 from node.core.interface.effects import Save
 from node.core.interface.messages import Entry
+from node.core.interface.saved_state import SavedState
 
-from .committed_log import Histories, History, after
-from .survivors import Survivors
+from .committed_log import Histories, History, Quorums, after
 from .witness import OnWitness
 
 if TYPE_CHECKING:
@@ -113,3 +114,177 @@ class Votes:
         elif len(quorums) > 1 and configuration != quorums[1]:
             raise self._broken(f"votes change to {configuration} while {quorums} are not settled")
         history.configurations.append((entry.index, after(quorums, command)))
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Judges changes of votes: nodes that survive with a majority of the votes last committed can always form a cluster.
+#
+# Reads disks, asks no node. Whenever a change of votes reaches a disk, it looks at every set of nodes that could be the
+# only ones to live on from that instant.
+
+THE_WITNESS: Final = NodeId(0)
+MOST_NODES: Final = 6
+"""With more, there would be too many sets of survivors to look at."""
+
+
+class _Log:
+    """A node's log as it stands on its disk: how new it is, and which votes count at each index."""
+
+    __slots__ = ("_saved", "last", "quorums")
+
+    def __init__(self, saved: SavedState) -> None:
+        assert saved.snapshot is not None
+        snapshot = saved.snapshot
+        self._saved = saved
+        self.last = (
+            (saved.entries[-1].term, saved.entries[-1].index) if saved.entries else (snapshot.term, snapshot.index)
+        )
+        self.quorums: list[tuple[int, Quorums]] = [(snapshot.index, (snapshot.configuration,))]
+        for entry in saved.entries:
+            if isinstance(entry.command, Configure):
+                self.quorums.append((entry.index, after(self.quorums[-1][1], entry.command)))
+
+    def has(self, term: int, index: int) -> bool:
+        """Whether an entry is in it; one that a snapshot covers is."""
+        snapshot = self._saved.snapshot
+        assert snapshot is not None
+        at = index - snapshot.index - 1
+        return at < 0 or (at < len(self._saved.entries) and self._saved.entries[at].term == term)
+
+    def term_at(self, index: int) -> int:
+        snapshot = self._saved.snapshot
+        assert snapshot is not None
+        return self._saved.entries[index - snapshot.index - 1].term if index > snapshot.index else snapshot.term
+
+
+class Survivors:
+    """Every set of nodes, with or without the witness, that could be what is left of one world."""
+
+    def __init__(
+        self, world: World, broken: Callable[[str], Broken], counts: dict[str, int], witness: OnWitness
+    ) -> None:
+        self._world = world
+        self._broken = broken
+        self._counts = counts
+        self._witness = witness
+
+    def started(self, machine: Machine) -> None:
+        """A new life of a node's service counts the votes that its disk names, in the middle of a change as well."""
+        if machine.saved.snapshot is None:
+            return
+        saved, counted = _Log(machine.saved).quorums[-1][1], machine.core.state.log.quorums
+        if counted != saved:
+            raise self._broken(f"node {machine.node} starts and counts {counted}, but its disk says {saved}")
+
+    def enough(self, committed: tuple[int, int], here: set[NodeId], *, witness: bool) -> Configuration | None:
+        """The votes last committed, if these nodes and perhaps the witness have a majority of them and the newest data.
+
+        `committed`: term and index of the newest entry known to be committed.
+        """
+        logs = self._logs()
+        committed = self._committed(logs, committed)
+        holders = {node for node, log in logs.items() if log.has(*committed)}
+        if not holders:
+            return None
+        votes = self._last_committed(logs, logs[min(holders)], committed[1])
+        known = [logs[node].last for node in here if node in logs]
+        helped = witness and bool(known) and (self._witness.has_copy or max(known) >= self._witness.last)
+        return votes if holders & here and self._quorum(votes, here & set(logs), witness=helped) else None
+
+    def _logs(self) -> dict[NodeId, _Log]:
+        """The logs on disks that have one; none at all while a node does not follow the side that was forced last."""
+        machines = self._world.machines.values()
+        logs = {machine.node: _Log(machine.saved) for machine in machines if machine.saved.snapshot is not None}
+        epochs = {epoch_of(log.last[0]) for log in logs.values()} | {
+            epoch_of(machine.saved.term) for machine in machines
+        }
+        return logs if len(epochs) == 1 else {}
+
+    def look(self, committed: tuple[int, int]) -> None:
+        """Votes have changed on some disk. `committed`: term and index of the newest entry known to be committed."""
+        if len(self._world.machines) > MOST_NODES:
+            return
+        logs = self._logs()
+        committed = self._committed(logs, committed)
+        holders = {node for node, log in logs.items() if log.has(*committed)}
+        if not holders:
+            return  # quorum was forced, or every disk that had it is gone
+        copied = self._witness.has_copy and self._witness.last >= committed
+        candidates = [(log.last, log.quorums[-1][1], node) for node, log in logs.items()]
+        if copied:
+            on_witness = self._on_witness(logs)
+            if on_witness is None:
+                return  # no node has the newest entry on the witness
+            candidates.append((self._witness.last, on_witness, THE_WITNESS))
+        self._counts["survivors looked at"] = self._counts.get("survivors looked at", 0) + 1
+        votes = self._last_committed(logs, logs[min(holders)], committed[1])
+        for count in range(1, len(logs) + 1):
+            for nodes in combinations(logs, count):
+                here = set(nodes)
+                for witness in (False, True):
+                    enough = self._quorum(votes, here, witness=witness) and (here & holders or (witness and copied))
+                    if enough and not self._forms(here, witness, logs, candidates):
+                        self._stranded(here, witness, votes, logs)
+
+    def _stranded(self, here: set[NodeId], witness: bool, votes: Configuration, logs: dict[NodeId, _Log]) -> None:
+        who = " and ".join([f"node {node}" for node in sorted(here)] + ["the witness"] * witness)
+        known = "; ".join(f"node {node}: {logs[node].quorums[-1][1]}" for node in sorted(here))
+        raise self._broken(
+            f"if only {who} lived from now on, they could not form a cluster, though they have a majority of the votes "
+            f"last committed, {votes}, and the newest entry; votes in their logs: {known}"
+        )
+
+    def _on_witness(self, logs: dict[NodeId, _Log]) -> Quorums | None:
+        """The votes that count by the log on the witness, read from a node that has the newest entry of it."""
+        term, index = self._witness.last
+        source = next((log for log in logs.values() if log.has(term, index)), None)
+        if source is None:
+            return None
+        return next((quorums for at, quorums in reversed(source.quorums) if at <= index), None)
+
+    def _committed(self, logs: dict[NodeId, _Log], known: tuple[int, int]) -> tuple[int, int]:
+        """The newest entry that a quorum has, even if nobody knows that yet: it may just have reached the last disk."""
+        newest = max(logs.values(), key=lambda log: log.last, default=None)
+        if newest is None:
+            return known
+        for index in range(newest.last[1], known[1], -1):
+            term = newest.term_at(index)
+            have = {node for node, log in logs.items() if log.has(term, index)}
+            witness = self._witness.held(index, term)
+            if any(self._quorum(votes, have, witness=witness) for votes in newest.quorums[-1][1]):
+                return term, index
+        return known
+
+    def _last_committed(self, logs: dict[NodeId, _Log], newest: _Log, until: int) -> Configuration:
+        """The newest votes of which a majority has them on disk."""
+        for at, quorums in reversed(newest.quorums):
+            if at > until:
+                continue
+            term = newest.term_at(at)
+            have = {node for node, log in logs.items() if log.has(term, at)}
+            concluded = len(quorums) == 1  # that stands, also when a disk which had it is lost afterwards
+            if concluded or self._quorum(quorums[0], have, witness=self._witness.held(at, term)):
+                return quorums[0]
+        return newest.quorums[0][1][0]
+
+    def _forms(
+        self,
+        here: set[NodeId],
+        witness: bool,
+        logs: dict[NodeId, _Log],
+        candidates: list[tuple[tuple[int, int], Quorums, NodeId]],
+    ) -> bool:
+        """Whether one of them can win: with its own log, or with the one that it finds on the witness."""
+        for last, quorums, node in candidates:
+            if node not in here and not (witness and node == THE_WITNESS):
+                continue
+            voting = {other for other in here if logs[other].last <= last}
+            helped = witness and self._witness.last <= last
+            if any(self._quorum(votes, voting, witness=helped) for votes in quorums):
+                return True
+        return False
+
+    def _quorum(self, votes: Configuration, nodes: set[NodeId], *, witness: bool) -> bool:
+        machines = self._world.machines
+        cast = sum(1 for v in votes.voters if v.node in nodes and machines[v.node].saved.store == v.store)
+        return cast + (votes.witness and witness) >= votes.quorum

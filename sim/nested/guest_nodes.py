@@ -12,7 +12,7 @@ from typing import Any, Final
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NOBODY, US_PER_MS, Generation, NodeId, PathName
 from model.storage.scsi import FullStatus, Nexus, Registration, Result
-from node.core.database.initial_state import founded
+from node.core.database.database import founded
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
 from node.core.interface.effects import saved_after

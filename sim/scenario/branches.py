@@ -19,8 +19,7 @@ from sim.faults.injector import NoSuchTarget
 from sim.faults.schedule import ScheduledFault
 from sim.world.watcher import Broken
 
-from .cluster import OneCluster
-from .nested import TwoClusters
+from .cluster import OneCluster, TwoClusters
 
 APART_S: Final = 20
 """Between two faults that bring a lab to where it is, times time_scale: each is noticed, and votes have changed."""

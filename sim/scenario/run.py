@@ -16,8 +16,7 @@ from sim.faults.injector import NoSuchTarget
 from sim.faults.schedule import ScheduledFault
 from sim.world.watcher import Broken
 
-from .cluster import OneCluster
-from .nested import TwoClusters
+from .cluster import OneCluster, TwoClusters
 
 LOOK_EVERY_US = US_PER_S // 4
 

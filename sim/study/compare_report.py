@@ -1,6 +1,6 @@
 """Shows the comparison as tables, as JSON and as a picture: each fault on each topology, and downtime over years.
 
-Adds words, columns and colours only. Every figure comes from the cells that were played, and from the years. `plot`
+Adds words, columns and colours only. Every figure comes from the cells that were played, and from the years. `report`
 loads the drawing library.
 """
 
@@ -12,8 +12,7 @@ from typing import Any, Final
 
 from .compare import ON_DISK, Cell, Topology, Trouble
 from .compare_years import OF_HOSTS, SHORT_S, Cells, Outlook
-from .plot import picture, stacked
-from .report import figure, nines_in_words, table
+from .report import figure, nines_in_words, picture, stacked, table
 from .study import REPLICATIONS, nines
 from .study_file import Question
 

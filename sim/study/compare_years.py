@@ -19,8 +19,8 @@ from typing import Any, Final
 from .compare import Cell, Topology, Trouble
 from .study import MINUTES_A_YEAR, REPLICATIONS, Interval
 from .study_file import Question, Rate
-from .tally import YEAR_S
 from .worker_pool import spread
+from .years import YEAR_S
 
 OF_HOSTS: Final = frozenset({Trouble.HOST_KILLED, Trouble.HOST_FROZEN, Trouble.PATH_LOST})
 OF_ALL: Final = frozenset({Trouble.ARRAY_KILLED, Trouble.VIRUS})

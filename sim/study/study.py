@@ -14,9 +14,8 @@ from typing import Final
 
 from .measure import Samples, Situation, measure, situations
 from .study_file import Study, Topology
-from .tally import BINS_S, CAUSES, YEAR_S, Tally
 from .worker_pool import spread
-from .years import Years
+from .years import BINS_S, CAUSES, YEAR_S, Tally, Years
 
 REPLICATIONS: Final = 40
 STUDENT_39: Final = 2.0227

@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId, PathName
 from model.storage.scsi import UNKNOWN, Command, Nexus, Result
-from san.core import effects as ef
-from san.core import events as ae
+from san.core import interface as array_io
 from san.core.array import Array
 
 if TYPE_CHECKING:
@@ -36,9 +35,9 @@ class SimArray:
     def __init__(self, world: World) -> None:
         self._world = world
         self.alive = False
-        self.images: dict[LunId, ef.LunImage] = {}
+        self.images: dict[LunId, array_io.LunImage] = {}
         self.media: dict[LunId, mmap] = {}
-        self.core = Array(ef.ArrayImage(), ptpl=world.definition.aptpl)
+        self.core = Array(array_io.ArrayImage(), ptpl=world.definition.aptpl)
         self.links: dict[int, Link] = {}
         self.slow_us = 0
         self.crash_in: int | None = None
@@ -46,14 +45,14 @@ class SimArray:
         self._cache: dict[tuple[LunId, int], bytes] = {}
         """What blocks held before writes that nobody has asked to be flushed: power loss may bring it back."""
         self._performs: dict[type, Callable[[Any], None]] = {
-            ef.Respond: self._respond,
-            ef.JournalEntry: world.watcher.journal,
-            ef.WriteBlocks: self._write,
-            ef.ReadBlocks: self._read,
-            ef.FlushBlocks: self._flush,
-            ef.SaveImage: self._save,
-            ef.AllocateBlocks: self._allocate,
-            ef.EndSession: self._end,
+            array_io.Respond: self._respond,
+            array_io.JournalEntry: world.watcher.journal,
+            array_io.WriteBlocks: self._write,
+            array_io.ReadBlocks: self._read,
+            array_io.FlushBlocks: self._flush,
+            array_io.SaveImage: self._save,
+            array_io.AllocateBlocks: self._allocate,
+            array_io.EndSession: self._end,
         }
 
     def start(self) -> None:
@@ -67,9 +66,9 @@ class SimArray:
         if definition.witness_lun is not None:
             luns.append((definition.witness_lun, self._world.witness_blocks))
         for lun, blocks in luns:
-            self.feed(ae.CreateLun(0, lun, blocks))
+            self.feed(array_io.CreateLun(0, lun, blocks))
             for node in definition.nodes:
-                self.feed(ae.Unmask(0, lun, initiator_name(node.name)))
+                self.feed(array_io.Unmask(0, lun, initiator_name(node.name)))
 
     def kill(self) -> None:
         """SIGKILL: sessions and everything in memory are gone; written blocks are not, nor registrations with APTPL."""
@@ -93,7 +92,7 @@ class SimArray:
         if self.alive:
             return
         self.alive = True
-        image = ef.ArrayImage(tuple(self.images[lun] for lun in sorted(self.images)))
+        image = array_io.ArrayImage(tuple(self.images[lun] for lun in sorted(self.images)))
         self.core = Array(image, ptpl=self._world.definition.aptpl)
         self._world.watcher.powered_on()
 
@@ -103,28 +102,28 @@ class SimArray:
             return None
         self._sessions += 1
         self.links[self._sessions] = link
-        self.feed(ae.Login(nexus, self._sessions))
+        self.feed(array_io.Login(nexus, self._sessions))
         return self._sessions
 
     def logout(self, session: int) -> None:
         if self.links.pop(session, None) is not None and self.alive:
-            self.feed(ae.Logout(session))
+            self.feed(array_io.Logout(session))
 
     def receive(self, session: int, commands: Batch) -> None:
         """Commands arrive on a session."""
         for tag, lun, command in commands:
             if not self.alive:
                 return
-            self.feed(ae.CommandReceived(session, tag, lun, command))
+            self.feed(array_io.CommandReceived(session, tag, lun, command))
 
-    def feed(self, event: ae.Event) -> None:
+    def feed(self, event: array_io.Event) -> None:
         for effect in self.core.handle(self._world.now, event):
             if not self.alive:
                 return
             if self.crash_in is not None:
                 self.crash_in -= 1
                 if self.crash_in <= 0:
-                    if isinstance(effect, ef.WriteBlocks):
+                    if isinstance(effect, array_io.WriteBlocks):
                         self._tear(effect)
                     self.kill()
                     return
@@ -132,12 +131,12 @@ class SimArray:
             if perform is not None:  # the other effects answer an administrator, whom the simulator does not have
                 perform(effect)
 
-    def _respond(self, effect: ef.Respond) -> None:
+    def _respond(self, effect: array_io.Respond) -> None:
         link = self.links.get(effect.session)
         if link is not None:
             link.answer_leaves(effect.tag, effect.result)
 
-    def _write(self, effect: ef.WriteBlocks) -> None:
+    def _write(self, effect: array_io.WriteBlocks) -> None:
         at = effect.lba * BLOCK_BYTES
         medium = self.media[effect.lun]
         self._world.watcher.written(effect.lun, effect.lba, effect.data, medium)
@@ -145,14 +144,14 @@ class SimArray:
             self._remember(effect, medium)
         medium[at : at + len(effect.data)] = effect.data
 
-    def _tear(self, effect: ef.WriteBlocks) -> None:
+    def _tear(self, effect: array_io.WriteBlocks) -> None:
         """The crash comes in the middle of a write: some of its first blocks are on the medium."""
         blocks = len(effect.data) // BLOCK_BYTES
         done = self._world.random.randrange(blocks + 1)
         if done:
-            self._write(ef.WriteBlocks(effect.lun, effect.lba, effect.data[: done * BLOCK_BYTES], effect.durable))
+            self._write(array_io.WriteBlocks(effect.lun, effect.lba, effect.data[: done * BLOCK_BYTES], effect.durable))
 
-    def _remember(self, effect: ef.WriteBlocks, medium: mmap) -> None:
+    def _remember(self, effect: array_io.WriteBlocks, medium: mmap) -> None:
         for block in range(effect.lba, effect.lba + len(effect.data) // BLOCK_BYTES):
             if effect.durable:
                 self._cache.pop((effect.lun, block), None)
@@ -160,22 +159,22 @@ class SimArray:
                 before = bytes(medium[block * BLOCK_BYTES : (block + 1) * BLOCK_BYTES])
                 self._cache.setdefault((effect.lun, block), before)
 
-    def _flush(self, effect: ef.FlushBlocks) -> None:
+    def _flush(self, effect: array_io.FlushBlocks) -> None:
         for key in [key for key in self._cache if key[0] == effect.lun]:
             del self._cache[key]
 
-    def _read(self, effect: ef.ReadBlocks) -> None:
+    def _read(self, effect: array_io.ReadBlocks) -> None:
         at = effect.lba * BLOCK_BYTES
         data = bytes(self.media[effect.lun][at : at + effect.blocks * BLOCK_BYTES])
-        self.feed(ae.BlocksRead(effect.token, data))
+        self.feed(array_io.BlocksRead(effect.token, data))
 
-    def _allocate(self, effect: ef.AllocateBlocks) -> None:
+    def _allocate(self, effect: array_io.AllocateBlocks) -> None:
         self.media[effect.lun] = mmap(-1, effect.blocks * BLOCK_BYTES)  # zeros, and no memory until written
 
-    def _end(self, effect: ef.EndSession) -> None:
+    def _end(self, effect: array_io.EndSession) -> None:
         self.links.pop(effect.session, None)
 
-    def _save(self, effect: ef.SaveImage) -> None:
+    def _save(self, effect: array_io.SaveImage) -> None:
         if effect.image is None:
             self.images.pop(effect.lun, None)
         else:

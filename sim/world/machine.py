@@ -13,7 +13,7 @@ from model.cluster.properties import Timing
 from model.cluster.vocabulary import Incarnation, Instant, NodeId, PathName, StoreId
 from model.history.facts import Fact
 from model.storage.scsi import Result
-from node.core.database.initial_state import wiped
+from node.core.database.database import wiped
 from node.core.guest import interface as gio
 from node.core.interface import effects as ef
 from node.core.interface import events as ev

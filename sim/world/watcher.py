@@ -14,7 +14,7 @@ from model.history.facts import Fact
 from node.core.interface.effects import CallResource, Save, Send, StartVm
 from node.core.node import NodeCore
 from node.core.raft.log import Quorums
-from san.core.effects import JournalEntry
+from san.core.interface import JournalEntry
 
 if TYPE_CHECKING:
     from .machine import Machine

@@ -14,7 +14,7 @@ from typing import Any
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S, Instant, NodeId
 from model.history.facts import Fact
-from node.core.database.initial_state import founded
+from node.core.database.database import founded
 
 from .array import SimArray
 from .clients import Clients

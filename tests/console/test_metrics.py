@@ -12,8 +12,8 @@ from typing import Final
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from console.metrics.properties import of_cluster
-from console.metrics.tally import PHASES, Tally
+from console.metrics.emulator import PHASES, Tally
+from console.metrics.product import of_cluster
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import LunId, NodeId

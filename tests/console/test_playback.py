@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from console.feed.histories import recorded
 from console.feed.playback import Reel
+from console.feed.recordings import recorded
 from console.feed.scene import Scene
 from model.cluster.vocabulary import US_PER_S
 from orchestrator.observe.inventory import word

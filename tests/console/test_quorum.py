@@ -8,8 +8,7 @@ import pytest
 
 from model.cluster.vocabulary import NodeId
 from sim.faults.labs import Plan
-from sim.study.situation import Setup, Situation, parsed, replayed
-from sim.study.situation_table import MOST_NODES, table
+from sim.study.situation import MOST_NODES, Setup, Situation, parsed, replayed, table
 from tests.sim.lab import running, wait
 
 NOTICED_S = 40

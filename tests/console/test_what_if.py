@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from console.feed import what_if
-from console.feed.histories import History
+from console.feed.recordings import History
 from console.feed.scene import Scene
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import defaults

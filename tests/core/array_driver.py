@@ -15,18 +15,25 @@ from model.storage.scsi import (
     TestUnitReady,
 )
 from san.core.array import Array
-from san.core.effects import (
+from san.core.interface import (
     AdminAnswer,
     AdminError,
+    AdminEvent,
     AllocateBlocks,
     ArrayImage,
+    BlocksMapped,
+    BlocksRead,
+    CommandReceived,
     DiscardBlocks,
     Effect,
     EndSession,
+    Event,
     FillBlocks,
     FlushBlocks,
     JournalEntry,
+    Login,
     LoginAnswer,
+    Logout,
     LunImage,
     MapBlocks,
     ReadBlocks,
@@ -34,7 +41,6 @@ from san.core.effects import (
     SaveImage,
     WriteBlocks,
 )
-from san.core.events import AdminEvent, BlocksMapped, BlocksRead, CommandReceived, Event, Login, Logout
 
 LUN = LunId(2)
 BLOCKS = 64

@@ -26,21 +26,27 @@ from model.storage.scsi import (
 from model.storage.scsi import TestUnitReady as UnitReady
 from san.core import sense
 from san.core.command_checks import MAX_LUN_BLOCKS, MAX_NEXUSES
-from san.core.effects import (
+from san.core.interface import (
     AdminError,
     AllocateBlocks,
+    CreateLun,
+    DeleteLun,
     DiscardBlocks,
     Effect,
     EndSession,
     FlushBlocks,
     JournalEntry,
+    Login,
     LoginAnswer,
     LoginError,
+    Logout,
+    Mask,
+    ResizeLun,
     Respond,
     SaveImage,
+    Unmask,
     WriteBlocks,
 )
-from san.core.events import CreateLun, DeleteLun, Login, Logout, Mask, ResizeLun, Unmask
 from tests.core.array_driver import BLOCKS, LUN, A, B, Bench, nexus
 
 ONE = b"1" * BLOCK_BYTES

@@ -11,8 +11,20 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from model.cluster.dependencies import All, Any, BadExpression, Expression, Needs, circle, holds, names, parse, written
-from model.cluster.resources import ResourceDefinition, complaints
+from model.cluster.resources import (
+    All,
+    Any,
+    BadExpression,
+    Expression,
+    Needs,
+    ResourceDefinition,
+    circle,
+    complaints,
+    holds,
+    names,
+    parse,
+    written,
+)
 from model.cluster.vocabulary import LunId
 
 CALM = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])

@@ -25,8 +25,7 @@ from model.cluster.force_epochs import (
 from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import MAX_NODES, NOBODY, Generation, GroupState, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import Fact, FactKind
-from node.core.database.database import Database
-from node.core.database.initial_state import founded, wiped
+from node.core.database.database import Database, founded, wiped
 from node.core.interface.commands import AssignGroup, EndForced, ForceQuorum, NodeUp, Noop
 from node.core.interface.effects import RestartService, Save
 from node.core.interface.messages import AppendEntries, AppendReply, Entry, Heard, InstallSnapshot, PreVote, VoteReply

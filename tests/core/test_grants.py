@@ -26,9 +26,8 @@ from model.storage.scsi import (
 )
 from model.storage.scsi import TestUnitReady as UnitReady
 from san.core.array import Array
-from san.core.effects import ArrayImage
-from san.core.events import DeleteLun, Mask, ResetUnit, ResizeLun, Unmask
-from san.core.io_permits import IoPermit
+from san.core.interface import ArrayImage, DeleteLun, Mask, ResetUnit, ResizeLun, Unmask
+from san.core.medium import IoPermit
 from tests.core.array_driver import BLOCKS, LUN, A, B, Bench, C
 
 SOMEBODY = (A, B, C)

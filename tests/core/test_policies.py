@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, Priority, RuleKind, complaints
 from model.cluster.vocabulary import LunId, NodeId
-from model.formats.toml_policies import policy_values, read_policy, read_rule, read_set, rule_values, set_values
+from model.formats.toml_groups import policy_values, read_policy, read_rule, read_set, rule_values, set_values
 from node.core.placement.placement import Candidates, Why, blocked, bonds_of, choose, conflict
 from tests.core.strategies import policies
 

@@ -12,10 +12,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from model.cluster.definition import GroupDefinition
-from model.cluster.dependencies import holds
 from model.cluster.policy import RestartAction
 from model.cluster.properties import Timing, defaults
-from model.cluster.resources import Entry, ResourceDefinition, ResourcePolicy, disk_name
+from model.cluster.resources import Entry, ResourceDefinition, ResourcePolicy, disk_name, holds
 from model.cluster.vocabulary import NOBODY, US_PER_S, Generation, GroupState, Instant, LunId, NodeId, ResourceState
 from model.history.facts import FactKind
 from node.core.database.records import Group, fresh

@@ -25,7 +25,7 @@ from model.storage.scsi import (
 )
 from model.storage.scsi import TestUnitReady as UnitReady
 from san.core import sense
-from san.core.effects import SaveImage
+from san.core.interface import SaveImage
 from san.core.reservations import MAX_REGISTRATIONS
 from tests.core.array_driver import LUN, A, B, Bench, C, D, nexus
 

@@ -23,7 +23,7 @@ from model.storage.witness_file import (
 from node.core.interface.effects import Record
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import AskShare, ShareSteps
-from node.core.quorum.file_witness_arbitration import FREE, Owner, Seen, Tag, TagRecord, change, defend, give_up, hold
+from node.core.quorum.file_witness import FREE, Owner, Seen, Tag, TagRecord, change, defend, give_up, hold
 from node.core.quorum.witness import ArbitrationResult
 
 DELAY_US = 6_000_000

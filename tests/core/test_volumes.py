@@ -27,7 +27,7 @@ from node.core.fencing.volume_extents import (
 )
 from node.core.interface.commands import AssignGroup, AssignVolume, ForceQuorum, NodeUp
 from node.core.interface.procedure import Steps
-from node.core.placement.volume_coordinators import coordinators
+from node.core.placement.balancer import coordinators
 from sim.faults.labs import Plan
 from tests.core.array_driver import LUN, Bench, nexus
 from tests.core.scsi_steps import Life, Wire, holder, initiator, key, may_write, once, outbox, registrations, these

@@ -26,7 +26,7 @@ from orchestrator.clients.probe import Probe
 from orchestrator.driver.compose import Compose, remove
 from orchestrator.driver.state import Life
 from orchestrator.errors import Exit
-from orchestrator.observe import accounts
+from orchestrator.observe import causes
 from orchestrator.observe.array_status import accepted, executed, writes
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -81,7 +81,7 @@ class Lab:
         """
         _, _, newest = await self.owner()
         for each in range(generation + 1, newest + 1):
-            account = (await accounts.why(self.observer, "D1", each)).account
+            account = (await causes.why(self.observer, "D1", each)).account
             reasons = [step.fact.reason for step in account.steps]
             assert any(reason.startswith("nothing heard on any route") for reason in reasons), reasons
 
@@ -326,7 +326,7 @@ async def test_a_newcomer_kills_a_host_with_the_mouse_and_reads_why(lab: Lab) ->
         await expect(page.get_by_text(f"{name} killed")).to_be_visible(timeout=SOON_MS)
         await lab.moved(generation)
         await page.get_by_role("button", name=re.compile("D1 Online")).click()
-        account = (await accounts.why(lab.observer, "D1")).account
+        account = (await causes.why(lab.observer, "D1")).account
         assert account.generation > generation
         why = re.compile(rf"^D1 \(generation {account.generation}\) .*{re.escape(account.reason)}")
         await expect(page.get_by_text(why)).to_be_visible(timeout=SOON_MS)

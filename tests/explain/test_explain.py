@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from orchestrator.errors import Failure
-from orchestrator.explain import page, story
+from orchestrator.explain import story
 from orchestrator.explain.causes import find, quorum
 from orchestrator.explain.logs.case import Case, read, read_lines
 from orchestrator.explain.together import Incident, incidents
@@ -209,7 +209,7 @@ def test_a_file_that_is_no_log_is_refused(tmp_path: Path) -> None:
 def test_a_page_holds_what_a_log_says_and_nothing_runs_in_it() -> None:
     """Names in a log are text, whatever they look like."""
     line = "00000b1c.00000a00::2024/05/21-17:26:53.200 WARN  [NETWORK] Lost connection to node <i>HV</i>"
-    shown = page.render([incident(read_lines("x.log", [line])), incident(case("owner-dies-disks-taken"))])
+    shown = story.render([incident(read_lines("x.log", [line])), incident(case("owner-dies-disks-taken"))])
     assert "&lt;i&gt;HV&lt;/i&gt;" in shown
     assert "<i>" not in shown
     assert "HV-12 vanished without a word" in shown

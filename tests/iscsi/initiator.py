@@ -10,14 +10,13 @@ from model.storage.scsi import DeviceCommand, Nexus, Result
 from runtime.iscsi import keys
 from runtime.iscsi.chap import Secrets
 from runtime.iscsi.pdu import Framer, Opcode, Pdu
-from san.core.effects import EndSession, LoginAnswer, Respond
-from san.core.events import CommandReceived, Login, ResetUnit
-from san.core.io_permits import IoPermit
+from san.core.interface import CommandReceived, EndSession, Login, LoginAnswer, ResetUnit, Respond
+from san.core.medium import IoPermit
 from san.iscsi.connection import Connection
 from san.iscsi.interface import LoginStatus, Opened
 from san.scsi.device_server import DeviceServer
+from san.scsi.operations import port_of
 from san.scsi.parameter_data import MAX_TRANSFER
-from san.scsi.persistent_reserve_out import port_of
 from tests.core.array_driver import LUN, Bench
 
 TARGET = "iqn.2026-01.lab.hvcluster:array"

@@ -11,8 +11,7 @@ import pytest
 
 from model.cluster.vocabulary import LunId
 from model.storage.scsi import DeviceCommand, Nexus, ReservationType, ReserveOut, Result, Status
-from san.core.effects import Respond
-from san.core.events import CommandReceived
+from san.core.interface import CommandReceived, Respond
 from san.scsi.device_server import DeviceServer
 from san.scsi.operations import ALL
 from tests.core.array_driver import LUN, A, B, Bench, C

@@ -9,7 +9,7 @@ import pytest
 from model.cluster.vocabulary import LunId
 from model.storage.scsi import PersistentReserveOut, ReservationType, ReserveOut
 from model.storage.scsi import Write as WriteCommand
-from san.core.events import CreateLun, Unmask
+from san.core.interface import CreateLun, Unmask
 from tests.core.array_driver import LUN, A
 from tests.iscsi.initiator import NAME, Wire, sense_of, status_of
 

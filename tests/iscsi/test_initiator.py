@@ -38,8 +38,7 @@ from runtime.iscsi.isid import can_spell, isid_of, path_of, path_of_port, port_n
 from runtime.iscsi.pdu import NO_TAG, Framer, Opcode, Pdu
 from san.iscsi import connection as target_side
 from san.iscsi.fast_path import WINDOW
-from san.scsi.operations import SENDS, Operation, find
-from san.scsi.persistent_reserve_out import port_of
+from san.scsi.operations import SENDS, Operation, find, port_of
 from tests.core.array_driver import BLOCKS, LUN
 from tests.iscsi.initiator import NAME, TARGET, Host, padded
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, PathName
 from model.storage.scsi import Nexus, PersistentReserveOut, Read, ReserveOut, Write
 from model.storage.scsi import TestUnitReady as UnitReady
-from san.core.events import CreateLun, DeleteLun, Unmask
+from san.core.interface import CreateLun, DeleteLun, Unmask
 from san.target.backing_store import Media
 from san.target.command_journal import Journal
 from san.target.counters import BUCKETS, Tallies

@@ -40,9 +40,9 @@ from node.core.leader.groups import REPORTED, GroupPlanner
 from node.core.leader.planner import Planner
 from node.core.owner.groups import RETRY_TIMER, Groups, Phase, Run
 from node.core.quorum.lease import Quorum
-from san.core import effects
+from san.core import interface
 from san.core.array import Array
-from san.core.events import Login, Logout
+from san.core.interface import Login, Logout
 from san.core.logical_unit import LogicalUnit
 from san.core.reservations import Access, Outcome, Reservations
 from tests.mutants.patching import Patch, breaks
@@ -298,9 +298,9 @@ def a_vm_begins_its_journal_anew(patch: Patch) -> None:
 def the_array_forgets_reservations(patch: Patch) -> None:
     """An array that restarts has forgotten every registration."""
 
-    def save(self: LogicalUnit) -> effects.SaveImage:
-        image = effects.LunImage(self.id, self.blocks, tuple(sorted(self.initiators)))
-        return effects.SaveImage(self.id, image)
+    def save(self: LogicalUnit) -> interface.SaveImage:
+        image = interface.LunImage(self.id, self.blocks, tuple(sorted(self.initiators)))
+        return interface.SaveImage(self.id, image)
 
     patch.set(LogicalUnit, "save", save)
 
@@ -333,14 +333,14 @@ def an_older_session_lives_on(patch: Patch) -> None:
     """The array executes commands of a session although its nexus has logged in again."""
     real_login, real_logout = Array._login, Array._logout
 
-    def login(self: Array, event: Login) -> Sequence[effects.Effect]:
+    def login(self: Array, event: Login) -> Sequence[interface.Effect]:
         older = self._by_nexus.get(event.nexus)
         done = real_login(self, event)
         if older is not None:
             self._sessions[older.number] = older
-        return tuple(effect for effect in done if not isinstance(effect, effects.EndSession))
+        return tuple(effect for effect in done if not isinstance(effect, interface.EndSession))
 
-    def logout(self: Array, event: Logout) -> Sequence[effects.Effect]:
+    def logout(self: Array, event: Logout) -> Sequence[interface.Effect]:
         session = self._sessions.get(event.session)
         if session is not None and self._by_nexus.get(session.nexus) is not session:
             del self._sessions[event.session]

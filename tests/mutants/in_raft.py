@@ -17,13 +17,13 @@ from node.core.interface.outbox import Outbox
 from node.core.interface.saved_state import Snapshot
 from node.core.leader import planner
 from node.core.membership.heartbeats import NEVER
+from node.core.node import NodeCore
 from node.core.parts import Parts
 from node.core.quorum.lease import Quorum
 from node.core.raft.election import Election
 from node.core.raft.log import Log
 from node.core.raft.replication import Replication
 from node.core.raft.state import RaftState, Role
-from node.core.ready_loop import Consequences
 from tests.mutants.patching import Patch, breaks
 
 # votes
@@ -152,16 +152,16 @@ def older_terms_are_committed_by_counting(patch: Patch) -> None:
 @breaks("only what is committed is applied")
 def applied_before_it_is_committed(patch: Patch) -> None:
     """A node applies whatever is in its log."""
-    real = Consequences._follow_database
+    real = NodeCore._follow_database
 
-    def follow_database(self: Consequences, now: Instant) -> None:
+    def follow_database(self: NodeCore, now: Instant) -> None:
         committed = self.state.commit
         self.state.commit = max(committed, self.state.log.last_index)
         self.replica.apply(self.state)
         self.state.commit = committed
         real(self, now)
 
-    patch.set(Consequences, "_follow_database", follow_database)
+    patch.set(NodeCore, "_follow_database", follow_database)
 
 
 @breaks("a follower obeys the leader of the newest term alone")
@@ -335,7 +335,7 @@ def one_voter_goes_and_another_comes(patch: Patch) -> None:
 def votes_change_before_the_last_change_is_committed(patch: Patch) -> None:
     """The leader plans while its last plan is not committed."""
 
-    def lead(self: Consequences, now: Instant) -> None:
+    def lead(self: NodeCore, now: Instant) -> None:
         state, replica = self.state, self.replica
         while True:
             if state.commit < state.log.last_index:
@@ -356,7 +356,7 @@ def votes_change_before_the_last_change_is_committed(patch: Patch) -> None:
         replica.left.clear()
         self._leader_sends(now)
 
-    patch.set(Consequences, "_lead", lead)
+    patch.set(NodeCore, "_lead", lead)
 
 
 @breaks("votes change only where the evidence for quorum goes on (decision 0011)")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from model.cluster.dependencies import Expression, names
+from model.cluster.resources import Expression, names
 from model.cluster.vocabulary import GroupState, Instant
 from node.core.database.records import Group
 from node.core.fencing.disk_online import DiskOutcome

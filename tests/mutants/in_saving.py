@@ -10,7 +10,6 @@ from model.storage.journal import Found, Kind, Tail, TailSearch, decode
 from model.storage.scsi import Payload
 from node.core.guest.guest import Guest, GuestState
 from node.core.guest.interface import GuestEffect
-from node.core.guest.power_off import GuestPower
 from tests.mutants.patching import Mutant, Patch, breaks
 
 
@@ -37,13 +36,13 @@ def a_saved_state_is_resumed_twice(patch: Patch) -> None:
 def a_stale_saved_state_is_resumed(patch: Patch) -> None:
     """A host that has saved a VM once goes on from that memory whenever it gets the VM again."""
     saved: set[bytes] = set()
-    real = GuestPower._seal
+    real = Guest._seal
 
-    def seal(self: GuestPower, now: Instant, out: list[GuestEffect]) -> None:
+    def seal(self: Guest, now: Instant, out: list[GuestEffect]) -> None:
         saved.add(self._tail.vm)
         real(self, now, out)
 
-    patch.set(GuestPower, "_seal", seal)
+    patch.set(Guest, "_seal", seal)
     patch.set(Guest, "_restores", lambda self: self._tail.vm in saved)
 
 

@@ -12,9 +12,8 @@ from model.storage import witness_file as model_share
 from model.storage.witness_file import ReadFile, ShareAnswer, ShareOutcome, ShareRequest, StoredFile, WriteFile
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import AskShare, ShareSteps
-from node.core.quorum import file_witness_arbitration
-from node.core.quorum.file_witness import TagWitness
-from node.core.quorum.file_witness_arbitration import Owner, Seen, Tag, TagRecord, look
+from node.core.quorum import file_witness
+from node.core.quorum.file_witness import Owner, Seen, Tag, TagRecord, TagWitness, look
 from node.core.quorum.witness import ArbitrationResult, HoldState
 from sim.world import witness_file as sim_share
 from tests.mutants.patching import Patch, breaks
@@ -42,7 +41,7 @@ def the_tag_is_not_looked_at(patch: Patch) -> None:
 @breaks("an UNKNOWN is never taken for DONE")
 def an_unknown_write_to_the_file_is_taken_for_done(patch: Patch) -> None:
     """A vote or a tag that had no answer counts as written."""
-    real = file_witness_arbitration.change
+    real = file_witness.change
 
     def change(
         out: Outbox, seen: Seen, to: Callable[[TagRecord], TagRecord | None]
@@ -56,20 +55,20 @@ def an_unknown_write_to_the_file_is_taken_for_done(patch: Patch) -> None:
         found = yield from look()
         return found if isinstance(found, ArbitrationResult) else (yield from real(out, found, to))
 
-    patch.set(file_witness_arbitration, "change", change)
+    patch.set(file_witness, "change", change)
 
 
 @breaks("a challenger gives the owner time to defend")
 def a_challenger_of_the_file_does_not_wait(patch: Patch) -> None:
     """A challenger takes the file as soon as its name stands in it."""
-    real = file_witness_arbitration.hold
+    real = file_witness.hold
 
     def hold(
         out: Outbox, me: Owner, _: int, may_form: Callable[[Tag], bool], needed: Callable[[], bool]
     ) -> ShareSteps[tuple[ArbitrationResult, Seen | None, Instant]]:
         return real(out, me, 1, may_form, needed)
 
-    patch.set(file_witness_arbitration, "hold", hold)
+    patch.set(file_witness, "hold", hold)
 
 
 @breaks("the file is written only over the version that was read")
@@ -96,7 +95,7 @@ def the_file_votes_again(patch: Patch) -> None:
         record = real(data)
         return record and record.voted(min(record.term, record.tag_term), record.vote)
 
-    patch.set(file_witness_arbitration, "TagRecord", type("Forgetful", (TagRecord,), {"decode": staticmethod(decode)}))
+    patch.set(file_witness, "TagRecord", type("Forgetful", (TagRecord,), {"decode": staticmethod(decode)}))
 
 
 TAG_WITNESS = (

@@ -14,14 +14,13 @@ from model.storage.scsi import Status
 from node.core.fencing.reservation import look
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps, Wait
-from node.core.quorum import disk_witness_arbitration
-from node.core.quorum.disk_witness import DiskWitness
-from node.core.quorum.disk_witness_arbitration import Content
+from node.core.node import NodeCore
+from node.core.quorum import disk_witness
+from node.core.quorum.disk_witness import Content, DiskWitness
 from node.core.quorum.disk_witness_layout import blocks_of, new_image
 from node.core.quorum.witness import ArbitrationResult, HoldState
 from node.core.raft.election import Election
 from node.core.raft.state import Role
-from node.core.ready_loop import Consequences
 from tests.mutants.patching import Patch, breaks
 
 
@@ -97,14 +96,14 @@ def the_witness_vote_counts_before_it_is_written(patch: Patch) -> None:
 @breaks("a challenger gives the owner time to defend")
 def a_challenger_does_not_wait(patch: Patch) -> None:
     """A challenger preempts the owner of the witness at once."""
-    real = disk_witness_arbitration.hold
+    real = disk_witness.hold
 
     def hold(
         out: Outbox, paths: Paths, lun: LunId, key: ReservationKey, _: int, needed: Callable[[], bool]
     ) -> Steps[tuple[ArbitrationResult, tuple[PathName, ...]]]:
         return real(out, paths, lun, key, 1, needed)
 
-    patch.set(disk_witness_arbitration, "hold", hold)
+    patch.set(disk_witness, "hold", hold)
 
 
 @breaks("the owner of the witness removes every challenger")
@@ -120,7 +119,7 @@ def the_owner_does_not_defend(patch: Patch) -> None:
             return ArbitrationResult.NO_PATH, asked
         return (ArbitrationResult.YES if what.holder == key.encode() else ArbitrationResult.NO), asked
 
-    patch.set(disk_witness_arbitration, "defend", defend)
+    patch.set(disk_witness, "defend", defend)
 
 
 @breaks("the witness counts only as long as the array has answered that it is ours")
@@ -178,13 +177,13 @@ def the_witness_copy_counts_before_it_is_written(patch: Patch) -> None:
 @breaks("an UNKNOWN is never taken for GOOD")
 def an_unknown_write_to_the_witness_is_taken_for_good(patch: Patch) -> None:
     """A write to the witness that had no answer counts as written."""
-    real = disk_witness_arbitration.write
+    real = disk_witness.write
 
     def write(paths: Paths, lun: LunId, lba: int, data: bytes) -> Steps[Status]:
         status = yield from real(paths, lun, lba, data)
         return Status.GOOD if status is Status.UNKNOWN else status
 
-    patch.set(disk_witness_arbitration, "write", write)
+    patch.set(disk_witness, "write", write)
 
 
 @breaks("the header of the witness points to a whole image")
@@ -203,9 +202,9 @@ def the_header_is_written_before_the_image(patch: Patch) -> None:
         term, last = state.term, state.log.last_index
 
         def steps() -> Steps[Status]:
-            status = yield from disk_witness_arbitration.write(self._paths, self._lun, 0, header.encode())
+            status = yield from disk_witness.write(self._paths, self._lun, 0, header.encode())
             if status is Status.GOOD:
-                status = yield from disk_witness_arbitration.write(self._paths, self._lun, image.lba, image.data)
+                status = yield from disk_witness.write(self._paths, self._lun, image.lba, image.data)
             return status
 
         def done(at: Instant, status: Status) -> None:
@@ -222,7 +221,7 @@ def the_header_is_written_before_the_image(patch: Patch) -> None:
 @breaks("whoever follows a leader gives the witness back")
 def a_follower_keeps_the_witness(patch: Patch) -> None:
     """A node that won the witness defends it, although somebody else leads."""
-    patch.set(Consequences, "_give_back_witness", lambda *_: None)
+    patch.set(NodeCore, "_give_back_witness", lambda *_: None)
 
 
 WITNESS = (

@@ -11,9 +11,8 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.history.facts import Fact, FactKind
 from orchestrator.lab import lab_file
-from orchestrator.lab.template import render
-from orchestrator.observe.accounts import sentence, told
-from orchestrator.observe.causes import Account, Phase, Trigger, explain
+from orchestrator.lab.lab_file import render
+from orchestrator.observe.causes import Account, Phase, Trigger, explain, sentence, told
 from orchestrator.observe.records import Recorded, named
 from sim.scenario.run import run
 from tests.scenarios.test_in_simulator import SCENARIOS, read

@@ -16,7 +16,7 @@ import pytest
 
 from orchestrator.driver.state import RECORD, marked
 from orchestrator.errors import Exit
-from orchestrator.lab.template import render
+from orchestrator.lab.lab_file import render
 from tests.orchestrator import loaded_hvc
 
 PATIENCE_S = 60.0

@@ -12,9 +12,8 @@ import pytest
 from orchestrator.cli import command_of, helps_of
 from orchestrator.cli.cmdlets.aliases import Call
 from orchestrator.cli.cmdlets.calls import carry_out
-from orchestrator.cli.cmdlets.cmdlets import CMDLETS
+from orchestrator.cli.cmdlets.cmdlets import CMDLETS, NOT_EMULATED
 from orchestrator.cli.cmdlets.help import explained, row
-from orchestrator.cli.cmdlets.not_emulated import NOT_EMULATED
 from orchestrator.cli.cmdlets.parameters import ARGUMENT, IGNORED, REFUSED, SUBJECT, Parameter
 from orchestrator.errors import Exit, Failure
 from tests.orchestrator.product_cmdlets import PRODUCT

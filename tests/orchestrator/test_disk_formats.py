@@ -15,8 +15,8 @@ import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.storage import vhd
-from orchestrator.disks import formats, vhd_file
-from orchestrator.disks.formats import DIFFERENCING, DYNAMIC, FIXED
+from orchestrator.disks import vhd_file
+from orchestrator.disks.vhd_file import DIFFERENCING, DYNAMIC, FIXED
 from orchestrator.errors import Failure
 from tests.orchestrator.test_vhd_file import MIB, changed, contents, dynamic, qemu_img, scattered
 
@@ -170,11 +170,11 @@ def test_no_damage_makes_the_reader_of_headers_fall_over() -> None:
     heads = (b"vhdxfile", b"KDMV", b"# Disk DescriptorFile", bytes(64) + b"\x7f\x10\xda\xbe", b"QFI\xfb\0\0\0\3")
     whole = vhdx("p.vhdx")
     for head in heads:
-        name = formats.recognised(io.BytesIO(head)).name
+        name = vhd_file.recognised(io.BytesIO(head)).name
         assert name != "raw"
         for _ in range(50):
-            assert formats.recognised(io.BytesIO(head + dice.randbytes(dice.randrange(2_000)))).name == name
+            assert vhd_file.recognised(io.BytesIO(head + dice.randbytes(dice.randrange(2_000)))).name == name
     for _ in range(100):
         at = dice.choice((192 << 10, MIB, MIB + 65536)) + dice.randrange(120)
         damaged = whole[:at] + dice.randbytes(4) + whole[at + 4 :]
-        assert formats.recognised(io.BytesIO(damaged)).name == "VHDX"
+        assert vhd_file.recognised(io.BytesIO(damaged)).name == "VHDX"

@@ -11,7 +11,7 @@ import pytest
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import PathName
 from model.history.invariants import one_writer
-from model.storage.transport import Transport
+from model.storage.scsi import Transport
 from orchestrator.clients.probe import Probe
 from orchestrator.clients.stale_clients import LateWriter
 from orchestrator.demos import lab_files
@@ -23,7 +23,7 @@ from orchestrator.observe.array_status import accepted, conflicts, executed, wri
 from orchestrator.observe.observer import Observer
 from orchestrator.operate import faults
 from runtime.iscsi.isid import isid_of
-from san.scsi.persistent_reserve_out import port_of
+from san.scsi.operations import port_of
 
 FREEZES = 3
 WAIT_S = 30.0

@@ -14,12 +14,11 @@ from hypothesis import strategies as st
 from model.cluster.definition import ClusterDefinition, Extent, TagWitnessKind
 from model.cluster.vocabulary import LunId
 from model.formats import canonical_json
-from model.formats.toml_lines import Lines
-from model.storage.transport import Transport
+from model.formats.diagnostics import Lines
+from model.storage.scsi import Transport
 from orchestrator.lab import lab_file, storage
 from orchestrator.lab.lab import LabPortal, parse_size, size_text, votes_at_start
-from orchestrator.lab.lab_file import LabInvalid
-from orchestrator.lab.template import render
+from orchestrator.lab.lab_file import LabInvalid, render
 
 GOOD = """[cluster]
 name = "C1"

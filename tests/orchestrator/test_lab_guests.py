@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from model.storage.transport import Transport
+from model.storage.scsi import Transport
 from orchestrator.driver import compose
 from orchestrator.errors import Failure
 from orchestrator.lab import guest_clusters, lab_file

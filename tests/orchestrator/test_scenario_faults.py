@@ -12,7 +12,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.scenario.faults import Direction, Fault, FaultWord
 from model.scenario.read_file import parse
-from model.storage.transport import Transport
+from model.storage.scsi import Transport
 from orchestrator.driver.driver import Cut, Driver, How, Member, Quality, Way, Wire
 from orchestrator.driver.state import Life, Role
 from orchestrator.errors import Exit, Failure

@@ -7,7 +7,7 @@ import pytest
 
 from orchestrator.cli import options_of
 from orchestrator.cli.cmdlets.aliases import Call, heard
-from orchestrator.cli.cmdlets.not_emulated import NOT_EMULATED
+from orchestrator.cli.cmdlets.cmdlets import NOT_EMULATED
 from orchestrator.errors import Exit, Failure
 
 

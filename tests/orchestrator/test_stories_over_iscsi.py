@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from model.scenario.read_file import parse
-from model.storage.transport import Transport
+from model.storage.scsi import Transport
 from orchestrator.scenario.run import run
 from tests.conftest import WHOLE
 

@@ -12,8 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestrator.switch.relay import Port
-from orchestrator.switch.routes import Heard, Owner, Routes, split_address
+from orchestrator.switch.relay import Heard, Owner, Port, Routes, split_address
 from runtime.process import loop
 
 

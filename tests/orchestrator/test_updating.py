@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from orchestrator.operate.cluster_aware_updating import order
+from orchestrator.operate.nodes import order
 from tests.orchestrator.test_tables import answer, snapshot
 
 

@@ -20,7 +20,7 @@ from orchestrator.driver.initiator import Session
 from orchestrator.driver.state import Life
 from orchestrator.errors import Failure
 from orchestrator.lab import lab_file
-from orchestrator.lab.template import render
+from orchestrator.lab.lab_file import render
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.validation import configuration, report, run, storage
 from orchestrator.validation.report import (
@@ -35,7 +35,7 @@ from orchestrator.validation.report import (
     skipped,
     warning,
 )
-from orchestrator.validation.scratch_disks import PREFIX, Scratch, is_left_over, scratch
+from orchestrator.validation.storage import PREFIX, Scratch, is_left_over, scratch
 from tests.orchestrator.test_inventory import HEALTHY, look
 from tests.processes.san_process import SanProcess, array
 

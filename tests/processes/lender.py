@@ -13,8 +13,7 @@ import structlog
 
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId, ReservationKey
-from model.storage.scsi import GOOD, PersistentReserveOut, ReserveOut, Write
-from model.storage.transport import Transport
+from model.storage.scsi import GOOD, PersistentReserveOut, ReserveOut, Transport, Write
 from node.array.blocking_session import CannotLogIn, DiskSession
 from node.array.disk_export import DiskRelay
 from node.iscsi.login import Who

@@ -14,9 +14,8 @@ import grpc.aio
 
 from hvcluster.v1 import san_pb2, san_pb2_grpc
 from model.cluster.vocabulary import LunId, PathName
-from model.storage.scsi import Command, Result, Sense, SenseKey, Status
+from model.storage.scsi import Command, Result, Sense, SenseKey, Status, Transport
 from model.storage.scsi import TestUnitReady as UnitReady
-from model.storage.transport import Transport
 from node.array.initiator import Initiator
 from runtime.iscsi.chap import Credentials
 from runtime.process import parent, ports, ready

@@ -21,7 +21,7 @@ import uvloop
 
 from model.cluster.vocabulary import NOBODY, Incarnation, NodeId, StoreId
 from node.core.interface.messages import Heartbeat
-from node.net import codec, peers_by_bus
+from node.net import codec, peers
 from node.net.bus import MqttBus
 from node.net.codec import Membership
 from node.net.wire_faults import PERFECT, Cuts, Direction, Quality, Wire
@@ -155,10 +155,10 @@ async def test_a_heartbeat_for_the_leader_reaches_nobody_else(broker: BrokerProc
 async def test_what_one_peer_is_told_the_others_do_not_hear(broker: BrokerProcess) -> None:
     """Where direct calls fail: the largest payload between two peers goes over a bus."""
     one, two, three = (Node(number, broker.port) for number in (1, 2, 3))
-    payload = os.urandom(peers_by_bus.MAX_PART_BYTES * 3 + 1)
-    receiver = peers_by_bus.Receiver()
+    payload = os.urandom(peers.MAX_PART_BYTES * 3 + 1)
+    receiver = peers.Reassembler()
     async with on_bus(one, two, three):
-        for part in peers_by_bus.Sender(NodeId(1)).parts(payload):
+        for part in peers.Fragmenter(NodeId(1)).parts(payload):
             one.bus.tell(NodeId(2), part)
         await until(lambda: len(two.ear.parts) == 4)
         assert [receiver.take("A", part) for part in two.ear.parts] == [None, None, None, payload]

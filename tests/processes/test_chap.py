@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES
-from model.storage.scsi import GOOD, Write
-from model.storage.transport import Transport
+from model.storage.scsi import GOOD, Transport, Write
 from runtime.iscsi import chap_secrets
 from runtime.iscsi.chap_secrets import BadChapFile
 from tests.processes.san_process import DEADLINE_S, Host, array

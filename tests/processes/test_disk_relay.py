@@ -43,7 +43,7 @@ from node.array.path import Direction
 from node.core.interface.effects import CallResource
 from node.guest.interface import Placement
 from node.iscsi.login import Who
-from node.rhs.resources import Roles
+from node.rhs.monitor import Roles
 from runtime.iscsi.isid import isid_of
 from runtime.process import ports
 from tests.processes.san_process import BLOCKS, DEADLINE_S, LUN, PATH, TARGET, Host, SanProcess, host

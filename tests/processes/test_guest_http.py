@@ -18,7 +18,7 @@ from model.storage.scsi import UNKNOWN, Command, Nexus, PersistentReserveOut, Re
 from node.guest.host import VmHost
 from node.guest.interface import Placement
 from runtime.process import loop
-from san.core.events import CreateLun, Unmask
+from san.core.interface import CreateLun, Unmask
 from tests.core import array_driver
 
 A, B = PathName("A"), PathName("B")

@@ -12,7 +12,7 @@ import pytest
 from model.cluster.vocabulary import Incarnation, NodeId, StoreId
 from node.core.interface.events import ProbeOutcome
 from node.core.interface.messages import Heartbeat, TimeoutNow
-from node.net import codec, peers, peers_by_bus
+from node.net import codec, peers
 from node.net.codec import Delivery, Membership, Rejected
 from node.net.peers import Peers
 from node.net.wire_faults import PERFECT, Cuts, Direction, Quality, Wire
@@ -165,8 +165,8 @@ async def test_a_node_at_the_address_of_another_does_not_keep_its_messages() -> 
 
 async def test_a_payload_comes_out_once_and_whole() -> None:
     """by_bus: copies from the other bus are dropped, and so is what lacks a part."""
-    sender, receiver = peers_by_bus.Sender(NodeId(1)), peers_by_bus.Receiver()
-    long = bytes(peers_by_bus.MAX_PART_BYTES + 1)
+    sender, receiver = peers.Fragmenter(NodeId(1)), peers.Reassembler()
+    long = bytes(peers.MAX_PART_BYTES + 1)
     first, second = sender.parts(long)
     assert [receiver.take("A", first), receiver.take("B", second), receiver.take("B", first)] == [None, None, long]
     assert receiver.take("A", second) is None
@@ -174,7 +174,7 @@ async def test_a_payload_comes_out_once_and_whole() -> None:
     assert receiver.take("A", lost) is None
     (short,) = sender.parts(b"next")
     assert receiver.take("A", short) == b"next"
-    for bad in (b"", short[:5], bytes(len(short)), next(peers_by_bus.Sender(NodeId(1)).parts(b""))[:-1]):
+    for bad in (b"", short[:5], bytes(len(short)), next(peers.Fragmenter(NodeId(1)).parts(b""))[:-1]):
         with pytest.raises(Rejected):
             receiver.take("A", bad)
 

@@ -24,8 +24,7 @@ from node.array.disk_export import DiskRelay
 from node.guest.host import VmHost
 from node.guest.interface import Placement
 from node.guest.program import ProgramFile
-from node.rhs.services.qemu import CannotStart, Hardware, Machine
-from node.rhs.services.virtual_machine import VirtualMachine
+from node.rhs.services.virtual_machine import CannotStart, Hardware, Machine, VirtualMachine
 from node.rhs.types import CannotRun
 from orchestrator.driver.state import start_time
 from tests.processes.boot_image import COUNTER_BLOCK, boot_image
@@ -179,7 +178,7 @@ async def test_a_vm_may_be_a_guest_of_qemus_and_is_one_wherever_it_runs(
 async def test_a_guest_ends_with_the_process_that_started_it(guests: Guests) -> None:
     """Nothing of a host that was killed runs on, and reads or writes a disk that has another owner."""
     code = (
-        "import sys; from node.rhs.services.qemu import Hardware, Machine;"
+        "import sys; from node.rhs.services.virtual_machine import Hardware, Machine;"
         f"print(Machine('guest', Hardware({str(guests.image)!r}, 16)).pid, flush=True); sys.stdin.read()"
     )
     process = await asyncio.create_subprocess_exec(sys.executable, "-c", code, stdin=PIPE, stdout=PIPE)

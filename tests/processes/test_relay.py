@@ -28,10 +28,10 @@ from model.storage.scsi import (
     ReserveOut,
     Result,
     Status,
+    Transport,
     Write,
 )
 from model.storage.scsi import TestUnitReady as UnitReady
-from model.storage.transport import Transport
 from node.array import redirected_io
 from node.array.initiator import Initiator
 from node.array.path import Direction as Lost

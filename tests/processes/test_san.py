@@ -29,13 +29,13 @@ from model.storage.scsi import (
     Result,
     Status,
     SynchronizeCache,
+    Transport,
     Write,
 )
-from model.storage.transport import Transport
 from node.array.path import Direction
 from runtime.iscsi.isid import isid_of
 from runtime.rpc import scsi_codec
-from san.scsi.persistent_reserve_out import port_of
+from san.scsi.operations import port_of
 from tests.processes.san_process import (
     BLOCKS,
     DEADLINE_S,

@@ -8,7 +8,7 @@ import pytest
 
 from model.cluster.vocabulary import Instant, LunId, PathName
 from model.storage.scsi import Nexus, ReservationType, Status
-from san.core.effects import JournalEntry, LunImage
+from san.core.interface import JournalEntry, LunImage
 from san.target import command_journal as journal_module
 from san.target.backing_store import Media, MediaError
 from san.target.command_journal import Journal

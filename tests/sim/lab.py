@@ -12,7 +12,7 @@ from model.cluster.vocabulary import US_PER_S, GroupState, LunId, NodeId
 from model.history.facts import Fact, FactKind
 from node.core.interface import events as ev
 from node.core.interface.effects import Reply
-from san.core import events as ae
+from san.core import interface as array_io
 from sim.faults.labs import Plan
 from sim.judge.lab import Lab
 from sim.world.machine import Machine
@@ -55,7 +55,7 @@ def since(world: Lab, instant: int, kind: FactKind | None = None) -> list[Fact]:
 def hide(world: Lab, lun: int, *from_nodes: int) -> None:
     """These nodes do not see the LUN any more."""
     for node in from_nodes:
-        world.array.feed(ae.Mask(0, LunId(lun), initiator_name(world.definition.node_name(NodeId(node)))))
+        world.array.feed(array_io.Mask(0, LunId(lun), initiator_name(world.definition.node_name(NodeId(node)))))
 
 
 def asked(world: Lab, request: ev.Request, *, node: NodeId | None = None, seconds: float = 60) -> Reply:

@@ -8,8 +8,7 @@ from dataclasses import replace
 from model.cluster.properties import defaults
 from sim.study.measure import Kind, Samples, situations
 from sim.study.study_file import Component, Law, Rate, Spread, Study, Topology
-from sim.study.tally import Tally
-from sim.study.years import Years
+from sim.study.years import Tally, Years
 
 HOUR = 3600.0
 NEVER = Rate(Spread(math.inf), Spread(1.0))

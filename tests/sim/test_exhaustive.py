@@ -20,8 +20,7 @@ from node.core.raft.replication import Replication
 from sim.cli import exhaust
 from sim.exhaustive import steps
 from sim.exhaustive.fingerprint import digests, fingerprint
-from sim.exhaustive.search import Limits, Report, Search
-from sim.exhaustive.starts import BOUNDS, Bound, start
+from sim.exhaustive.search import BOUNDS, Bound, Limits, Report, Search, start
 from tests.conftest import WHOLE
 
 BY_NAME = {bound.name: bound for bound in BOUNDS}

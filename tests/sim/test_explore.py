@@ -16,8 +16,7 @@ import pytest
 from model.cluster.definition import TagWitnessKind
 from model.scenario.faults import FaultWord
 from sim.cli.explore import main
-from sim.explore.campaign import Assignment, Done, Journal, Pool, Report, explore, run_one
-from sim.explore.coverage import Coverage, coverage_of, table
+from sim.explore.campaign import Assignment, Coverage, Done, Journal, Pool, Report, coverage_of, explore, run_one, table
 from sim.faults.labs import Plan, random_plan
 from sim.faults.run_seed import run_seed
 from sim.faults.schedule import draw

@@ -10,7 +10,7 @@ from model.cluster.vocabulary import US_PER_MS, US_PER_S, LunId, PathName
 from model.scenario.faults import Fault, FaultWord
 from model.storage.scsi import Command, Nexus, PersistentReserveOut, ReservationType, ReserveOut, Result
 from node.core.interface import events as ev
-from san.core import events as ae
+from san.core import interface as array_io
 from sim.faults.injector import FaultInjector, NoSuchTarget
 from sim.faults.labs import Plan
 from sim.judge.lab import Lab
@@ -40,7 +40,7 @@ class Stranger:
         """Send commands, each twice: the first may only be told a unit attention."""
         array = self._world.array
         if self._session is None:
-            array.feed(ae.Unmask(0, lun, self.nexus.initiator))
+            array.feed(array_io.Unmask(0, lun, self.nexus.initiator))
             self._session = array.login(self, self.nexus)  # type: ignore[arg-type]
         if self._session is not None:
             array.receive(self._session, [(0, lun, command) for command in commands for _ in range(2)])

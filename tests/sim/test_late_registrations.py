@@ -19,7 +19,7 @@ from node.core.fencing.reservation import Seen, look
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps
 from node.core.owner import groups
-from san.core import events as ae
+from san.core import interface as array_io
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.judge.lab import Lab
@@ -136,10 +136,10 @@ def test_a_late_key_on_a_shared_volume_is_removed_by_whoever_has_vms_there() -> 
     assert len(members) == 4
     nexus, key = stuck
     command = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=key)
-    world.array.feed(ae.Login(nexus, SESSION))
+    world.array.feed(array_io.Login(nexus, SESSION))
     for tag in range(4):  # each tells a unit attention: of the login, and of what happened since the last one
-        world.array.feed(ae.CommandReceived(SESSION, tag, lun, TestUnitReady()))
-    world.array.feed(ae.CommandReceived(SESSION, 4, lun, command))
+        world.array.feed(array_io.CommandReceived(SESSION, tag, lun, TestUnitReady()))
+    world.array.feed(array_io.CommandReceived(SESSION, 4, lun, command))
     assert registered(world, lun) == {*members, key}
     began = world.now
     wait(world, 15)

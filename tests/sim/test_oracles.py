@@ -16,7 +16,7 @@ from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, GroupState, LunId, N
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
 from node.core.interface import events as ev
-from san.core import events as ae
+from san.core import interface as array_io
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.judge.lab import Lab
@@ -263,7 +263,7 @@ def test_a_group_that_fails_everywhere_is_left_alone_for_an_hour(profile: str) -
     assert [fact.get("owner") for fact in assigned] == [1, 2, 3], "a restart where it was, then nodes - 1 failovers"
     assert leader(world).core.replica.database.groups["D1"].state is GroupState.FAILED
     medium[footer] = whole
-    world.array.feed(ae.Unmask(0, LunId(2), initiator_name("HyperV-1")))
+    world.array.feed(array_io.Unmask(0, LunId(2), initiator_name("HyperV-1")))
     world.run_until(given_up[0].at + 3_590 * US_PER_S)
     assert owners(world) == {"D2": 2}, "nothing is tried before the hour is over"
     wait(world, 20)

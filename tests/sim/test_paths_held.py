@@ -9,7 +9,7 @@ import pytest
 
 from model.cluster.vocabulary import LunId, NodeId, PathName
 from model.storage.scsi import ReadCapacity
-from san.core.events import CommandReceived, Event
+from san.core.interface import CommandReceived, Event
 from sim.faults.labs import Plan
 from tests.sim.lab import running, wait
 

@@ -13,7 +13,7 @@ from model.scenario.write_file import text_of
 from node.core.raft.log import Log
 from sim.cli.replay import main as replay
 from sim.explore.shrink import History, Shrinker, as_scenario, kind_of
-from sim.explore.timeline import story
+from sim.explore.trace import story
 from sim.faults.labs import random_plan
 from sim.faults.run_seed import Plan, run_seed
 from sim.faults.schedule import draw

@@ -11,7 +11,7 @@ import pytest
 
 from sim.study.study import Interval, nines
 from sim.study.study_file import Law, Rate, Spread
-from sim.study.tally import QUORUM, YEAR_S
+from sim.study.years import QUORUM, YEAR_S
 from tests.sim.study_bench import HOUR, rate, run, study, topology, unavailability
 
 MTTF, MTTR = 200.0, 10.0

@@ -17,7 +17,7 @@ STORIES = sorted(str(path) for path in (ROOT / "scenarios").glob("*.toml"))[:6]
 SEEDS = """
 from sim.faults.run_seed import Plan, run_seed
 from sim.faults.labs import random_plan
-from sim.world.trace import digest, trace
+from sim.explore.trace import digest, trace
 for seed in (3, 5, 8):
     verdict = run_seed(random_plan(seed, Plan(minutes=3)), seed, keep_facts=True)
     print(digest(trace(verdict.facts, verdict.broken)), verdict.events)

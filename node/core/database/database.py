@@ -13,7 +13,7 @@ from model.cluster.definition import ClusterDefinition, first_store
 from model.cluster.force_epochs import first_generation
 from model.cluster.policy import AffinityRule, Priority
 from model.cluster.properties import CHANGEABLE, Changes
-from model.cluster.vocabulary import NOBODY, DrainStatus, Failback, Generation, GroupState, Incarnation, NodeId
+from model.cluster.vocabulary import NOBODY, DrainStatus, Failback, Generation, GroupState, Incarnation, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from model.formats.canonical_json import dump, load
 from node.core.interface.commands import (
@@ -51,6 +51,7 @@ from node.core.interface.commands import (
     SetWeight,
     UseWitness,
 )
+from node.core.interface.saved_state import SavedState, Snapshot
 
 from .records import Group, Image, Member, Volume, fresh
 
@@ -384,3 +385,28 @@ class Database:
                 changed = group.reported(command)
         self.groups[group.name] = changed
         return True
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Makes the first saved state of a node: what cluster creation writes, or what a node with a wiped disk begins with.
+#
+# Whether a disk is new or wiped is known to the shell.
+
+FIRST_INDEX = 1
+FIRST_TERM = 1
+
+
+def founded(definition: ClusterDefinition, node: NodeId) -> SavedState:
+    """What `New-Cluster` writes to the disk of `node`: the same database on every node, nobody a member yet."""
+    database = Database.created(definition)
+    snapshot = Snapshot(FIRST_INDEX, FIRST_TERM, database.first_configuration(), database.encode())
+    return SavedState(first_store(definition.id, node), Incarnation(0), FIRST_TERM, NOBODY, snapshot, ())
+
+
+def wiped(store: StoreId, incarnation: Incarnation) -> SavedState:
+    """An empty disk under a new identity: it knows no cluster, votes for nobody that counts, and waits to be taken in.
+
+    `incarnation`: higher than any the old disk can have reached (the shell takes the seconds since 1970), so that
+    peers take the newcomer for the newer life of the node.
+    """
+    return SavedState(store, incarnation, 0, NOBODY, None, ())

@@ -9,9 +9,9 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from model.cluster.definition import GroupDefinition
-from model.cluster.dependencies import names
 from model.cluster.policy import AffinityRule, Priority
 from model.cluster.properties import Changes
+from model.cluster.resources import names
 from model.cluster.vocabulary import (
     NO_LIFE,
     NOBODY,

@@ -7,10 +7,13 @@ owns the disk now must never see another write of it. One Guest is one generatio
 
 from __future__ import annotations
 
+from collections import deque
+from enum import Enum
 from typing import Final, assert_never
 
-from model.cluster.vocabulary import Instant, PathName
-from model.storage.corruption import Harm, sentence
+from model.cluster.definition import Extent
+from model.cluster.vocabulary import Generation, Instant, LunId, NodeId, PathName
+from model.storage.corruption import Harm, names, sentence
 from model.storage.journal import (
     MAX_GROUP,
     MAX_PAYLOAD_BYTES,
@@ -20,6 +23,7 @@ from model.storage.journal import (
     TailSearch,
     capacity,
     encode,
+    genesis,
     is_blank,
     lba_of,
     may_follow,
@@ -31,8 +35,7 @@ from node.core.interface.effects import SetTimer
 from node.core.interface.events import PathChanged, ScsiAnswered, TimerFired
 from node.core.interface.messages import GuestImage, look_at, stands
 
-from .corruption import VIRUS_TIMER, GuestHarm
-from .disk import Channel, Outcome
+from .disk import MAX_FETCHES, Channel, FetchQueue, Freeze, Outcome
 from .interface import (
     Acknowledge,
     Append,
@@ -42,6 +45,8 @@ from .interface import (
     Fetch,
     GuestEffect,
     GuestEvent,
+    Harmed,
+    Infects,
     Online,
     Pause,
     Paused,
@@ -49,10 +54,15 @@ from .interface import (
     Refuse,
     Save,
     ShutDown,
+    Stopped,
 )
-from .parts import FIRST_GENERATION, GuestState
-from .power_off import SAVE_TIMER
-from .reads import MAX_FETCHES
+
+FIRST_GENERATION: Final = Generation(1)
+"""Only this one formats a blank LUN: that a later one finds it blank may mean that a disk with data was replaced."""
+
+
+CONTACTS: Final = 6
+"""VMs that an infected one tries within a guest's disk timeout: one in 10 s, scaled as all of a guest's times are."""
 
 MAX_WAITING: Final = 4096
 """Appends that may wait for the disk: 64 full groups, more than a disk with 100 ms a write clears in six seconds."""
@@ -60,13 +70,128 @@ MAX_WAITING: Final = 4096
 BOOT_RESERVE: Final = 1024
 """Records kept free for boots when a journal is full (at most an eighth of it), so that failover still works."""
 
-__all__ = ["BOOT_RESERVE", "FIRST_GENERATION", "MAX_WAITING", "Guest", "GuestState"]
-
 BOOT_TIMER: Final = "boot"
+VIRUS_TIMER: Final = "virus"
+SAVE_TIMER: Final = "save"
+
+SAVE_RECORDS: Final = 2
+"""How many records must fit on the disk of a VM that is saved: the saved state, and the one with which the VM
+goes on."""
 
 
-class Guest(GuestHarm):
+class GuestState(Enum):
+    """Where a guest is. The value is the sentence shown to people."""
+
+    OFF = "The VM was not powered on yet."
+    RESUMING = "It looks whether its disk is as its memory says."
+    SIZING = "It asks how large its LUN is."
+    CHECKING = "It reads the VHD footer."
+    SEARCHING = "It looks for the end of its journal."
+    FORMATTING = "It writes the VHD footer of a blank LUN."
+    DELAYED = "Its disk is ready; the boot delay is not over."
+    BOOTING = "It writes its boot record."
+    ONLINE = "It serves."
+    STOPPING = "It finishes the appends it has taken."
+    SAVING = "Its memory is being saved on its disk."
+    SEALING = "It writes the record that makes its saved state count."
+    STOPPED = "It is off for good."
+
+
+class Guest:
     """One generation of a VM. `handle` is the only way in; the properties change nothing."""
+
+    def __init__(
+        self,
+        vm: str,
+        lun: LunId,
+        generation: Generation,
+        node: NodeId,
+        boot_delay_us: int,
+        disk_timeout_us: int,
+        paths: tuple[PathName, ...],
+        format_blank: bool | None = None,
+        freeze_us: int = 0,
+        image: GuestImage | None = None,
+        restore_us: int = 0,
+        extent: Extent | None = None,
+    ) -> None:
+        """`paths`: those up now. `format_blank`: may a blank LUN be formatted (None: in FIRST_GENERATION only).
+
+        `freeze_us`: for how long it is frozen when its disk does not answer, before it is turned off.
+        `image`: go on from this memory, if the disk is as it says; boot otherwise.
+        `restore_us`: how long it takes to read a saved state, should there be one.
+        `extent`: its blocks of the LUN, None for all of them.
+        """
+        first = extent.disk_first if extent is not None else 0
+        self._extent = extent
+        self._freeze = Freeze(freeze_us)
+        self._generation = generation
+        self._node = node
+        self._boot_delay_us = boot_delay_us
+        self._paths = tuple(sorted(paths))
+        self._vm = vm
+        self._format_blank = generation == FIRST_GENERATION if format_blank is None else format_blank
+        self._state = GuestState.OFF
+        self._disk = Channel("main", lun, disk_timeout_us, first_token=0, token_step=2, first_block=first)
+        self._reader = Channel("fetch", lun, disk_timeout_us, first_token=1, token_step=2, first_block=first)
+        self._search: TailSearch | None = None
+        self._lun_blocks = 0
+        self._last_data = 0  # highest sequence a client's record may get
+        self._unformatted = False
+        self._delay_over = False
+        self._tail = genesis(vm)  # what is surely on the disk
+        self._next_tail = self._tail  # with the records in flight
+        self._flight: list[int] = []  # tickets of the WRITE under way, in order of their records
+        self._waiting: deque[tuple[int, bytes]] = deque()
+        self._fetches = FetchQueue(self._tail.vm, self._reader)
+        self._stop_reason = ""
+        self._image = image
+        self._restore_us = restore_us
+        self._save_us = 0  # how long saving its memory takes
+        self._restored = False
+        self._spread_us = disk_timeout_us // CONTACTS
+        self._contacts = 0  # how many VMs it has tried to infect
+        self._breaks = 0  # what is to break with the next record
+        self._restored_footer = b""  # of a disk that was restored and has not been started since
+        self._forced = False  # it shuts down without what waits
+        self._held = 0  # the move that it is paused for, 0 while it is not
+        self._held_fetches: list[Fetch] = []
+
+    def _disk_blocks(self, lun_blocks: int) -> int:
+        """How large its disk is, 0 where the LUN is too small for its extent."""
+        if self._extent is None:
+            return lun_blocks
+        return self._extent.disk_blocks if self._extent.end <= lun_blocks else 0
+
+    @property
+    def state(self) -> GuestState:
+        """Where the guest is."""
+        return self._state
+
+    @property
+    def generation(self) -> Generation:
+        """The generation this guest is."""
+        return self._generation
+
+    @property
+    def serves(self) -> bool:
+        """Whether it takes requests of clients, be it paused."""
+        return self._state is GuestState.ONLINE
+
+    @property
+    def paused(self) -> bool:
+        """Whether nothing of it is under way, and nothing will be until it is told to go on."""
+        return self._held > 0 and not self._disk.busy
+
+    @property
+    def sequence(self) -> int:
+        """Number of the last record that is surely on the LUN; 0 when there is none."""
+        return self._tail.sequence
+
+    @property
+    def boots(self) -> int:
+        """How often the VM has booted, this boot included once it is online."""
+        return self._tail.boots
 
     def handle(self, now: Instant, event: GuestEvent) -> tuple[GuestEffect, ...]:
         """Take in one event; the effects are to be performed in order."""
@@ -391,3 +516,104 @@ class Guest(GuestHarm):
             self._held_fetches.append(event)
             return
         self._fetches.take(now, event, self._tail.sequence, self._paths, out)
+
+    # -- the end: shut down, saved, or stopped -------------------------------------------------------------
+    # A saved state is one record, the last of its journal: it is there whole or not at all, whatever dies meanwhile.
+    # Whoever writes behind it has used it up or thrown it away, so that a VM is resumed from it once at most.
+
+    def _shut_down(self, reason: str, out: list[GuestEffect], *, forced: bool) -> None:
+        match self._state:
+            case GuestState.ONLINE if not self._freeze.frozen:
+                self._state = GuestState.STOPPING
+                self._stop_reason = reason
+                self._forced = forced
+                if not self._disk.busy:
+                    self._stop("shutdown", reason, out)
+            case GuestState.STOPPING:
+                self._forced = self._forced or forced
+            case GuestState.SAVING | GuestState.SEALING | GuestState.STOPPED:
+                pass
+            case _:
+                self._stop("shutdown", reason, out)
+
+    def _save(self, now: Instant, event: Save, out: list[GuestEffect]) -> None:
+        """Hold everything; the memory is saved once the write under way is done."""
+        if self._state is not GuestState.ONLINE or self._freeze.frozen:
+            self._shut_down(event.reason, out, forced=False)
+            return
+        if self._next_tail.sequence + SAVE_RECORDS > capacity(self._lun_blocks):
+            self._shut_down(f"{event.reason}; its disk has no room for a saved state", out, forced=True)
+            return
+        self._state = GuestState.SAVING
+        self._stop_reason = event.reason
+        self._save_us = event.lasts_us
+        if not self._disk.busy:
+            self._save_memory(now, out)
+
+    def _save_memory(self, now: Instant, out: list[GuestEffect]) -> None:
+        out.append(SetTimer(SAVE_TIMER, Instant(now + self._save_us)))
+
+    def _seal(self, now: Instant, out: list[GuestEffect]) -> None:
+        """All of the memory is on the disk: from this record on it counts."""
+        if self._state is not GuestState.SAVING:
+            return
+        self._state = GuestState.SEALING
+        block, self._next_tail = encode(self._tail, Kind.SAVED, self._generation, self._node)
+        self._disk.begin(now, Write(lba_of(self._next_tail.sequence), block, fua=True), self._paths, out)
+
+    def _stop(self, cause: str, reason: str, out: list[GuestEffect]) -> None:
+        """Answer everyone who waits, then stop for good."""
+        if self._state is GuestState.STOPPED:
+            return
+        self._state = GuestState.STOPPED
+        unknown = f"the VM stopped while the record was being written, it may or may not be on the disk: {reason}"
+        out.extend(Refuse(ticket, "unknown", unknown) for ticket in self._flight)
+        stopped = f"the VM stopped: {reason}"
+        code = "moved" if cause == "moved" else "stopped"
+        out.extend(Refuse(ticket, code, stopped) for ticket, _ in self._waiting)
+        out.extend(Refuse(ticket, code, stopped) for ticket in self._fetches.drain())
+        out.extend(Refuse(fetch.ticket, code, stopped) for fetch in self._held_fetches)
+        self._flight.clear()
+        self._waiting.clear()
+        self._held_fetches.clear()
+        out.append(Stopped(cause, reason))
+
+    # -- damage on the disk --------------------------------------------------------------------------------
+    # A record on its disk says what is broken for good. In a VM whose disk is another's by then nothing breaks: that
+    # record is refused like any other.
+
+    def _break(self, now: Instant, harm: int, out: list[GuestEffect]) -> None:
+        room = self._next_tail.sequence + len(self._waiting) < capacity(self._lun_blocks)
+        if self._state is GuestState.ONLINE and room:
+            self._breaks |= harm & ~self._next_tail.harm
+            if not self._disk.busy and not self._held:
+                self._write_harm(now, out)
+
+    def _write_harm(self, now: Instant, out: list[GuestEffect]) -> bool:
+        """Write down what is to break; False when nothing is."""
+        if not self._breaks:
+            return False
+        harm, self._breaks = self._breaks, 0
+        block, self._next_tail = encode(
+            self._tail, Kind.HARM, self._generation, self._node, names(harm).encode(), harm
+        )  # fmt: skip
+        self._disk.begin(now, Write(lba_of(self._next_tail.sequence), block, fua=True), self._paths, out)
+        return True
+
+    def _harmed(self, now: Instant, before: int, out: list[GuestEffect]) -> None:
+        """A record was written: tell what is broken since. Without an operating system nothing runs."""
+        harm = self._tail.harm
+        if harm != before:
+            out.append(Harmed(harm))
+            if harm & ~before & Harm.VIRUS:
+                out.append(SetTimer(VIRUS_TIMER, Instant(now + self._spread_us)))
+            if harm & Harm.SYSTEM:
+                self._breaks = 0
+                self._stop("crashed", sentence(harm), out)
+
+    def _infect(self, now: Instant, out: list[GuestEffect]) -> None:
+        """It is time to try another VM; one that is paused tries none."""
+        if self._state is GuestState.ONLINE and not self._held:
+            out.append(Infects(self._contacts))
+            self._contacts += 1
+        out.append(SetTimer(VIRUS_TIMER, Instant(now + self._spread_us)))

@@ -1,7 +1,7 @@
 """The leader's plan for groups: every group that should be online gets an owner.
 
 Reads the applied database and returns commands. `placement` chooses the node, `failures` decides what follows a failure
-and which group goes back, `start_order` decides which group waits for another.
+and which group goes back, `waits` decides which group waits for another.
 """
 
 from __future__ import annotations
@@ -60,8 +60,7 @@ from node.core.placement.protected_networks import VmNetworks
 from node.core.placement.search import PlacementSearch
 
 from .failures import Failbacks, Failures, Next
-from .start_order import StartOrder
-from .waits import Waits
+from .waits import StartOrder, Waits
 
 REPORTED = {state.name: state for state in GroupState if state is not GroupState.PARTIAL_ONLINE}
 

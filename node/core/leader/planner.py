@@ -28,7 +28,7 @@ from node.core.interface.commands import (
 )
 from node.core.membership.heartbeats import Heartbeats, Peer
 from node.core.membership.node_status import NodeStatus
-from node.core.placement.volume_coordinators import coordinators
+from node.core.placement.balancer import coordinators
 from node.core.quorum.lease import Quorum
 from node.core.quorum.witness import Steadiness, Witness
 from node.core.raft.replication import Replication

@@ -1,16 +1,22 @@
-"""Remembers why groups do not run now, and when the leader looks at them again.
-
-Records each reason once; decides nothing.
-"""
+"""Why groups do not run now: they wait for their next try, or for the groups that start before them."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
-from model.cluster.vocabulary import Generation, Instant
+from model.cluster.policy import GroupSet
+from model.cluster.properties import Timing
+from model.cluster.vocabulary import Generation, GroupState, Instant
 from model.history.facts import FactKind
-from node.core.database.database import Group
+from node.core.database.database import Database
+from node.core.database.records import Group
 from node.core.interface.outbox import Outbox
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Remembers why groups do not run now, and when the leader looks at them again.
+#
+# Records each reason once; decides nothing.
 
 TIMER: Final = "group_planner"
 SOON: Final = Instant(0)
@@ -65,3 +71,59 @@ class Waits:
         if said is None or group.runs or not group.desired or said[0] != group.generation:
             return None
         return said[1], said[2]
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Says which groups wait for others before they start: sets, each after the sets that it names.
+#
+# Remembers since when a set is online and since when a group waits; starts nothing.
+
+
+class StartOrder:
+    """The sets of a cluster, as this leader sees them."""
+
+    __slots__ = ("_after", "_online_since", "_sets", "_timing", "_waiting_since")
+
+    def __init__(self, sets: Iterable[GroupSet], timing: Timing) -> None:
+        self._sets = {each.name: each for each in sets}
+        self._timing = timing
+        self._after: dict[str, tuple[str, ...]] = {}
+        for each in self._sets.values():
+            for group in each.groups:
+                known = self._after.get(group, ())
+                self._after[group] = (*known, *(name for name in each.after if name not in known))
+        self._online_since: dict[str, Instant] = {}
+        self._waiting_since: dict[str, Instant] = {}
+
+    def start(self) -> None:
+        """We lead a new term."""
+        self._online_since = {}
+        self._waiting_since = {}
+
+    def look(self, now: Instant, database: Database) -> None:
+        """Notice which sets have come online, and which no longer are."""
+        for each in self._sets.values():
+            groups = [database.groups.get(name) for name in each.groups]
+            if all(group is None or group.state is GroupState.ONLINE for group in groups):
+                self._online_since.setdefault(each.name, now)
+            else:
+                self._online_since.pop(each.name, None)
+        for name in [name for name in self._waiting_since if database.groups[name].runs]:
+            del self._waiting_since[name]
+
+    def wait(self, now: Instant, group: Group) -> tuple[str, Instant] | None:
+        """What a group still waits for, and until when at most; None when it may start."""
+        after = self._after.get(group.name)
+        if not after:
+            return None
+        ends = Instant(self._waiting_since.setdefault(group.name, now) + self._timing.group_dependency)
+        if now >= ends:
+            return None
+        for name in after:
+            since = self._online_since.get(name)
+            if since is None:
+                return f"set {name!r} is not online", ends
+            due = Instant(since + self._timing.of_ms(self._sets[name].startup_delay_ms))
+            if self._sets[name].trigger_delay and now < due:
+                return f"set {name!r} has only just come online", min(due, ends)
+        return None

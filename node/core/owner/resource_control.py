@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from model.cluster.dependencies import holds, names
 from model.cluster.policy import RestartAction
 from model.cluster.properties import Timing
-from model.cluster.resources import Entry, ResourceDefinition, disk_name
+from model.cluster.resources import Entry, ResourceDefinition, disk_name, holds, names
 from model.cluster.vocabulary import Instant, ResourceState
 from model.history.facts import FactKind, Value
 from node.core.database.database import Group

@@ -1,29 +1,230 @@
 """The file share and the cloud witness: a voter that has no copy of the log, but knows how new the newest one was.
 
 Decides when its vote and its tag are written (decision 0014). It votes for nobody whose log is older than its tag, and
-an entry counts as known to it once its tag says so. How it is won is in `file_witness_arbitration`.
+an entry counts as known to it once its tag says so.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass, replace
 from functools import partial
+from typing import TypeAlias
 
 from model.cluster.definition import TagWitnessKind
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import Incarnation, Instant
+from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId
 from model.cluster.votes import Configuration, Voter
+from model.formats.canonical_json import Malformed, dump, load
 from model.history.facts import FactKind
+from model.storage.witness_file import NO_FILE, ReadFile, ShareAnswer, ShareOutcome, WriteFile
+from model.values import value
 from node.core.interface.outbox import Outbox
-from node.core.interface.procedure import Procedures
+from node.core.interface.procedure import AskShare, Procedures, ShareSteps, Wait
 from node.core.membership.heartbeats import NEVER
 from node.core.raft.election import Election
 from node.core.raft.replication import Replication
 from node.core.raft.state import RaftState
 
-from . import file_witness_arbitration
-from .file_witness_arbitration import Owner, Seen, Tag, TagRecord
 from .witness import TIMER, ArbitrationResult, HoldState, Witness
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Challenge and defence on a witness that is a file: the steps by which one node comes to hold it, and keeps it.
+#
+# The file is written only over the version that was read, so the version decides, by compare-and-write. A challenger
+# writes its name, waits ArbitrationDelay, and takes the file only if nothing was written meanwhile; a living owner has
+# removed the name by then. A write without an answer is looked up, never assumed, and may safely be written again: of
+# two writes over one version only one is carried out.
+#
+# The file (`TagRecord`) says who holds the witness, whom it voted for, and a tag in the place of a database: how new
+# the newest log was that the witness helped to commit. The tag never falls.
+
+Tag: TypeAlias = tuple[int, int]
+"""Term and index of a log entry."""
+
+
+@dataclass(frozen=True, slots=True)
+class Owner:
+    """A node in one life of its service. Node NOBODY: nobody."""
+
+    node: NodeId
+    incarnation: Incarnation
+
+
+FREE = Owner(NOBODY, Incarnation(0))
+
+
+@dataclass(frozen=True, slots=True)
+class TagRecord:
+    """The whole file. `challenger`: who waits to see whether the owner still lives."""
+
+    owner: Owner
+    challenger: Owner
+    term: int
+    vote: NodeId
+    tag_term: int
+    tag_index: int
+
+    @staticmethod
+    def blank() -> TagRecord:
+        """A witness that nobody has used."""
+        return TagRecord(FREE, FREE, 0, NOBODY, 0, 0)
+
+    def encode(self) -> bytes:
+        """Its bytes."""
+        return dump(self)
+
+    @staticmethod
+    def decode(data: bytes) -> TagRecord | None:
+        """The record in a file, or None when it is not one."""
+        try:
+            record = load(TagRecord, data)
+        except Malformed:
+            return None
+        numbers = (record.owner.node, record.owner.incarnation, record.term, record.vote, *record.tag)
+        return record if min(numbers) >= 0 and record.tag_term <= record.term else None
+
+    @property
+    def tag(self) -> Tag:
+        """Term and index of the newest entry it may have helped to commit."""
+        return self.tag_term, self.tag_index
+
+    def defended(self) -> TagRecord:
+        """The same without a challenger."""
+        return replace(self, challenger=FREE)
+
+    def voted(self, term: int, vote: NodeId) -> TagRecord:
+        """The same with a vote in a term."""
+        return replace(self, term=term, vote=vote)
+
+    def raised(self, tag: Tag) -> TagRecord:
+        """The same with a tag that is not lower."""
+        term, index = max(self.tag, tag)
+        return replace(self, tag_term=term, tag_index=index)
+
+
+ROUNDS = 8
+
+
+@value
+class Seen:
+    """A record and the version it stands under."""
+
+    record: TagRecord
+    version: str
+
+
+def look() -> ShareSteps[Seen | ArbitrationResult]:
+    """Read the file; the reason in the place of a record when it cannot be read."""
+    return _seen((yield AskShare(ReadFile())))
+
+
+def _seen(answer: ShareAnswer) -> Seen | ArbitrationResult:
+    if answer.outcome is ShareOutcome.UNKNOWN:
+        return ArbitrationResult.NO_PATH
+    if answer.outcome is ShareOutcome.BARRED:
+        return ArbitrationResult.BARRED
+    if answer.version == NO_FILE:
+        return Seen(TagRecord.blank(), NO_FILE)
+    record = TagRecord.decode(answer.data)
+    return Seen(record, answer.version) if record is not None else ArbitrationResult.UNREADABLE
+
+
+def change(
+    out: Outbox, seen: Seen, to: Callable[[TagRecord], TagRecord | None]
+) -> ShareSteps[Seen | ArbitrationResult]:
+    """Write what `to` makes of the record that stands there, looking again when it has changed.
+
+    Whatever an owner writes removes a challenger. NO when `to` gives None: what stands there is not ours to change (any
+    more).
+    """
+    for _ in range(ROUNDS):
+        new = to(seen.record)
+        if new is None:
+            return ArbitrationResult.NO
+        if new == seen.record:
+            return seen
+        answer = yield AskShare(WriteFile(new.encode(), seen.version))
+        if answer.outcome is ShareOutcome.DONE:
+            _note_defence(out, seen.record, new)
+            return Seen(new, answer.version)
+        found = (yield from look()) if answer.outcome is ShareOutcome.UNKNOWN else _seen(answer)
+        if isinstance(found, ArbitrationResult):
+            return found
+        seen = found
+    return ArbitrationResult.NO_PATH
+
+
+def _note_defence(out: Outbox, before: TagRecord, after: TagRecord) -> None:
+    challenger = before.challenger
+    if challenger != FREE and after.challenger == FREE and after.owner == before.owner:
+        out.fact(FactKind.WITNESS_DEFENDED, f"node {challenger.node} challenged for it", challenger=challenger.node)
+
+
+def hold(
+    out: Outbox, me: Owner, delay_us: int, may_form: Callable[[Tag], bool], needed: Callable[[], bool]
+) -> ShareSteps[tuple[ArbitrationResult, Seen | None, Instant]]:
+    """Take the file if nobody holds it; otherwise challenge its owner, and take it only if it did not defend.
+
+    It is written even if it is ours already. That changes its version, so a write of an older hold that is still under
+    way, and may give the witness up, comes to nothing. `may_form`: whether our log is as new as the tag. The instant is
+    when the proof that it is ours was asked for.
+    """
+    challenged, told = NO_FILE, False
+    for _ in range(ROUNDS):
+        found = yield from look()
+        if isinstance(found, ArbitrationResult):
+            return found, None, out.now
+        record, asked = found.record, out.now
+        if not needed():
+            return ArbitrationResult.NEEDLESS, found, asked
+        if record.owner.node in (NOBODY, me.node) or found.version == challenged:
+            if not may_form(record.tag):
+                return ArbitrationResult.BEHIND, found, asked
+            answer = yield AskShare(WriteFile(replace(record, owner=me, challenger=FREE).encode(), found.version))
+            if answer.outcome is ShareOutcome.DONE:
+                return ArbitrationResult.YES, Seen(replace(record, owner=me, challenger=FREE), answer.version), asked
+            continue  # changed: somebody was first, or lives; unknown: look what became of it
+        if challenged != NO_FILE:
+            return ArbitrationResult.NO, found, asked  # its owner defended, or another challenger was first
+        if not told:
+            told = True
+            reason = f"node {record.owner.node} holds it; it has {delay_us // 1000} ms to defend"
+            out.fact(FactKind.WITNESS_CHALLENGED, reason, holder=record.owner.node)
+        if record.challenger == FREE:
+            answer = yield AskShare(WriteFile(replace(record, challenger=me).encode(), found.version))
+            if answer.outcome is not ShareOutcome.DONE:
+                continue
+            challenged = answer.version
+        else:
+            challenged = found.version  # somebody waits already; whoever has waited long enough takes it
+        yield Wait(delay_us)
+    return ArbitrationResult.NO_PATH, None, out.now
+
+
+def defend(out: Outbox, me: Owner) -> ShareSteps[tuple[ArbitrationResult, Seen | None, Instant]]:
+    """See that we still hold it, and remove a challenger. The instant is when the proof was asked for."""
+    asked = out.now
+    found = yield from look()
+    if isinstance(found, ArbitrationResult):
+        return found, None, asked
+    if found.record.owner != me:
+        return ArbitrationResult.NO, found, asked
+    done = yield from change(out, found, lambda record: record.defended() if record.owner == me else None)
+    return (done, None, asked) if isinstance(done, ArbitrationResult) else (ArbitrationResult.YES, done, asked)
+
+
+def give_up(out: Outbox, seen: Seen, me: Owner) -> ShareSteps[None]:
+    """Let whoever needs the witness have it at once."""
+
+    def free(record: TagRecord) -> TagRecord | None:
+        return replace(record, owner=FREE, challenger=FREE) if record.owner == me else None
+
+    yield from change(out, seen, free)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The witness as a voter.
 
 PATIENCE_DELAYS = 3  # entries wait that long for a node that is heard before the witness stands in for it
 RETRIES_A_LOOK = 4  # a failed check is repeated so many times as often: one lost message is no failed witness
@@ -85,11 +286,11 @@ class TagWitness(Witness):
         self.hold = HoldState.ARBITRATING
         self._tried = now
         needed = partial(self._needed, now)
-        steps = file_witness_arbitration.hold(self._out, self._me, self.challenge, self._may_form, needed)
+        steps = hold(self._out, self._me, self.challenge, self._may_form, needed)
         self._procedures.start(now, "witness-hold", steps, self._held)
 
     def _prove_again(self, now: Instant) -> None:
-        self._procedures.start(now, "witness-hold", file_witness_arbitration.defend(self._out, self._me), self._held)
+        self._procedures.start(now, "witness-hold", defend(self._out, self._me), self._held)
 
     def _may_form(self, tag: Tag) -> bool:
         log = self._state.log
@@ -159,9 +360,7 @@ class TagWitness(Witness):
             else:
                 self._write_failed(at, result)
 
-        self._procedures.start(
-            now, "witness-write", file_witness_arbitration.change(self._out, self._seen, voted), done
-        )
+        self._procedures.start(now, "witness-write", change(self._out, self._seen, voted), done)
 
     def replicate(self, now: Instant) -> None:
         """As leader: raise the tag when an entry needs it, when votes have changed, and at the beginning of a term."""
@@ -193,7 +392,7 @@ class TagWitness(Witness):
             else:
                 self._write_failed(at, result)
 
-        self._procedures.start(now, "witness-write", file_witness_arbitration.change(self._out, seen, raised), done)
+        self._procedures.start(now, "witness-write", change(self._out, seen, raised), done)
 
     def _due(self, now: Instant) -> Tag:
         """What the tag should say: what is committed, when votes or the term have changed; more only if that alone
@@ -254,9 +453,7 @@ class TagWitness(Witness):
         if why is ArbitrationResult.NO:
             self._procedures.cancel("witness-defend")
             if self.hold is HoldState.HELD:
-                self._procedures.start(
-                    now, "witness-defend", file_witness_arbitration.defend(self._out, self._me), self._defended
-                )
+                self._procedures.start(now, "witness-defend", defend(self._out, self._me), self._defended)
         elif (
             why is ArbitrationResult.UNREADABLE and self.hold is HoldState.HELD
         ):  # a candidate is looking again, and will find out
@@ -268,7 +465,7 @@ class TagWitness(Witness):
         """Time to look whether somebody challenges, or to try again as leader."""
         if self.hold is HoldState.HELD:
             if not self._procedures.active("witness-defend"):
-                steps = file_witness_arbitration.defend(self._out, self._me)
+                steps = defend(self._out, self._me)
                 self._procedures.start(now, "witness-defend", steps, self._defended)
             self._out.timer(TIMER, now + self._interval)
         elif self.hold is HoldState.NONE and self.wanted:
@@ -330,5 +527,5 @@ class TagWitness(Witness):
             return
         self._end_hold()
         self.hold = HoldState.RELEASING
-        steps = file_witness_arbitration.give_up(self._out, seen, self._me)
+        steps = give_up(self._out, seen, self._me)
         self._procedures.start(now, "witness-release", steps, self._released)

@@ -24,8 +24,7 @@ from node.core.interface.commands import (
 )
 from node.core.interface.operator_requests import AddNode, ClearQuarantine, EvictNode, SetNodePaused
 from node.core.migration.offline import leaving_by
-from node.core.placement.arrangement import rules_that_keep
-from node.core.placement.bound_groups import moves
+from node.core.placement.arrangement import moves, rules_that_keep
 from node.core.placement.placement import Candidates
 
 from .cluster import QuorumRequests

@@ -46,8 +46,7 @@ from node.core.raft.state import RaftState
 from . import groups
 from .cluster import QuorumRequests, set_property
 from .decision import Decision, Outcome, Watch, refused
-from .groups import move_volume, remove_rule, set_group, set_online, set_rule
-from .moves import cancel, move
+from .groups import cancel, move, move_volume, remove_rule, set_group, set_online, set_rule
 from .nodes import add, clear_quarantine, evict, pause
 
 REQUESTS: tuple[type[Request], ...] = get_args(Request)

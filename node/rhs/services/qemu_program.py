@@ -19,8 +19,7 @@ from node.rhs.lun import DiskGone, Lun
 from node.rhs.types import CannotRun
 from runtime.process import parent, ready
 
-from .qemu import CannotStart, Hardware, Machine
-from .virtual_machine import put
+from .virtual_machine import CannotStart, Hardware, Machine, put
 
 EXIT_STOPPED: Final = 1
 SHUT_DOWN_S: Final = 10.0

@@ -11,8 +11,7 @@ from typing import Any
 
 import click
 
-from orchestrator.cli.terminal.operation import operate, progress
-from orchestrator.cli.terminal.options import SECONDS, WAIT, Choice, lab_options
+from orchestrator.cli.terminal.options import SECONDS, WAIT, Choice, lab_options, operate, progress
 from orchestrator.errors import Exit, Failure
 
 

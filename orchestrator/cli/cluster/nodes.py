@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import click
 
-from orchestrator.cli.terminal.operation import operate
-from orchestrator.cli.terminal.options import Choice, lab_options
+from orchestrator.cli.terminal.options import Choice, lab_options, operate
 
 
 @click.group("add")

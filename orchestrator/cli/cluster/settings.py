@@ -1,21 +1,24 @@
-"""`hvc set group|node|cluster|quorum|affinityrule`, `hvc update`: what changes while the cluster runs.
-
-Turns words into values; `orchestrator.operate.settings` asks the cluster for them.
-"""
+"""The commands that change the settings of a running cluster, keep them in a file, and put them back."""
 
 from __future__ import annotations
 
+import asyncio
 import tomllib
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from orchestrator.cli.terminal.operation import operate
-from orchestrator.cli.terminal.options import Choice, lab_options
+from orchestrator.cli.terminal.options import Choice, lab_options, operate
 from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
     from orchestrator.observe.observer import Observer
+
+# ----------------------------------------------------------------------------------------------------------------------
+# `hvc set group|node|cluster|quorum|affinityrule`, `hvc update`: what changes while the cluster runs.
+#
+# Turns words into values; `orchestrator.operate.settings` asks the cluster for them.
 
 _KINDS: Final = ("same-node", "different-node", "same-fault-domain", "different-fault-domain")
 _LEVELS: Final = ("site", "rack", "chassis")
@@ -167,13 +170,13 @@ def update(nodes: tuple[str, ...], dry_run: bool, choice: Choice) -> None:
     hvc update
     """
 
-    from orchestrator.operate import cluster_aware_updating
+    from orchestrator.operate import nodes as operations
     from orchestrator.operate.done import Done
 
     async def work(observer: Observer) -> Done:
         if dry_run:
-            return Done("\n".join(node.name for node in await cluster_aware_updating.planned(observer, nodes)))
-        return await cluster_aware_updating.update(observer, nodes, click.echo)
+            return Done("\n".join(node.name for node in await operations.planned(observer, nodes)))
+        return await operations.update(observer, nodes, click.echo)
 
     operate(choice, work)
 
@@ -198,3 +201,62 @@ def _value(key: str, text: str) -> Any:
         return tomllib.loads(f"{key} = {text}")[key]
     except tomllib.TOMLDecodeError:
         return words if key in _LISTS and text != "default" else text
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# `hvc backup` and `hvc restore`: keep the settings of a cluster in a file, and put them back.
+#
+# `orchestrator.operate.settings` finds what differs, and in which order to ask for it.
+
+
+@click.command()
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@lab_options
+def backup(file: Path, choice: Choice) -> None:
+    """Write what has been set in a running cluster to a file: policies, owners, rules, votes, what is to be online.
+
+    \b
+    hvc backup monday.json
+    """
+
+    async def work() -> str:
+        from orchestrator.observe.observer import Observer
+        from orchestrator.operate import settings as backups
+
+        async with Observer(choice.driver()) as observer:
+            now = await backups.current(observer)
+        backups.save(file, now)
+        return f"{file}: {len(now.groups)} groups, {len(now.rules)} rules, {len(now.voters)} nodes with a vote"
+
+    click.echo(asyncio.run(work()))
+
+
+@click.command()
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.option("--dry-run", is_flag=True, help="Show what differs, and do nothing.")
+@lab_options
+def restore(file: Path, dry_run: bool, choice: Choice) -> None:
+    """Put the settings of a backup back, on every node, whatever has been set since (an authoritative restore).
+
+    Each difference is a request that the cluster may refuse; the first refusal ends it, and says what is left. Where
+    groups run is not changed, and nothing that VMs have written.
+
+    \b
+    hvc restore monday.json --dry-run
+    hvc restore monday.json
+    """
+
+    async def work() -> None:
+        from orchestrator.observe.observer import Observer
+        from orchestrator.operate import settings as backups
+
+        kept = backups.load(file)
+        async with Observer(choice.driver()) as observer:
+            if dry_run:
+                steps = backups.differences(kept, await backups.current(observer))
+                click.echo("\n".join(step.text for step in steps) or "nothing differs")
+                return
+            done = await backups.restore(observer, kept, click.echo)
+        click.echo(f"{done} settings restored" if done else "nothing differs")
+
+    asyncio.run(work())

@@ -16,8 +16,7 @@ import click
 from orchestrator.cli.terminal.output import FORMS
 from orchestrator.errors import Exit, Failure
 
-from .cmdlets import CMDLETS
-from .not_emulated import NOT_EMULATED
+from .cmdlets import CMDLETS, NOT_EMULATED
 from .parameters import (
     ARGUMENT,
     CONFIRM,

@@ -37,8 +37,7 @@ def definition(lab: Path, output: Path) -> None:
 @click.argument("definition_file", type=click.Path(path_type=Path))
 def switch(definition_file: Path) -> int:
     """Run the virtual switch of the project: a port per VM, from 8081 on."""
-    from orchestrator.driver.compose import FIRST_VM_PORT
-    from orchestrator.driver.compose_inside import Inside, node_address
+    from orchestrator.driver.compose import FIRST_VM_PORT, Inside, node_address
     from orchestrator.switch import __main__ as switch_process
 
     made = Inside(definition_file).definition

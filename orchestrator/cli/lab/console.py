@@ -105,7 +105,7 @@ def console(port: int, host: str, names: tuple[str, ...], opens: bool, choice: C
 def of_history(facts: Any, start: Any) -> None:
     """Show a history until Ctrl-C: what the simulator gives `sim.cli.run.Show`. Raises Failure."""
     require_libraries()
-    from console.feed.histories import History
+    from console.feed.recordings import History
 
     _read(History(facts, start))
 
@@ -113,7 +113,7 @@ def of_history(facts: Any, start: Any) -> None:
 def of_incident(incident: Incident) -> None:
     """Show what the logs of a real cluster tell until Ctrl-C. Raises Failure."""
     require_libraries()
-    from console.feed.incidents import Logs
+    from console.feed.recordings import Logs
 
     _read(Logs(incident))
 

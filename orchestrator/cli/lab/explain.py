@@ -104,7 +104,7 @@ def explain(
 
     The logs of a lab here are explained as well: hvc get log --destination .
     """
-    from orchestrator.explain import page, replay, story
+    from orchestrator.explain import replay, story
     from orchestrator.explain.together import incidents
 
     files = [file for each in logs for file in (_logs_in(each) if each.is_dir() else [each])]
@@ -116,7 +116,7 @@ def explain(
     found = incidents(_read(files, logs, unknown=unknown))
     main = next((each for each in found if each.causes), found[0])
     if html is not None:
-        html.write_text(page.render(found), encoding="utf-8")
+        html.write_text(story.render(found), encoding="utf-8")
         click.echo(f"{html} is written", err=True)
     unplayed: Failure | None = None
     if scenario is not None:

@@ -9,8 +9,7 @@ import asyncio
 
 import click
 
-from orchestrator.cli.terminal.operation import operate, say
-from orchestrator.cli.terminal.options import Choice, lab_options
+from orchestrator.cli.terminal.options import Choice, lab_options, operate, say
 from orchestrator.driver.driver import How, Way
 from orchestrator.errors import Exit, Failure
 from orchestrator.operate import faults

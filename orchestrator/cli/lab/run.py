@@ -74,7 +74,7 @@ def run(
     hvc run --compose scenarios/node-frozen.toml
     """
     from model.scenario.read_file import parse
-    from model.storage.transport import Transport
+    from model.storage.scsi import Transport
     from orchestrator.driver.state import state_home
     from orchestrator.launch.compose_project import IMAGE
     from orchestrator.scenario.lab import require_real

@@ -9,8 +9,7 @@ import asyncio
 
 import click
 
-from orchestrator.cli.terminal.operation import say
-from orchestrator.cli.terminal.options import Choice, lab_options
+from orchestrator.cli.terminal.options import Choice, lab_options, say
 from orchestrator.cli.terminal.output import FORMS, render
 from orchestrator.operate import faults
 

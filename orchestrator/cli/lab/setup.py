@@ -43,7 +43,7 @@ def new_lab(file: Path, name: str, force: bool) -> None:
     hvc new lab big.toml --name BIG
     """
     from orchestrator.lab.lab import NAME
-    from orchestrator.lab.template import render
+    from orchestrator.lab.lab_file import render
 
     if not NAME.fullmatch(name):
         raise Failure(

@@ -1,15 +1,13 @@
-"""The options that commands share: which lab is meant, and how it is driven.
-
-Starts nothing and asks no process.
-"""
+"""What commands share: the options that say which lab is meant, and how an operation on it is carried out."""
 
 from __future__ import annotations
 
+import asyncio
 import math
 import os
 import re
 import shlex
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -21,7 +19,8 @@ from orchestrator.errors import Exit, Failure
 if TYPE_CHECKING:
     from orchestrator.driver.driver import Driver
     from orchestrator.driver.state import LabDir
-
+    from orchestrator.observe.observer import Observer
+    from orchestrator.operate.done import Done
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -117,9 +116,9 @@ class Choice:
             return Compose(self.project)
         inside = os.environ.get("HVC_INSIDE")
         if inside:
-            from orchestrator.driver import compose_inside
+            from orchestrator.driver import compose
 
-            return compose_inside.driver(Path(inside), self.project)
+            return compose.driver(Path(inside), self.project)
         directory = self.directory()
         if directory.hosts is None:
             from orchestrator.driver.local import Local
@@ -190,3 +189,28 @@ def lab_options(command: F) -> F:
     ):
         wrapper = option(wrapper)
     return wrapper  # type: ignore[return-value]
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Carries out an operation on the lab that a command line means, and prints what came of it.
+
+
+def operate(choice: Choice, work: Callable[[Observer], Awaitable[Done]]) -> None:
+    """Do what `work` does with the observer of the lab. Raises Failure."""
+    from orchestrator.observe.observer import Observer
+
+    async def done() -> Done:
+        async with Observer(choice.driver()) as observer:
+            return await work(observer)
+
+    say(choice, asyncio.run(done()))
+
+
+def say(choice: Choice, done: Done) -> None:
+    """Print what was done; the command that is named next reaches the same lab."""
+    click.echo(done.line(choice.options()))
+
+
+def progress(text: str) -> None:
+    """A step of something that takes a while, on standard error."""
+    click.echo(text, err=True)

@@ -1,12 +1,10 @@
-"""`hvc checkpoint vm` and `hvc restore vm`: write a VM to one file, and put it back from there.
-
-`orchestrator.disks.checkpoint` does the work.
-"""
+"""The commands that make a file of a VM, and a VM of a file: `hvc vhd`, `hvc checkpoint vm` and `hvc restore vm`."""
 
 from __future__ import annotations
 
 import asyncio
 import json
+import sys
 from collections.abc import Coroutine
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -14,13 +12,145 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from orchestrator.cli.terminal.options import Choice, lab_options
-from orchestrator.errors import find
-
-from .vhd import FILE, tell
+from orchestrator.cli.terminal.output import FORMS, render
+from orchestrator.errors import Exit, Failure, find
 
 if TYPE_CHECKING:
     from orchestrator.disks.checkpoint import Absence
     from orchestrator.driver.driver import Driver
+
+# ----------------------------------------------------------------------------------------------------------------------
+# `hvc vhd`: the virtual disks of VMs, from and for other tools.
+#
+# `orchestrator.disks.vhd_copy` reads and writes the disk of a VM, `orchestrator.disks.vhd_file` the file.
+
+FILE = click.Path(path_type=Path, dir_okay=False)
+
+
+@click.group("vhd")
+def vhd() -> None:
+    """Virtual disks of VMs."""
+
+
+def tell(percent: int) -> None:
+    """Show how much is done, if standard error is a terminal."""
+    if sys.stderr.isatty():
+        click.echo(f"\r{percent} %", nl=percent == 100, err=True)
+
+
+@vhd.command("export")
+@click.argument("vm")
+@click.argument("file", type=FILE)
+@lab_options
+def export(vm: str, file: Path, choice: Choice) -> None:
+    """Write the disk of a VM that is offline to a file: a fixed VHD of whole MiB, which Hyper-V, clouds and QEMU open.
+
+    \b
+    hvc offline D1
+    hvc vhd export D1 D1.vhd
+    qemu-img info -f vpc D1.vhd
+    """
+
+    async def work() -> int:
+        from orchestrator.disks import vhd_copy
+        from orchestrator.observe.observer import Observer
+
+        async with Observer(choice.driver()) as observer:
+            return await vhd_copy.export(observer, vm, file, tell)
+
+    size = asyncio.run(work())
+    click.echo(f"{file}: a fixed VHD of {size} bytes")
+
+
+@vhd.command("import")
+@click.argument("vm")
+@click.argument("file", type=FILE)
+@lab_options
+def load(vm: str, file: Path, choice: Choice) -> None:
+    """Replace the disk of a VM that is offline by that of a file. What was on it is gone.
+
+    The file is a VHD, fixed or dynamic, or whatever `qemu-img` makes one of, if that is installed: VHDX, VMDK, VDI,
+    QCOW2, a raw disk.
+
+    A VM goes on where the journal on the disk ends. It starts from a blank disk as well, but not from one that holds
+    anything else. A node of a guest cluster joins the others anew: those have to run, and to hold quorum without it.
+
+    \b
+    hvc offline D1
+    hvc vhd import D1 D1.vhd
+    hvc online D1
+    """
+
+    async def work() -> int:
+        from orchestrator.disks import vhd_copy
+        from orchestrator.observe.observer import Observer
+
+        async with Observer(choice.driver()) as observer:
+            return await vhd_copy.load(observer, vm, file, tell)
+
+    size = asyncio.run(work())
+    click.echo(f"{vm} has the disk of {file}: {size} bytes")
+    from orchestrator.disks import vhd_file
+
+    if vhd_file.COPIED in vhd_file.problems(file, minor=True):
+        click.echo(f"  left out of it: {vhd_file.COPIED}", err=True)
+
+
+@vhd.command("create")
+@click.argument("file", type=FILE)
+@click.argument("size")
+def create(file: Path, size: str) -> None:
+    """Make a new fixed VHD that reads as zeros.
+
+    \b
+    hvc vhd create blank.vhd "64 MiB"
+    """
+    from orchestrator.disks import vhd_file
+    from orchestrator.lab.lab import parse_size
+
+    count = parse_size(size)
+    if count is None:
+        raise Failure(Exit.USAGE, f"{size!r} is no size", 'write a whole number and a unit, such as "64 MiB"')
+    vhd_file.create(file, count)
+    click.echo(f"{file}: a fixed VHD for a disk of {count} bytes")
+
+
+@vhd.command("inspect")
+@click.argument("file", type=FILE)
+@click.option("-o", "--output", "form", type=click.Choice(FORMS), default="yaml", show_default=True)
+def inspect(file: Path, form: str) -> None:
+    """Tell what a virtual disk says of itself, by the names of Get-VHD; of a VHD, the size that QEMU makes of it.
+
+    Of another format, or a differencing disk: the command that makes a fixed VHD of it.
+    """
+    from orchestrator.disks import vhd_file
+
+    found = vhd_file.row(file)
+    click.echo(render([found], ("Path", "VhdType", "Size"), ("FileSize", "Creator", "QemuSize"), form))
+
+
+@vhd.command("check")
+@click.argument("file", type=FILE)
+def check(file: Path) -> None:
+    """Check that a VHD file is whole: footer, sizes and, of a dynamic one, header and block table.
+
+    Exit status 1: it is not.
+    """
+    from orchestrator.disks import vhd_file
+
+    found = vhd_file.format_of(file)
+    if found.name != "VHD":
+        raise Failure(Exit.FAILED, f"{file} is no VHD, but of format {found.name}", found.remedy(file))
+    wrong = vhd_file.problems(file, minor=True)
+    if wrong:
+        raise Failure(Exit.FAILED, f"{file}: {'; '.join(wrong)}", "copy it anew from where it came")
+    click.echo(f"{file}: a whole VHD")
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# `hvc checkpoint vm` and `hvc restore vm`: write a VM to one file, and put it back from there.
+#
+# `orchestrator.disks.checkpoint` does the work.
 
 Done = tuple[int, "Absence"]
 
