@@ -109,7 +109,7 @@ class Adapters:
             life=addresses.life,
         )
         self._share = ShareWire(
-            definition.tag_witness, addresses.witness, definition.id, self.cuts, timing.witness_call / US_PER_S
+            definition.file_witness, addresses.witness, definition.id, self.cuts, timing.witness_call / US_PER_S
         )
         self._logins: dict[PathName, int] = dict.fromkeys(addresses.paths, 0)
         self._paths: dict[PathName, int] = dict.fromkeys(addresses.paths, 0)  # the login that is up, or 0

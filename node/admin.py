@@ -15,7 +15,7 @@ import grpc
 import grpc.aio
 
 from hvcluster.v1 import node_pb2, node_pb2_grpc
-from model.cluster.definition import ClusterDefinition, TagWitnessKind
+from model.cluster.definition import ClusterDefinition, FileWitnessKind
 from model.cluster.policy import AffinityRule, FaultDomain, Policy, RuleKind
 from model.cluster.vocabulary import (
     MAX_LUNS,
@@ -46,8 +46,8 @@ DISK_MODE: Final = "NodeAndDiskMajority"
 DISK_ONLY_MODE: Final = "DiskOnly"
 NODE_MODE: Final = "NodeMajority"
 TAG_MODES: Final = {
-    TagWitnessKind.FILE_SHARE: "NodeAndFileShareMajority",
-    TagWitnessKind.CLOUD: "NodeAndCloudMajority",
+    FileWitnessKind.FILE_SHARE: "NodeAndFileShareMajority",
+    FileWitnessKind.CLOUD: "NodeAndCloudMajority",
 }
 
 RequestT = TypeVar("RequestT")
@@ -259,7 +259,7 @@ def _retry_ms(problem: Problem | None) -> int | None:
 
 
 def _quorum(view: View) -> node_pb2.QuorumRow:
-    kind = view.tag_witness
+    kind = view.file_witness
     mode = NODE_MODE if view.witness_lun is None else DISK_MODE
     if view.disk_only:
         mode = DISK_ONLY_MODE

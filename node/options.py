@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TypeVar
 
-from model.cluster.definition import ClusterDefinition, TagWitnessKind
+from model.cluster.definition import ClusterDefinition, FileWitnessKind
 from model.cluster.vocabulary import MAX_NODES, NodeId, PathName
 from model.formats import canonical_json
 from model.storage.scsi import Transport
@@ -270,7 +270,7 @@ def checked(arguments: argparse.Namespace) -> Options:
     )
     programs, system_disk = _programs(arguments, definition, problems), _system_disk(arguments, problems)
     credentials = _credentials(arguments.chap, problems)
-    witness = _witness(arguments, definition.tag_witness, problems)
+    witness = _witness(arguments, definition.file_witness, problems)
     if arguments.genesis_marker.resolve().is_relative_to(arguments.data.resolve()):
         problems.append("--genesis-marker: must lie outside --data, or it would be wiped with it")
     start = _start(arguments, problems)
@@ -350,14 +350,14 @@ def _credentials(file: Path | None, problems: list[str]) -> Credentials | None:
         return None
 
 
-def _witness(arguments: argparse.Namespace, kind: TagWitnessKind | None, problems: list[str]) -> WitnessAddress | None:
+def _witness(arguments: argparse.Namespace, kind: FileWitnessKind | None, problems: list[str]) -> WitnessAddress | None:
     """Where the file share or cloud witness is: at one place, of its kind."""
     account: Path | None = arguments.witness_account
     directory: Path | None = arguments.witness_directory
     given = [where for where in (arguments.witness, account, directory) if where is not None]
-    if account is not None and kind is not TagWitnessKind.CLOUD:
+    if account is not None and kind is not FileWitnessKind.CLOUD:
         problems.append("--witness-account: the cluster has no cloud witness")
-    elif directory is not None and kind is not TagWitnessKind.FILE_SHARE:
+    elif directory is not None and kind is not FileWitnessKind.FILE_SHARE:
         problems.append("--witness-directory: the cluster has no file share witness")
     elif len(given) > 1:
         problems.append("--witness, --witness-account, --witness-directory: a witness is at one place: give one")

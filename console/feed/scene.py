@@ -79,8 +79,8 @@ class Scene(TypedDict):
 def empty(definition: ClusterDefinition) -> Scene:
     """A cluster of which nothing is known yet but what it is made of."""
     witness = "disk" if definition.witness_lun is not None else ""
-    if definition.tag_witness is not None:
-        witness = definition.tag_witness.value
+    if definition.file_witness is not None:
+        witness = definition.file_witness.value
     votes = sum(node.weight for node in definition.nodes if not node.outside) + bool(witness)
     return {
         "cluster": {

@@ -308,7 +308,7 @@ def _witness(snapshot: Snapshot) -> Labels | None:
     name = witness_name(snapshot)
     if name is None:
         return None
-    return _labels(PHYSICAL_DISK if snapshot.definition.tag_witness is None else name, CORE_GROUP, name)
+    return _labels(PHYSICAL_DISK if snapshot.definition.file_witness is None else name, CORE_GROUP, name)
 
 
 def _policy(

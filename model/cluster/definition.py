@@ -128,7 +128,7 @@ class GroupDefinition:
         return self.extent is None or other.extent is None or self.extent.meets(other.extent)
 
 
-class TagWitnessKind(Enum):
+class FileWitnessKind(Enum):
     """A witness that keeps a tag instead of a database."""
 
     FILE_SHARE = "file-share"
@@ -140,7 +140,7 @@ class ClusterDefinition:
     """The cluster as `New-Cluster` makes it. `id` tells two clusters of one name apart on shared wires.
 
     `preferred_site`: whose nodes keep their votes where votes are even, "" for none. It has a disk witness
-    (`witness_lun`), a file share or cloud witness (`tag_witness`), or none. `aptpl`: whether its array can keep
+    (`witness_lun`), a file share or cloud witness (`file_witness`), or none. `aptpl`: whether its array can keep
     reservations through a loss of power; if not, the array refuses commands that ask for that.
     """
 
@@ -154,7 +154,7 @@ class ClusterDefinition:
     rules: tuple[AffinityRule, ...] = ()
     sets: tuple[GroupSet, ...] = ()
     preferred_site: str = ""
-    tag_witness: TagWitnessKind | None = None
+    file_witness: FileWitnessKind | None = None
     volumes: tuple[VolumeDefinition, ...] = ()
     aptpl: bool = True
 
@@ -166,7 +166,7 @@ class ClusterDefinition:
     @property
     def has_witness(self) -> bool:
         """Whether there is a witness of any kind."""
-        return self.witness_lun is not None or self.tag_witness is not None
+        return self.witness_lun is not None or self.file_witness is not None
 
     def node_name(self, node: NodeId) -> str:
         """The display name of a node, or its number when it is not of this cluster."""

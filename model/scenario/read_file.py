@@ -13,9 +13,9 @@ from typing import Any, Final
 from model.cluster.definition import (
     NETWORK_NAME,
     ClusterDefinition,
+    FileWitnessKind,
     GroupDefinition,
     NodeDefinition,
-    TagWitnessKind,
     on_volume,
     volumes_of,
 )
@@ -99,7 +99,7 @@ class _Reader:
         roles = [group for group in definition.groups if group.resources]
         cast = Cast(
             self._nodes, (*self._vms, *(role.name for role in roles)), definition.has_witness,
-            definition.tag_witness is not None, tuple(each.name for role in roles for each in role.resources),
+            definition.file_witness is not None, tuple(each.name for role in roles for each in role.resources),
             definition.networks,
         )  # fmt: skip
         taken = (*cast.nodes, *cast.vms)
@@ -169,7 +169,7 @@ class _Reader:
             rules=rules,
             sets=sets,
             preferred_site=str(preferred_site),
-            tag_witness=tag,
+            file_witness=tag,
             volumes=volumes,
             aptpl=self._flag(lab, "aptpl", True),
         )
@@ -181,15 +181,15 @@ class _Reader:
         self._wrong.add(_LAB, f"`{key}` is {shown(value)}; write true or false", key)
         return default
 
-    def _witness(self, lab: Mapping[str, Any]) -> tuple[bool, TagWitnessKind | None]:
+    def _witness(self, lab: Mapping[str, Any]) -> tuple[bool, FileWitnessKind | None]:
         """Whether there is a disk witness, and which other kind there is."""
         value = lab.get("witness", True)
         if isinstance(value, bool):
             return value, None
-        for kind in TagWitnessKind:
+        for kind in FileWitnessKind:
             if value == kind.value:
                 return False, kind
-        words = listed([kind.value for kind in TagWitnessKind])
+        words = listed([kind.value for kind in FileWitnessKind])
         self._wrong.add(_LAB, f"`witness` is {shown(value)}; write true (a disk), false, {words}", "witness")
         return True, None
 

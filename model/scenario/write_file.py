@@ -49,8 +49,8 @@ def _lines(scenario: Scenario) -> Iterator[str]:
         yield f"paths = {len(definition.paths)}"
     if not definition.aptpl:
         yield "aptpl = false"
-    if definition.tag_witness is not None:
-        yield f"witness = {_value(definition.tag_witness.value)}"
+    if definition.file_witness is not None:
+        yield f"witness = {_value(definition.file_witness.value)}"
     elif definition.witness_lun is None:
         yield "witness = false"
     owners = [g.owner for g in definition.groups if g.owner is not None and not g.resources]

@@ -33,7 +33,7 @@ from .owner.volumes import Volumes
 from .owner.workloads import Workloads
 from .placement.arrangement import can_leave, rules_that_keep
 from .quorum.disk_witness import DiskWitness
-from .quorum.file_witness import TagWitness
+from .quorum.file_witness import FileWitness
 from .quorum.force_quorum import Start, evicted
 from .quorum.lease import Quorum
 from .quorum.witness import Witness
@@ -123,9 +123,9 @@ class Parts:
                 definition.witness_lun, incarnation, state, replication, self.election, self.procedures, self.paths,
                 timing, out, hooks.witness_progress,
             )  # fmt: skip
-        elif definition.tag_witness is not None:
-            self.witness = TagWitness(
-                definition.tag_witness, incarnation, state, replication, self.election, self.procedures, self.hears,
+        elif definition.file_witness is not None:
+            self.witness = FileWitness(
+                definition.file_witness, incarnation, state, replication, self.election, self.procedures, self.hears,
                 timing, out, hooks.witness_progress,
             )  # fmt: skip
         self.election.witness = quorum.witness = self.planner.witness = votes.witness = self.witness

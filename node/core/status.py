@@ -102,7 +102,7 @@ def view_of(core: Parts, now: Instant) -> View:
         votes=configuration.votes,
         needed=configuration.quorum if configuration.votes else 0,
         witness_lun=core.definition.witness_lun if used else None,
-        tag_witness=core.definition.tag_witness if used else None,
+        file_witness=core.definition.file_witness if used else None,
         witness_dynamic_weight=int(configuration.witness),
         witness_held_here=witness is not None and witness.hold is HoldState.HELD,
         routes=_routes(core, now),

@@ -15,7 +15,7 @@ from typing import Final, Protocol, TypeAlias
 from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout
 
 from hvcluster.v1 import share_pb2, share_pb2_grpc
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.storage.witness_file import (
     MAX_FILE_BYTES,
     NO_FILE,
@@ -62,7 +62,7 @@ class ShareWire:
     """A node's wire to the witness. Without an address every question is UNKNOWN."""
 
     def __init__(
-        self, kind: TagWitnessKind | None, where: WitnessAddress | None, cluster_id: str, cuts: Cuts, call_s: float
+        self, kind: FileWitnessKind | None, where: WitnessAddress | None, cluster_id: str, cuts: Cuts, call_s: float
     ) -> None:
         self._cuts = cuts
         self._call_s = call_s
@@ -106,12 +106,12 @@ class ShareWire:
         return result
 
 
-def _place(kind: TagWitnessKind | None, where: WitnessAddress | None, cluster_id: str) -> Callable[[], Place] | None:
+def _place(kind: FileWitnessKind | None, where: WitnessAddress | None, cluster_id: str) -> Callable[[], Place] | None:
     if kind is None or where is None:
         return None
     if isinstance(where, Path):
         return lambda: DirectoryPlace(where, cluster_id)
-    if kind is TagWitnessKind.CLOUD or isinstance(where, BlobAccount):
+    if kind is FileWitnessKind.CLOUD or isinstance(where, BlobAccount):
         return lambda: BlobPlace(where, cluster_id)
     return lambda: FileSharePlace(where, cluster_id)
 

@@ -74,7 +74,7 @@ def port_of(service: str) -> int:
 def processes_of(definition: ClusterDefinition) -> tuple[tuple[str, Role, int], ...]:
     """Every process as (name, role, node id)."""
     buses = tuple((f"bus-{name}", Role.BUS, 0) for name in BUS_NAMES)
-    witness = () if definition.tag_witness is None else ((WITNESS_SERVICE, Role.WITNESS, 0),)
+    witness = () if definition.file_witness is None else ((WITNESS_SERVICE, Role.WITNESS, 0),)
     nodes = tuple((node.name, Role.NODE, int(node.id)) for node in definition.nodes)
     return (*buses, ("san", Role.SAN, 0), *witness, *nodes, ("switch", Role.SWITCH, 0))
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition, TagWitnessKind
+from model.cluster.definition import ClusterDefinition, FileWitnessKind, GroupDefinition, NodeDefinition
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import LunId, NodeId
 from model.history.facts import FactKind
@@ -120,7 +120,7 @@ class _Teller:
                 GroupDefinition(name, LunId(lun)) for lun, name in enumerate(sorted(self._generations), FIRST_LUN)
             ),
             witness_lun=LunId(FIRST_LUN - 1) if kind == "disk" else None,
-            tag_witness=TagWitnessKind.FILE_SHARE if kind == "file-share" else None,
+            file_witness=FileWitnessKind.FILE_SHARE if kind == "file-share" else None,
             properties=defaults(version),
         )
 

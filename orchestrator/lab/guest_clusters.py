@@ -217,8 +217,8 @@ def _check_paths(top: HostTop, hosts: Lab, guests: Sequence[Lab]) -> None:
                 node.complain("transport", f"guest node {name!r} asks for SAS", "no VM has a SAS path; write iscsi")
             if Transport.FC.value in kinds and guest.properties.profile == ISCSI_ALONE:
                 node.complain("transport", f"guest node {name!r} asks for Fibre Channel", f'write "iscsi": {RULE}')
-        if guest.tag_witness is not None:
-            text = f"guest cluster {guest.name!r} has a {guest.tag_witness.value} witness"
+        if guest.file_witness is not None:
+            text = f"guest cluster {guest.name!r} has a {guest.file_witness.value} witness"
             remedy = "give it a disk witness, on a LUN of its own, or none"
             top.report.add((*section.path, "witness", "kind"), text, remedy)
         if hosts.portal is not None and hosts.portal.chap is not None and guest.speaks_iscsi:

@@ -13,9 +13,9 @@ from typing import Final, Literal
 from model.cluster.definition import (
     ClusterDefinition,
     Extent,
+    FileWitnessKind,
     GroupDefinition,
     NodeDefinition,
-    TagWitnessKind,
     VolumeDefinition,
     initiator_name,
 )
@@ -134,7 +134,7 @@ class Lab:
     metrics_port: int = 0
     """Where the array tells Prometheus its numbers; 0: nowhere."""
     bind: str = "127.0.0.1"
-    tag_witness: TagWitnessKind | None = None
+    file_witness: FileWitnessKind | None = None
     roles: tuple[GroupDefinition, ...] = ()
     """Groups of resources; a VM is a group of its own."""
     witness_port: int = 0
@@ -153,10 +153,10 @@ class Lab:
     """Clusters whose nodes are VMs of this lab; their LUNs lie in this lab's array."""
 
     @property
-    def own_witness(self) -> TagWitnessKind | None:
+    def own_witness(self) -> FileWitnessKind | None:
         """The file share or cloud witness that runs as a process of the lab."""
         elsewhere = self.witness_account is not None or self.witness_directory is not None
-        return None if elsewhere else self.tag_witness
+        return None if elsewhere else self.file_witness
 
     @property
     def paths(self) -> tuple[PathName, ...]:
@@ -208,7 +208,7 @@ class Lab:
             rules=self.rules,
             sets=self.sets,
             preferred_site=self.preferred_site,
-            tag_witness=self.tag_witness,
+            file_witness=self.file_witness,
             volumes=self.volumes,
             aptpl=self.aptpl,
         )
@@ -247,7 +247,7 @@ def votes_at_start(lab: Lab) -> tuple[int, int]:
     """
     nodes = sum(node.weight for node in lab.nodes if not node.outside)
     odd = lab.properties.dynamic_quorum and lab.properties.dynamic_witness
-    if lab.witness_lun is None and lab.tag_witness is None:
+    if lab.witness_lun is None and lab.file_witness is None:
         return nodes - (odd and nodes % 2 == 0 and nodes > 0), 0
     witness = int(not odd or nodes % 2 == 0)
     return nodes + witness, witness

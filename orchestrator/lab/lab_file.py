@@ -126,7 +126,7 @@ def _lab(top: Section) -> Lab:
         metrics_port=metrics_port,
         aptpl=aptpl,
         bind=bind,
-        tag_witness=witness.kind,
+        file_witness=witness.kind,
         roles=roles,
         witness_port=witness.port,
         witness_account=witness.account,

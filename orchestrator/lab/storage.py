@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from model.cluster.definition import EXTENT_BLOCKS, Extent, GroupDefinition, TagWitnessKind, VolumeDefinition
+from model.cluster.definition import EXTENT_BLOCKS, Extent, FileWitnessKind, GroupDefinition, VolumeDefinition
 from model.cluster.properties import PROFILES
 from model.cluster.resources import ON_DISK
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUNS, LunId
@@ -244,7 +244,7 @@ class LabWitness:
     """
 
     lun: LunId | None
-    kind: TagWitnessKind | None
+    kind: FileWitnessKind | None
     port: int
     account: Path | None
     directory: Path | None
@@ -253,10 +253,10 @@ class LabWitness:
 def witness(top: Section, luns: Collection[LunId], vms: list[LabVm], profile: str) -> LabWitness:
     """Read the section; without it there is no witness."""
     section = top.section("witness")
-    kinds = {kind.value: kind for kind in TagWitnessKind}
+    kinds = {kind.value: kind for kind in FileWitnessKind}
     kind = kinds.get(section.choice("kind", ("disk", *kinds), "disk"))
     port = section.integer("port", 0, 65535, 0)
-    if kind is TagWitnessKind.CLOUD and PROFILES.index(profile) < PROFILES.index(CLOUD_SINCE):
+    if kind is FileWitnessKind.CLOUD and PROFILES.index(profile) < PROFILES.index(CLOUD_SINCE):
         section.complain("kind", f"{profile} has no cloud witness", f'write profile = "{CLOUD_SINCE}" or a later one')
     account, directory = _account(section, kind), _directory(section, kind)
     if kind is not None and section.has("lun"):
@@ -269,7 +269,7 @@ def witness(top: Section, luns: Collection[LunId], vms: list[LabVm], profile: st
 
 
 def _lun(
-    top: Section, section: Section, kind: TagWitnessKind | None, luns: Collection[LunId], vms: list[LabVm]
+    top: Section, section: Section, kind: FileWitnessKind | None, luns: Collection[LunId], vms: list[LabVm]
 ) -> LunId | None:
     if kind is None and section.has("kind") and not section.has("lun"):
         section.complain("kind", "a disk witness needs a LUN", "write lun = and the number of a LUN")
@@ -287,13 +287,13 @@ def _lun(
     return LunId(number)
 
 
-def _account(section: Section, kind: TagWitnessKind | None) -> Path | None:
+def _account(section: Section, kind: FileWitnessKind | None) -> Path | None:
     """The file with a connection string; relative to the lab file."""
     text = section.text("account", "") or ""
     if not text:
         return None
     file = (Path(section.report.file).parent / Path(text).expanduser()).resolve()
-    if kind is not TagWitnessKind.CLOUD:
+    if kind is not FileWitnessKind.CLOUD:
         section.complain("account", "only a cloud witness has an account", 'leave account out, or write kind = "cloud"')
     elif section.has("port"):
         section.complain("port", "the service of an account says itself where it is", "leave port out")
@@ -305,13 +305,13 @@ def _account(section: Section, kind: TagWitnessKind | None) -> Path | None:
     return file
 
 
-def _directory(section: Section, kind: TagWitnessKind | None) -> Path | None:
+def _directory(section: Section, kind: FileWitnessKind | None) -> Path | None:
     """A directory that is there already, for an empty mount point would be nobody's share; relative to the lab file."""
     text = section.text("directory", "") or ""
     if not text:
         return None
     folder = (Path(section.report.file).parent / Path(text).expanduser()).resolve()
-    if kind is not TagWitnessKind.FILE_SHARE:
+    if kind is not FileWitnessKind.FILE_SHARE:
         remedy = 'leave directory out, or write kind = "file-share"'
         section.complain("directory", "only a file share witness lies in a directory", remedy)
     elif section.has("port"):

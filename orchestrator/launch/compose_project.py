@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any, Final
 
-from model.cluster.definition import ClusterDefinition, TagWitnessKind
+from model.cluster.definition import ClusterDefinition, FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.formats import canonical_json
 from model.storage.scsi import Transport
@@ -91,10 +91,10 @@ def project(lab: Lab, image: str, folder: Path) -> dict[str, Any]:
         "volumes": ["array-data:/data"],
     }
     volumes = ["array-data"]
-    if lab.tag_witness is not None:
+    if lab.file_witness is not None:
         services[compose.WITNESS_SERVICE] = {
             **ours,
-            "command": _witness(lab.tag_witness),
+            "command": _witness(lab.file_witness),
             "networks": {"storage": {"aliases": ["witness.storage"]}},
             "volumes": ["witness-data:/data"],
         }
@@ -155,7 +155,7 @@ def _array(lab: Lab) -> list[str]:
     ]
 
 
-def _witness(kind: TagWitnessKind) -> list[str]:
+def _witness(kind: FileWitnessKind) -> list[str]:
     return [
         *("python", "-m", "san.witness", f"--kind={kind.value}"),
         *("--data=/data", "--bind=0.0.0.0", f"--port={compose.WITNESS_PORT}", KERNEL_SAVES),
@@ -176,7 +176,7 @@ def _node(lab: Lab, node: LabNode) -> list[str]:
         KERNEL_SAVES,
         *(f"--bus={name}=bus-{name.lower()}:1883" for name in BUS_NAMES),
         *(f"--path={path}={_port(node.transport(at), at)}" for at, path in enumerate(lab.paths)),
-        *([f"--witness=witness.storage:{compose.WITNESS_PORT}"] if lab.tag_witness is not None else []),
+        *([f"--witness=witness.storage:{compose.WITNESS_PORT}"] if lab.file_witness is not None else []),
         *("--guest-bind=0.0.0.0", "--allow-chaos", f"--node={node.id}", f"--advertise={node.name.lower()}"),
         f"--peer=*={{}}.{compose.NODE_ALIAS}:{compose.NODE_PORT}",
     ]

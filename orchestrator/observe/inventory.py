@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Final
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.cluster.policy import FaultDomain, Policy
 from model.cluster.properties import CHANGEABLE, Properties, changed
 from model.cluster.resources import SERVICES
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from hvcluster.v1 import node_pb2
 
 Row = dict[str, Json]
-_TAG_WITNESSES: Final = {TagWitnessKind.FILE_SHARE: "File Share Witness", TagWitnessKind.CLOUD: "Cloud Witness"}
+_FILE_WITNESSES: Final = {FileWitnessKind.FILE_SHARE: "File Share Witness", FileWitnessKind.CLOUD: "Cloud Witness"}
 BUS: Final = "Cluster Network "
 """A heartbeat network's name is this and the letter of its bus."""
 
@@ -145,7 +145,7 @@ def _resources(snapshot: Snapshot, _: Addresses) -> list[Row]:
                 "Name": name,
                 "State": "Online" if holder is not None else "Offline",
                 "OwnerGroup": None,
-                "ResourceType": "Physical Disk" if snapshot.definition.tag_witness is None else name,
+                "ResourceType": "Physical Disk" if snapshot.definition.file_witness is None else name,
                 "OwnerNode": holder,
             }
         )
@@ -157,8 +157,8 @@ def witness_name(snapshot: Snapshot) -> str | None:
     definition = snapshot.definition
     if snapshot.best is not None and snapshot.best.quorum_row.mode == "NodeMajority":
         return None  # an operator gave it up
-    if definition.tag_witness is not None:
-        return _TAG_WITNESSES[definition.tag_witness]
+    if definition.file_witness is not None:
+        return _FILE_WITNESSES[definition.file_witness]
     return None if definition.witness_lun is None else f"Cluster Disk {definition.witness_lun}"
 
 

@@ -118,9 +118,9 @@ async def set_quorum(
 def _has_witness(definition: ClusterDefinition, wanted: Witness, disk: str | None) -> None:
     """Raises Failure when the lab has another witness than the one that is meant."""
     there, named = "no witness", disk
-    if definition.tag_witness is not None:
-        there = f"a {definition.tag_witness.value} witness"
-        if wanted == definition.tag_witness.value:
+    if definition.file_witness is not None:
+        there = f"a {definition.file_witness.value} witness"
+        if wanted == definition.file_witness.value:
             return
     elif definition.witness_lun is not None:
         there = f"LUN{definition.witness_lun} as its disk witness"

@@ -26,7 +26,7 @@ import grpc.aio
 from aiohttp import web
 
 from hvcluster.v1 import share_pb2, share_pb2_grpc
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.storage.witness_file import (
     MAX_FILE_BYTES,
     NO_FILE,
@@ -219,7 +219,7 @@ def _parser() -> argparse.ArgumentParser:
         prog="python -m san.witness",
         description="A file share (gRPC) or a blob container (HTTP) that keeps one small file for each cluster.",
     )
-    kinds = [kind.value for kind in TagWitnessKind]
+    kinds = [kind.value for kind in FileWitnessKind]
     parser.add_argument("--kind", choices=kinds, default=kinds[0], help="what it is (%(default)s)")
     parser.add_argument("--data", type=Path, required=True, metavar="DIR", help="where the files lie")
     text = "serve only who signs with this account; FILE holds its connection string (cloud only)"
@@ -250,7 +250,7 @@ async def _serve(options: argparse.Namespace, share: Share) -> int:
         if not failed.done():
             failed.set_result(None)
 
-    serve = _serve_blobs if options.kind == TagWitnessKind.CLOUD.value else _serve_share
+    serve = _serve_blobs if options.kind == FileWitnessKind.CLOUD.value else _serve_share
     end = await serve(options, share, fail)
     try:
         asked = asyncio.create_task(stop.event.wait(), name="stop signal")

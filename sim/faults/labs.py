@@ -12,9 +12,9 @@ from typing import Final, TypeAlias
 
 from model.cluster.definition import (
     ClusterDefinition,
+    FileWitnessKind,
     GroupDefinition,
     NodeDefinition,
-    TagWitnessKind,
     on_volume,
     volumes_of,
 )
@@ -93,7 +93,7 @@ class Plan:
     """What to simulate. `properties`: cluster properties that differ from the profile's.
 
     `policies`: from which number policies, affinity rules and sets are drawn; 0: every VM has the defaults.
-    `tag_witness`: the witness is of this kind instead of a disk. `roles`: so many groups of resources, drawn from
+    `file_witness`: the witness is of this kind instead of a disk. `roles`: so many groups of resources, drawn from
     `role_draw`.
     `volumes`: the number of Cluster Shared Volumes; the first `on_volumes` VMs are on them, dealt out in turn.
     `aptpl`: whether the array can keep registrations through a loss of power.
@@ -110,7 +110,7 @@ class Plan:
     requests_every_s: float = 5.0
     properties: tuple[tuple[str, Setting], ...] = ()
     policies: int = 0
-    tag_witness: TagWitnessKind | None = None
+    file_witness: FileWitnessKind | None = None
     roles: int = 0
     role_draw: int = 0
     volumes: int = 0
@@ -153,9 +153,9 @@ class Plan:
         }
         paths = tuple(PathName(chr(ord("A") + n)) for n in range(self.paths))
         return ClusterDefinition(
-            "sim", "sim", nodes, groups, LunId(1) if self.witness and self.tag_witness is None else None, paths,
+            "sim", "sim", nodes, groups, LunId(1) if self.witness and self.file_witness is None else None, paths,
             with_values(defaults(self.profile), values), rules, sets, sites[0] if split and self.policies % 2 else "",
-            self.tag_witness if self.witness else None, volumes, self.aptpl,
+            self.file_witness if self.witness else None, volumes, self.aptpl,
         )  # fmt: skip
 
     def _shelf(self, node: int, *, split: bool) -> tuple[str, str]:
@@ -167,7 +167,7 @@ class Plan:
     def sentence(self) -> str:
         """The lab in a line."""
         extra = [f"{key} = {value}" for key, value in self.properties]
-        kind = "disk" if self.tag_witness is None else self.tag_witness.value.replace("-", " ")
+        kind = "disk" if self.file_witness is None else self.file_witness.value.replace("-", " ")
         witness = f"a {kind} witness" if self.witness else "no witness"
         words = [f"{self.nodes} nodes", f"{self.vms} VMs", witness, f"{self.paths} paths", self.profile, *extra]
         if self.roles:
@@ -225,9 +225,9 @@ def random_plan(seed: int, wanted: Plan) -> Plan:
     if random.Random(f"{seed}/last").random() < 0.25:
         properties.append(("last_node_keeps_disk_witness", False))
     if plan.witness or not plan.paths:
-        kinds = (None, TagWitnessKind.FILE_SHARE, TagWitnessKind.CLOUD, None)
+        kinds = (None, FileWitnessKind.FILE_SHARE, FileWitnessKind.CLOUD, None)
         kind = kinds[draw.randrange(4)]
-        plan = replace(plan, witness=plan.witness or kind is not None, tag_witness=kind)
+        plan = replace(plan, witness=plan.witness or kind is not None, file_witness=kind)
     aptpl = wanted.aptpl and random.Random(f"{seed}/aptpl").random() >= NO_APTPL
     plan = replace(plan, properties=tuple(properties), policies=policies, aptpl=aptpl)
     return _with_volumes(seed, _with_roles(seed, plan))

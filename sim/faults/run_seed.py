@@ -114,7 +114,7 @@ def heal_limit_us(plan: Plan) -> int:
     """
     properties = plan.definition().properties
     waits_ms = properties.resiliency_default_period_ms * bool(properties.resiliency_level)
-    waits_ms += properties.witness_restart_interval_ms * (plan.tag_witness is not None)
+    waits_ms += properties.witness_restart_interval_ms * (plan.file_witness is not None)
     waits_ms += properties.quarantine_duration_ms * bool(properties.quarantine_threshold)
     return HEAL_LIMIT_S * US_PER_S + int(waits_ms * properties.time_scale * US_PER_MS)
 

@@ -244,7 +244,7 @@ class _Draw:
             (2, lambda at: self._on_vm(at, FaultWord.CRASH_APP)),
             (3, lambda at: self._on_vm(at, FaultWord.OFFLINE)),
         )
-        if plan.tag_witness is not None:
+        if plan.file_witness is not None:
             self._words += (
                 (6, lambda at: self._add(at, Fault(FaultWord.WITNESS_KILL))),
                 (4, self._slow_witness),

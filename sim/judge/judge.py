@@ -52,7 +52,7 @@ class Judge(Watcher):
         self.roles = RoleJudge(world, self._broken, self.counts)
         self._disks = Disks(world, self._broken, self.counts, self.refused, self.roles)
         self.records, self.restored = self._disks.records, self._disks.restored
-        witness = self._witness if world.definition.tag_witness is None else self._tag_file
+        witness = self._witness if world.definition.file_witness is None else self._tag_file
         self._consensus = Consensus(world, self._broken, self.counts, witness, self._disks, self.roles)
 
     # what machines, the array and the clients tell

@@ -59,7 +59,7 @@ class Keeping:
 
 def reaches_witness(world: Lab, machine: Machine) -> bool:
     """Whether nothing is between a node and the witness, and that answers."""
-    if world.definition.tag_witness is not None:
+    if world.definition.file_witness is not None:
         share = world.share
         return share.well and machine.node not in share.cut_out | share.cut_in
     array, paths = world.array, machine.links.values()

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Final
 
-from model.cluster.definition import ClusterDefinition, TagWitnessKind
+from model.cluster.definition import ClusterDefinition, FileWitnessKind
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import US_PER_S, LunId
 from model.history.facts import Fact
@@ -107,9 +107,9 @@ def changed(definition: ClusterDefinition, change: Change) -> ClusterDefinition:
     if change.witness:
         used = {group.lun for group in definition.groups} | {volume.lun for volume in definition.volumes}
         disk = definition.witness_lun or LunId(max(used, default=0) + 1)
-        tags = {kind.value.replace("-", " "): kind for kind in TagWitnessKind}
+        tags = {kind.value.replace("-", " "): kind for kind in FileWitnessKind}
         witness = disk if change.witness == "disk" else None
-        definition = replace(definition, witness_lun=witness, tag_witness=tags.get(change.witness))
+        definition = replace(definition, witness_lun=witness, file_witness=tags.get(change.witness))
     return definition
 
 

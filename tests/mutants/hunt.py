@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from types import FrameType
 from typing import Final
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from sim.faults.run_seed import Plan, run_seed
 from tests.mutants.catalogue import named
 from tests.mutants.patching import Mutant, put_on
@@ -45,8 +45,8 @@ LABS: Final[tuple[Plan, ...]] = (
     Plan(nodes=5, vms=3, paths=2, connection_loss_detection=True, properties=_SHORT_LOG),
     Plan(nodes=4, vms=2, profile="ws2008r2", roles=2, role_draw=4),
     Plan(nodes=4, vms=3, witness=False, profile="ws2016", properties=_RESILIENT),
-    Plan(nodes=2, vms=2, profile="ws2008r2", tag_witness=TagWitnessKind.FILE_SHARE, properties=_SHORT_LOG),
-    Plan(nodes=4, vms=2, connection_loss_detection=True, tag_witness=TagWitnessKind.CLOUD),
+    Plan(nodes=2, vms=2, profile="ws2008r2", file_witness=FileWitnessKind.FILE_SHARE, properties=_SHORT_LOG),
+    Plan(nodes=4, vms=2, connection_loss_detection=True, file_witness=FileWitnessKind.CLOUD),
     Plan(nodes=5, vms=4, paths=2, volumes=1, on_volumes=4, requests_every_s=0.5, properties=_SHORT_LOG),
     Plan(nodes=4, vms=3, connection_loss_detection=True, volumes=1, on_volumes=2),
     HURRIED,

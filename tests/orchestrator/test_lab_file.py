@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from model.cluster.definition import ClusterDefinition, Extent, TagWitnessKind
+from model.cluster.definition import ClusterDefinition, Extent, FileWitnessKind
 from model.cluster.vocabulary import LunId
 from model.formats import canonical_json
 from model.formats.diagnostics import Lines
@@ -74,17 +74,17 @@ def test_the_compose_labs_are_good(name: str, nodes: int) -> None:
     assert len(lab_file.load(Path(__file__).parents[2] / "compose" / name).nodes) == nodes
 
 
-@pytest.mark.parametrize("kind", list(TagWitnessKind))
-def test_a_witness_may_be_a_file(kind: TagWitnessKind) -> None:
+@pytest.mark.parametrize("kind", list(FileWitnessKind))
+def test_a_witness_may_be_a_file(kind: FileWitnessKind) -> None:
     """wsfc.md 3.1: Node and File Share Majority, Node and Cloud Witness; a file without `kind` has a disk as before."""
     newer = GOOD.replace("[cluster]\n", '[cluster]\nprofile = "ws2016"\n')
     lab = lab_file.parse(newer.replace("lun = 1\n[[vm]]", f'kind = "{kind.value}"\nport = 7300\n[[vm]]'))
-    assert (lab.witness_lun, lab.tag_witness, lab.witness_port) == (None, kind, 7300)
+    assert (lab.witness_lun, lab.file_witness, lab.witness_port) == (None, kind, 7300)
     definition = lab.definition("c1")
-    assert definition.tag_witness is kind
+    assert definition.file_witness is kind
     assert canonical_json.load(ClusterDefinition, canonical_json.dump(definition)) == definition
     assert votes_at_start(lab) == (3, 1)
-    assert lab_file.parse(GOOD).tag_witness is None
+    assert lab_file.parse(GOOD).file_witness is None
 
 
 def test_a_file_share_witness_may_lie_in_a_directory(tmp_path: Path) -> None:
@@ -110,7 +110,7 @@ def test_a_cloud_witness_may_be_an_account_of_a_blob_service(tmp_path: Path) -> 
     (tmp_path / "account").write_text("AccountName=a;AccountKey=a2V5;BlobEndpoint=http://127.0.0.1:10000/a\n")
     (tmp_path / "lab.toml").write_text(_cloud('account = "account"'))
     lab = lab_file.load(tmp_path / "lab.toml")
-    assert (lab.tag_witness, lab.own_witness) == (TagWitnessKind.CLOUD, None)
+    assert (lab.file_witness, lab.own_witness) == (FileWitnessKind.CLOUD, None)
     assert lab.witness_account == (tmp_path / "account").resolve()
 
 

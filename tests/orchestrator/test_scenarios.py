@@ -38,7 +38,7 @@ def _covers(story: Scenario) -> frozenset[str]:
     parts["resources"] = any(group.resources for group in definition.groups)
     return frozenset(
         {
-            f"witness {definition.tag_witness or definition.witness_lun}",
+            f"witness {definition.file_witness or definition.witness_lun}",
             *(f"{fault.word} {fault.direction} {bool(fault.wire)}" for fault in faults),
             *(f"expect {field.name}" for expect in expected for field in fields(expect) if getattr(expect, field.name)),
             *(name for name, there in parts.items() if there),

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from aiohttp import ClientError, ClientSession
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.storage.witness_file import NO_FILE, TURNED_AWAY, ReadFile, ShareAnswer, ShareOutcome, WriteFile
 from node.net.wire_faults import Cuts, Wire
 from node.net.witness_client import NAME, ShareWire
@@ -68,7 +68,7 @@ async def service(kind: str, folder: Path) -> AsyncIterator[BlobAccount]:
 @asynccontextmanager
 async def wire(account: BlobAccount, cluster: str = "c1") -> AsyncIterator[ShareWire]:
     """A node's wire to it."""
-    share = ShareWire(TagWitnessKind.CLOUD, account, cluster, Cuts({Wire.WITNESS: (NAME,)}), DEADLINE_S)
+    share = ShareWire(FileWitnessKind.CLOUD, account, cluster, Cuts({Wire.WITNESS: (NAME,)}), DEADLINE_S)
     try:
         yield share
     finally:

@@ -13,7 +13,7 @@ from signal import SIGKILL
 import pytest
 from aiohttp import ClientSession
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.storage.witness_file import UNANSWERED, ReadFile, ShareAnswer, ShareOutcome, ShareRequest, WriteFile
 from node.core.quorum.file_witness import TagRecord
 from node.net.wire_faults import Cuts, Direction, Quality, Wire
@@ -23,11 +23,11 @@ from runtime.witness import witness_file
 from runtime.witness.witness_file import FILE
 
 DEADLINE_S = 20.0
-KINDS = list(TagWitnessKind)
+KINDS = list(FileWitnessKind)
 
 
 @asynccontextmanager
-async def place(kind: TagWitnessKind, data: Path, port: int) -> AsyncIterator[asyncio.subprocess.Process]:
+async def place(kind: FileWitnessKind, data: Path, port: int) -> AsyncIterator[asyncio.subprocess.Process]:
     """The process, serving."""
     argv = ["-m", "san.witness", "--kind", kind.value, "--data", str(data), "--port", str(port)]
     log = data.with_suffix(".log")
@@ -46,7 +46,7 @@ async def place(kind: TagWitnessKind, data: Path, port: int) -> AsyncIterator[as
 
 
 @asynccontextmanager
-async def wire(kind: TagWitnessKind, port: int, cluster: str = "c1") -> AsyncIterator[tuple[ShareWire, Cuts]]:
+async def wire(kind: FileWitnessKind, port: int, cluster: str = "c1") -> AsyncIterator[tuple[ShareWire, Cuts]]:
     """A node's wire to it."""
     cuts = Cuts({Wire.WITNESS: (NAME,)})
     share = ShareWire(kind, (ports.LOOPBACK, port), cluster, cuts, DEADLINE_S)
@@ -73,7 +73,7 @@ async def ask(share: ShareWire, request: ShareRequest) -> ShareAnswer:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_what_was_written_is_there_after_a_kill(kind: TagWitnessKind, tmp_path: Path) -> None:
+async def test_what_was_written_is_there_after_a_kill(kind: FileWitnessKind, tmp_path: Path) -> None:
     """A vote and a tag that were answered are durable."""
     (port,) = ports.free(1)
     data = tmp_path / "place"
@@ -97,7 +97,7 @@ async def test_what_was_written_is_there_after_a_kill(kind: TagWitnessKind, tmp_
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_of_two_writes_over_one_version_one_is_carried_out(kind: TagWitnessKind, tmp_path: Path) -> None:
+async def test_of_two_writes_over_one_version_one_is_carried_out(kind: FileWitnessKind, tmp_path: Path) -> None:
     """The condition is what makes a lock of a file, whoever asks first."""
     (port,) = ports.free(1)
     async with place(kind, tmp_path / "place", port), wire(kind, port) as (one, _), wire(kind, port) as (two, _):
@@ -108,7 +108,7 @@ async def test_of_two_writes_over_one_version_one_is_carried_out(kind: TagWitnes
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_each_cluster_has_a_file_of_its_own(kind: TagWitnessKind, tmp_path: Path) -> None:
+async def test_each_cluster_has_a_file_of_its_own(kind: FileWitnessKind, tmp_path: Path) -> None:
     """wsfc.md 3.1: dedicated per cluster; a blob is named by the cluster's id."""
     (port,) = ports.free(1)
     async with place(kind, tmp_path / "place", port), wire(kind, port) as (one, _), wire(kind, port, "c2") as (two, _):
@@ -123,7 +123,7 @@ async def test_a_question_on_a_cut_wire_has_the_answer_unknown(
 ) -> None:
     """UNKNOWN: what was asked may have been carried out."""
     (port,) = ports.free(1)
-    kind = TagWitnessKind.FILE_SHARE
+    kind = FileWitnessKind.FILE_SHARE
     async with place(kind, tmp_path / "place", port), wire(kind, port) as (other, _):
         cuts = Cuts({Wire.WITNESS: (NAME,)})
         share = ShareWire(kind, (ports.LOOPBACK, port), "c1", cuts, 1.0)
@@ -142,7 +142,7 @@ async def test_a_blob_speaks_http(tmp_path: Path) -> None:
     """GET, HEAD and PUT with a condition, as blob services have them; a PUT without one is refused."""
     (port,) = ports.free(1)
     url = f"http://{ports.LOOPBACK}:{port}/{CONTAINER}/c1"
-    async with place(TagWitnessKind.CLOUD, tmp_path / "place", port), ClientSession() as session:
+    async with place(FileWitnessKind.CLOUD, tmp_path / "place", port), ClientSession() as session:
         assert (await session.get(url)).status == 404
         assert (await session.put(url, data=b"x")).status == 400
         made = await session.put(url, data=b"x", headers={"If-None-Match": "*"})
@@ -158,7 +158,7 @@ async def test_a_blob_speaks_http(tmp_path: Path) -> None:
 async def test_one_directory_has_one_process(tmp_path: Path) -> None:
     """Two processes that write one file would each know only their own versions."""
     (port,) = ports.free(1)
-    async with place(TagWitnessKind.FILE_SHARE, tmp_path / "place", port):
+    async with place(FileWitnessKind.FILE_SHARE, tmp_path / "place", port):
         argv = [sys.executable, "-m", "san.witness", "--data", str(tmp_path / "place")]
         done = await asyncio.to_thread(
             subprocess.run, argv, capture_output=True, text=True, check=False, timeout=DEADLINE_S
@@ -170,7 +170,7 @@ async def test_one_directory_has_one_process(tmp_path: Path) -> None:
 @asynccontextmanager
 async def mounted(directory: Path, cluster: str = "c1") -> AsyncIterator[ShareWire]:
     """A node's way to a share that it has mounted."""
-    share = ShareWire(TagWitnessKind.FILE_SHARE, directory, cluster, Cuts({Wire.WITNESS: (NAME,)}), DEADLINE_S)
+    share = ShareWire(FileWitnessKind.FILE_SHARE, directory, cluster, Cuts({Wire.WITNESS: (NAME,)}), DEADLINE_S)
     try:
         yield share
     finally:

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
@@ -183,10 +183,10 @@ def test_who_is_evicted_while_nobody_else_has_the_log_helps_to_elect_another() -
     assert world.judge.problems() == []
 
 
-@pytest.mark.parametrize("kind", [None, *TagWitnessKind])
-def test_an_evicted_leader_keeps_the_witness_while_nobody_can_follow_it(kind: TagWitnessKind | None) -> None:
+@pytest.mark.parametrize("kind", [None, *FileWitnessKind])
+def test_an_evicted_leader_keeps_the_witness_while_nobody_can_follow_it(kind: FileWitnessKind | None) -> None:
     """The other node dies at that moment: quorum needs the witness's vote, so the leader does not give it away."""
-    plan = Plan(nodes=2, vms=1, witness=True, tag_witness=kind, properties=STATIC)
+    plan = Plan(nodes=2, vms=1, witness=True, file_witness=kind, properties=STATIC)
     world = Lab(plan.definition(), 1)
     world.start()
     wait(world, 60)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.faults import Fault, FaultWord
 from model.scenario.read_file import parse
@@ -55,7 +55,7 @@ def test_another_witness_or_version_is_so_from_the_beginning() -> None:
     assert definition.witness_lun is not None
     assert not changed(definition, Change(witness="none")).has_witness
     cloud = changed(definition, Change(witness="cloud"))
-    assert (cloud.tag_witness, cloud.witness_lun) == (TagWitnessKind.CLOUD, None)
+    assert (cloud.file_witness, cloud.witness_lun) == (FileWitnessKind.CLOUD, None)
     back = changed(cloud, Change(witness="disk"))
     assert back.witness_lun not in {group.lun for group in back.groups}
     own = replace(definition, properties=replace(definition.properties, same_subnet_delay_ms=500))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import HOLDER, Fault, FaultWord
@@ -154,10 +154,10 @@ def test_quorum_is_forced_without_the_disk_and_goes_back_to_it() -> None:
 
 
 @pytest.mark.conforms("disk-only")
-@pytest.mark.parametrize("kind", [None, *TagWitnessKind])
-def test_only_a_disk_can_have_the_only_vote(kind: TagWitnessKind | None) -> None:
+@pytest.mark.parametrize("kind", [None, *FileWitnessKind])
+def test_only_a_disk_can_have_the_only_vote(kind: FileWitnessKind | None) -> None:
     """A file and a blob keep no copy of the database, and a cluster without witness has nothing that could vote."""
-    world = Lab(Plan(nodes=2, vms=1, witness=kind is not None, tag_witness=kind).definition(), 1)
+    world = Lab(Plan(nodes=2, vms=1, witness=kind is not None, file_witness=kind).definition(), 1)
     world.start()
     wait(world, 60)
     before = database(world)

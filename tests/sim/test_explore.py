@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.scenario.faults import FaultWord
 from sim.cli.explore import main
 from sim.explore.campaign import Assignment, Coverage, Done, Journal, Pool, Report, coverage_of, explore, run_one, table
@@ -206,9 +206,9 @@ def test_labs_and_schedules_are_drawn_from_the_seed_alone() -> None:
     assert {plan.witness for plan in plans} == {True, False}
     assert len({plan.profile for plan in plans}) == 7
     assert max(plan.vms for plan in plans) > 30
-    assert {plan.tag_witness for plan in plans if plan.witness} == {None, *TagWitnessKind}
+    assert {plan.file_witness for plan in plans if plan.witness} == {None, *FileWitnessKind}
     assert {plan.roles for plan in plans if plan.paths} == {0, 1, 2, 3}
-    shared, roles = Plan(tag_witness=TagWitnessKind.FILE_SHARE), Plan(roles=2, role_draw=1)
+    shared, roles = Plan(file_witness=FileWitnessKind.FILE_SHARE), Plan(roles=2, role_draw=1)
     plans = [Plan(), shared, roles, Plan(policies=1)]
     words = {scheduled.fault.word for plan in plans for seed in range(60) for scheduled in draw(plan, seed)}
     never = {FaultWord.ORCHESTRATOR_KILL, FaultWord.KILL_ALL, FaultWord.START_ALL, FaultWord.MEND}

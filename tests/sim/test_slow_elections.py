@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
@@ -58,11 +58,11 @@ def test_somebody_is_elected_where_an_answer_takes_longer_than_a_candidacy(slown
         assert FactKind.LEADER_ELECTED in [fact.kind for fact in world.facts[before:]], f"seed {seed}"
 
 
-@pytest.mark.parametrize(("nodes", "kind"), [(4, None), (4, TagWitnessKind.FILE_SHARE), (6, None)])
-def test_half_of_the_nodes_go_on_without_the_others(nodes: int, kind: TagWitnessKind | None) -> None:
+@pytest.mark.parametrize(("nodes", "kind"), [(4, None), (4, FileWitnessKind.FILE_SHARE), (6, None)])
+def test_half_of_the_nodes_go_on_without_the_others(nodes: int, kind: FileWitnessKind | None) -> None:
     """A rack is lost, and the leader with it: the others have a majority with the witness, and wait until it is won."""
     for seed in range(5):
-        world = running(Plan(nodes=nodes, vms=nodes, tag_witness=kind), seed=seed)
+        world = running(Plan(nodes=nodes, vms=nodes, file_witness=kind), seed=seed)
         leader = next(machine for machine in world.machines.values() if machine.core.state.leads)
         others = [machine for machine in world.machines.values() if machine is not leader]
         before = len(world.facts)
@@ -98,7 +98,7 @@ def test_a_leader_that_needs_the_witness_again_waits_until_it_has_won_it(profile
     which may be longer than entries wait for nodes.
     """
     static = (("dynamic_quorum", False), ("dynamic_witness", False))
-    plan = Plan(nodes=4, vms=4, tag_witness=TagWitnessKind.FILE_SHARE, properties=static, profile=profile)
+    plan = Plan(nodes=4, vms=4, file_witness=FileWitnessKind.FILE_SHARE, properties=static, profile=profile)
     world = Lab(plan.definition(), 1)
     injector = FaultInjector(world)
     world.start()

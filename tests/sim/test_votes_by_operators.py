@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
@@ -170,13 +170,13 @@ def test_there_is_no_witness_to_use_where_none_was_made() -> None:
 
 
 @pytest.mark.conforms("node-weight")
-@pytest.mark.parametrize("kind", [None, TagWitnessKind.FILE_SHARE, TagWitnessKind.CLOUD])
-def test_a_leader_without_weight_gives_the_witness_to_its_heir(kind: TagWitnessKind | None) -> None:
+@pytest.mark.parametrize("kind", [None, FileWitnessKind.FILE_SHARE, FileWitnessKind.CLOUD])
+def test_a_leader_without_weight_gives_the_witness_to_its_heir(kind: FileWitnessKind | None) -> None:
     """Two nodes and a witness, static votes: a leader without a vote of its own can hand over lead and witness.
 
     The one node with a vote cannot reach the witness for a while, so the other leads; once that is over, it hands over.
     """
-    world = Lab(Plan(nodes=2, vms=2, tag_witness=kind, properties=STATIC).definition(), 1)
+    world = Lab(Plan(nodes=2, vms=2, file_witness=kind, properties=STATIC).definition(), 1)
     world.start()
     wait(world, 60)
     first = leader(world).node

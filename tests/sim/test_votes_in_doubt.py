@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
@@ -116,7 +116,7 @@ def test_a_node_that_votes_for_nobody_holds_up_no_election() -> None:
 
 def test_a_wiped_node_counts_as_no_voter_within_reach() -> None:
     """Votes: its vote went with its disk, so what two nodes of five votes decide needs the file share's at once."""
-    plan = Plan(nodes=4, vms=1, profile="ws2008r2", tag_witness=TagWitnessKind.FILE_SHARE)
+    plan = Plan(nodes=4, vms=1, profile="ws2008r2", file_witness=FileWitnessKind.FILE_SHARE)
     world = Lab(plan.definition(), seed=1)
     world.start()
     world.run_for(60 * US_PER_S)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.cluster.policy import AffinityRule, Policy
 from model.cluster.properties import Changes
 from model.cluster.vocabulary import (
@@ -126,7 +126,7 @@ class View:
     votes: int
     needed: int
     witness_lun: LunId | None
-    tag_witness: TagWitnessKind | None
+    file_witness: FileWitnessKind | None
     witness_dynamic_weight: int
     witness_held_here: bool
     routes: tuple[RouteView, ...]

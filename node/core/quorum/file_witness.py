@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TypeAlias
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId
 from model.cluster.votes import Configuration, Voter
@@ -235,7 +235,7 @@ def _silence(held: ArbitrationResult) -> FactKind:
     return FactKind.CLOUD_WITNESS_BARRED if held is ArbitrationResult.BARRED else FactKind.CLOUD_WITNESS_UNREACHABLE
 
 
-class TagWitness(Witness):
+class FileWitness(Witness):
     """One node's side of a witness that is a file."""
 
     __slots__ = (
@@ -245,7 +245,7 @@ class TagWitness(Witness):
 
     def __init__(
         self,
-        kind: TagWitnessKind,
+        kind: FileWitnessKind,
         incarnation: Incarnation,
         state: RaftState,
         replication: Replication,
@@ -320,7 +320,7 @@ class TagWitness(Witness):
 
     def _tell(self, held: ArbitrationResult, seen: Seen | None, candidate: bool) -> None:
         """Say once why the witness is not ours, under the id of the product."""
-        cloud = self._kind is TagWitnessKind.CLOUD
+        cloud = self._kind is FileWitnessKind.CLOUD
         fact = self._out.fact
         if held is ArbitrationResult.BEHIND and seen is not None:
             if seen.record.tag != self._refused_tag:
@@ -493,7 +493,7 @@ class TagWitness(Witness):
         """It did not answer: once nothing proves any more that it is ours, it is offline."""
         if not self._failing:
             self._failing = True
-            cloud = self._kind is TagWitnessKind.CLOUD
+            cloud = self._kind is FileWitnessKind.CLOUD
             kind = _silence(why) if cloud else FactKind.WITNESS_CHECK_FAILED
             self._out.fact(kind, why.value)
         if now >= self.lease_until() or why is ArbitrationResult.UNREADABLE:

@@ -63,7 +63,7 @@ def check(file: Path) -> None:
 
     lab = read_lab(file)
     votes, witness = votes_at_start(lab)
-    tag = lab.tag_witness
+    tag = lab.file_witness
     beside = "" if lab.witness_lun is None else "AndDisk"
     if tag is not None:
         beside = f"And{''.join(word.capitalize() for word in tag.value.split('-'))}"

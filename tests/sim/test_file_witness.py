@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from model.cluster.definition import TagWitnessKind
+from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
@@ -28,7 +28,7 @@ def running(plan: Plan) -> tuple[Lab, FaultInjector]:
 
 def shared(nodes: int = 2, profile: str = "ws2012r2") -> Plan:
     """A lab with a file share witness."""
-    return Plan(nodes=nodes, vms=2, profile=profile, tag_witness=TagWitnessKind.FILE_SHARE)
+    return Plan(nodes=nodes, vms=2, profile=profile, file_witness=FileWitnessKind.FILE_SHARE)
 
 
 def seen(world: Lab, kind: FactKind, since: int = 0) -> int:
@@ -117,7 +117,7 @@ def test_a_failed_witness_is_tried_again_after_its_restart_interval() -> None:
 @pytest.mark.conforms("cloud-witness")
 def test_a_key_that_was_changed_fails_the_cloud_witness_and_says_so() -> None:
     """1569, not 1568: the service answers. Nothing is written, and the right key brings the witness back."""
-    plan = Plan(nodes=2, vms=2, profile="ws2016", tag_witness=TagWitnessKind.CLOUD)
+    plan = Plan(nodes=2, vms=2, profile="ws2016", file_witness=FileWitnessKind.CLOUD)
     world, injector = running(plan)
     world.share.barred = True
     version = world.share.file.version

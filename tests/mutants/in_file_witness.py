@@ -13,7 +13,7 @@ from model.storage.witness_file import ReadFile, ShareAnswer, ShareOutcome, Shar
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import AskShare, ShareSteps
 from node.core.quorum import file_witness
-from node.core.quorum.file_witness import Owner, Seen, Tag, TagRecord, TagWitness, look
+from node.core.quorum.file_witness import FileWitness, Owner, Seen, Tag, TagRecord, look
 from node.core.quorum.witness import ArbitrationResult, HoldState
 from sim.world import witness_file as sim_share
 from tests.mutants.patching import Patch, breaks
@@ -22,20 +22,20 @@ from tests.mutants.patching import Patch, breaks
 @breaks("an entry counts as known to the witness once its tag says so (decision 0014)")
 def committed_without_raising_the_tag(patch: Patch) -> None:
     """A leader that holds the file counts the witness for whatever is in its log."""
-    real = TagWitness.replicate
+    real = FileWitness.replicate
 
-    def replicate(self: TagWitness, now: Instant) -> None:
+    def replicate(self: FileWitness, now: Instant) -> None:
         real(self, now)
         if self._state.leads and self.hold is HoldState.HELD and self._written_term == self._state.term:
             self._replication.witness_match = self._state.log.last_index
 
-    patch.set(TagWitness, "replicate", replicate)
+    patch.set(FileWitness, "replicate", replicate)
 
 
 @breaks("a witness with a tag votes for nobody whose log is older")
 def the_tag_is_not_looked_at(patch: Patch) -> None:
     """The vote of a file share goes to whoever holds the file, whatever its log says."""
-    patch.set(TagWitness, "_may_form", lambda self, tag: True)
+    patch.set(FileWitness, "_may_form", lambda self, tag: True)
 
 
 @breaks("an UNKNOWN is never taken for DONE")
@@ -98,7 +98,7 @@ def the_file_votes_again(patch: Patch) -> None:
     patch.set(file_witness, "TagRecord", type("Forgetful", (TagRecord,), {"decode": staticmethod(decode)}))
 
 
-TAG_WITNESS = (
+FILE_WITNESS = (
     committed_without_raising_the_tag,
     the_tag_is_not_looked_at,
     an_unknown_write_to_the_file_is_taken_for_done,
