@@ -16,7 +16,7 @@ from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import US_PER_S, Generation, Incarnation, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact, FactKind
-from model.storage.corruption import CAUGHT
+from model.storage.damage import CAUGHT
 from model.storage.scsi import UNKNOWN, Command, Result
 from model.storage.witness_file import ShareAnswer, ShareRequest
 from runtime.process.logs import OncePerSender
@@ -24,7 +24,7 @@ from runtime.process.logs import OncePerSender
 from .array.disk_export import DiskRelay
 from .array.initiator import Initiator
 from .array.path import Direction as Lost
-from .core.guest.interface import Harmed, Infects
+from .core.guest.interface import Damaged, Infects
 from .core.interface import effects as fx
 from .core.interface import events as ev
 from .core.interface.messages import GuestImage, Heartbeat, Message
@@ -351,9 +351,9 @@ class Adapters:
         thawed = ev.VmThawed(group, generation)
         self.service.post(thawed if reason is None else ev.VmFrozen(group, generation, reason))
 
-    def _vm_ill(self, group: str, generation: Generation, what: Harmed | Infects) -> None:
-        if isinstance(what, Harmed):
-            self.service.post(ev.VmHarmed(group, generation, what.harm))
+    def _vm_ill(self, group: str, generation: Generation, what: Damaged | Infects) -> None:
+        if isinstance(what, Damaged):
+            self.service.post(ev.VmDamaged(group, generation, what.damage))
         elif group not in self.vms.unplugged:
             self.contagion.infects(group, what.number)
 

@@ -13,7 +13,7 @@ import grpc
 import grpc.aio
 
 from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
-from model.storage.corruption import CAUGHT, HARMS
+from model.storage.damage import CAUGHT, DAMAGES
 
 from .core.guest.health import SERVICE_PREFIX
 from .net.wire_faults import Cuts, Direction, Quality, UnknownWire, Wire
@@ -21,7 +21,7 @@ from .net.wire_faults import Cuts, Direction, Quality, UnknownWire, Wire
 SERVICE: Final = chaos_pb2.DESCRIPTOR.services_by_name["Chaos"].full_name
 
 SERVICE_WAY: Final = re.compile(SERVICE_PREFIX + r"[A-Za-z0-9][A-Za-z0-9._ -]{0,63}")
-WAYS_TO_BREAK: Final = ("crash", "hang", "application", *HARMS, "crash-monitor", "hang-monitor")
+WAYS_TO_BREAK: Final = ("crash", "hang", "application", *DAMAGES, "crash-monitor", "hang-monitor")
 
 _WIRES: Final = {
     chaos_pb2.WIRE_BUS: Wire.BUS,

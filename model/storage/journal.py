@@ -3,7 +3,7 @@
 Pure bytes. Record number `sequence` (from 1) always lies at block JOURNAL_LBA + sequence - 1, and an acknowledged
 record is never overwritten, so a late duplicate of a write changes nothing. Where a write of several blocks was torn,
 the blocks after its first missing one were never acknowledged: they are remains, and later records replace them. Each
-record says what is broken inside the VM (see `corruption`), and only a record of kind HARM adds to it.
+record says what is broken inside the VM (see `corruption`), and only a record of kind DAMAGE adds to it.
 
 `TailSearch` finds the end of a journal with few reads, however long it is: it says what to read next and judges what
 was read. One read shows the end of a short journal. For a longer one, "block n holds record n" is true up to the end
@@ -22,7 +22,7 @@ from typing import Final
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId
 from model.values import value
 
-from . import corruption as harms
+from . import damage as damages
 from .vhd import MAX_VHD_BYTES
 
 JOURNAL_LBA: Final = 64
@@ -42,7 +42,7 @@ ANEW: Final = 0x80
 """Bit of the flags: the first record on a restored disk. What came before may be of another cluster, with generations
 that say nothing here."""
 
-# magic, vm, kind, flags (harm and ANEW), node, length, generation, sequence, boots, previous
+# magic, vm, kind, flags (damage and ANEW), node, length, generation, sequence, boots, previous
 _HEADER: Final = struct.Struct(">8s8sBBHHIQIQ")
 _BODY: Final = struct.Struct(">8s8sBBHHIQIQ458s")
 _CHECKSUM: Final = struct.Struct(">Q")
@@ -61,7 +61,7 @@ class Kind(IntEnum):
     RESUME = 3  # a VM goes on from its memory under a new owner; first record of its generation
     SAVED = 4  # a VM's memory is saved on this disk; last record of its life
     RESTORED = 5  # a VM goes on from its saved state, which is used up by this; first record of its generation
-    HARM = 6  # something in the VM broke, for good
+    DAMAGE = 6  # something in the VM broke, for good
 
 
 _KINDS: Final = {kind.value: kind for kind in Kind}
@@ -80,7 +80,7 @@ class Record:
     previous: int
     payload: bytes
     checksum: int
-    harm: int = 0
+    damage: int = 0
     anew: bool = False
 
 
@@ -88,7 +88,7 @@ class Record:
 class Tail:
     """The end of a chain: all that the next record depends on. `sequence` 0 is the chain before its first record.
 
-    `saved`: it ends with a saved state, which stands as long as nothing is written behind it. `harm`: what is broken.
+    `saved`: it ends with a saved state, which stands as long as nothing is written behind it. `damage`: what is broken.
     """
 
     vm: bytes
@@ -98,7 +98,7 @@ class Tail:
     boots: int
     checksum: int
     saved: bool = False
-    harm: int = 0
+    damage: int = 0
 
 
 @value
@@ -125,7 +125,7 @@ def tail_after(record: Record) -> Tail:
     """The chain that ends with a record."""
     saved = record.kind is Kind.SAVED
     return Tail(
-        record.vm, record.sequence, record.generation, record.node, record.boots, record.checksum, saved, record.harm
+        record.vm, record.sequence, record.generation, record.node, record.boots, record.checksum, saved, record.damage
     )  # fmt: skip
 
 
@@ -154,23 +154,23 @@ def encode(
     generation: Generation,
     node: NodeId,
     payload: bytes = b"",
-    harm: int = 0,
+    damage: int = 0,
     anew: bool = False,
 ) -> tuple[bytes, Tail]:
     """The block of the next record after `tail`, and the tail after it. `payload` has at most MAX_PAYLOAD_BYTES.
 
-    `harm`: what breaks with it; `anew`: it is the first one on a restored disk.
+    `damage`: what breaks with it; `anew`: it is the first one on a restored disk.
     """
     length = len(payload)
     assert length <= MAX_PAYLOAD_BYTES
     sequence = tail.sequence + 1
     boots = tail.boots + 1 if kind is Kind.BOOT else tail.boots
-    vm, harm = tail.vm, int(tail.harm | harm)
-    flags = harm | ANEW if anew else harm
+    vm, damage = tail.vm, int(tail.damage | damage)
+    flags = damage | ANEW if anew else damage
     body = _BODY.pack(MAGIC, vm, kind, flags, node, length, generation, sequence, boots, tail.checksum, payload)
     mark = hashlib.blake2b(body, digest_size=8).digest()
     number = int.from_bytes(mark, "big")
-    return body + mark, Tail(vm, sequence, generation, node, boots, number, kind is Kind.SAVED, harm)
+    return body + mark, Tail(vm, sequence, generation, node, boots, number, kind is Kind.SAVED, damage)
 
 
 def decode(block: bytes) -> Record | None:
@@ -183,13 +183,13 @@ def decode(block: bytes) -> Record | None:
     _, vm, kind, flags, node, length, generation, sequence, boots, previous = _HEADER.unpack_from(block)
     end = _HEADER.size + length
     known = _KINDS.get(kind)
-    odd = flags & ~(harms.ALL | ANEW)
+    odd = flags & ~(damages.ALL | ANEW)
     if known is None or length > MAX_PAYLOAD_BYTES or odd or block[end:_CHECKED] != _ZERO[end:_CHECKED]:
         return None
     return Record(
         vm, known, generation, sequence, node, boots, previous,
         block[_HEADER.size : end], int.from_bytes(block[_CHECKED:], "big"),
-        flags & harms.ALL, bool(flags & ANEW),
+        flags & damages.ALL, bool(flags & ANEW),
     )  # fmt: skip
 
 
@@ -207,7 +207,7 @@ def follow_problem(tail: Tail, record: Record) -> str | None:
         return f"{where} says it is record {record.sequence}"
     if record.previous != tail.checksum:
         return f"{where} does not follow record {tail.sequence}: it names another predecessor"
-    if record.harm != tail.harm and (record.kind is not Kind.HARM or tail.harm & ~record.harm):
+    if record.damage != tail.damage and (record.kind is not Kind.DAMAGE or tail.damage & ~record.damage):
         return f"{where} says that other things are broken in the VM than record {tail.sequence} does"
     if record.anew:
         begins = record.kind is Kind.BOOT or (record.kind is Kind.RESTORED and tail.saved)
@@ -215,9 +215,9 @@ def follow_problem(tail: Tail, record: Record) -> str | None:
     if record.generation < tail.generation:
         return f"{where} falls back from generation {tail.generation} to {record.generation}"
     same_life = (record.generation, record.node, record.boots) == (tail.generation, tail.node, tail.boots)
-    if record.kind in (Kind.DATA, Kind.SAVED, Kind.HARM) and not same_life:
+    if record.kind in (Kind.DATA, Kind.SAVED, Kind.DAMAGE) and not same_life:
         return f"{where} was written by a life of the VM (generation {record.generation}) that has no boot record"
-    if record.kind in (Kind.DATA, Kind.SAVED, Kind.HARM, Kind.RESUME) and tail.saved:
+    if record.kind in (Kind.DATA, Kind.SAVED, Kind.DAMAGE, Kind.RESUME) and tail.saved:
         return f"{where} was written by a VM whose memory was saved before it"
     if record.kind is Kind.BOOT and record.boots != tail.boots + 1:
         return f"{where} counts boot {record.boots} after boot {tail.boots}"

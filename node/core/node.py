@@ -82,7 +82,7 @@ class NodeCore(Parts):
             ev.MonitorDied: self._monitor_died,
             ev.VmFrozen: self._vm_frozen,
             ev.VmThawed: self._vm_thawed,
-            ev.VmHarmed: self.groups.vm_harmed,
+            ev.VmDamaged: self.groups.vm_damaged,
             ev.Requested: self._requested,
         }
         self._timers: dict[str, Callable[[Instant], None]] = {

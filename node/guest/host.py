@@ -15,11 +15,11 @@ from typing import Final, TypeAlias
 from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
 from model.cluster.definition import ClusterDefinition, Extent
 from model.cluster.vocabulary import Generation, LunId, NodeId, PathName
-from model.storage.corruption import CAUGHT, contact
+from model.storage.damage import CAUGHT, contact
 from model.storage.scsi import Command, Result
 from node.core.guest.guest import Guest
 from node.core.guest.health import InjectedFaults
-from node.core.guest.interface import Boot, Continue, GuestEvent, Harmed, Infects, Pause, PowerOff, Save, ShutDown
+from node.core.guest.interface import Boot, Continue, Damaged, GuestEvent, Infects, Pause, PowerOff, Save, ShutDown
 from node.core.interface.events import PathChanged
 from node.core.interface.messages import GuestImage
 from runtime.rpc import channels
@@ -68,7 +68,7 @@ class VmHost:
         self._machines: dict[tuple[str, Generation], Machine] = {}
         self._moved: dict[tuple[str, Generation], GuestService] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self.on_ill: Callable[[str, Generation, Harmed | Infects], None] = lambda _group, _generation, _what: None
+        self.on_ill: Callable[[str, Generation, Damaged | Infects], None] = lambda _group, _generation, _what: None
         self.unplugged: frozenset[str] = frozenset()
         """VMs that clients do not reach: the cable to their network is out."""
 

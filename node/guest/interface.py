@@ -12,7 +12,7 @@ from typing import Protocol
 
 from model.cluster.vocabulary import Generation, Instant, LunId, NodeId, PathName
 from model.storage.scsi import Command, Result
-from node.core.guest.interface import Harmed, Infects
+from node.core.guest.interface import Damaged, Infects
 from node.core.interface.messages import GuestImage
 
 from .http import GuestService
@@ -71,7 +71,7 @@ class MachineHost(Protocol):
     """What a VM asks of the host that runs it, and tells it."""
 
     on_paused: OnPaused
-    on_ill: Callable[[str, Generation, Harmed | Infects], None]
+    on_ill: Callable[[str, Generation, Damaged | Infects], None]
     unplugged: frozenset[str]
 
     def submit(self, path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:

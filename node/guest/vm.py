@@ -20,12 +20,12 @@ from node.core.guest.interface import (
     Acknowledge,
     Append,
     Continue,
+    Damaged,
     Fetch,
     Fetched,
     Frozen,
     GuestEffect,
     GuestEvent,
-    Harmed,
     Infects,
     Online,
     Pause,
@@ -157,7 +157,7 @@ class Machine:
                 self._host.frozen(self._group, self._guest.generation, None)
             case Paused(move, image):
                 self._host.on_paused(self._group, self._guest.generation, move, image)
-            case Harmed() | Infects():
+            case Damaged() | Infects():
                 self.injected.told(effect)
                 self._host.on_ill(self._group, self._guest.generation, effect)
             case Stopped(cause, reason):

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from model.storage import vhd
-from model.storage.corruption import Harm, sentence
+from model.storage.damage import Damage, sentence
 from model.storage.journal import Broken, TailSearch, capacity, genesis
 from orchestrator.clients.probe import Probe
 from orchestrator.errors import Exit, Failure
@@ -118,7 +118,7 @@ def _start_problem(image: Image, vm: str) -> str | None:
         found = search.feed(image.read(*search.next_read()))
     if isinstance(found, Broken):
         return found.reason
-    return sentence(found.tail.harm) if found.tail.harm & Harm.SYSTEM else None
+    return sentence(found.tail.damage) if found.tail.damage & Damage.SYSTEM else None
 
 
 @contextlib.asynccontextmanager

@@ -10,7 +10,7 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId, VmHealth
-from model.storage.corruption import Harm
+from model.storage.damage import Damage
 from node.core.database.database import founded
 from node.core.guest import interface as gio
 from node.core.guest.health import InjectedFaults
@@ -65,7 +65,7 @@ class SystemDisk(InjectedFaults):
     def filtered(self, event: gio.GuestEvent) -> tuple[gio.GuestEvent | None, tuple[gio.Refuse, ...]]:
         """As for every VM, but what the node itself saves is refused only if the disk is full or the VM hangs."""
         own = isinstance(event, gio.Append) and event.ticket < 0 and self.health is not VmHealth.SILENT
-        if own and not self.harm & Harm.DISK_FULL:
+        if own and not self.damage & Damage.DISK_FULL:
             return event, ()
         return super().filtered(event)
 
@@ -113,8 +113,8 @@ class HostedVm(SimGuest):
             self._listener.off(self)
         super()._stopped(effect)
 
-    def _harmed(self, effect: gio.Harmed) -> None:
-        super()._harmed(effect)
+    def _damaged(self, effect: gio.Damaged) -> None:
+        super()._damaged(effect)
         if self.injected.failed:
             self._listener.service_failed(self)
 

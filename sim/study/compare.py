@@ -15,7 +15,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.policy import RestartAction
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.scenario.faults import OWNER_OF, Fault, FaultWord
-from model.storage.corruption import Harm
+from model.storage.damage import Damage
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.judge.lab import Lab
@@ -168,7 +168,7 @@ class Service:
         if self.nested is None:
             return False  # a VM with a virus refuses its clients, so that nothing is counted
         body = self.nested.guests.nodes[self.vm()].body if self.on_served.leader() is not None else None
-        return body is not None and bool(body.injected.harm & Harm.VIRUS)
+        return body is not None and bool(body.injected.damage & Damage.VIRUS)
 
     def wait(self, seconds: float) -> float:
         """Let time pass; returns the longest time in which the client was not served, the present one included."""

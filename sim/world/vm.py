@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from model.cluster.vocabulary import Generation
-from model.storage.corruption import contact
+from model.storage.damage import contact
 from node.core.guest import interface as gio
 from node.core.guest.guest import Guest
 from node.core.guest.health import InjectedFaults
@@ -68,7 +68,7 @@ class SimGuest:
             gio.Stopped: self._stopped,
             gio.Frozen: self._frozen,
             gio.Thawed: self._thawed,
-            gio.Harmed: self._harmed,
+            gio.Damaged: self._damaged,
             gio.Infects: self._infects,
         }
 
@@ -125,9 +125,9 @@ class SimGuest:
     def _thawed(self, _: gio.Thawed) -> None:
         self._machine.deliver(ev.VmThawed(self.group, self.generation))
 
-    def _harmed(self, effect: gio.Harmed) -> None:
+    def _damaged(self, effect: gio.Damaged) -> None:
         self.injected.told(effect)
-        self._machine.deliver(ev.VmHarmed(self.group, self.generation, effect.harm))
+        self._machine.deliver(ev.VmDamaged(self.group, self.generation, effect.damage))
 
     def _infects(self, effect: gio.Infects) -> None:
         other = contact(self.group, effect.number, self._world.definition.groups)

@@ -152,7 +152,7 @@ def test_operators_may_ask_anything_and_nobody_is_answered_twice(
             st.builds(ev.PeerProbed, senders, st.sampled_from(ev.ProbeOutcome)),
             st.builds(ev.VmStarted, some.texts, some.generations),
             st.builds(ev.VmFrozen, some.texts, some.generations, some.texts),
-            st.builds(ev.VmHarmed, some.texts, some.generations, some.numbers),
+            st.builds(ev.VmDamaged, some.texts, some.generations, some.numbers),
             st.builds(ev.VmThawed, some.texts, some.generations),
             st.builds(ev.VmStopped, some.texts, some.generations, some.texts, some.texts),
             st.builds(ev.ResourceAnswered, st.integers(0, 5), st.booleans(), some.texts),

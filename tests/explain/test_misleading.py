@@ -375,7 +375,7 @@ def test_a_node_that_was_cut_off_and_is_back_hides_no_death() -> None:
     assert [cause.name for cause in found] == ["cut-off", "node-died"]
 
 
-def test_what_took_a_node_down_comes_before_what_harmed_nobody() -> None:
+def test_what_took_a_node_down_comes_before_what_damaged_nobody() -> None:
     """A share that was silent an hour before, and a role that recovered three days ago."""
     share = "ERR   [RES] File Share Witness <FSW>: Failed to create or open directory \\\\fs1\\wit, error 53."
     stopped = log(1, f"01 16:00:00 {share}", "01 17:00:00 INFO  [CS] Service Stopping...")

@@ -13,7 +13,7 @@ from typing import Final, assert_never
 
 from model.cluster.definition import Extent
 from model.cluster.vocabulary import Generation, Instant, LunId, NodeId, PathName
-from model.storage.corruption import Harm, names, sentence
+from model.storage.damage import Damage, names, sentence
 from model.storage.journal import (
     MAX_GROUP,
     MAX_PAYLOAD_BYTES,
@@ -42,10 +42,10 @@ from .interface import (
     Boot,
     Break,
     Continue,
+    Damaged,
     Fetch,
     GuestEffect,
     GuestEvent,
-    Harmed,
     Infects,
     Online,
     Pause,
@@ -219,8 +219,8 @@ class Guest:
                 self._pause(move, out)
             case Continue():
                 self._continue(now, out)
-            case Break(harm):
-                self._break(now, harm, out)
+            case Break(damage):
+                self._break(now, damage, out)
             case _:
                 assert_never(event)
         return tuple(out)
@@ -357,7 +357,7 @@ class Guest:
                     return
                 self._state = GuestState.ONLINE
                 out.append(Online(self._generation, self._image is not None, self._restored))
-                self._harmed(now, 0, out)
+                self._damaged(now, 0, out)
             case GuestState.OFF | GuestState.DELAYED | GuestState.STOPPED:
                 raise AssertionError(f"no command is under way in {self._state.name}")
 
@@ -404,8 +404,8 @@ class Guest:
                 if newer is not None and not self._restored_footer:
                     self._stop("fenced", newer, out)
                     return
-                if tail.harm & Harm.SYSTEM:
-                    self._stop("boot", sentence(tail.harm), out)
+                if tail.damage & Damage.SYSTEM:
+                    self._stop("boot", sentence(tail.damage), out)
                     return
                 self._tail = tail
                 self._disk_ready(now, out)
@@ -476,7 +476,7 @@ class Guest:
 
     def _write_group(self, now: Instant, out: list[GuestEffect]) -> None:
         """One WRITE with as many waiting records as fit. A retry sends the very same blocks."""
-        if self._write_harm(now, out):
+        if self._write_damage(now, out):
             return
         tail = self._tail
         first = tail.sequence + 1
@@ -496,8 +496,8 @@ class Guest:
             sequence += 1
             out.append(Acknowledge(ticket, sequence))
         self._flight.clear()
-        before, self._tail = self._tail.harm, self._next_tail
-        self._harmed(now, before, out)
+        before, self._tail = self._tail.damage, self._next_tail
+        self._damaged(now, before, out)
         if self._held and self._state is GuestState.ONLINE:
             out.append(Paused(self._held, GuestImage(self._tail, self._lun_blocks)))
         elif self._state is GuestState.SAVING:
@@ -582,34 +582,34 @@ class Guest:
     # A record on its disk says what is broken for good. In a VM whose disk is another's by then nothing breaks: that
     # record is refused like any other.
 
-    def _break(self, now: Instant, harm: int, out: list[GuestEffect]) -> None:
+    def _break(self, now: Instant, damage: int, out: list[GuestEffect]) -> None:
         room = self._next_tail.sequence + len(self._waiting) < capacity(self._lun_blocks)
         if self._state is GuestState.ONLINE and room:
-            self._breaks |= harm & ~self._next_tail.harm
+            self._breaks |= damage & ~self._next_tail.damage
             if not self._disk.busy and not self._held:
-                self._write_harm(now, out)
+                self._write_damage(now, out)
 
-    def _write_harm(self, now: Instant, out: list[GuestEffect]) -> bool:
+    def _write_damage(self, now: Instant, out: list[GuestEffect]) -> bool:
         """Write down what is to break; False when nothing is."""
         if not self._breaks:
             return False
-        harm, self._breaks = self._breaks, 0
+        damage, self._breaks = self._breaks, 0
         block, self._next_tail = encode(
-            self._tail, Kind.HARM, self._generation, self._node, names(harm).encode(), harm
+            self._tail, Kind.DAMAGE, self._generation, self._node, names(damage).encode(), damage
         )  # fmt: skip
         self._disk.begin(now, Write(lba_of(self._next_tail.sequence), block, fua=True), self._paths, out)
         return True
 
-    def _harmed(self, now: Instant, before: int, out: list[GuestEffect]) -> None:
+    def _damaged(self, now: Instant, before: int, out: list[GuestEffect]) -> None:
         """A record was written: tell what is broken since. Without an operating system nothing runs."""
-        harm = self._tail.harm
-        if harm != before:
-            out.append(Harmed(harm))
-            if harm & ~before & Harm.VIRUS:
+        damage = self._tail.damage
+        if damage != before:
+            out.append(Damaged(damage))
+            if damage & ~before & Damage.VIRUS:
                 out.append(SetTimer(VIRUS_TIMER, Instant(now + self._spread_us)))
-            if harm & Harm.SYSTEM:
+            if damage & Damage.SYSTEM:
                 self._breaks = 0
-                self._stop("crashed", sentence(harm), out)
+                self._stop("crashed", sentence(damage), out)
 
     def _infect(self, now: Instant, out: list[GuestEffect]) -> None:
         """It is time to try another VM; one that is paused tries none."""

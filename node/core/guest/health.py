@@ -1,4 +1,4 @@
-"""What is wrong inside a running VM: it hangs or a service has failed, until a restart; or its disk says so (`harm`).
+"""What is wrong inside a running VM: it hangs or a service has failed, until a restart; or its disk says so (`damage`).
 
 Stands between a driver and its guest, and keeps from the guest what a sick one would not take in. The guest itself only
 keeps what is on its disk. What the cluster does about a sick VM is decided in `owner/workloads.py`.
@@ -10,9 +10,9 @@ from typing import Final
 
 from model.cluster.policy import JOURNAL_SERVICE
 from model.cluster.vocabulary import VmHealth
-from model.storage.corruption import CAUGHT, HARMS, Harm, sentence
+from model.storage.damage import CAUGHT, DAMAGES, Damage, sentence
 
-from .interface import Append, Break, Fetch, GuestEvent, Harmed, Infects, PowerOff, Refuse
+from .interface import Append, Break, Damaged, Fetch, GuestEvent, Infects, PowerOff, Refuse
 
 SERVICE_PREFIX: Final = "service:"
 """What stands before the name of a service, where a way to break a VM is asked for."""
@@ -25,7 +25,7 @@ MAX_FAILED: Final = 64
 class InjectedFaults:
     """The health of one VM. `filtered` is asked for each event on its way to the guest."""
 
-    __slots__ = ("_failed", "_hangs", "_program", "_unheard", "harm")
+    __slots__ = ("_failed", "_hangs", "_program", "_unheard", "damage")
 
     def __init__(self, *, program: bool = False) -> None:
         """`program`: requests come from the VM's own program, whose disk a virus does not touch; clients ask the
@@ -35,7 +35,7 @@ class InjectedFaults:
         self._hangs = False
         self._failed: set[str] = set()
         self._unheard: list[int] = []
-        self.harm = 0
+        self.damage = 0
         """What the disk of the VM says is broken in it."""
 
     @property
@@ -48,7 +48,7 @@ class InjectedFaults:
     @property
     def failed(self) -> tuple[str, ...]:
         """The services that have failed."""
-        return tuple(sorted(self._failed | {JOURNAL_SERVICE} if self.harm & Harm.APPLICATION else self._failed))
+        return tuple(sorted(self._failed | {JOURNAL_SERVICE} if self.damage & Damage.APPLICATION else self._failed))
 
     @property
     def serves(self) -> bool:
@@ -56,25 +56,25 @@ class InjectedFaults:
         return not self._hangs and self._refused(Append(0, b"")) is None
 
     def inject_fault(self, how: str) -> GuestEvent | None:
-        """Make the VM ill. `how`: crash, hang, one of HARMS, or service:NAME; any other word has the service fail that
+        """Make the VM ill. `how`: crash, hang, one of DAMAGES, or service:NAME; any other word has the service fail that
         clients use.
 
         Returns what the guest is to hear of it.
         """
         if how == "crash":
             return PowerOff("its worker process died", "crashed")
-        if how in HARMS or how == CAUGHT:
-            return Break(HARMS.get(how, Harm.VIRUS))
+        if how in DAMAGES or how == CAUGHT:
+            return Break(DAMAGES.get(how, Damage.VIRUS))
         if how == "hang":
             self.hang()
         else:
             self.fail(how.removeprefix(SERVICE_PREFIX) if how.startswith(SERVICE_PREFIX) else JOURNAL_SERVICE)
         return None
 
-    def told(self, effect: Harmed | Infects) -> None:
+    def told(self, effect: Damaged | Infects) -> None:
         """What the guest says of itself."""
-        if isinstance(effect, Harmed):
-            self.harm = effect.harm
+        if isinstance(effect, Damaged):
+            self.damage = effect.damage
 
     def hang(self) -> None:
         """The guest hangs."""
@@ -89,7 +89,7 @@ class InjectedFaults:
         """The event, if the guest takes it in, and what clients are answered in its stead."""
         if self._hangs:
             return self._unheard_by(event)
-        if isinstance(event, Append | Fetch) and (self._failed or self.harm):
+        if isinstance(event, Append | Fetch) and (self._failed or self.damage):
             refused = self._refused(event)
             if refused is not None:
                 return None, (Refuse(event.ticket, *refused),)
@@ -97,14 +97,14 @@ class InjectedFaults:
 
     def _refused(self, event: Append | Fetch) -> tuple[str, str] | None:
         """How a client is answered in the guest's stead: (code, reason)."""
-        if self.harm & Harm.APPLICATION:
-            return "application", sentence(Harm.APPLICATION)
+        if self.damage & Damage.APPLICATION:
+            return "application", sentence(Damage.APPLICATION)
         if JOURNAL_SERVICE in self._failed:
             return "application", "the application in the VM has crashed"
-        if self.harm & Harm.VIRUS and not self._program:
-            return "virus", sentence(Harm.VIRUS)
-        if self.harm & Harm.DISK_FULL and isinstance(event, Append):
-            return "full", sentence(Harm.DISK_FULL)
+        if self.damage & Damage.VIRUS and not self._program:
+            return "virus", sentence(Damage.VIRUS)
+        if self.damage & Damage.DISK_FULL and isinstance(event, Append):
+            return "full", sentence(Damage.DISK_FULL)
         return None
 
     def _unheard_by(self, event: GuestEvent) -> tuple[GuestEvent | None, tuple[Refuse, ...]]:

@@ -79,9 +79,9 @@ class Continue:
 
 @value
 class Break:
-    """Something in the VM breaks for good: `harm`, as soon as its disk says so. A VM that does not serve is spared."""
+    """Something in the VM breaks for good: `damage`, as soon as its disk says so. A VM that does not serve is spared."""
 
-    harm: int
+    damage: int
 
 
 GuestEvent: TypeAlias = (
@@ -172,10 +172,10 @@ class Thawed:
 
 
 @value
-class Harmed:
+class Damaged:
     """What is broken in a VM that serves, by what its disk says. Said when it comes online, and when more breaks."""
 
-    harm: int
+    damage: int
 
 
 @value
@@ -197,6 +197,6 @@ GuestEffect: TypeAlias = (
     | Refuse
     | Frozen
     | Thawed
-    | Harmed
+    | Damaged
     | Infects
 )

@@ -178,12 +178,12 @@ class VmThawed:
 
 
 @value
-class VmHarmed:
-    """What is broken inside a VM that serves, and lies on its disk (`harm`)."""
+class VmDamaged:
+    """What is broken inside a VM that serves, and lies on its disk (`damage`)."""
 
     group: str
     generation: Generation
-    harm: int
+    damage: int
 
 
 @value
@@ -253,7 +253,7 @@ Event: TypeAlias = (
     | ResourceAnswered
     | MonitorDied
     | VmFrozen
-    | VmHarmed
+    | VmDamaged
     | VmThawed
     | Requested
 )
@@ -293,8 +293,8 @@ __all__ = [
     "StopNode",
     "TimerFired",
     "VmChecked",
+    "VmDamaged",
     "VmFrozen",
-    "VmHarmed",
     "VmPaused",
     "VmStarted",
     "VmStopped",

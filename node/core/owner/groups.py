@@ -13,11 +13,11 @@ from functools import partial
 from model.cluster.properties import Properties, Timing, watches_applications
 from model.cluster.vocabulary import NOBODY, US_PER_MS, Generation, GroupState, Incarnation, Instant, NodeId, PathName
 from model.history.facts import FactKind, Value
-from model.storage.corruption import sentence
+from model.storage.damage import sentence
 from node.core.database.database import Database, Group
 from node.core.fencing.disk_online import DiskOutcome, bring_online, join_path, keep, told
 from node.core.fencing.reservation import Seen
-from node.core.interface.events import VmChecked, VmHarmed, VmStarted
+from node.core.interface.events import VmChecked, VmDamaged, VmStarted
 from node.core.interface.messages import GroupReport
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Procedures
@@ -351,11 +351,11 @@ class Groups:
             kind = FactKind.VM_PAUSED_CRITICAL if reason else FactKind.VM_RESUMED
             self._out.fact(kind, reason or "its disk answers again", group=name, generation=generation)
 
-    def vm_harmed(self, _: Instant, event: VmHarmed) -> None:
+    def vm_damaged(self, _: Instant, event: VmDamaged) -> None:
         """Something in the VM of a run is broken for good. Nobody but the administrator is told."""
         run = self.runs.get(event.group)
-        if run is not None and run.generation == event.generation and event.harm:
-            reason = sentence(event.harm)
+        if run is not None and run.generation == event.generation and event.damage:
+            reason = sentence(event.damage)
             self._out.fact(FactKind.VM_HARMED, reason, group=event.group, generation=event.generation)
 
     # ending a run

@@ -8,12 +8,12 @@ import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId, VmHealth
 from model.formats import canonical_json
-from model.storage.corruption import HARMS, SENTENCES, Harm, sentence
+from model.storage.damage import DAMAGES, SENTENCES, Damage, sentence
 from model.storage.journal import Kind, decode, encode, follow_problem, genesis
 from model.storage.scsi import Result, Status
 from model.storage.vhd import footer_problem, is_restored, restored
 from node.core.guest.health import InjectedFaults
-from node.core.guest.interface import Append, Break, Continue, Fetch, Harmed, Pause, Paused, Save, Stopped
+from node.core.guest.interface import Append, Break, Continue, Damaged, Fetch, Pause, Paused, Save, Stopped
 from node.core.interface.messages import GuestImage
 from tests.core.guest_bench import Bench, Lun
 
@@ -25,7 +25,7 @@ def kinds(lun: Lun) -> list[Kind]:
 
 
 def harmed(bench: Bench) -> list[int]:
-    return [effect.harm for effect in bench.seen if isinstance(effect, Harmed)]
+    return [effect.damage for effect in bench.seen if isinstance(effect, Damaged)]
 
 
 def later(lun: Lun, generation: int) -> Bench:
@@ -33,18 +33,18 @@ def later(lun: Lun, generation: int) -> Bench:
     return Bench(lun=lun, generation=generation, node=generation).power_on()
 
 
-@pytest.mark.parametrize("harm", sorted(set(Harm) - {Harm.SYSTEM}))
-def test_what_breaks_on_the_disk_is_broken_under_every_owner(harm: Harm) -> None:
+@pytest.mark.parametrize("damage", sorted(set(Damage) - {Damage.SYSTEM}))
+def test_what_breaks_on_the_disk_is_broken_under_every_owner(damage: Damage) -> None:
     """Issue 6: after a failover the fault is still there."""
     bench = Bench().power_on()
     bench.append("before")
-    bench.feed(Break(harm))
+    bench.feed(Break(damage))
     bench.append("after", first=2)
-    assert harmed(bench) == [harm]
+    assert harmed(bench) == [damage]
     second = later(bench.lun, 2)
-    assert (second.online, harmed(second)) == (True, [harm])
-    assert kinds(bench.lun) == [Kind.BOOT, Kind.DATA, Kind.HARM, Kind.DATA, Kind.BOOT]
-    assert [record.harm for record in bench.lun.journal().records] == [0, 0, harm, harm, harm]
+    assert (second.online, harmed(second)) == (True, [damage])
+    assert kinds(bench.lun) == [Kind.BOOT, Kind.DATA, Kind.DAMAGE, Kind.DATA, Kind.BOOT]
+    assert [record.damage for record in bench.lun.journal().records] == [0, 0, damage, damage, damage]
 
 
 def test_a_vm_without_its_operating_system_crashes_and_boots_nowhere() -> None:
@@ -52,21 +52,21 @@ def test_a_vm_without_its_operating_system_crashes_and_boots_nowhere() -> None:
     bench = Bench().power_on()
     bench.answer = lambda asked: None
     bench.append("in flight", "waits")
-    bench.feed(Break(Harm.SYSTEM))
+    bench.feed(Break(Damage.SYSTEM))
     bench.reply()
     bench.reply()
-    assert bench.stopped == Stopped("crashed", sentence(Harm.SYSTEM))
+    assert bench.stopped == Stopped("crashed", sentence(Damage.SYSTEM))
     assert (bench.acknowledged, bench.refused) == ({1: 2}, {2: "stopped"})
     second = later(bench.lun, 2)
-    assert second.stopped == Stopped("boot", sentence(Harm.SYSTEM))
-    assert "restoring the disk mends it" in sentence(Harm.SYSTEM)
+    assert second.stopped == Stopped("boot", sentence(Damage.SYSTEM))
+    assert "restoring the disk mends it" in sentence(Damage.SYSTEM)
 
 
 def test_a_vm_whose_disk_is_anothers_breaks_nothing_on_it() -> None:
     """The record that says so is fenced like any other write."""
     bench = Bench().power_on()
     bench.answer = lambda asked: Result(Status.RESERVATION_CONFLICT)
-    bench.feed(Break(Harm.VIRUS))
+    bench.feed(Break(Damage.VIRUS))
     assert bench.stopped is not None
     assert (bench.stopped.cause, harmed(bench), kinds(bench.lun)) == ("fenced", [], [Kind.BOOT])
 
@@ -75,37 +75,37 @@ def test_what_breaks_while_a_vm_migrates_waits_until_it_goes_on() -> None:
     """A paused VM writes nothing; its memory must fit its disk."""
     bench = Bench().power_on()
     bench.feed(Pause(7))
-    bench.feed(Break(Harm.DISK_FULL))
+    bench.feed(Break(Damage.DISK_FULL))
     assert kinds(bench.lun) == [Kind.BOOT]
     bench.feed(Continue())
     bench.feed(Pause(8))
     images = [effect.image for effect in bench.seen if isinstance(effect, Paused)]
     image = canonical_json.load(GuestImage, canonical_json.dump(images[-1]))  # as it travels
     target = Bench(lun=bench.lun, generation=2, node=2, image=image).power_on()
-    assert (kinds(bench.lun), harmed(target)) == ([Kind.BOOT, Kind.HARM, Kind.RESUME], [Harm.DISK_FULL])
+    assert (kinds(bench.lun), harmed(target)) == ([Kind.BOOT, Kind.DAMAGE, Kind.RESUME], [Damage.DISK_FULL])
 
 
 def test_a_disk_without_room_for_it_stays_as_it_is() -> None:
     """The footer behind the journal is never written over, however much breaks."""
     bench = Bench(lun=Lun(64 + 3)).power_on()
     footer = bytes(bench.lun.data[-BLOCK_BYTES:])
-    for harm in (Harm.VIRUS, Harm.DISK_FULL, Harm.APPLICATION):
-        bench.feed(Break(harm))
-    assert kinds(bench.lun) == [Kind.BOOT, Kind.HARM]
+    for damage in (Damage.VIRUS, Damage.DISK_FULL, Damage.APPLICATION):
+        bench.feed(Break(damage))
+    assert kinds(bench.lun) == [Kind.BOOT, Kind.DAMAGE]
     assert bytes(bench.lun.data[-BLOCK_BYTES:]) == footer
 
 
 def test_clients_of_a_vm_that_is_broken_inside_are_not_served() -> None:
     """Only a corrupted application is critical for the host; a virus and a full disk are the clients' trouble alone."""
     seen = {}
-    for how, harm in HARMS.items():
+    for how, damage in DAMAGES.items():
         injected = InjectedFaults()
-        assert injected.inject_fault(how) == Break(harm)
+        assert injected.inject_fault(how) == Break(damage)
         assert injected.serves, "until the disk says so"
-        injected.harm = harm
+        injected.damage = damage
         refused = [answer.code for event in (Append(1, b"x"), Fetch(2, 1, 1)) for answer in injected.filtered(event)[1]]
         seen[how] = injected.health, refused
-        assert injected.serves is (harm is Harm.SYSTEM), "which does not run at all"
+        assert injected.serves is (damage is Damage.SYSTEM), "which does not run at all"
     assert seen == {
         "os-corruption": (VmHealth.WELL, []),
         "app-corruption": (VmHealth.CRITICAL, ["application", "application"]),
@@ -113,17 +113,17 @@ def test_clients_of_a_vm_that_is_broken_inside_are_not_served() -> None:
         "disk-full": (VmHealth.WELL, ["full"]),
     }
     node = InjectedFaults(program=True)
-    node.harm = Harm.VIRUS
+    node.damage = Damage.VIRUS
     assert node.serves, "a guest node still saves its state"
-    assert set(SENTENCES) == set(HARMS.values()) == set(Harm)
+    assert set(SENTENCES) == set(DAMAGES.values()) == set(Damage)
 
 
 def test_no_record_says_by_the_way_that_something_broke_or_was_mended() -> None:
     """The chain alone says what is broken; whoever changes that without saying so has damaged it."""
     _, booted = encode(genesis("D1"), Kind.BOOT, Generation(1), NodeId(1))
-    _, broken = encode(booted, Kind.HARM, Generation(1), NodeId(1), b"virus", Harm.VIRUS)
-    for tail, harm in ((booted, Harm.VIRUS), (broken, 0)):
-        block, _ = encode(replace(tail, harm=harm), Kind.DATA, Generation(1), NodeId(1), b"x")
+    _, broken = encode(booted, Kind.DAMAGE, Generation(1), NodeId(1), b"virus", Damage.VIRUS)
+    for tail, damage in ((booted, Damage.VIRUS), (broken, 0)):
+        block, _ = encode(replace(tail, damage=damage), Kind.DATA, Generation(1), NodeId(1), b"x")
         record = decode(block)
         assert record is not None
         assert "other things are broken" in str(follow_problem(tail, record))

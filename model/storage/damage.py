@@ -13,7 +13,7 @@ from typing import Final
 from model.cluster.definition import GroupDefinition
 
 
-class Harm(IntFlag):
+class Damage(IntFlag):
     """Bits of a journal record."""
 
     SYSTEM = 1
@@ -22,21 +22,21 @@ class Harm(IntFlag):
     DISK_FULL = 8
 
 
-ALL: Final = int(Harm.SYSTEM | Harm.APPLICATION | Harm.VIRUS | Harm.DISK_FULL)
+ALL: Final = int(Damage.SYSTEM | Damage.APPLICATION | Damage.VIRUS | Damage.DISK_FULL)
 
-HARMS: Final = {
-    "os-corruption": Harm.SYSTEM,
-    "app-corruption": Harm.APPLICATION,
-    "virus": Harm.VIRUS,
-    "disk-full": Harm.DISK_FULL,
+DAMAGES: Final = {
+    "os-corruption": Damage.SYSTEM,
+    "app-corruption": Damage.APPLICATION,
+    "virus": Damage.VIRUS,
+    "disk-full": Damage.DISK_FULL,
 }
 """What can be broken, by the word with which a person asks for it."""
 
 SENTENCES: Final = {
-    Harm.SYSTEM: "its operating system is corrupted, and no longer boots",
-    Harm.APPLICATION: "its application is corrupted, and fails again after every start",
-    Harm.VIRUS: "it is infected, and answers its clients wrongly",
-    Harm.DISK_FULL: "its disk is full, and takes no more records",
+    Damage.SYSTEM: "its operating system is corrupted, and no longer boots",
+    Damage.APPLICATION: "its application is corrupted, and fails again after every start",
+    Damage.VIRUS: "it is infected, and answers its clients wrongly",
+    Damage.DISK_FULL: "its disk is full, and takes no more records",
 }
 
 CAUGHT: Final = "caught"
@@ -54,11 +54,11 @@ def contact(vm: str, number: int, groups: Iterable[GroupDefinition]) -> str | No
     return others[number % len(others)] if others else None
 
 
-def names(harm: int) -> str:
+def names(damage: int) -> str:
     """The words for what is broken, for the record that says so."""
-    return " ".join(word for word, each in HARMS.items() if harm & each)
+    return " ".join(word for word, each in DAMAGES.items() if damage & each)
 
 
-def sentence(harm: int) -> str:
-    """What is broken, for people; `harm` is not 0."""
-    return "; ".join(text for each, text in SENTENCES.items() if harm & each) + f": {REMEDY}"
+def sentence(damage: int) -> str:
+    """What is broken, for people; `damage` is not 0."""
+    return "; ".join(text for each, text in SENTENCES.items() if damage & each) + f": {REMEDY}"
