@@ -52,7 +52,7 @@ class Clocks:
         """One fact more. What was seen of a process may come later than what nodes made of it."""
         match fact.kind:
             case "PROCESS" if fact.about.get("life") != "running":
-                self._struck(fact.number("node"), fact.wall_us)
+                self._failed(fact.number("node"), fact.wall_us)
             case "NODE_UNREACHABLE" | "CONNECTION_LOST":
                 self._noticed.setdefault(fact.number("peer"), fact.wall_us)
             case "SERVICE_STARTED":
@@ -69,7 +69,7 @@ class Clocks:
             case _:
                 pass
 
-    def _struck(self, node: int, at: int) -> None:
+    def _failed(self, node: int, at: int) -> None:
         self._faults[node] = at
         for takeover in self._groups.values():
             if takeover.previous == node and 0 <= takeover.instants["decision"] - at < OLD_US:

@@ -30,7 +30,7 @@ from .clocks import CLIENT, PROCESS, Clocks
 from .playback import Playback, Reel
 from .scene import Scene, of_status
 
-STRIKES: Final = ("kill", "freeze")
+TIMED_FAULTS: Final = ("kill", "freeze")
 """Actions that end what a process does, at once."""
 AGAIN_S: Final = 0.5
 """Seconds until a node that could not be asked is asked again, and between two looks at the processes."""
@@ -70,7 +70,7 @@ class Lab:
         self._arrived = asyncio.Event()
         self._stale = asyncio.Event()
         self._heard = 0
-        self._striking_us = 0
+        self._injecting_us = 0
         self._listeners: set[Callable[[], None]] = set()
         self._clients: set[asyncio.Task[None]] = set()
 
@@ -157,15 +157,15 @@ class Lab:
         return replace(done, command=self._reaching(f"`{done.command}`").strip("`"))
 
     async def _do(self, action: Action, wanted: BaseModel) -> Done:
-        """When a process is struck from here, its instant is known, and not only when its silence is noticed."""
-        if action.name not in STRIKES:
+        """When a process is killed or frozen from here, its instant is known, and not only when its silence is noticed."""
+        if action.name not in TIMED_FAULTS:
             return await action.do(self.observer, wanted)
-        self._striking_us = _now_us()
+        self._injecting_us = _now_us()
         try:
             done = await action.do(self.observer, wanted)
             await self._see_lives()
         finally:
-            self._striking_us = 0
+            self._injecting_us = 0
         return done
 
     # how its processes live
@@ -180,7 +180,7 @@ class Lab:
     async def _see_lives(self, at_us: int = 0) -> bool:
         """Record what has become of processes since the last time; whether any is left. `at_us`: when, if known.
 
-        What dies while somebody strikes from here has died when that began, whoever sees it first.
+        What dies while a fault is injected from here has died when that began, whoever sees it first.
         """
         members = await self.driver.members()
         for member in members:
@@ -189,7 +189,7 @@ class Lab:
             if before is not None and before is not member.life:
                 about = {"process": member.name, "life": member.life.value, "node": str(member.node or 0)}
                 text = f"{member.name} is {member.life.value}"
-                self._hear(_seen(PROCESS, text, about, self._striking_us or at_us))
+                self._hear(_seen(PROCESS, text, about, self._injecting_us or at_us))
         return any(member.life is not Life.DEAD for member in members)
 
     # looks

@@ -64,9 +64,9 @@ def beginning(shown: Shown) -> int:
 
 def interesting(shown: Shown, scene: Scene, hosts: Sequence[str]) -> str:
     """The host whose death tells most: one that has a VM, and to which nothing happens in the history anyway."""
-    struck = {each.fault.target for each in shown.start.faults} if isinstance(shown, History) else set()
+    hit = {each.fault.target for each in shown.start.faults} if isinstance(shown, History) else set()
     owners = {look["owner"] for look in scene["groups"].values()}
-    return min(hosts, key=lambda name: (name in struck, name not in owners), default="")
+    return min(hosts, key=lambda name: (name in hit, name not in owners), default="")
 
 
 async def play(shown: Shown, at: int, changes: Sequence[Change]) -> list[Played]:

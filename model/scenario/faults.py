@@ -150,7 +150,7 @@ TARGETS: Final[dict[FaultWord, Target]] = {
     FaultWord.BUS_START: Target.BUS,
     FaultWord.SET_PROPERTY: Target.PROPERTY,
 }
-"""Faults that strike somebody; the others concern the whole lab."""
+"""Faults that hit somebody; the others concern the whole lab."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,7 +182,7 @@ AMOUNTS: Final[dict[FaultWord, Amount]] = {
 """Faults of which there is more or less; the others have no amount."""
 
 ONE_WIRE: Final = (FaultWord.CUT_BUSES, FaultWord.CUT_ARRAY, FaultWord.HOLD_PATH, FaultWord.CUT_NETWORK)
-"""Faults that may strike one wire of several."""
+"""Faults that may hit one wire of several."""
 ON_THE_FILE: Final = (
     FaultWord.WITNESS_KILL, FaultWord.WITNESS_START, FaultWord.WITNESS_SLOW, FaultWord.CUT_WITNESS,
 )  # fmt: skip

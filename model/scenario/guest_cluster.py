@@ -106,7 +106,7 @@ def among_guests(word: FaultWord, target: object, side: object, nodes: Collectio
 
 
 def for_guests(fault: Fault, guests: ClusterDefinition) -> bool:
-    """Whether a fault strikes the guest cluster."""
+    """Whether a fault hits the guest cluster."""
     nodes, roles = [node.name for node in guests.nodes], [group.name for group in guests.groups]
     return among_guests(fault.word, fault.target, fault.side, nodes, roles)
 

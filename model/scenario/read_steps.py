@@ -158,10 +158,10 @@ class _Steps:
         wrong = self._wrong
         if word in ON_THE_FILE and not self._cast.file:
             remedy = 'write witness = "file-share" in [lab]'
-            wrong.add(path, f"`{step['do']}` strikes a file share or cloud witness, and there is none; {remedy}", "do")
+            wrong.add(path, f"`{step['do']}` hits a file share or cloud witness, and there is none; {remedy}", "do")
         if word is FaultWord.CUT_NETWORK and not self._cast.networks:
             remedy = 'give one a network, such as network = "Production"'
-            wrong.add(path, f"`{step['do']}` strikes a network of VMs, and no VM is on one; {remedy}", "do")
+            wrong.add(path, f"`{step['do']}` hits a network of VMs, and no VM is on one; {remedy}", "do")
         ways = {way.name.lower(): way for way in Direction}
         direction = ways.get(str(step.get("direction", "both")))
         if direction is None:
@@ -297,7 +297,7 @@ class _Steps:
 
 
 class _InGuests(_Steps):
-    """Reads faults that strike the guest cluster."""
+    """Reads faults that hit the guest cluster."""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -316,6 +316,6 @@ class _InGuests(_Steps):
         """The fault of one [[step]]."""
         if word not in ON_GUESTS:
             words = listed(sorted(each.name.lower() for each in ON_GUESTS))
-            text = f"`{step['do']}` does not strike a guest cluster; write {words}, or strike the VM"
+            text = f"`{step['do']}` does not hit a guest cluster; write {words}, or hit the VM"
             self._wrong.add(path, text, "do")
         return self._read_fault(path, step, word)

@@ -12,7 +12,7 @@ from orchestrator.driver.state import Life
 from orchestrator.errors import Failure
 from orchestrator.operate import faults, groups
 
-from .stage import HEALTHY_S, Outcome, Owner, Plan, Stage, Step, Struck, kept, noticed
+from .stage import HEALTHY_S, Outcome, Owner, Plan, Recovery, Stage, Step, kept, noticed
 
 ROLE: Final = "Orders"
 GONE_S: Final = 4.0
@@ -108,12 +108,12 @@ async def _stayed(stage: Stage, before: Owner, promise: str) -> None:
     stage.narrator.check(now == before, promise, f"{ROLE} went to {now.name} without a reason")
 
 
-def _went_on(stage: Stage, struck: Struck, lost: str) -> None:
+def _went_on(stage: Stage, recovery: Recovery, lost: str) -> None:
     """The role has left a VM; what its client saw of that."""
-    successor = struck.owner.name
+    successor = recovery.owner.name
     stage.narrator.check(successor != lost, f"{ROLE} goes on in {successor}", f"{ROLE} is still in {lost}")
     stage.narrator.say(
-        f"its client, which knows one address and keeps it, saw no answer for {struck.gap.seconds * 1000:.0f} ms"
+        f"its client, which knows one address and keeps it, saw no answer for {recovery.gap.seconds * 1000:.0f} ms"
     )
 
 
@@ -128,15 +128,15 @@ async def guest_killed(stage: Stage) -> AsyncGenerator[Plan, None]:
         f"The other VM misses it {_guest_noticed(stage)}, and {ROLE} goes on there. The host starts {lost.name} again, "
         "which takes nothing back.",
     )
-    struck = await stage.inject(ROLE, lambda: faults.kill(driver, lost.name))
-    if struck is None:
+    recovery = await stage.inject(ROLE, lambda: faults.kill(driver, lost.name))
+    if recovery is None:
         return
-    _went_on(stage, struck, lost.name)
+    _went_on(stage, recovery, lost.name)
     if not await _rejoined(stage):
         return
-    await _stayed(stage, struck.owner, f"{lost.name} was restarted by its host, rejoined, and took nothing back")
-    told = f"{ROLE} goes on in {struck.owner.name}"
-    stage.outcomes.append(Outcome(f"{lost.name} crashes", ROLE, f"restarts {lost.name}", told, struck.gap.seconds))
+    await _stayed(stage, recovery.owner, f"{lost.name} was restarted by its host, rejoined, and took nothing back")
+    told = f"{ROLE} goes on in {recovery.owner.name}"
+    stage.outcomes.append(Outcome(f"{lost.name} crashes", ROLE, f"restarts {lost.name}", told, recovery.gap.seconds))
 
 
 async def host_killed(stage: Stage) -> AsyncGenerator[Plan, None]:
@@ -150,13 +150,13 @@ async def host_killed(stage: Stage) -> AsyncGenerator[Plan, None]:
         f"`hvc kill {host}`: it dies as in a power cut, and with it the VM {vm}, which serves {ROLE}.",
         f"The other VM misses {vm} {_guest_noticed(stage)}, and {ROLE} goes on there. {then}.",
     )
-    struck = await stage.inject(ROLE, lambda: faults.kill(stage.hosts.driver, host))
-    if struck is None:
+    recovery = await stage.inject(ROLE, lambda: faults.kill(stage.hosts.driver, host))
+    if recovery is None:
         return
-    _went_on(stage, struck, vm)
+    _went_on(stage, recovery, vm)
     does = f"nothing: {vm} is bound to {host}" if bound else f"restarts {vm} on the other host"
-    told = f"{ROLE} goes on in {struck.owner.name}"
-    stage.outcomes.append(Outcome(f"{host} dies", ROLE, does, told, struck.gap.seconds))
+    told = f"{ROLE} goes on in {recovery.owner.name}"
+    stage.outcomes.append(Outcome(f"{host} dies", ROLE, does, told, recovery.gap.seconds))
     if bound:
         row = (await stage.hosts.look()).group(vm)
         running = row is not None and row.state == "ONLINE"
@@ -170,7 +170,7 @@ async def host_killed(stage: Stage) -> AsyncGenerator[Plan, None]:
         f"{vm} was restarted on {owner.name} and is a node of its cluster again: one more fault may come",
         f"{vm} did not rejoin",
     )
-    seconds = (stage.narrator.now_us() - struck.fault_us) / US_PER_S
+    seconds = (stage.narrator.now_us() - recovery.fault_us) / US_PER_S
     stage.narrator.say(f"that took {seconds:.1f} s, and no client waited for it")
 
 
@@ -251,14 +251,14 @@ class OnlyHost:
         )
         async with stage.told():
             stage.narrator.done((await faults.start(stage.hosts.driver, host)).text)
-            struck = await stage.back(ROLE, self._generation, self._died_us)
-        if struck is None:
+            recovery = await stage.back(ROLE, self._generation, self._died_us)
+        if recovery is None:
             return
         stage.narrator.say(
-            f"{ROLE} is back in {struck.owner.name}; its client saw no answer for {struck.gap.seconds:.1f} s"
+            f"{ROLE} is back in {recovery.owner.name}; its client saw no answer for {recovery.gap.seconds:.1f} s"
         )
         until = f"{host} is started"
         stage.outcomes.append(
-            Outcome(f"{host} dies", ROLE, "no other host", "no other VM lives", struck.gap.seconds, until)
+            Outcome(f"{host} dies", ROLE, "no other host", "no other VM lives", recovery.gap.seconds, until)
         )
         await _rejoined(stage)

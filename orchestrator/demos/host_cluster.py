@@ -17,7 +17,7 @@ from orchestrator.observe.narrator import cut
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 
-from .stage import NOBODY, Outcome, Owner, Plan, Stage, Step, Struck, kept, noticed, owner_in
+from .stage import NOBODY, Outcome, Owner, Plan, Recovery, Stage, Step, kept, noticed, owner_in
 
 VM: Final = "D1"
 BACK_S: Final = 60.0
@@ -86,28 +86,28 @@ async def killed(stage: Stage) -> AsyncGenerator[Plan, None]:
         f"The other hosts miss it {noticed(stage.hosts.driver.definition.properties)}. One of them takes the disk, and "
         f"{VM} boots there. Its client finds it at the same address.",
     )
-    struck = await stage.inject(VM, lambda: faults.kill(stage.hosts.driver, lost.name))
-    if struck is None:
+    recovery = await stage.inject(VM, lambda: faults.kill(stage.hosts.driver, lost.name))
+    if recovery is None:
         return
-    successor = struck.owner
+    successor = recovery.owner
     narrator.check(
         successor.name != lost.name,
         f"{VM} runs on {successor.name}, generation {successor.generation}",
         f"{VM} is said to run on {successor.name}, which is dead",
     )
     _tell_holder(stage, await stage.hosts.look())
-    await _explain(stage, lost, struck)
+    await _explain(stage, lost, recovery)
     stage.outcomes.append(
-        Outcome(f"{lost.name} is killed", VM, f"restarts {VM} on {successor.name}", NOBODY, struck.gap.seconds)
+        Outcome(f"{lost.name} is killed", VM, f"restarts {VM} on {successor.name}", NOBODY, recovery.gap.seconds)
     )
 
 
-async def _explain(stage: Stage, lost: Owner, struck: Struck) -> None:
+async def _explain(stage: Stage, lost: Owner, recovery: Recovery) -> None:
     narrator, properties = stage.narrator, stage.hosts.driver.definition.properties
     timing = Timing.of(properties)
-    narrator.say(f"the client saw no answer for {struck.gap.seconds * 1000:.0f} ms; from the fault on, that was:")
+    narrator.say(f"the client saw no answer for {recovery.gap.seconds * 1000:.0f} ms; from the fault on, that was:")
     facts = [told.line for told in await stage.hosts.all_facts()]
-    parts = cut(facts, VM, struck.owner.generation, lost.node, struck.fault_us, struck.gap.end_s)
+    parts = cut(facts, VM, recovery.owner.generation, lost.node, recovery.fault_us, recovery.gap.end_s)
     boot_ms = stage.hosts.driver.definition.groups[0].boot_delay_ms * properties.time_scale
     silence = f"{timing.threshold} heartbeats of {timing.delay / 1000:.0f} ms missed on every route"
     if properties.connection_loss_detection:
@@ -193,12 +193,12 @@ async def _freeze_once(stage: Stage) -> int | None:
     guest = next((vm.address for vm in answer.vms if vm.group == VM and vm.generation == lost.generation), "")
     async with LateWriter(guest) as late:
         await late.warm()
-        struck = await stage.inject(VM, lambda: faults.freeze(driver, lost.name))
-        if struck is None:
+        recovery = await stage.inject(VM, lambda: faults.freeze(driver, lost.name))
+        if recovery is None:
             await faults.thaw(driver, lost.name)
             return None
-        successor = struck.owner
-        downtime = f"{struck.gap.seconds * 1000:.0f} ms without an answer for the client"
+        successor = recovery.owner
+        downtime = f"{recovery.gap.seconds * 1000:.0f} ms without an answer for the client"
         promise = f"{VM} runs on {successor.name}, generation {successor.generation}, {downtime}"
         narrator.check(successor.name != lost.name, promise, f"{VM} is still said to be on {lost.name}")
         mark = max((row.sequence for row in await stage.hosts.journal()), default=0)
@@ -212,7 +212,7 @@ async def _freeze_once(stage: Stage) -> int | None:
     told = f"restarts {VM} on {successor.name}, and the array refuses the late write"
     refused = await _judge_late_writes(stage, lost.name, mark, acknowledged)
     if refused:
-        stage.outcomes.append(Outcome(f"{lost.name} is frozen, and wakes up", VM, told, NOBODY, struck.gap.seconds))
+        stage.outcomes.append(Outcome(f"{lost.name} is frozen, and wakes up", VM, told, NOBODY, recovery.gap.seconds))
     return refused
 
 

@@ -154,13 +154,13 @@ async def guest_corrupted(stage: Stage) -> AsyncGenerator[Plan, None]:
         f"{noticed(stage.guests.driver.definition.properties)}, and {ROLE} goes on in the other VM, which has its own "
         "disk.",
     )
-    struck = await stage.inject(ROLE, lambda: faults.break_vm(stage.hosts, vm, SYSTEM))
-    if struck is None:
+    recovery = await stage.inject(ROLE, lambda: faults.break_vm(stage.hosts, vm, SYSTEM))
+    if recovery is None:
         return
-    successor = struck.owner.name
-    downtime = f"its client saw no answer for {struck.gap.seconds * 1000:.0f} ms"
+    successor = recovery.owner.name
+    downtime = f"its client saw no answer for {recovery.gap.seconds * 1000:.0f} ms"
     narrator.check(successor != vm, f"{ROLE} goes on in {successor}; {downtime}", f"{ROLE} is in {vm}")
     told = f"{ROLE} goes on in {successor}"
     stage.outcomes.append(
-        Outcome(f"system of {vm} corrupted", ROLE, f"restarts {vm}, in vain", told, struck.gap.seconds)
+        Outcome(f"system of {vm} corrupted", ROLE, f"restarts {vm}, in vain", told, recovery.gap.seconds)
     )

@@ -89,7 +89,7 @@ class Owner:
 
 
 @dataclass(frozen=True, slots=True)
-class Struck:
+class Recovery:
     """What became of a group after a fault. `gap`: when its clients had no answer."""
 
     owner: Owner
@@ -160,7 +160,7 @@ class Stage:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
 
-    async def inject(self, group: str, fault: Callable[[], Awaitable[Done]]) -> Struck | None:
+    async def inject(self, group: str, fault: Callable[[], Awaitable[Done]]) -> Recovery | None:
         """Make a fault and follow a group until it is online anew and its client served; None, and a broken promise, if
         that does not happen.
         """
@@ -169,7 +169,7 @@ class Stage:
             self.narrator.done((await fault()).text)
             return await self.back(group, before.generation, fault_us)
 
-    async def back(self, group: str, generation: int, fault_us: int) -> Struck | None:
+    async def back(self, group: str, generation: int, fault_us: int) -> Recovery | None:
         """Wait until a group is online in a newer generation and its client served; None, and a broken promise, if that
         does not happen.
         """
@@ -183,7 +183,7 @@ class Stage:
         if not served or gap is None:
             self.narrator.check(False, "", f"the client of {group} was not served again")
             return None
-        return Struck(owner_in(after, group), gap, fault_us)
+        return Recovery(owner_in(after, group), gap, fault_us)
 
     async def recorded(self, kind: FactKind, group: str, since_us: int, wait_s: float = 0.0) -> list[Told]:
         """What the cluster of a group has recorded of that kind since an instant; with `wait_s`, once there is any."""

@@ -36,7 +36,7 @@ PLAYED: Final[dict[str, Callable[[str], str]]] = {
 }
 """The fault that a lost node met, by the cause."""
 CUT: Final = frozenset({"cut-off", "outrun"})
-"""Causes that strike all lost nodes at once: they stand on one side."""
+"""Causes that hit all lost nodes at once: they stand on one side."""
 WITNESSES: Final = {"": "false", "disk": "true", "file-share": '"file-share"'}
 """As a scenario file writes each kind."""
 ONLINE_WITHIN_S: Final = 300
@@ -109,7 +109,7 @@ def numbers_of(incident: Incident) -> dict[str, int]:
 
 @dataclass(frozen=True, slots=True)
 class _Step:
-    """Something done to the lab. `node`: whom it strikes alone, as the scenario calls it."""
+    """Something done to the lab. `node`: whom it hits alone, as the scenario calls it."""
 
     at: datetime
     fault: str

@@ -106,8 +106,8 @@ def table(coverage: Coverage) -> Iterator[str]:
     """The blind spots first, then the figures."""
     words = [word.name for word in FaultWord if word not in NOT_DRAWN]
     kinds = [kind.name for kind in FactKind]
-    striking = [word.name for word in FaultWord if word not in REPAIRS and word not in NOT_DRAWN]
-    possible = [f"{first} then {second}" for first in striking for second in striking]
+    faults = [word.name for word in FaultWord if word not in REPAIRS and word not in NOT_DRAWN]
+    possible = [f"{first} then {second}" for first in faults for second in faults]
     rows = (
         ("faults", words, coverage.faults),
         ("facts", kinds, coverage.facts),

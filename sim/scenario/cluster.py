@@ -91,7 +91,7 @@ class OneCluster:
         return self._level.world.judge.problems()
 
     def inject(self, fault: Fault) -> Fault:
-        """Make one fault; returns it with the name of whom it struck. Raises NoSuchTarget."""
+        """Make one fault; returns it with the name of whom it hit. Raises NoSuchTarget."""
         fault = self._level.injector.named(fault)
         self._level.injector.inject(fault)
         return fault

@@ -128,7 +128,7 @@ class ServiceYears:
         self._seconds = dict.fromkeys(Trouble, 0.0)
         self._incidents = 0
         for trouble in Trouble:
-            for at in self._struck_by(trouble):
+            for at in self._hit_by(trouble):
                 rate = rates[trouble.name.lower()]
                 self._work(Part(trouble, at, rate, Random(f"{seed}/{trouble.name}/{at}")))
 
@@ -149,7 +149,7 @@ class ServiceYears:
 
     # what fails and is mended
 
-    def _struck_by(self, trouble: Trouble) -> Sequence[int]:
+    def _hit_by(self, trouble: Trouble) -> Sequence[int]:
         """The numbers of all hosts or VMs that it may be for; 0 for what there is once."""
         if trouble in OF_HOSTS:
             return self._hosts

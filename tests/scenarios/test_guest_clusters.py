@@ -29,7 +29,7 @@ def test_a_story_with_guests_can_be_written_and_read() -> None:
 @pytest.mark.parametrize(
     ("step", "problem"),
     [
-        ('do = "stop"\ntarget = "G1"', "`stop` does not strike a guest cluster"),
+        ('do = "stop"\ntarget = "G1"', "`stop` does not hit a guest cluster"),
         ('do = "cut_peers"\ntarget = "G1"\nside = ["HyperV-1"]', "`side` names no node: 'HyperV-1'"),
         ('do = "restore_vm"\ntarget = "G1"', "'G1' is no target of `restore_vm`"),
         ('do = "kill"\ntarget = "G3"', "'G3' is no target of `kill`"),
