@@ -79,10 +79,10 @@ def told(incident: Incident) -> Told:
 
     Times are those of the log's own clock, in microseconds since 1970.
     """
-    return _Teller(incident).tell()
+    return _FactWriter(incident).tell()
 
 
-class _Teller:
+class _FactWriter:
     def __init__(self, incident: Incident) -> None:
         self._incident = incident
         self._ids = numbers_of(incident)

@@ -88,9 +88,9 @@ def find(case: Case) -> Sequence[Cause]:
     return in_order(_once(sorted(roots, key=lambda cause: cause.begun)))
 
 
-def is_consequence(cause: Cause, other: Cause, cases: Sequence[Case], teller: str) -> bool:
+def is_consequence(cause: Cause, other: Cause, cases: Sequence[Case], reporter: str) -> bool:
     """Whether a cause follows from another, as `follows` says. What befell a node is over once it is a member again."""
-    if not follows(cause, other, teller):
+    if not follows(cause, other, reporter):
         return False
     return not any(case.came_back(node, other.until, cause.at) for case in cases for node in other.lost)
 
@@ -114,8 +114,8 @@ def _related(cause: Cause, other: Cause) -> bool:
     return any(abs(cause.at - event.line.at) <= AT_ONCE for event in other.evidence)
 
 
-def follows(cause: Cause, other: Cause, teller: str) -> bool:
-    """Whether a cause is only a consequence of another. `teller`: the node that tells of it.
+def follows(cause: Cause, other: Cause, reporter: str) -> bool:
+    """Whether a cause is only a consequence of another. `reporter`: the node that tells of it.
 
     What befell a node explains what is said of that node, and what that node says; of others it explains nothing.
     """
@@ -127,7 +127,7 @@ def follows(cause: Cause, other: Cause, teller: str) -> bool:
     is_local = not other.lost and other.name not in OF_THE_WHOLE_NODE
     if cause.name in _FAILURES and is_local and not _related(cause, other):
         return False
-    of_it = not other.lost or teller in other.lost or (bool(cause.lost) and {*cause.lost} <= {*other.lost})
+    of_it = not other.lost or reporter in other.lost or (bool(cause.lost) and {*cause.lost} <= {*other.lost})
     late = SOON if cause.name in _FAILURES and not other.lost else LATER  # resources drag others along at once
     is_felt = cause.name in FELT_BY_OTHERS  # and at once, while a silent node is waited for
     begun = other.at - (LATER if more else SOON if is_felt else AT_ONCE) < cause.at
