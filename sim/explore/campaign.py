@@ -272,7 +272,7 @@ class Pool:
 
 
 class Journal:
-    """The file of a campaign: a line about what was wished, then one for each seed."""
+    """The file of a campaign: a line about what was asked for, then one for each seed."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -280,26 +280,26 @@ class Journal:
 
     def resume(self, assignment: Assignment) -> Iterator[Done]:
         """What was done before, to be read to its end. Raises ValueError when the file is of another campaign."""
-        wished = json.loads(json.dumps(_described(assignment)))
-        known = self._known(wished)
+        asked = json.loads(json.dumps(_described(assignment)))
+        known = self._known(asked)
         first = next(known, None)
         beside = self._path.with_name(f"{self._path.name}.new")  # a kill in this moment loses nothing
         with beside.open("w") as file:
-            file.write(json.dumps(wished) + "\n")
+            file.write(json.dumps(asked) + "\n")
             for done in () if first is None else chain((first,), known):
                 file.write(json.dumps(asdict(done)) + "\n")
                 yield done
         os.replace(beside, self._path)
         self._file = self._path.open("a")
 
-    def _known(self, wished: dict[str, Any]) -> Iterator[Done]:
+    def _known(self, asked: dict[str, Any]) -> Iterator[Done]:
         if not self._path.exists():
             return
         with self._path.open() as file, contextlib.suppress(json.JSONDecodeError):  # the last line may be half written
             for number, line in enumerate(file):
                 values = json.loads(line)
-                if number == 0 and values != wished:
-                    raise ValueError(f"{self._path} {_difference(values, wished)}; name another file, or remove it")
+                if number == 0 and values != asked:
+                    raise ValueError(f"{self._path} {_difference(values, asked)}; name another file, or remove it")
                 if number:
                     yield Done(**values)
 
@@ -346,9 +346,9 @@ def _described(assignment: Assignment) -> dict[str, Any]:
     return {"campaign": 1, "judged": judged(), "plan": plan, "random_lab": assignment.random_lab, **nested}
 
 
-def _difference(found: dict[str, Any], wished: dict[str, Any]) -> str:
+def _difference(found: dict[str, Any], asked: dict[str, Any]) -> str:
     """Why what a journal has is no part of this campaign."""
-    same = {**found, "judged": wished["judged"]} == wished
+    same = {**found, "judged": asked["judged"]} == asked
     return "is of another version of the cluster's code, which was judged there" if same else "is of another campaign"
 
 

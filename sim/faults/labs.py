@@ -173,7 +173,7 @@ class Plan:
         if self.roles:
             words.append(f"{self.roles} roles of resources ({self.role_draw})")
         if self.policies:
-            words.append(f"wishes {self.policies}")
+            words.append(f"policies {self.policies}")
         if self.volumes:
             words.append(f"{self.volumes} volumes with {self.on_volumes} VMs")
         if not self.aptpl:

@@ -37,11 +37,11 @@ CHANGES: Final = (
 """Changes that an operator may make to the properties of the cluster."""
 
 
-def meddling(
+def operator_faults(
     seed: int, witness: bool, nodes: Sequence[str], moments: Sequence[int], end: int
 ) -> Iterator[tuple[int, Fault]]:
-    """Wishes and their instants, in microseconds, mostly right before or after one of `moments`; before `end`."""
-    return chain(_votes(seed, witness, nodes, moments, end), _belonging(seed, nodes, moments, end))
+    """Requests and their instants, in microseconds, mostly right before or after one of `moments`; before `end`."""
+    return chain(_votes(seed, witness, nodes, moments, end), _evictions(seed, nodes, moments, end))
 
 
 def _near(chance: random.Random, moments: Sequence[int], end: int) -> int:
@@ -70,7 +70,7 @@ def _votes(
             yield at, Fault(FaultWord.WEIGH, whom, amount=used, via=asked)
 
 
-def _belonging(seed: int, nodes: Sequence[str], moments: Sequence[int], end: int) -> Iterator[tuple[int, Fault]]:
+def _evictions(seed: int, nodes: Sequence[str], moments: Sequence[int], end: int) -> Iterator[tuple[int, Fault]]:
     """Nodes are evicted, and most of them added again."""
     chance = random.Random(f"{seed}/belonging")
     if chance.random() >= EVICTING or len(nodes) < 2:
@@ -89,7 +89,7 @@ MOST: Final = 3
 CUT_LOW_S, CUT_HIGH_S = 5, 70
 
 
-def torn_cables(
+def path_faults(
     seed: int, nodes: Sequence[str], vms: Sequence[str], end: int
 ) -> Iterator[tuple[int, Fault, int | None]]:
     """Faults, their instants and how long until each is mended (None: what ends by itself), in microseconds."""
@@ -293,12 +293,12 @@ class _Draw:
                 self._one(min(at + gap, end - 1))
         self._cables(end)
         self._administrator(end)
-        for at, fault in meddling(self._seed, self._plan.witness, self._nodes, self._moments(end), end):
+        for at, fault in operator_faults(self._seed, self._plan.witness, self._nodes, self._moments(end), end):
             self._schedule.append(ScheduledFault(at, fault))
         self._adapters(end)
         self._racks(end)
         if self._plan.volumes and self._paths:
-            for at, fault, lasts in torn_cables(self._seed, self._nodes, self._vms, end):
+            for at, fault, lasts in path_faults(self._seed, self._nodes, self._vms, end):
                 self._schedule.append(ScheduledFault(at, fault, lasts))
         return tuple(sorted(self._schedule, key=lambda scheduled: scheduled.at_us))
 

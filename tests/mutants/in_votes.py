@@ -20,8 +20,8 @@ from node.core.raft.replication import Replication
 from tests.mutants.patching import Patch, breaks
 
 
-@breaks("votes follow what an operator wishes one at a time")
-def wishes_become_votes_at_once(patch: Patch) -> None:
+@breaks("votes follow what an operator sets one at a time")
+def node_weights_become_votes_at_once(patch: Patch) -> None:
     """A leader gives the votes to those with NodeWeight 1, and to nobody else, in one entry of the log."""
     real: Callable[[Planner, Instant, Database], list[Command]] = Planner._votes
 
@@ -119,7 +119,7 @@ def a_snapshot_ends_a_change_of_votes(patch: Patch) -> None:
 
 
 VOTES = (
-    wishes_become_votes_at_once,
+    node_weights_become_votes_at_once,
     a_slow_answer_takes_the_vote,
     new_votes_count_alone_at_once,
     a_change_is_concluded_before_a_majority_has_it,

@@ -59,7 +59,7 @@ def enrol(path: PathName, lun: LunId, key: int, *more: Command, old: int | None 
     """Register a key on one path, or with 0 take ours back, and send `more` after it; answered together.
 
     REGISTER AND IGNORE EXISTING KEY; where `old` is given REGISTER, which is refused unless that is our key there. An
-    array that cannot keep registrations through a loss of power gets the same command without that wish.
+    array that cannot keep registrations through a loss of power gets the same command without that flag.
     """
     action = ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY if old is None else ReserveOut.REGISTER
     answers: Answers = ()

@@ -135,7 +135,7 @@ class ResourceControl:
     # what happens
 
     def follow(self, now: Instant, wanted: Iterable[ResourceStatus]) -> None:
-        """What the database says an operator wishes of single resources."""
+        """What the database says an operator has asked of single resources."""
         for status in wanted:
             held = self._held.get(status.name)
             if held is None:
