@@ -111,10 +111,10 @@ class Connection:
 
     def _go_through(self, piece: bytes | memoryview) -> None:
         """Let `fast_path` answer what it can, and take the rest PDU by PDU."""
-        done, express = 0, self._fast_commands
-        if express is not None and not self._tasks:
-            done = express.take(piece, self.out)
-            if express.full:
+        done, fast = 0, self._fast_commands
+        if fast is not None and not self._tasks:
+            done = fast.take(piece, self.out)
+            if fast.full:
                 self.unread = bytes(piece[done:])
                 return
             if done == len(piece):

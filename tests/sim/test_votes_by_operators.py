@@ -171,7 +171,7 @@ def test_there_is_no_witness_to_use_where_none_was_made() -> None:
 
 @pytest.mark.conforms("node-weight")
 @pytest.mark.parametrize("kind", [None, FileWitnessKind.FILE_SHARE, FileWitnessKind.CLOUD])
-def test_a_leader_without_weight_gives_the_witness_to_its_heir(kind: FileWitnessKind | None) -> None:
+def test_a_leader_without_weight_gives_the_witness_to_its_successor(kind: FileWitnessKind | None) -> None:
     """Two nodes and a witness, static votes: a leader without a vote of its own can hand over lead and witness.
 
     The one node with a vote cannot reach the witness for a while, so the other leads; once that is over, it hands over.

@@ -101,7 +101,7 @@ OF_THE_ARRAY: Final = frozenset({"disk", "pending", "resource"})
 """Causes of failures, as owners report them, for which an array that does not answer may be to blame."""
 
 Without: TypeAlias = Callable[[Instant], Mapping[NodeId, Instant | None]]
-"""What Presence.without_array returns for one group."""
+"""What NodeStatus.without_array returns for one group."""
 
 
 class Next(Enum):
