@@ -12,11 +12,11 @@ from aiohttp import web
 
 from runtime.process import ports
 
-from .target.counters import Tally
+from .target.counters import Counters
 
 TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 Labels = Mapping[str, str]
-Source = Callable[[], Iterable[tuple[str, Labels, Tally]]]
+Source = Callable[[], Iterable[tuple[str, Labels, Counters]]]
 """What there is to tell: "lun" or "session", the labels that name it, its numbers."""
 _COMMANDS: Final = {"read": "reads", "write": "writes", "other": "others"}
 _BYTES: Final = {"read": "read_bytes", "write": "written_bytes"}
@@ -35,7 +35,7 @@ def _head(name: str, kind: str, words: str) -> list[str]:
     return [f"# HELP {name} {words}", f"# TYPE {name} {kind}"]
 
 
-def _histogram(name: str, labels: Labels, tally: Tally) -> Iterator[str]:
+def _histogram(name: str, labels: Labels, tally: Counters) -> Iterator[str]:
     total = 0
     for power, count in enumerate(tally.took[:-1]):
         total += count

@@ -25,7 +25,7 @@ from .core.reservations import ALL_REGISTRANTS
 from .iscsi.portal import Portals
 from .target.backing_store import Media
 from .target.command_journal import Journal
-from .target.counters import Tally
+from .target.counters import Counters
 from .target.driver import Session, Target
 from .target.faults import MAX_DELAY_MS, MAX_FAULTS, Fault
 
@@ -51,13 +51,13 @@ def seen(target: Target, portals: Portals) -> list[Seen]:
     return sorted(own + others, key=lambda each: each.number)
 
 
-def numbers(target: Target, portals: Portals) -> Iterator[tuple[str, dict[str, str], Tally]]:
+def numbers(target: Target, portals: Portals) -> Iterator[tuple[str, dict[str, str], Counters]]:
     """What was counted, by LUN and by session, with the labels that name each."""
-    for lun, tally in target.tallies.luns().items():
+    for lun, tally in target.counters.luns().items():
         yield "lun", {"lun": str(lun)}, tally
     for each in seen(target, portals):
         labels = {"initiator": each.nexus.initiator, "port": each.nexus.port, "transport": each.transport}
-        yield "session", {"session": str(each.number), **labels}, target.tallies.session(each.number)
+        yield "session", {"session": str(each.number), **labels}, target.counters.session(each.number)
 
 
 Context = grpc.aio.ServicerContext[Any, Any]
@@ -192,7 +192,7 @@ class Admin(san_pb2_grpc.SanAdminServicer):
         """Who is logged in, sorted by number."""
         rows = []
         for each in seen(self._target, self._portals):
-            tally = self._target.tallies.session(each.number)
+            tally = self._target.counters.session(each.number)
             row = san_pb2.SanSessionRow(session=each.number, peer=each.peer, since_us=each.since_us)
             row.nexus.CopyFrom(scsi_codec.nexus_to_wire(each.nexus))
             row.commands, row.transport = tally.commands, each.transport
@@ -214,7 +214,7 @@ class Admin(san_pb2_grpc.SanAdminServicer):
     async def Counters(self, request: san_pb2.SanCountersRequest, context: Context) -> san_pb2.SanCounters:
         """Counts since the array started."""
         media = {"image_commits": self._media.commits, "block_syncs": self._media.syncs}
-        luns = {int(lun): _tally(tally) for lun, tally in self._target.tallies.luns().items()}
+        luns = {int(lun): _tally(tally) for lun, tally in self._target.counters.luns().items()}
         return san_pb2.SanCounters(counters={**self._target.counts, **media}, luns=luns)
 
     async def ReadJournal(
@@ -239,7 +239,7 @@ class Admin(san_pb2_grpc.SanAdminServicer):
         return san_pb2.LunReply(code=error.name, text=error.value)
 
 
-def _tally(tally: Tally) -> san_pb2.SanTally:
+def _tally(tally: Counters) -> san_pb2.SanTally:
     return san_pb2.SanTally(
         reads=tally.reads,
         writes=tally.writes,

@@ -285,7 +285,7 @@ class Line(asyncio.Protocol):
         if not target.settle():
             return
         if began and isinstance(connection.session, Session):
-            target.tallies.time(connection.session.number, (time.monotonic_ns() - began) // 1_000)
+            target.counters.time(connection.session.number, (time.monotonic_ns() - began) // 1_000)
         out = connection.out
         if out and self._transport is not None:
             if len(out) > ONE_ANSWER or not self._sent(out, self._transport):

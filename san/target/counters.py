@@ -18,7 +18,7 @@ BUCKETS: Final = 24
 """Bucket n has what took less than 2^n microseconds, and more than bucket n - 1; the last one everything longer."""
 
 
-class Tally:
+class Counters:
     """Commands of a session on a LUN, or of all sessions. `took` are the buckets of the histogram."""
 
     __slots__ = (
@@ -42,7 +42,7 @@ class Tally:
         """All of them."""
         return self.reads + self.writes + self.others
 
-    def add(self, other: Tally) -> None:
+    def add(self, other: Counters) -> None:
         """Count in what another one has."""
         for name in self.__slots__:
             if name != "took":
@@ -50,19 +50,19 @@ class Tally:
         self.took = [mine + theirs for mine, theirs in zip(self.took, other.took, strict=True)]
 
 
-class Tallies:
-    """The tallies of all sessions, by their numbers. `luns`: the LUNs that exist."""
+class SessionCounters:
+    """The counters of all sessions, by their numbers. `luns`: the LUNs that exist."""
 
     def __init__(self, luns: Container[LunId]) -> None:
         self._luns = luns
-        self._now: dict[int, dict[LunId, Tally]] = {}
-        self._past: dict[LunId, Tally] = {}
+        self._now: dict[int, dict[LunId, Counters]] = {}
+        self._past: dict[LunId, Counters] = {}
 
-    def of(self, session: int, lun: LunId) -> Tally:
+    def of(self, session: int, lun: LunId) -> Counters:
         """The tally of a session's commands on a LUN. That of a LUN that does not exist is not kept."""
         tally = self._now.get(session, {}).get(lun)
         if tally is None:
-            tally = Tally()
+            tally = Counters()
             if lun in self._luns:
                 self._now.setdefault(session, {})[lun] = tally
         return tally
@@ -96,20 +96,20 @@ class Tallies:
     def end(self, session: int) -> None:
         """A session is over: its numbers are added to those of its LUNs."""
         for lun, tally in self._now.pop(session, {}).items():
-            self._past.setdefault(lun, Tally()).add(tally)
+            self._past.setdefault(lun, Counters()).add(tally)
 
-    def session(self, session: int) -> Tally:
+    def session(self, session: int) -> Counters:
         """Everything that a session did."""
-        total = Tally()
+        total = Counters()
         for tally in self._now.get(session, {}).values():
             total.add(tally)
         return total
 
-    def luns(self) -> dict[LunId, Tally]:
+    def luns(self) -> dict[LunId, Counters]:
         """Everything that was done on each LUN there is."""
-        totals: dict[LunId, Tally] = {}
+        totals: dict[LunId, Counters] = {}
         for each in (self._past, *self._now.values()):
             for lun, tally in each.items():
                 if lun in self._luns:
-                    totals.setdefault(lun, Tally()).add(tally)
+                    totals.setdefault(lun, Counters()).add(tally)
         return dict(sorted(totals.items()))

@@ -53,7 +53,7 @@ from san.core.medium import IoPermit
 
 from .backing_store import Media
 from .command_journal import Journal, Kind
-from .counters import Tallies, Tally
+from .counters import Counters, SessionCounters
 from .faults import Fault, Faults
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -73,7 +73,9 @@ class FastPath:
         "writes",
     )  # fmt: skip
 
-    def __init__(self, core: Array, permit: IoPermit, lun: LunId, media: Media, journal: Journal, tally: Tally) -> None:
+    def __init__(
+        self, core: Array, permit: IoPermit, lun: LunId, media: Media, journal: Journal, tally: Counters
+    ) -> None:
         self.core = core
         self.revision = core.revision
         self.reads = permit.reads
@@ -212,7 +214,7 @@ class Target:
         self._numbers = 0
         self._ended: dict[int, Callable[[str], None]] = {}
         self._result = _BUSY
-        self.tallies = Tallies(media.images)
+        self.counters = SessionCounters(media.images)
         self.faults = Faults()
         self.counts: Counter[str] = Counter()
         self.failed: asyncio.Future[None] = self._loop.create_future()
@@ -233,7 +235,7 @@ class Target:
         session.end("closed")
         if self._sessions.pop(session.number, None) is not None:
             self._post(Logout(session.number))
-            self.tallies.end(session.number)
+            self.counters.end(session.number)
 
     def receive(self, session: Session, commands: Iterable[san_pb2.ScsiCommand]) -> None:
         """Commands arrived on a session, in this order."""
@@ -270,7 +272,7 @@ class Target:
 
     def log_out(self, number: int) -> None:
         """A session of `log_in` is over."""
-        self.tallies.end(number)
+        self.counters.end(number)
         if self._ended.pop(number, None) is not None:
             self._core.handle(self._now(), Logout(number))
 
@@ -284,7 +286,7 @@ class Target:
         except Exception as error:  # whatever it is, what the core believes is not what the medium has
             self.fail(error)
             raise
-        self.tallies.count(number, lun, command, self._result)
+        self.counters.count(number, lun, command, self._result)
         return self._result
 
     @property
@@ -297,7 +299,7 @@ class Target:
         permit = self._core.permit(number, lun) if self._media.direct else None
         if permit is None:
             return None
-        return FastPath(self._core, permit, lun, self._media, self._journal, self.tallies.of(number, lun))
+        return FastPath(self._core, permit, lun, self._media, self._journal, self.counters.of(number, lun))
 
     def reset(self, number: int, lun: LunId | None) -> None:
         """A task management function of a session of `log_in`."""
@@ -376,12 +378,12 @@ class Target:
                 for effect in self._core.handle(now, event):
                     self._perform(now, effect)
                 if type(event) is CommandReceived and event.session in self._sessions:
-                    self.tallies.count(event.session, event.lun, event.command, self._result)
+                    self.counters.count(event.session, event.lun, event.command, self._result)
                     served.add(event.session)
             self._media.commit()
             self._journal.flush()
             for number in served:
-                self.tallies.time(number, self._now() - now)
+                self.counters.time(number, self._now() - now)
         except Exception as error:  # noqa: BLE001 - whatever it is, nothing more may be answered
             self.failed.set_exception(error)
             return

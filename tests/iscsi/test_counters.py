@@ -10,7 +10,7 @@ from model.storage.scsi import TestUnitReady as UnitReady
 from san.core.interface import CreateLun, DeleteLun, Unmask
 from san.target.backing_store import Media
 from san.target.command_journal import Journal
-from san.target.counters import BUCKETS, Tallies
+from san.target.counters import BUCKETS, SessionCounters
 from san.target.driver import Target
 
 LUN = LunId(3)
@@ -37,25 +37,25 @@ async def test_a_session_and_its_lun_have_the_same_numbers(tmp_path: Path) -> No
     target.execute(two, LUN, Write(0, bytes(BLOCK_BYTES)))
     target.execute(two, LUN, Read(64, 1))
     target.execute(two, LunId(9), UnitReady())
-    target.tallies.time(one, 300)
-    target.tallies.time(two, 10**9)
-    mine, theirs, of_lun = target.tallies.session(one), target.tallies.session(two), target.tallies.luns()[LUN]
+    target.counters.time(one, 300)
+    target.counters.time(two, 10**9)
+    mine, theirs, of_lun = target.counters.session(one), target.counters.session(two), target.counters.luns()[LUN]
     assert (mine.reads, mine.read_bytes, mine.writes, mine.written_bytes) == (2, 9 * BLOCK_BYTES, 1, 2 * BLOCK_BYTES)
     assert (mine.others, mine.conflicts, mine.refused) == (3, 0, 1), "the power-on is told first"
     assert (theirs.writes, theirs.written_bytes, theirs.conflicts, theirs.refused) == (1, 0, 1, 2)
     assert (mine.took[9], theirs.took[BUCKETS - 1]) == (6, 3), "300 us are less than 2^9, and 1000 s more than any"
     assert (of_lun.commands, sum(of_lun.took)) == (9, 9)
     target.log_out(one)
-    assert target.tallies.session(one).commands == 0
-    assert target.tallies.luns()[LUN].commands == 9
+    assert target.counters.session(one).commands == 0
+    assert target.counters.luns()[LUN].commands == 9
     assert await target.administer(lambda number: DeleteLun(number, LUN, True)) is None
-    assert target.tallies.luns() == {}
+    assert target.counters.luns() == {}
     journal.close()
     media.close()
 
 
 def test_luns_that_are_not_there_cost_nothing() -> None:
     """Memory is bounded: whoever asks for every number there is finds nothing counted."""
-    tallies = Tallies({LUN})
-    assert tallies.of(1, LUN) is tallies.of(1, LUN)
-    assert tallies.of(1, LunId(4)) is not tallies.of(1, LunId(4))
+    counters = SessionCounters({LUN})
+    assert counters.of(1, LUN) is counters.of(1, LUN)
+    assert counters.of(1, LunId(4)) is not counters.of(1, LunId(4))
