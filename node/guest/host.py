@@ -27,7 +27,7 @@ from runtime.rpc import channels
 from .http import GuestService
 from .interface import OnFrozen, OnPaused, OnStarted, OnStopped, Placement, Submit, nobody
 from .program import ProgramFile
-from .vm import Machine
+from .vm import VirtualMachine
 
 MAX_VMS: Final = 256
 """VMs of one node at a time: there are no more LUNs than that."""
@@ -65,7 +65,7 @@ class VmHost:
         self._disk_timeout_us = disk_timeout_us
         self._freeze_us = freeze_us
         self._on_frozen = on_frozen
-        self._machines: dict[tuple[str, Generation], Machine] = {}
+        self._machines: dict[tuple[str, Generation], VirtualMachine] = {}
         self._moved: dict[tuple[str, Generation], GuestService] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self.on_ill: Callable[[str, Generation, Damaged | Infects], None] = lambda _group, _generation, _what: None
@@ -109,7 +109,7 @@ class VmHost:
         )
         lend = partial(self._lend, group, generation, lun) if extent is None else str
         before = 0 if image is None else image.tail.generation
-        machine = Machine(self, group, guest, self._placement, self._programs.get(group), lend, before)
+        machine = VirtualMachine(self, group, guest, self._placement, self._programs.get(group), lend, before)
         if extent is not None:
             machine.blocks = extent.disk_blocks
         elif image is not None:

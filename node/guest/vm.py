@@ -45,7 +45,7 @@ from .interface import MachineHost, Placement, now_us
 from .program import Movable, Program, ProgramFile
 
 
-class Machine:
+class VirtualMachine:
     """One guest with its timers, its socket and those who wait for its answers."""
 
     def __init__(

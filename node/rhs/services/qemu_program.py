@@ -19,7 +19,7 @@ from node.rhs.lun import DiskGone, Lun
 from node.rhs.types import CannotRun
 from runtime.process import parent, ready
 
-from .virtual_machine import CannotStart, Hardware, Machine, put
+from .virtual_machine import CannotStart, Hardware, QemuProcess, put
 
 EXIT_STOPPED: Final = 1
 SHUT_DOWN_S: Final = 10.0
@@ -48,7 +48,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             finally:
                 lun.close()
         serial = options.serial_file and Path(f"{options.serial_file}.{os.environ['HVC_GENERATION']}")
-        machine = Machine(os.environ["HVC_VM"], Hardware(disk, options.memory_mb, serial))
+        machine = QemuProcess(os.environ["HVC_VM"], Hardware(disk, options.memory_mb, serial))
     except (CannotRun, CannotStart, DiskGone, OSError) as error:
         print(f"the guest does not start: {error}", file=sys.stderr)
         return EXIT_STOPPED

@@ -24,7 +24,7 @@ from runtime.process import parent
 # ----------------------------------------------------------------------------------------------------------------------
 # A virtual machine as a process of QEMU's, whose disk is an `iscsi://` address: started, asked, shut down, ended.
 #
-# One `Machine` is one life of one machine. A write that its disk refuses stops the machine where it is, so that nothing
+# One `QemuProcess` is one life of one machine. A write that its disk refuses stops the machine where it is, so that nothing
 # in it goes on as if the write had been done; such a machine is not alive.
 
 PROGRAM: Final = "qemu-system-x86_64"
@@ -46,7 +46,7 @@ class Hardware:
     serial: Path | None = None
 
 
-class Machine:
+class QemuProcess:
     """Runs from the constructor on, and no longer than the thread that called it. Raises CannotStart."""
 
     def __init__(self, name: str, hardware: Hardware) -> None:
@@ -166,7 +166,7 @@ class VirtualMachine:
         if serial:  # an older life that was frozen must not write into the file of this one
             serial += f".{properties.get('generation', '0')}"
         self._hardware = Hardware(self._disk, int(properties.get("memory_mb", "64")), Path(serial) if serial else None)
-        self._machine: Machine | None = None
+        self._machine: QemuProcess | None = None
 
     @property
     def pid(self) -> int:
@@ -182,7 +182,7 @@ class VirtualMachine:
                     put(Path(self._image), lun, lun.blocks)
             finally:
                 lun.close()
-            self._machine = Machine("guest", self._hardware)
+            self._machine = QemuProcess("guest", self._hardware)
         except (DiskGone, CannotStart, OSError) as error:
             raise CannotRun(str(error)) from None
 
