@@ -92,11 +92,12 @@ check: lint ## For every save: style, types, contracts, and all tests that start
 	$(BIN)/python -m pytest -n 2 tests/house tests/core tests/iscsi tests/runtime $(PYTEST_ARGS)
 
 .PHONY: lint
-lint: setup-dev ## Check style, types and import contracts
+lint: setup-dev ## Check style, types, import contracts, and the size and order of the rooms
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check --quiet .
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo
+	$(BIN)/python -m tools.rooms --check
 
 .PHONY: format
 format: setup-dev ## Put all hand-written Python into the house style
@@ -116,7 +117,7 @@ words: setup-dev ## Write again what `hvc` answers at once: its overview, and ho
 	$(BIN)/python -m tools.words
 
 .PHONY: rooms
-rooms: setup-dev ## Write the table of rooms in ARCHITECTURE.md again: what lives where, and who imports whom
+rooms: setup-dev ## Write the picture of rooms in ARCHITECTURE.md again: what lives where, and who imports whom
 	$(BIN)/python -m tools.rooms
 
 .PHONY: cmdlets
@@ -165,6 +166,10 @@ bench-watched: setup-dev ## Measure failover with the console looking on, and wi
 
 bench-iscsi: setup ## Measure the array over iSCSI beside tgtd, under the same C programs
 	@$(BIN)/python -m bench.iscsi $(ARGS)
+
+.PHONY: histories
+histories: setup ## One hash of 1,000 simulated histories: the same before and after a change that alters no behaviour
+	@$(BIN)/python -m bench.histories $(ARGS)
 
 .PHONY: mutants
 mutants: setup ## Put deliberate faults into the protocol; the simulator must find each of them

@@ -157,7 +157,7 @@ class Lab:
         return replace(done, command=self._reaching(f"`{done.command}`").strip("`"))
 
     async def _do(self, action: Action, wanted: BaseModel) -> Done:
-        """When a process is killed or frozen from here, its instant is known, and not only when its silence is noticed."""
+        """The instant of a fault that is injected from here is known before anybody notices the silence."""
         if action.name not in TIMED_FAULTS:
             return await action.do(self.observer, wanted)
         self._injecting_us = _now_us()

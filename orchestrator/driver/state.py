@@ -38,7 +38,8 @@ class LunSizes:
 def cluster(directory: LabDir) -> ClusterDefinition | None:
     """The cluster whose data lies in the directory; None if there is none."""
     try:
-        return canonical_json.load(ClusterDefinition, directory.definition.read_bytes())
+        text = directory.definition.read_bytes().replace(b'"tag_witness":', b'"file_witness":')  # its earlier name
+        return canonical_json.load(ClusterDefinition, text)
     except (OSError, canonical_json.Malformed):
         return None
 

@@ -37,7 +37,7 @@ CAUSES: Final[dict[FaultWord, frozenset[str]]] = {
     FaultWord.CRASH_MONITOR: frozenset({"monitor-ended"}),
     FaultWord.HANG_MONITOR: frozenset({"deadlock"}),
 }
-"""What a fault is called when it is found in a log. The others damage nobody by themselves, or mend something."""
+"""What a fault is called when it is found in a log. The others harm nobody by themselves, or mend something."""
 NO_TRACE: Final = frozenset({"flapping-cable", "leader-cannot-call", "witness-disk-out-of-reach"})
 """Stories whose fault is over before any node notices it, or which nobody needs to notice."""
 

@@ -111,14 +111,14 @@ def test_a_story_ends_on_real_processes_as_it_says(file: Path, verdicts: Mapping
         pytest.fail(verdicts[file], pytrace=False)  # with all that happened: an assertion would cut it short
 
 
-@pytest.mark.parametrize("damage", ["", "two writers"])
-async def test_a_machine_that_stands_still_excuses_no_harm(
-    damage: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("violation", ["", "two writers"])
+async def test_a_machine_that_stands_still_excuses_no_violation(
+    violation: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """`hvc run` says so where an expectation is not met: nodes that got no processor took each other for dead."""
 
     async def judge(_: object) -> str:
-        return damage
+        return violation
 
     monkeypatch.setattr("orchestrator.scenario.run._judge", judge)
     never = '[[step]]\nexpect = { hold = true, within_s = 1, state = "PAUSED", node = "HyperV-1" }\n'
@@ -129,5 +129,5 @@ async def test_a_machine_that_stands_still_excuses_no_harm(
         time.sleep(next(stalls, 0.0))
 
     outcome = await run(story, tmp_path, stall)
-    assert (damage or "PAUSED") in outcome.broken
-    assert (outcome.stalled_s >= STALL_S) == (not damage)
+    assert (violation or "PAUSED") in outcome.broken
+    assert (outcome.stalled_s >= STALL_S) == (not violation)

@@ -24,7 +24,7 @@ from node.array.disk_export import DiskRelay
 from node.guest.host import VmHost
 from node.guest.interface import Placement
 from node.guest.program import ProgramFile
-from node.rhs.services.virtual_machine import CannotStart, Hardware, Machine, VirtualMachine
+from node.rhs.services.virtual_machine import CannotStart, Hardware, QemuProcess, VirtualMachine
 from node.rhs.types import CannotRun
 from orchestrator.driver.state import start_time
 from tests.processes.boot_image import COUNTER_BLOCK, boot_image
@@ -178,8 +178,8 @@ async def test_a_vm_may_be_a_guest_of_qemus_and_is_one_wherever_it_runs(
 async def test_a_guest_ends_with_the_process_that_started_it(guests: Guests) -> None:
     """Nothing of a host that was killed runs on, and reads or writes a disk that has another owner."""
     code = (
-        "import sys; from node.rhs.services.virtual_machine import Hardware, Machine;"
-        f"print(Machine('guest', Hardware({str(guests.image)!r}, 16)).pid, flush=True); sys.stdin.read()"
+        "import sys; from node.rhs.services.virtual_machine import Hardware, QemuProcess;"
+        f"print(QemuProcess('guest', Hardware({str(guests.image)!r}, 16)).pid, flush=True); sys.stdin.read()"
     )
     process = await asyncio.create_subprocess_exec(sys.executable, "-c", code, stdin=PIPE, stdout=PIPE)
     assert process.stdout is not None
@@ -196,7 +196,7 @@ async def test_a_guest_ends_with_the_process_that_started_it(guests: Guests) -> 
 async def test_a_guest_that_does_not_start_says_why(guests: Guests) -> None:
     """What QEMU complains about is the reason of a failure."""
     with pytest.raises(CannotStart, match="No such file"):
-        await in_thread(lambda: Machine("guest", Hardware(f"{guests.image}.none", 16)))
+        await in_thread(lambda: QemuProcess("guest", Hardware(f"{guests.image}.none", 16)))
 
 
 def alive(machine: VirtualMachine) -> bool:

@@ -56,7 +56,7 @@ class InjectedFaults:
         return not self._hangs and self._refused(Append(0, b"")) is None
 
     def inject_fault(self, how: str) -> GuestEvent | None:
-        """Make the VM ill. `how`: crash, hang, one of DAMAGES, or service:NAME; any other word has the service fail that
+        """Break the VM. `how`: crash, hang, one of DAMAGES, or service:NAME; any other word has the service fail that
         clients use.
 
         Returns what the guest is to hear of it.

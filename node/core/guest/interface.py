@@ -79,7 +79,7 @@ class Continue:
 
 @value
 class Break:
-    """Something in the VM breaks for good: `damage`, as soon as its disk says so. A VM that does not serve is spared."""
+    """The VM takes `damage` for good, as soon as its disk says so. A VM that does not serve is spared."""
 
     damage: int
 

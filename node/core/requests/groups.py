@@ -215,7 +215,7 @@ def set_group(database: Database, request: SetGroup) -> Decision:
         definition = found.definition if found is not None else None
         if definition is None or (definition.policy, definition.preferred, definition.possible) != wanted:
             return None
-        return Outcome(True, "ok", f"{request.group} is set so")
+        return Outcome(True, "ok", f"{request.group} has these settings now")
 
     return Decision(None, (ChangeGroup(group.name, *wanted),), watch)
 

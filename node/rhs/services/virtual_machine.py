@@ -24,8 +24,8 @@ from runtime.process import parent
 # ----------------------------------------------------------------------------------------------------------------------
 # A virtual machine as a process of QEMU's, whose disk is an `iscsi://` address: started, asked, shut down, ended.
 #
-# One `QemuProcess` is one life of one machine. A write that its disk refuses stops the machine where it is, so that nothing
-# in it goes on as if the write had been done; such a machine is not alive.
+# One `QemuProcess` is one life of one machine. A write that its disk refuses stops the machine where it is, so that
+# nothing in it goes on as if the write had been done; such a machine is not alive.
 
 PROGRAM: Final = "qemu-system-x86_64"
 PACKAGES: Final = "qemu-system-x86, qemu-block-extra"
