@@ -26,10 +26,9 @@ from node.core.interface.saved_state import Snapshot
 from sim.judge.judge import Judge
 from sim.judge.lab import Lab
 from sim.world.array import Link, SimArray
-from sim.world.clients import Clients
 from sim.world.machine import Machine
 from sim.world.network import Network
-from sim.world.vm import SimGuest
+from sim.world.vm import Clients, SimGuest
 
 from .steps import is_timer, wire_of
 

@@ -25,7 +25,7 @@ from model.history.facts import FactKind
 from node.core.interface.messages import Entry
 from node.core.interface.saved_state import Snapshot
 from sim.judge.lab import Lab
-from sim.world.watcher import Broken
+from sim.world.interface import Broken
 
 from .fingerprint import Digests, digests, fingerprint
 from .steps import Choice, Faults, Fixed, apply, changes, in_words, left, options, perform, quiet, tidy

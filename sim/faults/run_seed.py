@@ -19,7 +19,7 @@ from model.history.facts import Fact
 from model.scenario.faults import Fault, FaultWord
 from sim.judge.lab import Lab, Sides
 from sim.judge.liveness import Joining, Keeping, Majority
-from sim.world.watcher import Broken
+from sim.world.interface import Broken
 
 from .injector import FaultInjector, NoSuchTarget
 from .labs import Plan

@@ -24,9 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from node.core.database.database import Group, Member
-    from sim.world.machine import Machine
-    from sim.world.vm import SimGuest
-    from sim.world.watcher import Broken
+    from sim.world.interface import Broken, NodeProcess, Vm
     from sim.world.world import World
 
     from .resources import RoleJudge
@@ -256,7 +254,7 @@ class Disks:
 
     # one life
 
-    def vm_started(self, machine: Machine, start: StartVm) -> None:
+    def vm_started(self, machine: NodeProcess, start: StartVm) -> None:
         """A VM boots: a generation has one life, on one node, after its disk was reserved for it.
 
         A newer generation may have its disk by then: a node that was frozen between the two goes on where it was, and
@@ -283,7 +281,7 @@ class Disks:
             if sim is not None and sim.generation == disk.handed and sim.guest.serves and not sim.guest.paused:
                 raise self._broken(f"{disk.group} is handed over, and its VM still runs on node {machine.node}")
 
-    def paused(self, sim: SimGuest) -> None:
+    def paused(self, sim: Vm) -> None:
         """A VM says that it is paused."""
         if not sim.guest.paused:
             raise self._broken(f"{sim.group} says that it is paused, with a write under way")

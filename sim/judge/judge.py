@@ -22,7 +22,7 @@ from node.core.interface.effects import CallResource, Save, Send, StartVm
 from node.core.node import NodeCore
 from node.core.raft.log import Quorums
 from san.core.interface import JournalEntry
-from sim.world.watcher import Watcher
+from sim.world.interface import Watcher
 
 from .disks import Disks
 from .raft import Consensus
@@ -30,8 +30,8 @@ from .resources import RoleJudge
 from .witness import TagFile, WitnessMedium
 
 if TYPE_CHECKING:
+    from sim.world.interface import NodeProcess, Vm
     from sim.world.machine import Machine
-    from sim.world.vm import SimGuest
     from sim.world.world import World
 
 
@@ -91,11 +91,11 @@ class Judge(Watcher):
         """A client was told that its record is on the LUN."""
         self._disks.acknowledged(group, sequence, payload)
 
-    def vm_started(self, machine: Machine, start: StartVm) -> None:
+    def vm_started(self, machine: NodeProcess, start: StartVm) -> None:
         """A VM boots."""
         self._disks.vm_started(machine, start)
 
-    def vm_paused(self, sim: SimGuest) -> None:
+    def vm_paused(self, sim: Vm) -> None:
         """A VM is paused for its migration."""
         self._disks.paused(sim)
 
@@ -103,27 +103,27 @@ class Judge(Watcher):
         """A paused VM goes on where it was."""
         self._disks.continued(group, generation)
 
-    def resource_called(self, machine: Machine, call: CallResource) -> None:
+    def resource_called(self, machine: NodeProcess, call: CallResource, online: dict[str, Generation]) -> None:
         """A node calls an entry point of a resource."""
-        self.roles.called(machine, call)
+        self.roles.called(machine, call, online)
 
-    def saved(self, machine: Machine, save: Save) -> None:
+    def saved(self, machine: NodeProcess, save: Save) -> None:
         """A node's disk changed."""
         self._consensus.saved(machine, save)
 
-    def said(self, machine: Machine, send: Send) -> None:
+    def said(self, machine: NodeProcess, send: Send) -> None:
         """A node says something to a peer."""
         self._consensus.said(machine, send)
 
-    def published(self, machine: Machine, term: int) -> None:
+    def published(self, machine: NodeProcess, term: int) -> None:
         """A node publishes a heartbeat of a term."""
         self._consensus.spoke(machine, term)
 
-    def started(self, machine: Machine) -> None:
+    def started(self, machine: NodeProcess) -> None:
         """A new life of a node's service begins."""
         self._consensus.started(machine)
 
-    def after(self, machine: Machine, core: NodeCore, votes: Quorums) -> None:
+    def after(self, machine: NodeProcess, core: NodeCore, votes: Quorums) -> None:
         """A node has applied entries. `votes`: in force when the event came."""
         self._consensus.after(machine, core, votes)
 

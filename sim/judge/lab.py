@@ -13,7 +13,7 @@ from collections.abc import Callable
 from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import Fact, FactKind
-from sim.world.watcher import Watcher
+from sim.world.interface import Watcher
 from sim.world.world import World
 
 from .judge import Judge

@@ -41,8 +41,7 @@ from .witness import OnWitness
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from sim.world.machine import Machine
-    from sim.world.watcher import Broken
+    from sim.world.interface import Broken, NodeProcess
     from sim.world.world import World
 
     from .disks import Disks
@@ -97,7 +96,7 @@ class Consensus:
 
     # what is saved and said
 
-    def saved(self, machine: Machine, save: Save) -> None:
+    def saved(self, machine: NodeProcess, save: Save) -> None:
         """A node's disk changed: one vote in a term, votes changed one at a time, snapshots true to their index."""
         if save.vote is not None and save.vote[1] != 0:
             term, choice = save.vote
@@ -112,7 +111,7 @@ class Consensus:
                     self._forced(machine, entry.term)
         self.votes.saved(machine, save)
 
-    def _forced(self, machine: Machine, term: int) -> None:
+    def _forced(self, machine: NodeProcess, term: int) -> None:
         """A force epoch begins, on the disk of the node that an administrator forced, and nowhere else."""
         if self._histories.begun(term):
             raise self._broken(f"node {machine.node} begins epoch {epoch_text(epoch_of(term))}, which has begun")
@@ -135,7 +134,7 @@ class Consensus:
                 f"but since {at} {quorums} vote"
             )
 
-    def said(self, machine: Machine, send: Send) -> None:
+    def said(self, machine: NodeProcess, send: Send) -> None:
         """A node says something: a vote it grants must be on its disk by then."""
         message = send.message
         self.spoke(machine, term_in(message))
@@ -177,7 +176,7 @@ class Consensus:
         standing = (m for m in self._world.machines.values() if m.alive and m.core.state.role is Role.CANDIDATE)
         return any((machine.node, machine.core.state.term) in self._handed_over for machine in standing)
 
-    def spoke(self, machine: Machine, term: int) -> None:
+    def spoke(self, machine: NodeProcess, term: int) -> None:
         """A node speaks in a term: its force epoch is on the disk by then."""
         if epoch_of(term) > epoch_of(machine.saved.term):
             raise self._broken(
@@ -185,7 +184,7 @@ class Consensus:
                 f"but its disk says {epoch_text(epoch_of(machine.saved.term))}"
             )
 
-    def _prevented(self, machine: Machine, message: Message) -> None:
+    def _prevented(self, machine: NodeProcess, message: Message) -> None:
         """A node with prevented quorum neither stands nor votes in a life that nobody has taken in."""
         helps = isinstance(message, PreVote | RequestVote)
         helps = helps or (isinstance(message, VoteReply | PreVoteReply) and message.granted)
@@ -193,7 +192,7 @@ class Consensus:
         if helps and not joined:
             raise self._broken(f"node {machine.node} was started with prevented quorum, and helps to form a cluster")
 
-    def _vouched(self, machine: Machine, beat: Heartbeat) -> None:
+    def _vouched(self, machine: NodeProcess, beat: Heartbeat) -> None:
         """A leader says that quorum stands: enough voters have followed it within the time that a voter waits."""
         core = machine.core
         if any(votes.witness for votes in core.state.log.quorums) and (
@@ -206,7 +205,7 @@ class Consensus:
 
     # what is applied
 
-    def started(self, machine: Machine) -> None:
+    def started(self, machine: NodeProcess) -> None:
         """A new life of a node's service: it applies its database from the snapshot on."""
         self._applied[machine.node, machine.life] = machine.core.replica.applied
         self.votes.started(machine)
@@ -214,7 +213,7 @@ class Consensus:
             self._prevented_lives.add((machine.node, machine.life))
         self.pre_votes.started(machine)
 
-    def after(self, machine: Machine, core: NodeCore, votes: Quorums) -> None:
+    def after(self, machine: NodeProcess, core: NodeCore, votes: Quorums) -> None:
         """A node has applied entries: they must be what everybody applies. `votes`: in force when the event came."""
         key = (machine.node, machine.life)
         done = self._applied.get(key, -1)
@@ -327,7 +326,7 @@ class Consensus:
             if other.core.state.leads and other.core.quorum.lease_stands(other.clock()):
                 raise self._broken(f"node {fact.node} was elected while the lease of node {other.node} stands")
 
-    def _won(self, machine: Machine, term: int, quorums: Quorums) -> None:
+    def _won(self, machine: NodeProcess, term: int, quorums: Quorums) -> None:
         node, counted = machine.node, machine.core.election.granted
         for voter in (voter for configuration in quorums for voter in configuration.voters):
             if voter.node in counted and self._votes.get((voter.store, term)) != node:
@@ -339,7 +338,7 @@ class Consensus:
                 return
         raise self._broken(f"node {node} leads term {term} without a quorum of votes on disk of {quorums}")
 
-    def _was_forced(self, machine: Machine, term: int) -> None:
+    def _was_forced(self, machine: NodeProcess, term: int) -> None:
         """A node leads the first term of a force epoch: an administrator said so, and it is on its disk."""
         node = forced_node(epoch_of(term))
         on_disk = self._votes.get((machine.core.state.store, term)) == machine.node
@@ -365,11 +364,11 @@ class PreVotes:
         self._granted: dict[tuple[NodeId, NodeId], int] = {}  # asker, granter: of which term
         self._heard: dict[tuple[NodeId, object], int] = {}  # since when a route to a peer is up
 
-    def started(self, machine: Machine) -> None:
+    def started(self, machine: NodeProcess) -> None:
         """A new life of a node's service."""
         self._began[machine.node, machine.life] = machine.clock()
 
-    def asked(self, machine: Machine, term: int, *, transfer: bool) -> None:
+    def asked(self, machine: NodeProcess, term: int, *, transfer: bool) -> None:
         """A node asks who would vote for it. What it asks while it arbitrates for the witness does not count here.
 
         `transfer`: because the leader asked it to take over.
@@ -380,16 +379,16 @@ class PreVotes:
             return
         self._asked[machine.node, machine.life] = (term, self._world.now)
 
-    def granted(self, machine: Machine, asker: NodeId, term: int) -> None:
+    def granted(self, machine: NodeProcess, asker: NodeId, term: int) -> None:
         """A node would vote for another one."""
         self._granted[asker, machine.node] = term
         self._promised(machine, asker, transfer=self._takes_over.get(asker) == term)
 
-    def abstained(self, machine: Machine, asker: NodeId, term: int) -> None:
+    def abstained(self, machine: NodeProcess, asker: NodeId, term: int) -> None:
         """A node votes for nobody, and says so: whoever asked need not wait for its vote."""
         self._granted[asker, machine.node] = term
 
-    def _promised(self, machine: Machine, asker: NodeId, *, transfer: bool) -> None:
+    def _promised(self, machine: NodeProcess, asker: NodeId, *, transfer: bool) -> None:
         """A node grants a pre-vote: it must not while a leader may still count on it to refuse others.
 
         A leader that has asked another one to take over counts on nobody any more, and has no lease itself.

@@ -17,8 +17,7 @@ if TYPE_CHECKING:
     from node.core.database.database import Database, Group
     from node.core.interface.commands import ReportGroup
     from node.core.interface.effects import CallResource
-    from sim.world.machine import Machine
-    from sim.world.watcher import Broken
+    from sim.world.interface import Broken, NodeProcess
     from sim.world.world import World
 
 
@@ -44,36 +43,32 @@ class RoleJudge:
         """Whether the disk of a role was reserved under this generation: only then may it be Online."""
         return any((group, generation) == each[:2] for each in self._reserved)
 
-    def called(self, machine: Machine, call: CallResource) -> None:
-        """A node calls an entry point of a resource."""
+    def called(self, machine: NodeProcess, call: CallResource, others: dict[str, Generation]) -> None:
+        """A node calls an entry point of a resource. `others`: what of its group is online there."""
         self._counts[f"calls {call.entry.name}"] = self._counts.get(f"calls {call.entry.name}", 0) + 1
         match call.entry:
             case Entry.ONLINE:
-                self._goes_online(machine, call)
+                self._goes_online(machine, call, others)
             case Entry.OFFLINE:
-                self._goes_offline(machine, call)
+                self._goes_offline(machine, call, others)
             case Entry.TERMINATE | Entry.LOOKS_ALIVE | Entry.IS_ALIVE:
                 pass
 
-    def _who(self, machine: Machine, call: CallResource) -> str:
+    def _who(self, machine: NodeProcess, call: CallResource) -> str:
         return f"{call.resource.name} of {call.group}, generation {call.generation}, on node {machine.node}"
 
-    def _online(self, machine: Machine, group: str) -> set[str]:
-        return {disk_name(self._roles[group].lun), *machine.monitor.online(group)}
-
-    def _goes_online(self, machine: Machine, call: CallResource) -> None:
+    def _goes_online(self, machine: NodeProcess, call: CallResource, others: dict[str, Generation]) -> None:
         who = self._who(machine, call)
         if (call.group, call.generation, machine.node) not in self._reserved:
             raise self._broken(f"{who} goes online before the disk of its group is reserved")
-        others = machine.monitor.online(call.group)
         old = [name for name, generation in others.items() if generation != call.generation]
         if old:
             raise self._broken(f"{who} goes online while {old[0]} of another generation is online")
-        if not holds(call.resource.needs(), self._online(machine, call.group)):
+        if not holds(call.resource.needs(), {disk_name(self._roles[call.group].lun), *others}):
             raise self._broken(f"{who} goes online, but not all of {call.resource.depends} is")
 
-    def _goes_offline(self, machine: Machine, call: CallResource) -> None:
-        online = self._online(machine, call.group)
+    def _goes_offline(self, machine: NodeProcess, call: CallResource, others: dict[str, Generation]) -> None:
+        online = {disk_name(self._roles[call.group].lun), *others}
         left = online - {call.resource.name}
         for other in self._roles[call.group].resources:
             needs = other.needs()

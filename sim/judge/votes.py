@@ -23,8 +23,7 @@ from .witness import OnWitness
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from sim.world.machine import Machine
-    from sim.world.watcher import Broken
+    from sim.world.interface import Broken, NodeProcess
     from sim.world.world import World
 
 
@@ -44,11 +43,11 @@ class Votes:
         self._histories = histories
         self._survivors = Survivors(world, broken, counts, witness)
 
-    def started(self, machine: Machine) -> None:
+    def started(self, machine: NodeProcess) -> None:
         """A new life of a node's service begins."""
         self._survivors.started(machine)
 
-    def saved(self, machine: Machine, save: Save) -> None:
+    def saved(self, machine: NodeProcess, save: Save) -> None:
         """Entries are on a node's disk."""
         changes = [(entry, entry.command) for entry in save.append if isinstance(entry.command, Configure)]
         for entry, command in changes if machine.core.state.leads else ():
@@ -62,7 +61,7 @@ class Votes:
         epoch = max(epoch_of(machine.saved.term) for machine in self._world.machines.values())
         return self._survivors.enough(self._newest_committed(epoch), nodes, witness=witness)
 
-    def _proposed(self, machine: Machine, entry: Entry) -> None:
+    def _proposed(self, machine: NodeProcess, entry: Entry) -> None:
         """A leader changes votes: it has committed an entry of its own term, and no other change waits."""
         state = machine.core.state
         if entry.index <= state.commit or entry.term != state.term:
@@ -73,7 +72,7 @@ class Votes:
         if len(waiting) > 1:
             raise self._broken(f"node {machine.node} changes votes while an earlier change is not committed")
 
-    def _patient(self, machine: Machine, command: Configure) -> None:
+    def _patient(self, machine: NodeProcess, command: Configure) -> None:
         """A slow answer is no failure: the witness loses its vote no sooner than a silent node."""
         core, now = machine.core, machine.clock()
         failed = command.provisional and command.reason == WITNESS_FAILED and core.witness is not None
@@ -168,7 +167,7 @@ class Survivors:
         self._counts = counts
         self._witness = witness
 
-    def started(self, machine: Machine) -> None:
+    def started(self, machine: NodeProcess) -> None:
         """A new life of a node's service counts the votes that its disk names, in the middle of a change as well."""
         if machine.saved.snapshot is None:
             return

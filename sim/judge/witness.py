@@ -20,7 +20,7 @@ from node.core.quorum.file_witness import Tag, TagRecord
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from sim.world.watcher import Broken
+    from sim.world.interface import Broken
 
 
 class OnWitness(Protocol):

@@ -23,9 +23,10 @@ from node.core.quorum.force_quorum import Start
 from node.core.raft.log import Quorums
 from sim.judge.lab import Lab
 from sim.world.array import Link
+from sim.world.interface import Vm
 from sim.world.machine import Machine
-from sim.world.network import Cables, Network
-from sim.world.vm import SimGuest
+from sim.world.network import Network
+from sim.world.vm import Cables
 
 from .hosts import HostedVm, HostWorld
 
@@ -138,7 +139,7 @@ class GuestNode(Machine):
         link.nexus = Nexus(link.nexus.initiator, PathName(f"{path}@{self.body.generation}"))
         return link
 
-    def scsi_answered(self, life: int, owner: SimGuest | None, token: int, result: Result) -> None:
+    def scsi_answered(self, life: int, owner: Vm | None, token: int, result: Result) -> None:
         """Pass on an answer, with the node's own ports under the plain names of their paths."""
         told = result.payload
         if type(told) is FullStatus:
@@ -284,7 +285,7 @@ class GuestNetwork(Network):
     """The network of the guests: who speaks to a node may reach its old life, as long as that is awake."""
 
     def __init__(self, world: GuestWorld, buses: tuple[str, ...]) -> None:
-        super().__init__(world, buses)
+        super().__init__(world, world.machines, buses)
         self._guests = world
 
     def _awake(self, node: NodeId) -> list[GuestNode]:

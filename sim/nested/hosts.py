@@ -17,9 +17,8 @@ from node.core.guest.health import InjectedFaults
 from node.core.interface import effects as ef
 from node.core.quorum.force_quorum import Start
 from sim.judge.lab import Lab
-from sim.world.clients import Clients
 from sim.world.machine import Machine
-from sim.world.vm import SimGuest, guest_of
+from sim.world.vm import Clients, Host, SimGuest, guest_of
 
 JOURNAL_BLOCKS: Final = 32_768
 """Size of each VM's disk: a guest node saves all that it must remember there, next to what clients write."""
@@ -81,7 +80,7 @@ class HostedVm(SimGuest):
         self._listener = world.listener
 
     @property
-    def machine(self) -> Machine:
+    def machine(self) -> Host:
         """The host that it runs on."""
         return self._machine
 

@@ -18,7 +18,7 @@ from sim.faults.injector import FaultInjector, NoSuchTarget
 from sim.faults.run_seed import Play, Verdict, collecting_rarely, heal_limit_us, where
 from sim.faults.schedule import ScheduledFault
 from sim.judge.lab import Sides
-from sim.world.watcher import Broken
+from sim.world.interface import Broken
 
 from .labs import NestedPlan
 from .world import NestedLab

@@ -17,7 +17,7 @@ from model.scenario.faults import Fault
 from model.scenario.scenario import Scenario
 from sim.faults.injector import NoSuchTarget
 from sim.faults.schedule import ScheduledFault
-from sim.world.watcher import Broken
+from sim.world.interface import Broken
 
 from .cluster import OneCluster, TwoClusters
 

@@ -14,7 +14,7 @@ from model.scenario.faults import OTHER_SIDE, Fault
 from model.scenario.scenario import Expectation, Observation, Scenario, unmet
 from sim.faults.injector import NoSuchTarget
 from sim.faults.schedule import ScheduledFault
-from sim.world.watcher import Broken
+from sim.world.interface import Broken
 
 from .cluster import OneCluster, TwoClusters
 

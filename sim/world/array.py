@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from mmap import mmap
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId, PathName
@@ -16,10 +16,8 @@ from model.storage.scsi import UNKNOWN, Command, Nexus, Result
 from san.core import interface as array_io
 from san.core.array import Array
 
-if TYPE_CHECKING:
-    from .machine import Machine
-    from .vm import SimGuest
-    from .world import World
+from .interface import NodeProcess, Vm
+from .simulation import Simulation
 
 LINK_LOW_US, LINK_HIGH_US = 100, 800
 LOGIN_EVERY_US = 100_000
@@ -32,7 +30,7 @@ Batch = list[tuple[int, LunId, Command]]
 class SimArray:
     """The array's process and its medium."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: Simulation) -> None:
         self._world = world
         self.alive = False
         self.images: dict[LunId, array_io.LunImage] = {}
@@ -187,18 +185,19 @@ class Link:
     redirected: ClassVar[bool] = False
     """Whether another node carries what is sent."""
 
-    def __init__(self, world: World, machine: Machine, node: NodeId, name: str, path: PathName) -> None:
+    def __init__(self, world: Simulation, array: SimArray, machine: NodeProcess, path: PathName) -> None:
+        self._array = array
         self._world = world
         self._machine = machine
         self._life = machine.life
         self.path = path
-        self.nexus = Nexus(initiator_name(name), path)
-        self.node = node
+        self.nexus = Nexus(initiator_name(machine.name), path)
+        self.node = machine.node
         self.session: int | None = None
         self.cut_out = False
         self.cut_in = False
         self._tags = 0
-        self._outstanding: dict[int, tuple[int, SimGuest | None, int]] = {}  # tag -> (deadline, owner, token)
+        self._outstanding: dict[int, tuple[int, Vm | None, int]] = {}  # tag -> (deadline, owner, token)
         self._batch: Batch | None = None
         self._answers: list[tuple[int, Result]] | None = None
         self._arrival = 0
@@ -219,7 +218,7 @@ class Link:
         if not self._lets_in():
             self._world.after(LOGIN_EVERY_US, self.connect)
             return
-        self.session = self._world.array.login(self, self.nexus)
+        self.session = self._array.login(self, self.nexus)
         if self.session is None:
             self._world.after(LOGIN_EVERY_US, self.connect)
             return
@@ -239,7 +238,7 @@ class Link:
         """Whether batches or logins are held back on this path."""
         return self._world.now < max(self._logins_from, *self._held.values(), 0)
 
-    def submit(self, owner: SimGuest | None, token: int, lun: LunId, command: Command) -> None:
+    def submit(self, owner: Vm | None, token: int, lun: LunId, command: Command) -> None:
         """Send one command; its one answer goes to `owner`."""
         if self.session is None:
             self._world.after(1, self._machine.scsi_answered, self._life, owner, token, UNKNOWN)
@@ -254,9 +253,7 @@ class Link:
             return
         self._batch = [(self._tags, lun, command)]
         self._machine.batching = True
-        delay = (
-            LINK_LOW_US + int(self._world.random.random() * (LINK_HIGH_US - LINK_LOW_US)) + self._world.array.slow_us
-        )
+        delay = LINK_LOW_US + int(self._world.random.random() * (LINK_HIGH_US - LINK_LOW_US)) + self._array.slow_us
         self._arrival = max(self._arrival, self._world.now + delay + self._detour())
         self._world.at(self._arrival, self._arrives, self.session, self._batch)
 
@@ -286,7 +283,7 @@ class Link:
                 self._waiting[session] = [batch]
                 self._world.at(self._held[session], self._let_go, session)
                 return
-        array = self._world.array
+        array = self._array
         if batch is None:
             array.logout(session)
         elif not self.cut_out:

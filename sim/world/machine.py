@@ -7,12 +7,12 @@ survives a crash.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import Incarnation, Instant, NodeId, PathName, StoreId
 from model.history.facts import Fact
-from model.storage.scsi import Result
+from model.storage.scsi import UNKNOWN, Result
 from node.core.database.database import wiped
 from node.core.guest import interface as gio
 from node.core.interface import effects as ef
@@ -24,24 +24,21 @@ from node.core.quorum.force_quorum import Start
 from node.core.raft.log import Quorums
 
 from .array import Link
-from .migration_stream import MemoryStream, Migrations
-from .network import Cables
+from .interface import Vm
+from .migration_stream import Migrations
 from .redirected_io import Ways
 from .resource_monitor import SimMonitor
-from .vm import SimGuest, asked_to_end, switched_on
-
-if TYPE_CHECKING:
-    from .world import World
+from .vm import Cables, Datacenter, Host, SimGuest, asked_to_end, switched_on
 
 CLOCK_APART_US = (
     1_000_003_000  # clocks count from when a machine was switched on; an instant of one means nothing elsewhere
 )
 
 
-class Machine:
+class Machine(Host):
     """One node's machine. `life` rises with every start and death, so that what belongs to an older life is ignored."""
 
-    def __init__(self, world: World, node: NodeId, saved: SavedState) -> None:
+    def __init__(self, world: Datacenter, node: NodeId, saved: SavedState) -> None:
         self._world = world
         self.node = node
         self.name = world.definition.node_name(node)
@@ -51,9 +48,8 @@ class Machine:
         self.alive = self.frozen = False
         self.life = 0
         self.exited = False
-        self.forced_in: set[int] = set()  # lives that an administrator began with forced quorum
+        self.forced_in = set()  # lives that an administrator began with forced quorum
         self.started_at = self.died_at = -1_000_000
-        self.core: NodeCore
         self.crash_in: int | None = None
         self._freeze_in: int | None = None
         self.off_us = 0
@@ -63,10 +59,10 @@ class Machine:
         self._waiting: list[tuple[str, Any]] = []
         self._within = 0
         """Events within the present one that were not finished when the machine froze: they are finished before it."""
-        self.guests: dict[str, SimGuest] = {}
-        self.links: dict[PathName, Link] = {}
+        self.guests = {}
+        self.links = {}
         self.ways = Ways(world, self)
-        self.streams: dict[int, MemoryStream] = {}
+        self.migrations = Migrations(world, self)
         self.monitor = SimMonitor(world, self)
         self.cables = Cables(world, self)
         self.replies: dict[int, ef.Reply] = {}
@@ -85,7 +81,8 @@ class Machine:
             ef.Record: self._record,
             ef.StartVm: self._start_vm,
             ef.StopVm: self._stop_vm,
-            **Migrations(world, self).performs(),
+            ef.SubmitScsi: self._submit,
+            **self.migrations.performs(),
             **self.ways.performs(),
             ef.CheckVm: self._check_vm,
             ef.CallResource: self.monitor.call,
@@ -139,7 +136,7 @@ class Machine:
 
     def _plugged_in(self, path: PathName) -> Link:
         """A path as it is when the process starts."""
-        return Link(self._world, self, self.node, self.name, path)
+        return Link(self._world, self._world.array, self, path)
 
     def _begin(self, how: Start) -> None:
         self.life += 1
@@ -149,7 +146,7 @@ class Machine:
         self._within = 0
         self.guests = {}
         self.monitor.begin()
-        self.streams = {}
+        self.migrations.streams = {}
         self.core = NodeCore(self._world.definition, self.node, self.saved, how)
         self.ways.end()
         self._world.watcher.started(self)
@@ -348,6 +345,17 @@ class Machine:
 
     # storage
 
+    def submit(self, effect: ef.SubmitScsi, owner: Vm | None) -> None:
+        """Send a command down its path; on one that was given up it is UNKNOWN."""
+        link = self.links.get(effect.path)
+        if link is None:
+            self._world.after(1, self.scsi_answered, self.life, owner, effect.token, UNKNOWN)
+        else:
+            link.submit(owner, effect.token, effect.lun, effect.command)
+
+    def _submit(self, effect: ef.SubmitScsi) -> None:
+        self.submit(effect, None)
+
     def path_changed(self, path: PathName, up: bool) -> None:
         link = self.links.get(path)
         self.deliver(ev.PathChanged(path, up, link.session or 0 if link is not None else 0))
@@ -355,7 +363,7 @@ class Machine:
             for sim in tuple(self.guests.values()):
                 sim.deliver(ev.PathChanged(path, False))
 
-    def scsi_answered(self, life: int, owner: SimGuest | None, token: int, result: Result) -> None:
+    def scsi_answered(self, life: int, owner: Vm | None, token: int, result: Result) -> None:
         if life != self.life or not self.alive:
             return
         event = ev.ScsiAnswered(token, result)

@@ -7,16 +7,14 @@ for a second is given up, as a real call is at its deadline.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from model.cluster.vocabulary import US_PER_S
 from node.core.guest import interface as gio
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
 
-if TYPE_CHECKING:
-    from .machine import Machine
-    from .world import World
+from .vm import Datacenter, Host
 
 BYTES_PER_S = 100 << 20  # a network of 1 Gbit/s
 CHUNK_US = 20_000
@@ -28,7 +26,10 @@ MOST_SLOWNESS = 20.0  # a slow network delays every message; a stream suffers le
 class MemoryStream:
     """One SendMemory under way."""
 
-    def __init__(self, world: World, machine: Machine, effect: ef.SendMemory) -> None:
+    def __init__(
+        self, world: Datacenter, machine: Host, effect: ef.SendMemory, streams: dict[int, MemoryStream]
+    ) -> None:
+        self._streams = streams
         self._world = world
         self._machine = machine
         self._life = machine.life
@@ -46,7 +47,7 @@ class MemoryStream:
     def _moved(self, part_us: int) -> None:
         if self._over or self._machine.life != self._life:
             return
-        network, sender, target = self._world.network, self._machine, self._world.machines[self._to]
+        network, sender, target = self._world.network, self._machine, self._world.hosts[self._to]
         ways = ((sender.node, self._to), (self._to, sender.node))
         if not target.alive:
             self.end(False, "the connection was refused or lost")
@@ -69,16 +70,17 @@ class MemoryStream:
         """Answer, once."""
         if not self._over:
             self._over = True
-            self._machine.streams.pop(self._token, None)
+            self._streams.pop(self._token, None)
             self._machine.deliver(ev.MemorySent(self._token, ok, reason))
 
 
 class Migrations:
     """How a machine performs the effects that live migration needs."""
 
-    def __init__(self, world: World, machine: Machine) -> None:
+    def __init__(self, world: Datacenter, machine: Host) -> None:
         self._world = world
         self._machine = machine
+        self.streams: dict[int, MemoryStream] = {}
 
     def performs(self) -> dict[type, Callable[[Any], None]]:
         """What to do for each kind of effect."""
@@ -106,9 +108,9 @@ class Migrations:
         self._world.clients.redirected(effect.group)
 
     def _send(self, effect: ef.SendMemory) -> None:
-        self._machine.streams[effect.token] = MemoryStream(self._world, self._machine, effect)
+        self.streams[effect.token] = MemoryStream(self._world, self._machine, effect, self.streams)
 
     def _cancel(self, effect: ef.CancelMemory) -> None:
-        stream = self._machine.streams.get(effect.token)
+        stream = self.streams.get(effect.token)
         if stream is not None:
             stream.end(False, "it was cancelled")

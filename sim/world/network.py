@@ -1,63 +1,20 @@
-"""The simulated networks: heartbeat buses, direct links between nodes, and each machine's cables to networks of VMs.
+"""The simulated networks: heartbeat buses and direct links between nodes.
 
 Decides only whether and when a message arrives: it may be lost, late, doubled or overtaken. A cut is per wire and
-direction; what is on its way when a wire is cut is lost. A cable to a network of VMs stays out when its host dies; the
-cluster service decides what a lost link means.
+direction; what is on its way when a wire is cut is lost.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
+from typing import cast
 
-from model.cluster.vocabulary import NOBODY, Generation, Incarnation, NodeId, StoreId
-from node.core.guest import interface as gio
+from model.cluster.vocabulary import NOBODY, Incarnation, NodeId, StoreId
 from node.core.interface import events as ev
 from node.core.interface.messages import Heartbeat, Message
 
-if TYPE_CHECKING:
-    from .machine import Machine
-    from .world import World
-
-
-class Cables:
-    """The cables of one machine to the networks of VMs."""
-
-    def __init__(self, world: World, machine: Machine) -> None:
-        self._machine = machine
-        self._network = {group.name: group.network for group in world.definition.groups}
-        self._out: set[str] = set()
-
-    def begin(self) -> None:
-        """A cluster service begins, and learns which cables are out."""
-        for network in sorted(self._out):
-            self._machine.deliver(ev.LinkChanged(network, False))
-
-    def pull(self, networks: Iterable[str]) -> None:
-        """The cables to these networks are out."""
-        for network in networks:
-            self._out.add(network)
-            self._machine.deliver(ev.LinkChanged(network, False))
-
-    def plug_in(self) -> None:
-        """Every cable is in its socket again."""
-        for network in sorted(self._out):
-            self._machine.deliver(ev.LinkChanged(network, True))
-        self._out.clear()
-
-    def carries(self, group: str) -> bool:
-        """Whether the cable to the network of a VM is in its socket."""
-        return self._network[group] not in self._out
-
-    def append(self, group: str, generation: Generation, ticket: int, payload: bytes) -> bool:
-        """A client's request reaches the VM; False when it does not, or nothing listens."""
-        machine = self._machine
-        sim = machine.guests.get(group)
-        if not machine.alive or sim is None or sim.generation != generation or not self.carries(group):
-            return False
-        sim.deliver(gio.Append(ticket, payload))
-        return True
-
+from .interface import NodeProcess
+from .simulation import Simulation
 
 BUS_LOW_US, BUS_HIGH_US = 300, 3_000
 PEER_LOW_US, PEER_HIGH_US = 200, 2_000
@@ -68,7 +25,8 @@ WILL_LOW_US, WILL_HIGH_US = 500, 20_000
 class Network:
     """Buses and peer links of one lab."""
 
-    def __init__(self, world: World, buses: tuple[str, ...]) -> None:
+    def __init__(self, world: Simulation, machines: Mapping[NodeId, NodeProcess], buses: tuple[str, ...]) -> None:
+        self._machines = cast("dict[NodeId, NodeProcess]", machines)  # only read; compiled code is faster with a dict
         self._world = world
         self.buses = dict.fromkeys(buses, True)
         self.bus_cut: set[tuple[str, NodeId, str]] = set()  # bus, node, "in" | "out"
@@ -95,7 +53,7 @@ class Network:
         if not self.buses[bus] or ((bus, sender, "out") in self.bus_cut):
             return
         event = ev.HeartbeatHeard(bus, beat)
-        for node, machine in self._world.machines.items():
+        for node, machine in self._machines.items():
             if to not in (NOBODY, node):
                 continue
             if node != sender and machine.alive and (bus, node, "in") not in self.bus_cut and not self._lost():
@@ -109,7 +67,7 @@ class Network:
     def _will_heard(self, bus: str, gone: NodeId, incarnation: Incarnation) -> None:
         if not self.buses[bus] or (bus, gone, "out") in self.bus_cut:
             return
-        for node, machine in self._world.machines.items():
+        for node, machine in self._machines.items():
             if node != gone and machine.alive and (bus, node, "in") not in self.bus_cut:
                 machine.deliver(ev.WillHeard(bus, gone, incarnation))
 
@@ -125,7 +83,7 @@ class Network:
             self._world.after(self._delay(PEER_LOW_US, PEER_HIGH_US * 50), self._received, sender, to, event)
 
     def _received(self, sender: NodeId, to: NodeId, event: ev.MessageReceived) -> None:
-        machine = self._world.machines[to]
+        machine = self._machines[to]
         if machine.alive and (sender, to) not in self.peer_cut:
             machine.deliver(event)
 
@@ -138,12 +96,12 @@ class Network:
             self._world.after(delay, self._probe_arrives, prober, target)
 
     def _probe_arrives(self, prober: NodeId, target: NodeId) -> None:
-        machine = self._world.machines[target]
+        machine = self._machines[target]
         alive = machine.alive or self._world.now - machine.died_at < LINGER_US
         self._probed(prober, target, ev.ProbeOutcome.ANSWERED if alive else ev.ProbeOutcome.REFUSED)
 
     def _probed(self, prober: NodeId, target: NodeId, outcome: ev.ProbeOutcome) -> None:
-        machine = self._world.machines[prober]
+        machine = self._machines[prober]
         if machine.alive:
             machine.deliver(ev.PeerProbed(target, outcome))
 

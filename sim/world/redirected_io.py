@@ -8,20 +8,16 @@ sides.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
-from model.cluster.vocabulary import LunId, NodeId, PathName
-from model.storage.scsi import UNKNOWN, Command, Result
+from model.cluster.vocabulary import NodeId, PathName
+from model.storage.scsi import Result
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
 
 from .array import LINK_HIGH_US, Batch, Link
 from .network import PEER_HIGH_US, PEER_LOW_US
-
-if TYPE_CHECKING:
-    from .machine import Machine
-    from .vm import SimGuest
-    from .world import World
+from .vm import Datacenter, Host
 
 LOOK_EVERY_US = 20_000
 """How soon a frozen carrier is looked at again."""
@@ -32,8 +28,9 @@ class RedirectedLink(Link):
 
     redirected: ClassVar[bool] = True
 
-    def __init__(self, world: World, machine: Machine, path: PathName, carrier: NodeId) -> None:
-        super().__init__(world, machine, machine.node, machine.name, path)
+    def __init__(self, world: Datacenter, machine: Host, path: PathName, carrier: NodeId) -> None:
+        super().__init__(world, world.array, machine, path)
+        self._datacenter = world
         self._carrier = carrier
         self._way: Link | None = None  # the carrier's own path that this session goes over
         self._stuck: list[tuple[int, Batch | None]] = []  # what a frozen carrier has taken
@@ -44,19 +41,19 @@ class RedirectedLink(Link):
         return super()._lets_in() and not self._via.frozen and self._passes(out=True, back=True)
 
     @property
-    def _via(self) -> Machine:
-        return self._world.machines[self._carrier]
+    def _via(self) -> Host:
+        return self._datacenter.hosts[self._carrier]
 
     def _passes(self, *, out: bool = False, back: bool = False) -> bool:
         """Whether the carrier lets through what is sent to the array (`out`) and what it answers (`back`)."""
-        cut, carrier = self._world.network.peer_cut, self._via
+        cut, carrier = self._datacenter.network.peer_cut, self._via
         if (out and (self.node, self._carrier) in cut) or (back and (self._carrier, self.node) in cut):
             return False
         return carrier.alive and self._way is not None and self._way.works
 
     def _detour(self) -> int:
         low, high = PEER_LOW_US, PEER_HIGH_US
-        return int((low + self._world.random.random() * (high - low)) * self._world.network.slowness)
+        return int((low + self._world.random.random() * (high - low)) * self._datacenter.network.slowness)
 
     def _arrives(self, session: int, batch: Batch | None) -> None:
         if self._via.frozen or self._stuck:
@@ -87,7 +84,7 @@ class RedirectedLink(Link):
             return
         self._stuck = []
         if self.session is not None:
-            self._world.after(LINK_HIGH_US, self._world.array.logout, self.session)
+            self._world.after(LINK_HIGH_US, self._array.logout, self.session)
             self._world.after(1, self._breaks, self.session)
 
     def _breaks(self, session: int) -> None:
@@ -98,29 +95,17 @@ class RedirectedLink(Link):
 class Ways:
     """All paths of one machine, its own and those that others carry."""
 
-    def __init__(self, world: World, machine: Machine) -> None:
+    def __init__(self, world: Datacenter, machine: Host) -> None:
         self._world = world
         self._machine = machine
 
     def performs(self) -> dict[type, Callable[[Any], None]]:
         """What to do for each kind of effect."""
         return {
-            ef.SubmitScsi: self._submit,
             ef.OpenRedirection: self._open,
             ef.CloseRedirection: self._close,
             ef.UsePath: self._use,
         }
-
-    def submit(self, path: PathName, owner: SimGuest | None, token: int, lun: LunId, command: Command) -> None:
-        """Send a command down a path; on one that was given up it is UNKNOWN."""
-        link = self._machine.links.get(path)
-        if link is None:
-            self._world.after(1, self._machine.scsi_answered, self._machine.life, owner, token, UNKNOWN)
-        else:
-            link.submit(owner, token, lun, command)
-
-    def _submit(self, effect: ef.SubmitScsi) -> None:
-        self.submit(effect.path, None, effect.token, effect.lun, effect.command)
 
     def _use(self, effect: ef.UsePath) -> None:
         sim, link = self._machine.guests.get(effect.group), self._machine.links.get(effect.path)
@@ -149,7 +134,7 @@ class Ways:
 
     def carrier_died(self) -> None:
         """The process of this machine is gone, and with it what it carries for others."""
-        for machine in self._world.machines.values():
+        for machine in self._world.hosts.values():
             for link in machine.links.values():
                 link.carrier_died(self._machine.node)
 

@@ -6,16 +6,15 @@ nothing of dependencies or policies: `resource_control` in the core decides whic
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from model.cluster.resources import Entry
 from model.cluster.vocabulary import US_PER_MS, Generation
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
 
-if TYPE_CHECKING:
-    from .machine import Machine
-    from .world import World
+from .interface import NodeProcess
+from .simulation import Simulation
 
 SLOWEST_US: Final = 200 * US_PER_MS
 """The longest time that a call takes, unless the monitor is stuck."""
@@ -40,7 +39,7 @@ class Hosted:
 class SimMonitor:
     """The resource monitor of one machine."""
 
-    def __init__(self, world: World, machine: Machine) -> None:
+    def __init__(self, world: Simulation, machine: NodeProcess) -> None:
         self._world = world
         self._machine = machine
         self.life = 0
@@ -73,7 +72,7 @@ class SimMonitor:
         """CallResource."""
         if self._dead:
             return
-        self._world.watcher.resource_called(self._machine, effect)
+        self._world.watcher.resource_called(self._machine, effect, self.online(effect.group))
         key = (effect.group, effect.resource.name)
         hosted = self.hosted.setdefault(key, Hosted(effect.generation))
         if effect.entry in (Entry.ONLINE, Entry.OFFLINE, Entry.TERMINATE):

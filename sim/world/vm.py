@@ -1,14 +1,15 @@
-"""A simulated VM: one guest on a machine, with its timers and its way to the array and to clients.
+"""Simulated VMs: each guest on its host, the cables to its network, and the clients that write to it.
 
 Performs the effects of the guest in order. Once its machine no longer lists a guest, no event reaches it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from abc import abstractmethod
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
 
-from model.cluster.vocabulary import Generation
+from model.cluster.vocabulary import Generation, NodeId, PathName
 from model.storage.damage import contact
 from node.core.guest import interface as gio
 from node.core.guest.guest import Guest
@@ -16,17 +17,60 @@ from node.core.guest.health import InjectedFaults
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
 
-if TYPE_CHECKING:
-    from .machine import Machine
-    from .world import World
+from .array import Link, SimArray
+from .interface import NodeProcess, Vm
+from .network import Network
+from .simulation import Simulation
+from .witness_file import SimShare
+
+STALE = 0.1
+"""Share of requests that go where the VM was served before: not everybody has heard of the newest address."""
 
 
-def switched_on(world: World, machine: Machine, effect: ef.StartVm) -> SimGuest:
+class Host(NodeProcess):
+    """A machine as its VMs and their clients know it."""
+
+    guests: dict[str, SimGuest]
+    links: dict[PathName, Link]
+    cables: Cables
+
+    @abstractmethod
+    def in_world(self, at: int) -> int:
+        """The world's time at which its clock shows `at`."""
+
+    @abstractmethod
+    def wait(self, kind: str, event: Any) -> None:
+        """Keep what happens to it while it is frozen."""
+
+    @abstractmethod
+    def submit(self, effect: ef.SubmitScsi, owner: Vm | None) -> None:
+        """Send a command to the array."""
+
+    @abstractmethod
+    def sent(self) -> None:
+        """The batch of commands of one event is complete."""
+
+    @abstractmethod
+    def break_vm(self, group: str, how: str) -> None:
+        """Break a VM, if it runs here."""
+
+
+class Datacenter(Simulation):
+    """A lab as its machines and VMs know it. `world.World` builds one."""
+
+    network: Network
+    array: SimArray
+    share: SimShare
+    clients: Clients
+    hosts: Mapping[NodeId, Host]
+
+
+def switched_on(world: Datacenter, machine: Host, effect: ef.StartVm) -> SimGuest:
     """The VM of a StartVm; it has not booted yet."""
     return SimGuest(world, machine, effect.group, effect.generation, guest_of(machine, effect))
 
 
-def guest_of(machine: Machine, effect: ef.StartVm) -> Guest:
+def guest_of(machine: Host, effect: ef.StartVm) -> Guest:
     """The guest that a StartVm asks for, with those of its paths whose logins are still valid."""
     links = machine.links
     paths = tuple(path for path, login in effect.paths if path in links and links[path].session == login)
@@ -44,12 +88,12 @@ def asked_to_end(effect: ef.StopVm) -> gio.Save | gio.ShutDown:
     return gio.ShutDown(effect.reason, effect.forced)
 
 
-class SimGuest:
+class SimGuest(Vm):
     """One VM on a machine."""
 
     __slots__ = ("_machine", "_performs", "_world", "generation", "group", "guest", "injected", "timers")
 
-    def __init__(self, world: World, machine: Machine, group: str, generation: Generation, guest: Guest) -> None:
+    def __init__(self, world: Datacenter, machine: Host, group: str, generation: Generation, guest: Guest) -> None:
         self._world = world
         self._machine = machine
         self.group = group
@@ -98,7 +142,7 @@ class SimGuest:
     # effects
 
     def _submit(self, effect: ef.SubmitScsi) -> None:
-        self._machine.ways.submit(effect.path, self, effect.token, effect.lun, effect.command)
+        self._machine.submit(effect, self)
 
     def _acknowledge(self, effect: gio.Acknowledge) -> None:
         self._world.clients.acknowledged(self.group, effect.ticket, effect.sequence)
@@ -132,7 +176,7 @@ class SimGuest:
     def _infects(self, effect: gio.Infects) -> None:
         other = contact(self.group, effect.number, self._world.definition.groups)
         if other is not None and self._machine.cables.carries(self.group):
-            for machine in self._world.machines.values():
+            for machine in self._world.hosts.values():
                 if machine.cables.carries(other):
                     machine.break_vm(other, "virus")
 
@@ -153,3 +197,114 @@ class SimGuest:
             return
         del self.timers[name]
         self.deliver(ev.TimerFired(name))
+
+
+class Cables:
+    """The cables of one machine to the networks of VMs. One that is out stays out when its host dies."""
+
+    def __init__(self, world: Datacenter, machine: Host) -> None:
+        self._machine = machine
+        self._network = {group.name: group.network for group in world.definition.groups}
+        self._out: set[str] = set()
+
+    def begin(self) -> None:
+        """A cluster service begins, and learns which cables are out."""
+        for network in sorted(self._out):
+            self._machine.deliver(ev.LinkChanged(network, False))
+
+    def pull(self, networks: Iterable[str]) -> None:
+        """The cables to these networks are out."""
+        for network in networks:
+            self._out.add(network)
+            self._machine.deliver(ev.LinkChanged(network, False))
+
+    def plug_in(self) -> None:
+        """Every cable is in its socket again."""
+        for network in sorted(self._out):
+            self._machine.deliver(ev.LinkChanged(network, True))
+        self._out.clear()
+
+    def carries(self, group: str) -> bool:
+        """Whether the cable to the network of a VM is in its socket."""
+        return self._network[group] not in self._out
+
+    def append(self, group: str, generation: Generation, ticket: int, payload: bytes) -> bool:
+        """A client's request reaches the VM; False when it does not, or nothing listens."""
+        machine = self._machine
+        sim = machine.guests.get(group)
+        if not machine.alive or sim is None or sim.generation != generation or not self.carries(group):
+            return False
+        sim.deliver(gio.Append(ticket, payload))
+        return True
+
+
+class Clients:
+    """One client per VM: it appends records, and tells the watcher what was acknowledged.
+
+    Clients know only announcements. They go to the newest generation that was announced, and now and then to the one
+    before, as a client does that has not yet heard of the newest.
+    """
+
+    def __init__(self, world: Datacenter, every_us: int) -> None:
+        self._world = world
+        self._every_us = every_us
+        self.serving: dict[str, tuple[Generation, NodeId]] = {}
+        self._before: dict[str, tuple[Generation, NodeId]] = {}
+        self._open: dict[int, tuple[str, bytes]] = {}
+        self._held: dict[str, list[int]] = {}
+        self._tickets = 0
+        self.asked = 0
+        self.acknowledged_count = 0
+
+    def start(self) -> None:
+        for group in (g for g in self._world.definition.groups if not g.resources):
+            self._world.after(self._world.random.randrange(self._every_us), self._append, group.name)
+
+    def announced(self, group: str, generation: Generation, node: NodeId) -> None:
+        """A node serves the VM from now on; older generations are not believed any more."""
+        if generation > self.serving.get(group, (0, 0))[0]:
+            if group in self.serving:
+                self._before[group] = self.serving[group]
+            self.serving[group] = (generation, node)
+
+    def _append(self, group: str) -> None:
+        self._world.after(self._every_us, self._append, group)
+        where = self.serving.get(group)
+        if where is None:
+            return
+        self._tickets += 1
+        payload = b"%d" % self._tickets
+        self.asked += 1
+        before = self._before.get(group)
+        if before is not None and self._world.random.random() < STALE:
+            where = before
+        generation, node = where
+        self._open[self._tickets] = (group, payload)
+        if not self._world.hosts[node].cables.append(group, generation, self._tickets, payload):
+            del self._open[self._tickets]
+
+    def acknowledged(self, group: str, ticket: int, sequence: int) -> None:
+        """The VM says that a record is on the LUN."""
+        asked = self._open.pop(ticket, None)
+        if asked is not None:
+            self.acknowledged_count += 1
+            self._world.watcher.acknowledged(group, sequence, asked[1])
+
+    def refused(self, group: str, ticket: int, code: str) -> None:
+        """The VM will not write it; where it has moved, its old host keeps the request for the new one."""
+        if code == "moved" and ticket in self._open:
+            self._held.setdefault(group, []).append(ticket)
+        else:
+            self._open.pop(ticket, None)
+
+    def redirected(self, group: str) -> None:
+        """The old host knows where the VM is served now, and passes on what it has kept."""
+        where = self.serving.get(group)
+        self._before.pop(group, None)  # from now on the old host passes on late requests as well
+        for ticket in self._held.pop(group, []):
+            asked = self._open.get(ticket)
+            if asked is None or where is None:
+                continue
+            generation, node = where
+            if not self._world.hosts[node].cables.append(group, generation, ticket, asked[1]):
+                del self._open[ticket]

@@ -7,15 +7,12 @@ been carried out, or may still be.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from model.cluster.vocabulary import NodeId
 from model.storage.witness_file import TURNED_AWAY, UNANSWERED, ShareAnswer, ShareRequest, StoredFile, carried_out
 from node.core.interface import events as ev
 
-if TYPE_CHECKING:
-    from .machine import Machine
-    from .world import World
+from .interface import NodeProcess
+from .simulation import Simulation
 
 WIRE_LOW_US, WIRE_HIGH_US = 200, 3_000
 
@@ -23,7 +20,7 @@ WIRE_LOW_US, WIRE_HIGH_US = 200, 3_000
 class SimShare:
     """One file, and who can reach it."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: Simulation) -> None:
         self._world = world
         self.alive = True
         self.life = 0
@@ -56,7 +53,7 @@ class SimShare:
         """Whether nothing is wrong with it."""
         return self.alive and not self.slow_us and not self.barred and not self.cut_out and not self.cut_in
 
-    def ask(self, machine: Machine, token: int, request: ShareRequest) -> None:
+    def ask(self, machine: NodeProcess, token: int, request: ShareRequest) -> None:
         """A node asks for something."""
         question = _Question(self._world, machine, token)
         self._world.after(machine.timing.witness_call, question.answer, UNANSWERED)
@@ -65,7 +62,7 @@ class SimShare:
     def _wire(self) -> int:
         return WIRE_LOW_US + int(self._world.random.random() * (WIRE_HIGH_US - WIRE_LOW_US))
 
-    def _arrives(self, machine: Machine, question: _Question, request: ShareRequest) -> None:
+    def _arrives(self, machine: NodeProcess, question: _Question, request: ShareRequest) -> None:
         if machine.node in self.cut_out:
             return
         if not self.alive:
@@ -88,7 +85,7 @@ class SimShare:
 class _Question:
     """One question of one life of a node; only the first answer counts."""
 
-    def __init__(self, world: World, machine: Machine, token: int) -> None:
+    def __init__(self, world: Simulation, machine: NodeProcess, token: int) -> None:
         self._world = world
         self._machine = machine
         self._life = machine.life

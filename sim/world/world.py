@@ -1,35 +1,21 @@
-"""One simulated lab: a clock, a heap of events, and the machines, networks, array and clients that live by them.
-
-Time passes only between events; events of one instant run in the order in which they were scheduled. All randomness
-comes from one seeded generator, drawn in the order of events.
-"""
+"""Puts one simulated lab together: its machines, networks, array, witness and clients, on one `simulation`."""
 
 from __future__ import annotations
 
-import random
-from collections.abc import Callable
-from heapq import heappop, heappush
-from typing import Any
-
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import US_PER_S, Instant, NodeId
-from model.history.facts import Fact
+from model.cluster.vocabulary import US_PER_S, NodeId
 from node.core.database.database import founded
 
 from .array import SimArray
-from .clients import Clients
+from .interface import Watcher
 from .machine import Machine
 from .network import Network
-from .watcher import Broken, Watcher
+from .vm import Clients, Datacenter
 from .witness_file import SimShare
 
-LUN_BLOCKS = 2048  # 1 MiB: room for some two thousand journal records, more than a run of ten minutes writes
-WITNESS_BLOCKS = 32_768
-STORM = 5_000  # events of one node within one second; the busiest labs have some hundred
 
-
-class World:
-    """The lab and its heap. `now` is in microseconds since the lab was switched on."""
+class World(Datacenter):
+    """A whole lab, switched off until `start`."""
 
     def __init__(
         self,
@@ -39,21 +25,13 @@ class World:
         buses: tuple[str, ...] = ("A", "B"),
         append_every_us: int = 5 * US_PER_S,
     ) -> None:
-        self.definition = definition
-        self.lun_blocks = LUN_BLOCKS
-        self.witness_blocks = WITNESS_BLOCKS
-        self.seed = seed
-        self.now = Instant(0)
-        self.events = 0
-        self.random = random.Random(seed)
-        self._heap: list[tuple[int, int, Callable[..., None], tuple[Any, ...]]] = []
-        self._order = 0
-        self.facts: list[Fact] = []
+        super().__init__(definition, seed)
+        self.machines: dict[NodeId, Machine] = {}
+        self.hosts = self.machines
         self.watcher = self.watch()
-        self.network = Network(self, buses)
+        self.network = Network(self, self.machines, buses)
         self.array = SimArray(self)
         self.share = SimShare(self)
-        self.machines: dict[NodeId, Machine] = {}
         for node in definition.nodes:
             self.machines[node.id] = Machine(self, node.id, founded(definition, node.id))
         self.clients = Clients(self, append_every_us)
@@ -62,45 +40,9 @@ class World:
         """Who is told what happens here; nobody, unless this is a `sim.judge.lab.Lab`."""
         return Watcher()
 
-    def broken(self, what: str) -> Broken:
-        """The error that says what is wrong now."""
-        return Broken(f"seed {self.seed}, {self.now / US_PER_S:.3f} s: {what}")
-
-    def at(self, when: int, run: Callable[..., None], *arguments: Any) -> None:
-        """Run something at an instant, not before now."""
-        self._order += 1
-        heappush(self._heap, (when, self._order, run, arguments))
-
-    def after(self, delay: int, run: Callable[..., None], *arguments: Any) -> None:
-        self._order += 1
-        heappush(self._heap, (self.now + delay, self._order, run, arguments))
-
     def start(self) -> None:
         """Switch everything on: the array, then the nodes within a tenth of a second."""
         self.array.start()
         for machine in self.machines.values():
             self.after(self.random.randrange(100_000), machine.start)
         self.clients.start()
-
-    def run_until(self, when: int) -> None:
-        """Let time pass; raises `Broken` when it cannot, because the nodes answer each other without an end."""
-        heap = self._heap
-        second, limit = 0, 0
-        while heap and heap[0][0] <= when:
-            at, _, run, arguments = heappop(heap)
-            self.now = Instant(at)
-            self.events += 1
-            if at >= second:
-                second, limit = at + US_PER_S, self.events + STORM * len(self.definition.nodes)
-            elif self.events > limit:
-                raise self.broken(f"a storm: more than {STORM} events a node within a second")
-            run(*arguments)
-        self.now = Instant(when)
-
-    def run_for(self, us: int) -> None:
-        self.run_until(self.now + us)
-
-    def record(self, fact: Fact) -> None:
-        """A core recorded a fact."""
-        self.facts.append(fact)
-        self.watcher.fact(fact)
