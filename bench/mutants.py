@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.mutants.catalogue import MUTANTS, named
-from tests.mutants.hunt import LABS, Chunk, limited, look
+from tests.mutants.hunt import LABS, Chunk, known_seeds, limited, look
 from tests.mutants.patching import Mutant
 
 CHUNK = 20
@@ -27,6 +27,7 @@ BEGIN, END = "<!-- table: written by make mutants -->", "<!-- end of table -->"
 EPILOG = """\
 examples:
   make mutants                                   all mutants, and the code as it is
+  make mutants ARGS=--again                      each under the seed that found it last: a minute
   make mutants ARGS="--only half_is_a_quorum"    one of them (may be repeated)
   make mutants ARGS="--markdown docs/mutants.md" write the table of the document anew
 
@@ -96,6 +97,7 @@ def main() -> int:
     parser.add_argument("--clean", type=int, default=200, metavar="SEEDS", help="seeds for the code as it is [200]")
     parser.add_argument("--workers", type=int, default=2, metavar="N", help="processes [2]")
     parser.add_argument("--only", action="append", metavar="NAME", help="this mutant alone; may be repeated")
+    parser.add_argument("--again", action="store_true", help="begin each hunt at the seed of the document's table")
     parser.add_argument("--markdown", type=Path, metavar="FILE", help="write the table into this document")
     parser.add_argument("--list", action="store_true", help="name the mutants and what they do")
     asked = parser.parse_args()
@@ -105,13 +107,16 @@ def main() -> int:
         problems.append("--limit and --workers are at least 1, --clean at least 0")
     if asked.markdown and (not asked.markdown.is_file() or BEGIN not in asked.markdown.read_text(encoding="utf-8")):
         problems.append(f"{asked.markdown} is not a document with the line {BEGIN!r}")
+    if asked.markdown and asked.again:
+        problems.append("the table says how long a hunt from seed 0 takes: leave out --again or --markdown")
     if problems:
         parser.error("; ".join(problems))
     if asked.list:
         print("\n".join(f"{mutant.name}: {mutant.does}" for mutant in MUTANTS))
         return 0
     mutants = [named(name) for name in asked.only] if asked.only else list(MUTANTS)
-    hunts = [Hunt(mutant, asked.limit) for mutant in mutants]
+    first = known_seeds() if asked.again else {}
+    hunts = [Hunt(mutant, asked.limit, first.get(mutant.name, 0)) for mutant in mutants]
     clean = Hunt(None, asked.clean)
     labs = "; ".join(lab.sentence() for lab in LABS)
     print(f"{len(hunts)} mutants, at most {asked.limit} seeds each, in turn over: {labs}")

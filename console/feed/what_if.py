@@ -16,7 +16,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.scenario.faults import Fault, FaultWord
 from orchestrator.errors import Exit, Failure
 from sim.scenario.branches import Branch, Change, brought_to, play_all
-from sim.world.watcher import Broken
+from sim.world.interface import Broken
 
 from .playback import Playback, Reel
 from .recordings import History, Recording, recorded

@@ -5,16 +5,21 @@ The hunt is the same whichever mutant is in the code, and when there is none.
 
 from __future__ import annotations
 
+import random
 import re
 import resource
 import signal
 import time
 from dataclasses import dataclass, replace
+from pathlib import Path
 from types import FrameType
 from typing import Final
 
 from model.cluster.definition import FileWitnessKind
-from sim.faults.run_seed import Plan, run_seed
+from model.cluster.vocabulary import US_PER_S
+from model.scenario.faults import LEADER, OWNER_OF, Fault, FaultWord
+from sim.faults.run_seed import Plan, run_history, run_seed
+from sim.faults.schedule import ScheduledFault
 from tests.mutants.catalogue import named
 from tests.mutants.patching import Mutant, put_on
 
@@ -57,6 +62,13 @@ With connection-loss detection a takeover begins within milliseconds of a death,
 meets it.
 """
 
+QUIET_S: Final = 60
+"""So long nothing happens before a burst: the judge expects most of a cluster that was at rest."""
+BURST_US: Final = 20_000
+AFTER_S: Final = 40
+
+DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "mutants.md"
+
 ENDLESS_CPU_S: Final = 60.0
 """More than a hundred times what a seed takes: one that needs more counts as endless."""
 
@@ -80,6 +92,29 @@ def lab_of(seed: int) -> Plan:
     return replace(lab, minutes=MINUTES * share, fault_every_s=every_s * share)
 
 
+def burst_of(seed: int) -> tuple[Plan, int, list[ScheduledFault]]:
+    """A short second history of a seed: a host of a lab at rest dies, and with it another host or the array.
+
+    Faults that are drawn one by one seldom fall into the milliseconds of a takeover, and seldom leave a lab at rest.
+    """
+    lab, dice = LABS[seed % len(LABS)], random.Random(f"{seed}/burst")
+    share = HURRIED_SHARE if lab is HURRIED else 1.0
+    at = int((QUIET_S + dice.random()) * share * US_PER_S)
+    first = ScheduledFault(at, Fault(FaultWord.KILL, dice.choice((LEADER, f"{OWNER_OF}D1"))))
+    if dice.random() < 0.3:
+        host = f"HyperV-{dice.randint(1, lab.nodes)}"
+        second = ScheduledFault(at + dice.randrange(BURST_US), Fault(FaultWord.KILL, host))
+    else:
+        second = ScheduledFault(at, Fault(FaultWord.SAN_CRASH, amount=float(dice.randrange(1, 30))), US_PER_S // 10)
+    return replace(lab, minutes=(QUIET_S + AFTER_S) * share / 60), seed, [first, second]
+
+
+def known_seeds() -> dict[str, int]:
+    """The seed that found each mutant when docs/mutants.md was written; histories may have changed since."""
+    rows = re.findall(r"^\| `(\w+)`.* \| (\d+) \| [\d.]+ \| ", DOCUMENT.read_text(encoding="utf-8"), re.MULTILINE)
+    return {name: int(seeds) - 1 for name, seeds in rows}
+
+
 def hunted(mutant: Mutant | None, seed: int) -> str | None:
     """What is wrong under this seed; None when nothing was seen."""
     with put_on(mutant):
@@ -87,6 +122,8 @@ def hunted(mutant: Mutant | None, seed: int) -> str | None:
         signal.setitimer(signal.ITIMER_VIRTUAL, ENDLESS_CPU_S)
         try:
             verdict = run_seed(lab_of(seed), seed)
+            if verdict.ok and seed // len(LABS) % 2:
+                verdict = run_history(*burst_of(seed))
         except Endless:
             return f"seed {seed}: does not end ({ENDLESS_CPU_S:g} s of CPU)"
         finally:

@@ -117,7 +117,12 @@ def an_unknown_preempt_is_taken_for_good(patch: Patch) -> None:
         status = yield from preempt(path, lun, key, victim)
         return Status.GOOD if status is Status.UNKNOWN else status
 
+    def unasked(path: PathName, lun: LunId) -> Steps[tuple[object, str]]:
+        yield from ()
+        return object(), ""
+
     patch.set(disk_online, "preempt", hopeful)
+    patch.set(disk_online, "proof", unasked)
     patch.set(disk_online, "_alone", lambda *_: True)
 
 

@@ -5,8 +5,6 @@ Without this, a campaign in which nothing breaks would prove nothing. `make muta
 
 from __future__ import annotations
 
-import re
-from pathlib import Path
 from typing import Final
 
 import pytest
@@ -15,9 +13,9 @@ from model.scenario.faults import Fault, FaultWord
 from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
 from sim.judge.liveness import Majority
-from sim.world.watcher import Broken
+from sim.world.interface import Broken
 from tests.mutants.catalogue import MUTANTS, named
-from tests.mutants.hunt import hunted
+from tests.mutants.hunt import hunted, known_seeds
 from tests.mutants.patching import Patch, put_on
 from tests.sim.lab import leader, running, wait
 
@@ -53,14 +51,7 @@ SAMPLE: Final = (
 )
 
 
-def _known() -> dict[str, int]:
-    """The seed that found each mutant when docs/mutants.md was written; histories may have changed since."""
-    text = (Path(__file__).parents[2] / "docs" / "mutants.md").read_text(encoding="utf-8")
-    rows = re.findall(r"^\| `(\w+)`.* \| (\d+) \| [\d.]+ \| ", text, re.MULTILINE)
-    return {name: int(seeds) - 1 for name, seeds in rows}
-
-
-KNOWN: Final = _known()
+KNOWN: Final = known_seeds()
 
 
 @pytest.mark.parametrize("name", SAMPLE)
