@@ -6,7 +6,8 @@
 #   dev      all that, and what testing and changing it needs (requirements-dev.lock)
 #
 # May be interrupted at any point and called again: what is finished is recorded last. Calls wait for each other.
-# PYTHON=/path/to/python names the interpreter; otherwise the first one of 3.11 or newer is taken.
+# PYTHON=/path/to/python names the interpreter; otherwise the first one of 3.11 or newer is taken, and rather one that
+# was built with optimisations: labs, tests and the simulator take a fifth less time with it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -41,8 +42,18 @@ if [ -x .venv/bin/python ] && holds "$kind" "$want"; then
 fi
 
 at_least_311='import sys; sys.exit(sys.version_info < (3, 11))'
+optimised='import ensurepip, sys, sysconfig
+flags = " ".join(str(sysconfig.get_config_var(name)) for name in ("CONFIG_ARGS", "PY_CORE_CFLAGS"))
+debian = "deb_system" in sysconfig.get_scheme_names()  # Debian builds with a profile, and its flags do not say so
+sys.exit(sys.version_info < (3, 11) or not (debian or "--enable-optimizations" in flags or "-fprofile-use" in flags))'
 find_python() {
   local candidate
+  while [ -z "${PYTHON:-}" ] && read -r candidate; do
+    if "$candidate" -c "$optimised" </dev/null >/dev/null 2>&1; then
+      echo "$candidate"
+      return
+    fi
+  done < <(type -ap python3)
   for candidate in ${PYTHON:+"$PYTHON"} python3 python3.14 python3.13 python3.12 python3.11; do
     if command -v "$candidate" >/dev/null && "$candidate" -c "$at_least_311" >/dev/null 2>&1; then
       echo "$candidate"
