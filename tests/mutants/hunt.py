@@ -20,6 +20,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.scenario.faults import LEADER, OWNER_OF, Fault, FaultWord
 from sim.faults.run_seed import Plan, run_history, run_seed
 from sim.faults.schedule import ScheduledFault
+from sim.world.array import LINK_HIGH_US
 from tests.mutants.catalogue import named
 from tests.mutants.patching import Mutant, put_on
 
@@ -65,6 +66,8 @@ meets it.
 QUIET_S: Final = 60
 """So long nothing happens before a burst: the judge expects most of a cluster that was at rest."""
 BURST_US: Final = 20_000
+BURST_EVERY: Final = 3
+"""In every third round of the labs a seed has a burst as well."""
 AFTER_S: Final = 40
 
 DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "mutants.md"
@@ -96,17 +99,20 @@ def burst_of(seed: int) -> tuple[Plan, int, list[ScheduledFault]]:
     """A short second history of a seed: a host of a lab at rest dies, and with it another host or the array.
 
     Faults that are drawn one by one seldom fall into the milliseconds of a takeover, and seldom leave a lab at rest.
+    So the history is played with the first death alone, and the array dies in the round trip before a step on a disk.
     """
     lab, dice = LABS[seed % len(LABS)], random.Random(f"{seed}/burst")
     share = HURRIED_SHARE if lab is HURRIED else 1.0
     at = int((QUIET_S + dice.random()) * share * US_PER_S)
     first = ScheduledFault(at, Fault(FaultWord.KILL, dice.choice((LEADER, f"{OWNER_OF}D1"))))
-    if dice.random() < 0.3:
-        host = f"HyperV-{dice.randint(1, lab.nodes)}"
-        second = ScheduledFault(at + dice.randrange(BURST_US), Fault(FaultWord.KILL, host))
-    else:
-        second = ScheduledFault(at, Fault(FaultWord.SAN_CRASH, amount=float(dice.randrange(1, 30))), US_PER_S // 10)
-    return replace(lab, minutes=(QUIET_S + AFTER_S) * share / 60), seed, [first, second]
+    plan = replace(lab, minutes=(QUIET_S + AFTER_S) * share / 60)
+    if dice.random() < 0.2:
+        kill = Fault(FaultWord.KILL, f"HyperV-{dice.randint(1, lab.nodes)}")
+        return plan, seed, [first, ScheduledFault(at + dice.randrange(BURST_US), kill)]
+    facts = run_history(plan, seed, [first], keep_facts=True).facts
+    steps = [fact.at for fact in facts if fact.at > at and fact.get("lun") is not None]
+    then = dice.choice(steps or [at]) - dice.randrange(2 * LINK_HIGH_US)
+    return plan, seed, [first, ScheduledFault(then, Fault(FaultWord.SAN_KILL), US_PER_S // 10)]
 
 
 def known_seeds() -> dict[str, int]:
@@ -122,7 +128,7 @@ def hunted(mutant: Mutant | None, seed: int) -> str | None:
         signal.setitimer(signal.ITIMER_VIRTUAL, ENDLESS_CPU_S)
         try:
             verdict = run_seed(lab_of(seed), seed)
-            if verdict.ok and seed // len(LABS) % 2:
+            if verdict.ok and seed // len(LABS) % BURST_EVERY == 1:
                 verdict = run_history(*burst_of(seed))
         except Endless:
             return f"seed {seed}: does not end ({ENDLESS_CPU_S:g} s of CPU)"
