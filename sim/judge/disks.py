@@ -68,6 +68,7 @@ class Disks:
             if disk.reserved and not held:
                 disk.forgot = disk.fence
             disk.reserved = held
+            self._see_holder(disk, lun)  # it may have died between saving a command and telling of it
         for volume in self._volumes.values():
             volume.powered_on()
 
@@ -124,6 +125,11 @@ class Disks:
         if disk.reserved and not held:
             raise self._broken(f"{entry.command} by {nexus} left {disk.group} without a holder: anybody may write")
         disk.reserved = held
+        self._see_holder(disk, entry.lun)
+
+    def _see_holder(self, disk: JudgedDisk, lun: LunId) -> None:
+        image = self._world.array.core.image_of(lun)
+        disk.holders.update(key for nexus, key in image.registrations if nexus == image.holder)
 
     def _registers(self, disk: JudgedDisk, key: ReservationKey | None) -> None:
         """Step 1 before step 2: whoever registers runs no older VM of the group."""
@@ -163,6 +169,11 @@ class Disks:
             return
         mine = ReservationKey(Generation(generation), fact.node).encode()
         initiator = initiator_name(self._world.definition.node_name(fact.node))
+        if mine not in disk.holders:
+            raise self._broken(
+                f"{disk.group} is online on node {fact.node} under generation {generation}, "
+                "whose key has never held the reservation"
+            )
         taken = disk.taken.get(initiator, 0)
         for nexus, key in self._world.array.core.image_of(LunId(int(fact.get("lun") or 0))).registrations:
             ours = nexus.initiator == initiator and key == mine
@@ -331,6 +342,7 @@ class JudgedDisk:
         "generations",
         "group",
         "handed",
+        "holders",
         "keys",
         "online",
         "payloads",
@@ -349,6 +361,7 @@ class JudgedDisk:
         self.claims: set[int] = set()  # generations that ever did
         self.claimed_at = 0  # when, counted in commands of its volume
         self.keys: dict[int, int] = {}  # keys under which it was written, each with the newest generation that did
+        self.holders: set[int] = set()  # keys that have ever held its reservation
         self.fence = 0
         self.forgot = 0
         """The fence when an array that keeps no reservations lost its power."""
