@@ -3,7 +3,7 @@
 #   PYTHON=...        the interpreter to build .venv with (3.11 or newer)
 #   ARGS="..."        more arguments for the command behind a target: make demo ARGS=--help
 #   TEST_JOBS=N       test processes side by side; of three or more the last only computes (0: one, in the foreground)
-#   PYTEST_ARGS="..." more arguments for pytest: make test PYTEST_ARGS="tests/core -k quorum"
+#   PYTEST_ARGS="..." more arguments for pytest: make test PYTEST_ARGS="tests/node/core -k quorum"
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
@@ -66,7 +66,7 @@ test-all: setup-dev ## The same without samples: every story on processes, more 
 
 .PHONY: stories
 stories: setup-dev ## Tell every story of scenarios/, and every demo, on real processes
-	HVC_TESTS=all $(BIN)/python -m pytest tests/orchestrator/test_scenarios.py tests/orchestrator/test_demos.py $(PYTEST_ARGS)
+	HVC_TESTS=all $(BIN)/python -m pytest tests/orchestrator/scenario/test_scenarios.py tests/orchestrator/test_demos.py $(PYTEST_ARGS)
 
 .PHONY: iscsi-conformance
 iscsi-conformance: setup ## Run libiscsi's conformance suite against the array
@@ -88,8 +88,9 @@ docker-chaos: setup ## Break random containers of the compose project for 30 min
 	@$(BIN)/python -m tools.docker_chaos $(ARGS)
 
 .PHONY: check
-check: lint ## For every save: style, types, contracts, and all tests that start no process
-	$(BIN)/python -m pytest -n 2 tests/house tests/core tests/iscsi tests/runtime $(PYTEST_ARGS)
+check: lint ## For every save: style, types, contracts, and the tests of cores and codecs
+	$(BIN)/python -m pytest -n 2 tests/house tests/model tests/node/{core,iscsi} tests/san/{core,scsi,iscsi} \
+		tests/runtime/test_*.py $(PYTEST_ARGS)
 
 .PHONY: lint
 lint: setup-dev ## Check style, types, import contracts, and the size and order of the rooms

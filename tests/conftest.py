@@ -38,7 +38,7 @@ def amount(usual: int, whole: int) -> int:
 TURNS = (
     ("tests/docker/", "tests/console/"),
     ("tests/orchestrator/",),
-    ("tests/orchestrator/test_scenarios.py",),
+    ("tests/orchestrator/scenario/test_scenarios.py",),
     ("tests/client/",),
     ("tests/processes/",),
 )

@@ -22,8 +22,8 @@ from signal import SIGKILL
 from typing import Final
 
 from runtime.process import ports
-from tests.iscsi import libiscsi
-from tests.iscsi.commands import (
+from tests.san.iscsi import libiscsi
+from tests.san.iscsi.commands import (
     CONFLICT,
     FULL_STATUS,
     GOOD,
@@ -41,8 +41,8 @@ from tests.iscsi.commands import (
     read,
     write,
 )  # fmt: skip
-from tests.iscsi.libiscsi import Broken, Initiator, initiator
-from tests.processes.san_process import BLOCKS, LUN, SanProcess
+from tests.san.iscsi.libiscsi import Broken, Initiator, initiator
+from tests.san.san_process import BLOCKS, LUN, SanProcess
 
 WRITERS: Final = 4
 SHARE: Final = BLOCKS // WRITERS

@@ -1,7 +1,7 @@
 """The short way through a connection: plain READ and WRITE (10) and (16) that came whole and in order.
 
 Does no I/O, and is an optimization only. It stops at anything unusual, and `connection` goes on from there. What comes
-back is the same to the byte; `tests/iscsi/test_fast_path.py` compares the two.
+back is the same to the byte; `tests/san/iscsi/test_fast_path.py` compares the two.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from orchestrator.errors import Exit
-from tests.orchestrator.test_cli import Hvc
+from tests.orchestrator.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import LAB
 
 CHROMIUM = next((name for name in ("chromium", "chromium-browser", "google-chrome") if shutil.which(name)), None)

@@ -21,7 +21,7 @@ from orchestrator.driver.state import marked
 from orchestrator.errors import Exit
 from tests.console.conftest import Console, address_of, started
 from tests.console.prometheus import until
-from tests.orchestrator.test_cli import Hvc
+from tests.orchestrator.cli.test_cli import Hvc
 
 SOON_S = 60.0
 NOT_OFFERED = {"stop_node"}

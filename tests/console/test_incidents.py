@@ -11,7 +11,7 @@ from orchestrator.explain.logs.case import read, read_lines
 from orchestrator.explain.together import incidents
 from orchestrator.observe import causes
 
-LOGS = Path(__file__).parents[1] / "explain" / "logs"
+LOGS = Path(__file__).parents[1] / "orchestrator" / "explain" / "logs"
 
 
 def shown(name: str) -> Logs:

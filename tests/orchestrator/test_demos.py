@@ -21,7 +21,7 @@ from orchestrator.errors import Exit
 from orchestrator.lab.lab import Lab
 from orchestrator.observe.snapshot import Snapshot
 from tests.conftest import SEED_BASE, WHOLE
-from tests.orchestrator.test_cli import Hvc
+from tests.orchestrator.cli.test_cli import Hvc
 
 BOTH = lab_files.read(lab_files.BOTH)
 

@@ -12,7 +12,7 @@ import pytest
 
 from orchestrator.driver.state import LabDir
 from orchestrator.errors import Exit
-from tests.orchestrator.test_cli import Hvc, Seen, until_gone
+from tests.orchestrator.cli.test_cli import Hvc, Seen, until_gone
 
 LAB = """[cluster]
 name = "HOSTS"

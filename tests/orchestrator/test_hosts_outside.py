@@ -13,10 +13,10 @@ import pytest
 from model.cluster.vocabulary import ReservationKey
 from orchestrator.driver.state import marked
 from orchestrator.errors import Exit
-from tests.iscsi.commands import GOOD, KEYS, PREEMPT, REGISTER, RESERVE, WE, WE_RO, ask, out
-from tests.iscsi.libiscsi import Initiator, initiator, needed
-from tests.orchestrator.test_cli import Hvc
+from tests.orchestrator.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import Lab
+from tests.san.iscsi.commands import GOOD, KEYS, PREEMPT, REGISTER, RESERVE, WE, WE_RO, ask, out
+from tests.san.iscsi.libiscsi import Initiator, initiator, needed
 
 DISK, SPARE_LUN = 2, 9
 NAME = "iqn.2026-01.lab:backup"

@@ -36,8 +36,8 @@ from orchestrator.validation.report import (
     warning,
 )
 from orchestrator.validation.storage import PREFIX, Scratch, is_left_over, scratch
-from tests.orchestrator.test_inventory import HEALTHY, look
-from tests.processes.san_process import SanProcess, array
+from tests.orchestrator.observe.test_inventory import HEALTHY, look
+from tests.san.san_process import SanProcess, array
 
 DEFINITION = lab_file.parse(render("HVCLUSTER", "x")).definition("c0ffee")
 ON_DISKS = [test for test in run.TESTS if test.disks is not None]

@@ -14,7 +14,7 @@ from node.core.interface import events as ev
 from sim.faults.labs import Plan
 from sim.judge.lab import Lab
 from tests.sim.lab import asked, database, leader, since, votes, wait
-from tests.sim.test_votes_by_operators import lab
+from tests.sim.votes.test_votes_by_operators import lab
 
 
 @pytest.mark.conforms("tie-breaker")

@@ -4,8 +4,8 @@ A table, from which reading a line, `--help` and docs/cmdlets.md follow. A test 
 product has: each of them is taken, needs nothing, or is refused with the reason. A cmdlet that waits in the product
 waits here, and no other does. Cmdlets that are no commands are listed at the end.
 
-To add a cmdlet, write its row here and its line of the product's reference in tests/orchestrator/product_cmdlets.py,
-remove it from that list if it is there, and run `make cmdlets` for the document.
+To add a cmdlet, write its row here and its line of the product's reference in
+tests/orchestrator/cli/product_cmdlets.py, remove it from that list if it is there, and run `make cmdlets`.
 """
 
 from __future__ import annotations

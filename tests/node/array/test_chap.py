@@ -1,0 +1,64 @@
+"""A node that has to prove who it is over iSCSI, and an array that has to as well: real processes, one file each."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from model.cluster.vocabulary import BLOCK_BYTES
+from model.storage.scsi import GOOD, Transport, Write
+from runtime.iscsi import chap_secrets
+from runtime.iscsi.chap_secrets import BadChapFile
+from tests.san.san_process import DEADLINE_S, Host, array
+
+ARRAY = "# who may log in\nhv1 first-secret-of-hv1\nhv2 secret-of-the-other\n\n=array who-the-array-is\n"
+
+
+async def test_a_path_comes_up_where_both_sides_prove_who_they_are(tmp_path: Path) -> None:
+    """CHAP one way and mutual; a wrong secret on either side is refused, and logged without it."""
+    file = tmp_path / "array-secrets"
+    file.write_text(ARRAY)
+    own = tmp_path / "node-secrets"
+    async with array(tmp_path, f"--chap={file}", iscsi=True) as san:
+        for text, good in (
+            ("hv1 first-secret-of-hv1", True),
+            ("hv2 secret-of-the-other\n=array who-the-array-is", True),
+            ("hv1 secret-of-the-other", False),
+            ("hv1 first-secret-of-hv1\n=array somebody-else", False),
+        ):
+            own.write_text(text)
+            node = Host("a", san.iscsi_port, transport=Transport.ISCSI, credentials=chap_secrets.credentials(own))
+            if good:
+                running = asyncio.create_task(node.initiator.run(), name="node")
+                try:
+                    await node.ready()
+                    assert await node.ask(Write(0, bytes(BLOCK_BYTES))) == GOOD
+                finally:
+                    running.cancel()
+                    await asyncio.wait((running,))
+            else:
+                (path,) = node.initiator._paths.values()
+                async with asyncio.timeout(DEADLINE_S):
+                    assert not await path.session(), "the login failed"
+    assert "secret" not in san.log.read_text().replace("wrong name or secret", "")
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        (None, "No such file"),
+        (b"\xff\xfe", "is no text"),
+        (b"hv1\n", "line 1: write a name and a secret"),
+        (b"=array x\n", "0 names with a secret; an initiator has one"),
+        (b"a x\nb y\n", "2 names with a secret; an initiator has one"),
+    ],
+)
+def test_a_file_that_says_nothing_of_use_is_refused_in_words(tmp_path: Path, text: bytes | None, words: str) -> None:
+    """Bad input: the file, the line, what to write; never a secret."""
+    file = tmp_path / "secrets"
+    if text is not None:
+        file.write_bytes(text)
+    with pytest.raises(BadChapFile, match=words):
+        chap_secrets.credentials(file)

@@ -1,0 +1,244 @@
+"""A node carries another one's path: a real array, real sockets, and whatever a stranger asks of the carrier."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from signal import SIGKILL
+
+import grpc.aio
+import pytest
+
+from hvcluster.v1 import san_pb2, san_pb2_grpc
+from model.cluster.definition import ClusterDefinition, NodeDefinition, initiator_name
+from model.cluster.vocabulary import BLOCK_BYTES, NodeId, PathName
+from model.storage.scsi import (
+    CONFLICT,
+    GOOD,
+    UNKNOWN,
+    Command,
+    FullStatus,
+    Nexus,
+    PersistentReserveIn,
+    PersistentReserveOut,
+    Read,
+    ReserveIn,
+    ReserveOut,
+    Result,
+    Status,
+    Transport,
+    Write,
+)
+from model.storage.scsi import TestUnitReady as UnitReady
+from node.array import redirected_io
+from node.array.initiator import Initiator
+from node.array.path import Direction as Lost
+from node.array.redirected_io import Relay
+from node.core.owner.redirected_io import path_through
+from node.net.wire_faults import Cuts, Direction, Wire
+from runtime.process import ports
+from runtime.rpc import channels, scsi_codec, servers
+from tests.san.san_process import DEADLINE_S, LUN, TARGET, SanProcess, set_patience
+
+NAMES = ("HyperV-1", "HyperV-2")
+DEFINITION = ClusterDefinition("C", "c1", tuple(NodeDefinition(NodeId(n), name) for n, name in enumerate(NAMES, 1)))
+OWN = PathName("A")
+VIA = path_through(NodeId(2))
+BLOCK = b"\x5a" * BLOCK_BYTES
+
+
+async def until(true: Callable[[], bool]) -> None:
+    async with asyncio.timeout(DEADLINE_S):
+        while not true():  # noqa: ASYNC110  (what is awaited happens behind sockets)
+            await asyncio.sleep(0.005)
+
+
+class Pair:
+    """HyperV-1, which has no path of its own, and HyperV-2, which carries."""
+
+    def __init__(self, san: SanProcess) -> None:
+        self.san = san
+        self.cuts = Cuts({Wire.PEER: ("1",)})
+        kind = Transport.ISCSI if san.iscsi_port else Transport.FC
+        self.carrier = self._initiator(NAMES[1], {OWN: (ports.LOOPBACK, san.iscsi_port or san.port)}, kind=kind)
+        self.sender = self._initiator(NAMES[0], {})
+        self.relay = Relay(DEFINITION, NodeId(2), self.carrier, self.cuts)
+        self.port = ports.free(1)[0]
+
+    @staticmethod
+    def _initiator(
+        name: str,
+        paths: dict[PathName, tuple[str, int]],
+        timeout_s: float = DEADLINE_S,
+        kind: Transport = Transport.FC,
+    ) -> Initiator:
+        kinds = dict.fromkeys(paths, kind)
+        return Initiator(
+            initiator_name(name), paths, TARGET, lambda _path, _up: None, transports=kinds, command_timeout_s=timeout_s
+        )
+
+    async def serve(self) -> servers.Served:
+        def register(server: grpc.aio.Server) -> None:
+            redirected_io.add_to_server(server, self.relay)
+
+        return await servers.serve(register, [redirected_io.SERVICE], ports.LOOPBACK, self.port)
+
+    def redirect(self) -> None:
+        self.sender.open(VIA, (ports.LOOPBACK, self.port), None)
+
+    async def ask(self, command: Command) -> Result:
+        return await _ask(self.sender, VIA, command)
+
+    async def ready(self) -> None:
+        """The redirected path is up, and its unit attentions are heard."""
+        async with asyncio.timeout(DEADLINE_S):
+            while (await self.ask(UnitReady())).status is not Status.GOOD:
+                await until(lambda: self.sender.is_up(VIA))
+
+
+async def _ask(initiator: Initiator, path: PathName, command: Command) -> Result:
+    future: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
+    initiator.submit(path, LUN, command, future.set_result)
+    async with asyncio.timeout(DEADLINE_S):
+        return await future
+
+
+@pytest.fixture(params=["fc", "iscsi"])
+async def pair(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Pair]:
+    """The carrier's own path is Fibre Channel or iSCSI; the other node cannot tell."""
+    port, portal = ports.free(2)
+    san = SanProcess(
+        tmp_path / "array", port, initiators=tuple(initiator_name(name) for name in NAMES),
+        iscsi_port=portal if request.param == "iscsi" else 0,
+    )  # fmt: skip
+    await san.start()
+    both = Pair(san)
+    tasks = [asyncio.create_task(each.run(), name="initiator") for each in (both.carrier, both.sender)]
+    served = await both.serve()
+    try:
+        await until(lambda: both.carrier.is_up(OWN))
+        yield both
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+        await served.stop(0.0)
+        await san.close()
+
+
+async def login(pair: Pair, initiator: str, port: str) -> san_pb2.PathLoginAnswer:
+    """What the carrier answers to who wants to log in through it."""
+    async with contextlib.AsyncExitStack() as stack:
+        channel = channels.channel(ports.LOOPBACK, pair.port)
+        stack.push_async_callback(channel.close)
+        call = san_pb2_grpc.SanStub(channel).Path(timeout=DEADLINE_S)
+        asked = san_pb2.PathLogin(
+            protocol_version=scsi_codec.PROTOCOL_VERSION, target=TARGET, initiator=initiator, port=port
+        )
+        await call.write(san_pb2.PathRequest(login=asked))
+        response = await call.read()
+        assert isinstance(response, san_pb2.PathResponse)
+        return response.login
+
+
+async def test_the_array_knows_the_sender_and_not_the_carrier(pair: Pair) -> None:
+    """The nexus is the sender's, on a port named after the carrier; its key there lets it write, and only it."""
+    pair.redirect()
+    await pair.ready()
+    key = 0x11
+    register = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=key)
+    assert await pair.ask(register) == GOOD
+    reserve = PersistentReserveOut(ReserveOut.RESERVE, key=key)
+    assert await pair.ask(reserve) == GOOD
+    assert await pair.ask(Write(3, BLOCK)) == GOOD
+    assert (await pair.ask(Read(3, 1))).payload == BLOCK
+    status = (await pair.ask(PersistentReserveIn(ReserveIn.READ_FULL_STATUS))).payload
+    assert isinstance(status, FullStatus)
+    assert [(row.nexus, row.key) for row in status.registrations] == [(Nexus(initiator_name(NAMES[0]), VIA), key)]
+    while (own := await _ask(pair.carrier, OWN, Write(3, BLOCK))).status is Status.CHECK_CONDITION:
+        pass
+    assert own == CONFLICT
+
+
+@pytest.mark.parametrize("what", ["its path", "the wire between", "the array"])
+async def test_a_command_is_unknown_when_something_on_the_way_dies(pair: Pair, what: str) -> None:
+    """And the path goes down; it comes up again where that is mended."""
+    pair.redirect()
+    await pair.ready()
+    match what:
+        case "its path":
+            pair.carrier.cut(OWN, Lost.BOTH)
+        case "the wire between":
+            pair.cuts.cut(Wire.PEER, "1", Direction.BOTH)
+        case _:
+            await pair.san.end(SIGKILL)
+    set_patience(pair.sender, VIA, 0.5)
+    assert await pair.ask(Write(3, BLOCK)) == UNKNOWN
+    await until(lambda: not pair.sender.is_up(VIA))
+    set_patience(pair.sender, VIA, DEADLINE_S)
+    pair.carrier.heal(OWN)
+    pair.cuts.heal(Wire.PEER, "1")
+    if what == "the array":
+        await pair.san.start()
+    await pair.ready()
+    assert await pair.ask(Write(3, BLOCK)) == GOOD
+
+
+@pytest.mark.parametrize(
+    ("initiator", "port"),
+    [
+        ("stranger", VIA),
+        (initiator_name(NAMES[1]), VIA),
+        (initiator_name(NAMES[0]), "A"),
+        (initiator_name(NAMES[0]), "via-3"),
+        ("", ""),
+    ],
+)
+async def test_strangers_and_other_ports_are_refused(pair: Pair, initiator: str, port: str) -> None:
+    """Only the other nodes of the cluster, each under its own name and on the port of this carrier."""
+    answer = await login(pair, initiator, port)
+    assert (answer.accepted, answer.reason) == (
+        False, "this node carries via-2 for the other nodes of its cluster, and nothing else",
+    )  # fmt: skip
+
+
+async def test_a_node_without_a_path_carries_nothing(pair: Pair) -> None:
+    """It says so, and the sender asks somebody else."""
+    await pair.san.end(SIGKILL)
+    await until(lambda: not pair.carrier.is_up(OWN))
+    answer = await login(pair, initiator_name(NAMES[0]), VIA)
+    assert (answer.accepted, answer.reason) == (False, "this node has no path to the array itself")
+
+
+async def test_the_sender_hears_at_once_that_its_carrier_has_no_way_any_more(pair: Pair) -> None:
+    """It does not wait until its command is late: the stream ends."""
+    patient = pair._initiator(NAMES[0], {VIA: (ports.LOOPBACK, pair.port)}, 10 * DEADLINE_S)
+    running = asyncio.create_task(patient.run(), name="initiator")
+    try:
+        await until(lambda: patient.is_up(VIA))
+        pair.carrier._paths[OWN].up = False
+        assert await _ask(patient, VIA, Write(3, BLOCK)) == UNKNOWN
+        pair.carrier._paths[OWN].up = True
+        await until(lambda: patient.is_up(VIA))
+    finally:
+        running.cancel()
+        await asyncio.wait((running,))
+
+
+async def test_a_path_that_was_given_up_answers_unknown_and_is_gone_at_the_array(pair: Pair) -> None:
+    """What is outstanding is answered; the array ends the session."""
+    pair.redirect()
+    await pair.ready()
+    asked: Awaitable[Result] = asyncio.ensure_future(pair.ask(Write(3, BLOCK)))
+    await asyncio.sleep(0)
+    pair.sender.close(VIA)
+    assert (await asked) in (UNKNOWN, GOOD)
+
+    async def sessions() -> int:
+        return len((await pair.san.admin().ListSessions(san_pb2.SanSessionsRequest(), timeout=DEADLINE_S)).sessions)
+
+    async with asyncio.timeout(DEADLINE_S):
+        while await sessions() > 1:  # noqa: ASYNC110  (the array says nothing of it by itself)
+            await asyncio.sleep(0.01)

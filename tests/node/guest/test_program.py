@@ -1,0 +1,293 @@
+"""What runs in a VM: a guest node's saved state in the VM's journal, and a program that lives as its VM does."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import socket
+import sys
+from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from structlog.testing import capture_logs
+
+from model.cluster.definition import ClusterDefinition, NodeDefinition
+from model.cluster.vocabulary import NOBODY, Generation, Incarnation, NodeId, StoreId
+from model.cluster.votes import Configuration, Voter
+from model.formats import canonical_json
+from model.storage.journal import JOURNAL_LBA
+from model.storage.scsi import Nexus, Read, Write
+from node.core.interface.commands import NodeDown
+from node.core.interface.effects import Save, saved_after
+from node.core.interface.messages import Entry
+from node.core.interface.saved_state import SavedState, Snapshot
+from node.guest.host import VmHost
+from node.guest.interface import Placement
+from node.guest.program import BadProgram, Movable, ProgramFile, load, marked
+from node.state.initial_state import Origin, begin
+from node.state.store import CannotSave
+from node.state.vm_disk_store import PAGE, WHOLE_AFTER, SystemDisk
+from tests.node.guest.test_http import FIRST, LUN, A, B, Lab, San, get, lab
+
+FOUNDED = SavedState(
+    StoreId(1 << 62),
+    Incarnation(0),
+    1,
+    NOBODY,
+    Snapshot(1, 1, Configuration((Voter(NodeId(1), StoreId(11)),), True), os.urandom(6000)),
+    (),
+)
+SERVES = """
+import os, subprocess, sys, time
+child = subprocess.Popen(["sleep", "600"], start_new_session=True)
+print(os.environ["HVC_VM"], os.environ["HVC_GENERATION"], os.environ["HVC_DISK"], child.pid, flush=True)
+line = '{"ready": true, "ports": {"shop": 4711}, "details": {"child": "%d"}}' % child.pid
+os.write(int(os.environ["HVC_READY_FD"]), line.encode() + b"\\n")
+time.sleep(600)
+"""
+
+
+def runs(pid: str) -> bool:
+    """Whether a process can do anything. Who is killed has no memory any more some time before it is gone."""
+    try:
+        return Path(f"/proc/{pid}/environ").read_bytes() != b""
+    except OSError:
+        return False
+
+
+def entry(index: int) -> Entry:
+    return Entry(index, 1, NodeDown(NodeId(2), Incarnation(index), "no heartbeat"))
+
+
+async def test_what_a_guest_node_saved_is_found_wherever_its_vm_boots_next(tmp_path: Path) -> None:
+    """Guest nodes: the saved state lies on the VM's disk, all of it that was acknowledged, and nothing is made up."""
+    san = San(blocks=16_384)
+    async with lab(san) as one, lab(san, "b", 2) as two:
+        one.host.start("G1", FIRST, LUN, 0, (A, B))
+        disk = SystemDisk(await one.online("G1"), tmp_path / "seen")
+        assert not await asyncio.to_thread(disk.exists)
+        await asyncio.to_thread(disk.create, FOUNDED)
+        expected = FOUNDED
+        for number in range(2, 40):
+            save = Save(vote=(number, NodeId(1)), append=(entry(number),))
+            await asyncio.to_thread(disk.save, [save])
+            expected = saved_after(expected, save)
+            if number == 20:
+                for line in disk.lines:
+                    line.sock.shutdown(socket.SHUT_RDWR)  # as the service does with one that was idle
+        san.take_over("b")
+        with pytest.raises(CannotSave):
+            await asyncio.to_thread(disk.save, [Save(vote=(99, NodeId(2)))])
+        disk.close()
+        two.host.start("G1", Generation(2), LUN, 0, (A, B))
+        again = SystemDisk(await two.online("G1", Generation(2)), tmp_path / "seen")
+        assert await asyncio.to_thread(again.exists)
+        assert await asyncio.to_thread(again.load) == expected
+        again.close()
+
+
+async def test_a_long_life_is_read_from_its_newest_whole_state(tmp_path: Path) -> None:
+    """Guest nodes: a start reads a bounded part of the journal, however much was ever saved."""
+    san = San(blocks=16_384)
+    async with lab(san) as node:
+        node.host.start("G1", FIRST, LUN, 0, (A, B))
+        disk = SystemDisk(await node.online("G1"), tmp_path / "seen")
+        await asyncio.to_thread(disk.create, FOUNDED)
+
+        snapshot, last = FOUNDED.snapshot, WHOLE_AFTER // 10
+        assert snapshot is not None
+
+        def many() -> None:
+            for number in range(2, last + 1):
+                disk.save([Save(vote=(number, NodeId(1)), snapshot=replace(snapshot, database=os.urandom(6000)))])
+            disk.save([Save(snapshot=snapshot)])
+
+        await asyncio.to_thread(many)
+        before = san.commands
+        again = SystemDisk(await node.online("G1"), tmp_path / "seen")
+        state = await asyncio.to_thread(again.load)
+        assert (state.term, state.snapshot) == (last, snapshot)
+        assert san.commands - before < 2 * WHOLE_AFTER // PAGE + 5
+        for each in (disk, again):
+            each.close()
+
+
+async def test_a_guest_node_says_in_time_that_its_disk_fills_up(tmp_path: Path) -> None:
+    """Guest nodes: nothing leaves a journal; whoever runs the node hears of it once, and then what mends a full one."""
+    async with lab(San(blocks=JOURNAL_LBA + 1 + 200)) as node:
+        node.host.start("G1", FIRST, LUN, 0, (A, B))
+        disk = SystemDisk(await node.online("G1"), tmp_path / "seen")
+        await asyncio.to_thread(disk.create, FOUNDED)
+
+        def fill() -> None:
+            for number in range(200):
+                disk.save([Save(vote=(number, NodeId(1)))])
+
+        with capture_logs() as said, pytest.raises(CannotSave, match=r"journal is full.*joins again"):
+            await asyncio.to_thread(fill)
+        assert [(line["event"], line["records"]) for line in said] == [("the VM's disk is nearly full", 161)]
+        disk.close()
+
+
+async def test_a_guest_node_whose_disk_was_put_back_joins_empty(tmp_path: Path) -> None:
+    """Restored VMs: a voter that forgot its promises never votes on; it joins as after a wiped disk."""
+    definition = ClusterDefinition("GUESTS", "g", (NodeDefinition(NodeId(1), "G1"), NodeDefinition(NodeId(2), "G2")))
+
+    async def started(url: str, *, empty: bool = False) -> tuple[Origin, SavedState]:
+        where = (tmp_path / "data", tmp_path / "genesis" / "G1", definition, NodeId(1))
+        found = await asyncio.to_thread(begin, *where, empty, url)
+        await asyncio.to_thread(found.store.save, [Save(vote=(found.state.term + 1, NodeId(2)))])
+        found.store.close()
+        return found.origin, found.state
+
+    san = San(luns=2)
+    async with lab(san) as node:
+        node.host.start("G1", FIRST, LUN, 0, (A, B))
+        url = await node.online("G1")
+        assert (await started(url))[0] is Origin.FOUNDED
+        checkpoint = san.bench.ask(Nexus("a", A), Read(0, 1024), LUN).payload
+        assert isinstance(checkpoint, bytes)
+        assert (await started(url))[0] is Origin.KEPT
+        node.host.stop("G1", FIRST, polite=False, reason="to be restored")
+        assert san.bench.ask(Nexus("a", A), Write(0, checkpoint, fua=True), LUN).status.name == "GOOD"
+        node.host.start("G1", Generation(2), LUN, 0, (A, B))
+        url = await node.online("G1", Generation(2))
+        origin, state = await started(url)
+        assert (origin, state.snapshot, state.term) == (Origin.PUT_BACK, None, 0)
+        assert (await started(url)) == (Origin.KEPT, replace(state, term=1, voted_for=NodeId(2)))
+        assert (await started(url, empty=True))[1].store != state.store
+
+
+@contextlib.asynccontextmanager
+async def with_program(program: ProgramFile, lend: Callable[..., str] = lambda *_: "") -> AsyncIterator[Lab]:
+    """A node that runs this program in its VM G1."""
+    made: Lab
+
+    def started(group: str, generation: Generation, address: str) -> None:
+        made.started[(group, generation)] = address
+        made.changed.set()
+
+    def stopped(group: str, generation: Generation, cause: str, reason: str) -> None:
+        made.stopped.append((group, generation, cause, reason))
+        made.changed.set()
+
+    san = San()
+    placement = Placement(NodeId(1), "HyperV-1")
+    host = VmHost(placement, san.submit_of("a"), started, stopped, 60_000_000, programs={"G1": program}, lend=lend)
+    made = Lab(san, host)
+    try:
+        yield made
+    finally:
+        await host.close()
+
+
+async def test_a_program_lives_as_long_as_its_vm(tmp_path: Path) -> None:
+    """Programs in VMs: told their disk, announced at their own port, and gone with all they started when the VM is."""
+    log = tmp_path / "log"
+    async with with_program(ProgramFile("process", (sys.executable, "-c", SERVES), str(log))) as node:
+        node.host.start("G1", FIRST, LUN, 0, (A, B))
+        assert await node.online("G1") == "http://127.0.0.1:4711"
+        vm, generation, disk, child = log.read_text().split()
+        assert (vm, generation) == ("G1", "1")
+        assert (await get(f"{disk}/"))[0] == 200
+        assert runs(child)
+        assert node.host.break_vm("G1", "crash")
+        assert [stop[2] for stop in node.stopped] == ["crashed"]
+        assert not runs(child)
+
+
+async def generation_of(disk: str) -> object:
+    """Of the life of the VM whose journal answers there."""
+    _, about = await get(f"{disk}/")
+    assert isinstance(about, dict)
+    return about["generation"]
+
+
+async def test_a_program_goes_along_in_a_live_migration(tmp_path: Path) -> None:
+    """Live migration: the process goes on under the next host, at its port and with its disk; it ends with that one."""
+    log = tmp_path / "log"
+    file = ProgramFile("process", (sys.executable, "-c", SERVES), str(log))
+    san = San()
+    async with lab(san) as one, lab(san, "b", 2) as two:
+        one.host.start("G1", FIRST, LUN, 0, (A, B))
+        ports: asyncio.Queue[int] = asyncio.Queue()
+        ends: asyncio.Queue[str] = asyncio.Queue()
+        first = Movable(file, "G1", FIRST, ports.put_nowait, ends.put_nowait)
+        second = Movable(file, "G1", Generation(2), ports.put_nowait, ends.put_nowait)
+        async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+            tasks.create_task(first.run(await one.online("G1"), ""))
+            assert await ports.get() == 4711
+            disk, child = log.read_text().split()[2:]
+            assert await generation_of(disk) == 1
+            first.freeze()
+            first.let_go()
+            san.take_over("b")
+            two.host.start("G1", Generation(2), LUN, 0, (A, B))
+            tasks.create_task(second.run(await two.online("G1", Generation(2)), "", before=1))
+            assert await ports.get() == 4711
+            assert await generation_of(disk) == 2
+            assert log.read_text().split()[3:] == [child], "it was not started anew"
+            assert runs(child)
+            second.end()
+        assert not runs(child)
+        assert ends.empty()
+
+
+async def test_a_program_is_started_anew_where_its_old_host_does_not_let_go(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Live migration: a host that was frozen in the middle holds up nobody."""
+    monkeypatch.setattr("node.guest.program.TAKE_S", 0.1)
+    log = tmp_path / "log"
+    file = ProgramFile("process", (sys.executable, "-c", SERVES), str(log))
+    ports: asyncio.Queue[int] = asyncio.Queue()
+    first, second = (Movable(file, "G1", Generation(n), ports.put_nowait, pytest.fail) for n in (1, 2))
+    async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+        tasks.create_task(first.run("http://127.0.0.1:1", ""))
+        assert await ports.get() == 4711
+        tasks.create_task(second.run("http://127.0.0.1:2", "", before=1))
+        assert await ports.get() == 4711
+        assert [said.split()[:2] for said in log.read_text().splitlines()] == [["G1", "1"], ["G1", "2"]]
+        first.end()
+        second.end()
+
+
+async def test_a_vm_whose_disk_cannot_be_lent_is_off() -> None:
+    """Programs in VMs: a host without a file to spare says so, and the VM is brought online elsewhere."""
+
+    def lend(*_: object) -> str:
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    async with with_program(ProgramFile("process", ("sleep", "600"), ""), lend) as node:
+        node.host.start("G1", FIRST, LUN, 0, (A, B), True)
+        await node.until(lambda: bool(node.stopped))
+        assert node.stopped[0][2] == "crashed"
+        assert "Too many open files" in node.stopped[0][3]
+
+
+async def test_a_program_that_ends_is_a_crashed_vm() -> None:
+    """Programs in VMs: a program that dies is a crash of the VM, with the reason, before and after it is ready."""
+    async with with_program(ProgramFile("process", (sys.executable, "-c", "raise SystemExit(7)"), "")) as node:
+        node.host.start("G1", FIRST, LUN, 0, (A, B))
+        await node.until(lambda: bool(node.stopped))
+        _, _, cause, reason = node.stopped[0]
+        assert (cause, "status 7" in reason, node.started) == ("crashed", True, {})
+
+
+def test_a_file_that_describes_no_program_is_refused(tmp_path: Path) -> None:
+    """Programs in VMs: a node does not start with a program that it could never run."""
+    file = tmp_path / "program.json"
+    for program, complaint in (
+        (ProgramFile("vmware", ("x",), ""), "no driver"),
+        (ProgramFile("process", (), ""), "needs a command"),
+    ):
+        file.write_bytes(canonical_json.dump(program))
+        with pytest.raises(BadProgram, match=complaint):
+            load(file)
+    with pytest.raises(BadProgram, match="cannot be read"):
+        load(tmp_path / "none.json")
+    assert marked("nobody carries this") == []

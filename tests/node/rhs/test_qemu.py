@@ -1,0 +1,207 @@
+"""Guests of QEMU's on a disk that their node lends them: they go on where they were, and only one writes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shutil
+import sys
+from collections.abc import AsyncIterator, Callable, Iterator
+from pathlib import Path
+from signal import SIGCONT, SIGSTOP
+from subprocess import PIPE
+
+import pytest
+import pytest_asyncio
+import structlog
+
+from hvcluster.v1 import san_pb2
+from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId
+from model.storage.journal import JOURNAL_LBA
+from model.storage.scsi import Read
+from node.array.disk_export import DiskRelay
+from node.guest.host import VmHost
+from node.guest.interface import Placement
+from node.guest.program import ProgramFile
+from node.rhs.services.virtual_machine import CannotStart, Hardware, QemuProcess, VirtualMachine
+from node.rhs.types import CannotRun
+from orchestrator.driver.state import start_time
+from tests.node.array.test_disk_export import NEW, OLD, Owner, blank, in_thread
+from tests.node.array.test_disk_export import owner as _owner
+from tests.node.array.test_disk_export import san as _san
+from tests.node.guest.test_http import Lab, San, get
+from tests.node.rhs.boot_image import COUNTER_BLOCK, boot_image
+from tests.san.san_process import DEADLINE_S, LUN, PATH, TARGET, Host, SanProcess
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+owner, san = _owner, _san
+
+
+async def until(true: Callable[[], bool]) -> None:
+    """Wait for what another process does."""
+    async with asyncio.timeout(DEADLINE_S):
+        while not true():  # noqa: ASYNC110  (a file is asked)
+            await asyncio.sleep(0.01)
+
+
+class Guests:
+    """The same machine on one host after the other; each generation says what it counts in a file."""
+
+    def __init__(self, folder: Path) -> None:
+        self.image = folder / "boot.raw"
+        self.image.write_bytes(boot_image(JOURNAL_LBA, counts_on=True))
+        self.said = folder / "serial"
+        self.made: list[VirtualMachine] = []
+
+    async def start(self, disk: str, generation: Generation) -> VirtualMachine:
+        """Bring it online."""
+        properties = {
+            "disk": disk, "image": str(self.image), "memory_mb": "16", "serial_file": str(self.said),
+            "generation": str(generation),
+        }  # fmt: skip
+        machine = VirtualMachine(properties)
+        self.made.append(machine)
+        await in_thread(machine.online)
+        return machine
+
+    def counts(self, generation: Generation) -> list[int]:
+        """Every number that was said, after it had been written, in that generation."""
+        said = Path(f"{self.said}.{generation}")
+        return [int(line.split()[1]) for line in said.read_text().split("\n")[:-1]] if said.exists() else []
+
+
+@pytest.fixture
+def guests(tmp_path: Path) -> Iterator[Guests]:
+    """None of them is left."""
+    if shutil.which("qemu-system-x86_64") is None:
+        pytest.skip("qemu-system-x86_64 is not installed (packages qemu-system-x86, qemu-block-extra)")
+    made = Guests(tmp_path)
+    yield made
+    for machine in made.made:
+        machine.terminate()
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def successor(owner: Owner) -> AsyncIterator[DiskRelay]:
+    """The relay of HyperV-2."""
+    made = DiskRelay(NEW.node, owner.two.initiator, TARGET, structlog.get_logger())
+    yield made
+    made.end()
+
+
+async def counter(owner: Owner) -> int:
+    """What stands on the disk."""
+    data = (await owner.two.ask(Read(COUNTER_BLOCK, 1))).payload
+    assert isinstance(data, bytes)
+    assert len(data) == BLOCK_BYTES
+    return int.from_bytes(data[:4], "little")
+
+
+async def test_a_guest_whose_host_was_frozen_counts_on_elsewhere_and_the_frozen_one_writes_no_more(
+    owner: Owner, successor: DiskRelay, guests: Guests, san: SanProcess
+) -> None:
+    """Issue 5: it boots from the same LUN, its counter goes on where the last acknowledged write left it."""
+    await blank(owner)
+    first = await guests.start(owner.address, OLD.generation)
+    await until(lambda: len(guests.counts(OLD.generation)) > 5)
+    os.kill(first.pid, SIGSTOP)
+    before = guests.counts(OLD.generation)[-1]
+    await owner.take(owner.two, NEW, victim=OLD)
+    left = await counter(owner)
+    assert left in (before, before + 1), "written, and perhaps not said yet"
+
+    second = await guests.start(successor.lend("D1", NEW.generation, LUN), NEW.generation)
+    await until(lambda: len(guests.counts(NEW.generation)) > 5)
+    assert guests.counts(NEW.generation)[:5] == list(range(left + 1, left + 6))
+
+    rows = len(await san.journal())
+    os.kill(first.pid, SIGCONT)
+    await until(lambda: not alive(first))
+    refused = [row for row in (await san.journal())[rows:] if row.status == san_pb2.SCSI_STATUS_RESERVATION_CONFLICT]
+    assert refused
+    assert guests.counts(OLD.generation)[-1] <= left
+    assert alive(second)
+
+
+@contextlib.asynccontextmanager
+async def vm_host(node: NodeId, host: Host, relay: DiskRelay, program: ProgramFile) -> AsyncIterator[Lab]:
+    """A node that runs D1 with that program."""
+    made: Lab
+
+    def started(group: str, generation: Generation, address: str) -> None:
+        made.started[(group, generation)] = address
+        made.changed.set()
+
+    def stopped(group: str, generation: Generation, cause: str, reason: str) -> None:
+        made.stopped.append((group, generation, cause, reason))
+        made.changed.set()
+
+    vms = VmHost(
+        Placement(node, f"HyperV-{node}"), host.initiator.submit, started, stopped, 60_000_000,
+        programs={"D1": program}, lend=relay.lend,
+    )  # fmt: skip
+    made = Lab(San(), vms)
+    try:
+        yield made
+    finally:
+        await vms.close()
+
+
+async def test_a_vm_may_be_a_guest_of_qemus_and_is_one_wherever_it_runs(
+    owner: Owner, successor: DiskRelay, guests: Guests, tmp_path: Path
+) -> None:
+    """Issue 6: driver = "qemu", behind the same interface as every VM: started, announced, crashed, fenced."""
+    await blank(owner)
+    arguments = ("--image", str(guests.image), "--memory-mb", "16", "--serial-file", str(guests.said))
+    program = ProgramFile("qemu", arguments, str(tmp_path / "log"))
+    async with (
+        vm_host(OLD.node, owner.one, owner.relay, program) as one,
+        vm_host(NEW.node, owner.two, successor, program) as two,
+    ):
+        one.host.start("D1", OLD.generation, LUN, 0, (PATH,), True)
+        assert (await get(f"{await one.online('D1', OLD.generation)}/"))[0] == 200
+        await until(lambda: len(guests.counts(OLD.generation)) > 5)
+        await owner.take(owner.two, NEW, victim=OLD)
+        await one.until(lambda: bool(one.stopped))
+        assert one.stopped[0][2] == "crashed"
+        assert "the guest has stopped: io-error" in (tmp_path / "log").read_text()
+        left = await counter(owner)
+        assert guests.counts(OLD.generation)[-1] == left
+
+        two.host.start("D1", NEW.generation, LUN, 0, (PATH,), False)
+        await two.online("D1", NEW.generation)
+        await until(lambda: len(guests.counts(NEW.generation)) > 5)
+        assert guests.counts(NEW.generation)[:5] == list(range(left + 1, left + 6))
+
+
+async def test_a_guest_ends_with_the_process_that_started_it(guests: Guests) -> None:
+    """Nothing of a host that was killed runs on, and reads or writes a disk that has another owner."""
+    code = (
+        "import sys; from node.rhs.services.virtual_machine import Hardware, QemuProcess;"
+        f"print(QemuProcess('guest', Hardware({str(guests.image)!r}, 16)).pid, flush=True); sys.stdin.read()"
+    )
+    process = await asyncio.create_subprocess_exec(sys.executable, "-c", code, stdin=PIPE, stdout=PIPE)
+    assert process.stdout is not None
+    try:
+        async with asyncio.timeout(DEADLINE_S):
+            pid = int(await process.stdout.readline())
+        assert start_time(pid)
+    finally:
+        process.kill()
+        await process.wait()
+    await until(lambda: not start_time(pid))
+
+
+async def test_a_guest_that_does_not_start_says_why(guests: Guests) -> None:
+    """What QEMU complains about is the reason of a failure."""
+    with pytest.raises(CannotStart, match="No such file"):
+        await in_thread(lambda: QemuProcess("guest", Hardware(f"{guests.image}.none", 16)))
+
+
+def alive(machine: VirtualMachine) -> bool:
+    """What its monitor finds."""
+    try:
+        return machine.is_alive()
+    except CannotRun:
+        return False

@@ -1,0 +1,218 @@
+"""Services of roles on a disk of their node's, each under a client that remembers what it was promised."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from functools import partial
+from signal import SIGCONT, SIGSTOP
+from urllib.parse import urlsplit
+
+import pytest
+import structlog
+from aiohttp import ClientSession, web
+from aiohttp.test_utils import TestServer
+
+from model.cluster.resources import SERVICES
+from node.array.disk_export import DiskRelay
+from node.rhs.hosting import TYPES
+from node.rhs.lun import PATIENCE_S, DiskGone, Lun
+from node.rhs.services.print_spooler import Group, Message, Tag, read, some, written
+from node.rhs.services.service import Service
+from node.rhs.types import CannotRun, Resource
+from orchestrator.clients.role_probe import OfPrintSpooler, RoleProbe
+from runtime.process import ports
+from tests.node.array.test_disk_export import BLOCK, NEW, OLD, Owner, blank, in_thread
+from tests.node.array.test_disk_export import owner as _owner
+from tests.node.array.test_disk_export import san as _san
+from tests.san.san_process import DEADLINE_S, LUN, TARGET, SanProcess
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+owner, san = _owner, _san
+
+
+def injected(service: Resource) -> str:
+    """Why it does not look alive; empty while it does."""
+    try:
+        return "" if service.looks_alive() else "it does not say"
+    except CannotRun as error:
+        return str(error)
+
+
+async def test_a_service_whose_disk_stands_still_is_ended_at_once(owner: Owner, san: SanProcess) -> None:
+    """TERMINATE waits for no array; what was under way is not acknowledged."""
+    await blank(owner)
+    service = TYPES["Database"]({"disk": owner.address})
+    assert isinstance(service, Service)
+    await in_thread(service.online)
+    async with RoleProbe("Shop", "Database", service.serves, 0.0) as probe:
+        assert await probe.until_acknowledged(1, DEADLINE_S)
+        san.signal(SIGSTOP)
+        try:
+            async with asyncio.timeout(PATIENCE_S / 2):
+                await asyncio.to_thread(service.terminate)
+            assert not service.serves
+        finally:
+            san.signal(SIGCONT)
+
+
+async def test_a_service_that_is_ended_while_it_logs_in_anew_writes_no_more(owner: Owner) -> None:
+    """TERMINATE: its successor on this node has the same key, so the array does not tell them apart."""
+    there = urlsplit(owner.address)
+    lines: asyncio.Queue[asyncio.StreamWriter] = asyncio.Queue()
+    opened = asyncio.Event()
+    opened.set()
+
+    async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.suppress(OSError):
+            while data := await reader.read(1 << 16):
+                writer.write(data)
+        writer.close()
+
+    async def gate(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        lines.put_nowait(writer)
+        await opened.wait()
+        answers, far = await asyncio.open_connection(there.hostname, there.port)
+        await asyncio.gather(pump(reader, far), pump(answers, writer))
+
+    async with await asyncio.start_server(gate, ports.LOOPBACK, 0) as server, asyncio.timeout(DEADLINE_S):
+        port = server.sockets[0].getsockname()[1]
+        lun = await in_thread(lambda: Lun(f"iscsi://{ports.LOOPBACK}:{port}{there.path}"))
+        opened.clear()
+        (await lines.get()).close()
+        before = len(await owner.san.journal())
+        writing = asyncio.create_task(asyncio.to_thread(lun.write, 3, BLOCK))
+        await lines.get()
+        await in_thread(lun.close)
+        opened.set()
+        with pytest.raises(DiskGone):
+            await writing
+        assert "WRITE" not in [row.command for row in (await owner.san.journal())[before:]]
+
+
+@pytest.mark.parametrize("kind", SERVICES)
+async def test_what_a_service_acknowledged_is_there_under_its_next_owner(owner: Owner, kind: str) -> None:
+    """Issue 6: small but real services with their data on the shared LUN, each with a client probe.
+
+    The old owner is not told that it has lost the disk: what it still answers, it does not promise.
+    """
+    await blank(owner)
+    successor = DiskRelay(NEW.node, owner.two.initiator, TARGET, structlog.get_logger())
+    port = str(ports.free(1)[0])
+    services = [TYPES[kind]({"disk": owner.address, "port": port})]
+    try:
+        first = services[0]
+        assert isinstance(first, Service)
+        await in_thread(first.online)
+        assert await in_thread(first.is_alive)
+        async with RoleProbe("Shop", kind, first.serves, 0.0) as probe:
+            assert await probe.until_acknowledged(20, DEADLINE_S)
+            await owner.take(owner.two, NEW, victim=OLD)
+            async with asyncio.timeout(DEADLINE_S):
+                while (said := await in_thread(partial(injected, first))) == "":
+                    pass
+            assert said == "the disk has another owner: a write was refused"
+            promised = probe.seen.answers
+            await in_thread(first.terminate)
+
+            second = TYPES[kind]({"disk": successor.lend("Shop", NEW.generation, LUN), "port": port})
+            services.append(second)
+            await in_thread(second.online)
+            assert await probe.until_acknowledged(20, DEADLINE_S)
+            await probe.pause()
+            verdict = await probe.verify()
+            assert verdict.problems == ()
+            assert verdict.acknowledged >= promised + 20
+            await in_thread(second.offline)
+    finally:
+        for service in services:
+            await in_thread(service.terminate)
+        successor.end()
+
+
+async def test_a_job_that_is_printed_while_the_queue_is_read_is_there() -> None:
+    """Print Spooler: between the two answers of which a queue consists, the printer goes on."""
+    job = {"job-id": some(Tag.INTEGER, 7), "job-name": some(Tag.NAME, "word")}
+    printed = False
+
+    async def answer(request: web.Request) -> web.Response:
+        nonlocal printed
+        wants_printed = read(await request.read()).text("which-jobs") == "completed"
+        groups = [(Group.JOB, job)] if wants_printed == printed else []
+        printed = True
+        return web.Response(body=written(Message(0x0101, 0, 1, ((Group.OPERATION, {}), *groups))))
+
+    app = web.Application()
+    app.router.add_post("/", answer)
+    async with TestServer(app) as server, ClientSession() as session:
+        assert await OfPrintSpooler().read(session, str(server.make_url("/"))) == ["word"]
+
+
+async def asked(session: ClientSession, verb: str, url: str, data: bytes = b"", **headers: str) -> tuple[int, bytes]:
+    """Status and body of an answer."""
+    async with session.request(verb, url, data=data, headers=headers) as response:
+        return response.status, await response.read()
+
+
+async def test_files_and_folders_are_moved_copied_and_deleted_as_a_whole(owner: Owner) -> None:
+    """File Server: what a file manager does over WebDAV."""
+    await blank(owner)
+    service = TYPES["File Server"]({"disk": owner.address})
+    assert isinstance(service, Service)
+    try:
+        await in_thread(service.online)
+        url = f"http://{service.serves}"
+        async with ClientSession() as session:
+            assert (await asked(session, "PUT", f"{url}/a/one", b"1"))[0] == 409, "there is no such folder"
+            for folder in ("a", "a/b", "other"):
+                assert (await asked(session, "MKCOL", f"{url}/{folder}"))[0] == 201
+            for file in ("a/one", "a/b/two", "ab"):
+                assert (await asked(session, "PUT", f"{url}/{file}", file.encode()))[0] == 201
+            assert (await asked(session, "MOVE", f"{url}/a", Destination=f"{url}/other/c"))[0] in (201, 204)
+            assert await asked(session, "GET", f"{url}/other/c/b/two") == (200, b"a/b/two")
+            assert (await asked(session, "GET", f"{url}/a/one"))[0] == 404
+            assert await asked(session, "GET", f"{url}/ab") == (200, b"ab"), "it only begins with the same letter"
+            assert (await asked(session, "COPY", f"{url}/other/c", Destination=f"{url}/d"))[0] in (201, 204)
+            assert (await asked(session, "DELETE", f"{url}/other"))[0] == 204
+            assert await asked(session, "GET", f"{url}/d/b/two") == (200, b"a/b/two")
+            assert (await asked(session, "GET", f"{url}/other/c/one"))[0] == 404
+
+            reader, writer = await asyncio.open_connection(*service.serves.split(":"))
+            writer.write(b"PUT /ab HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\nthe first of it")
+            writer.write_eof()
+            assert b" 400 " in await reader.readline()
+            writer.close()
+            assert await asked(session, "GET", f"{url}/ab") == (200, b"ab"), "half a file replaces no whole one"
+    finally:
+        await in_thread(service.terminate)
+
+
+async def test_a_request_to_a_database_is_one_transaction_and_nothing_beyond(owner: Owner) -> None:
+    """Database: what is acknowledged is committed, whatever a client writes into a statement."""
+    await blank(owner)
+    service = TYPES["Database"]({"disk": owner.address})
+    assert isinstance(service, Service)
+    try:
+        await in_thread(service.online)
+        url = f"http://{service.serves}/"
+
+        async with ClientSession() as session:
+
+            async def sql(text: str) -> int:
+                return (await asked(session, "POST", url, json.dumps({"sql": text}).encode()))[0]
+
+            assert await sql("create table t (n integer primary key)") == 200
+            for beyond in ("begin", "commit", "pragma synchronous=off", "attach 'x' as y", "savepoint s", "nonsense"):
+                assert await sql(beyond) == 400
+            assert await sql("insert into t values (1); insert into t values (1)") == 400
+            for wrong in (
+                {"sql": "select ?"}, {"sql": "select 1", "values": [1]}, {"sql": "select ?", "values": [1 << 70]},
+                {"sql": "select zeroblob(2000000000)"},
+            ):  # fmt: skip
+                assert (await asked(session, "POST", url, json.dumps(wrong).encode()))[0] == 400
+            assert await asked(session, "POST", url, b'{"sql": "select count(*) from t"}') == (
+                200, b'{"rows": [[0]], "changes": 0}\n',
+            )  # fmt: skip
+    finally:
+        await in_thread(service.terminate)

@@ -1,0 +1,140 @@
+"""A VM as one file: written from a lab, put back there, and on hardware that has never seen it."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import termios
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId
+from model.storage.journal import JOURNAL_LBA, Kind, encode, genesis
+from orchestrator.disks import vhd_file
+from orchestrator.driver.state import marked
+from orchestrator.errors import Exit
+from tests.orchestrator.cli.test_cli import Hvc
+from tests.orchestrator.test_lab_end_to_end import Lab
+
+FAILED_WITHIN_S = 60
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+    """A lab of two nodes; every test leaves it healthy."""
+    made = Lab(Hvc(tmp_path_factory.mktemp("lab")), "ONE")
+    file = made.hvc.folder / "ONE.toml"
+    file.write_text(file.read_text().replace('[[node]]\nname = "HyperV-3"\n', ""))
+    try:
+        made.up()
+        yield made
+    finally:
+        made.run("down", "--purge")
+    assert marked(made.folder) == []
+
+
+def test_a_vm_whose_disk_is_broken_is_recovered_from_one_file(lab: Lab, tmp_path: Path) -> None:
+    """Issue 6: no host mends a corrupted operating system, and its checkpoint does: what was acknowledged before it is
+    there again, what came later is gone.
+    """
+    file = tmp_path / "D1.vhd"
+    lab.probe()
+    kept = json.loads(lab.ok("checkpoint", "vm", "d1", str(file), "--json"))
+    assert (kept["vm"], kept["file"], kept["bytes"]) == ("D1", str(file), file.stat().st_size)
+    assert kept["downtime_ms"] > 0
+    assert vhd_file.problems(file) == []
+    lab.probe()
+
+    lab.ok("break", "vm", "D1", "--os-corruption")
+    end = time.monotonic() + FAILED_WITHIN_S
+    while "1254" not in lab.ok("get", "events", "--id", "1254"):
+        assert time.monotonic() < end
+    assert lab.d1()["state"] == "FAILED"
+    assert "in one file" in lab.ok("checkpoint", "vm", "D1", str(tmp_path / "broken.vhd"))
+    assert lab.d1()["state"] == "OFFLINE", "nobody asked for another start"
+    refused = lab.run("online", "D1")
+    assert (refused.returncode, "no longer boots" in refused.stderr) == (Exit.REFUSED, True), refused.stderr
+    same = lab.run("restore", "vm", "D1", str(tmp_path / "broken.vhd"))
+    assert (same.returncode, "no longer boots" in same.stderr) == (Exit.REFUSED, True), same.stderr
+    back = json.loads(lab.ok("restore", "vm", "D1", str(file), "--json"))
+    assert back["records_after"] == kept["records_before"] + 1, "its saved state is a record as well"
+    lab.probe(0.2)
+
+
+def test_a_disk_of_another_cluster_begins_anew(lab: Lab, tmp_path: Path) -> None:
+    """Hardware does not matter, nor how often the VM has lived elsewhere. Junk is refused while the VM runs on, and so
+    is the disk of a VM that nobody here knows.
+    """
+    file, junk, other = tmp_path / "D1.vhd", tmp_path / "junk.vhd", tmp_path / "other.vhd"
+    elsewhere = Generation(1 << 24), NodeId(40)
+    booted, tail = encode(genesis("D1"), Kind.BOOT, *elsewhere)
+    written, _ = encode(tail, Kind.DATA, *elsewhere, b"kept")
+    foreign, _ = encode(genesis("D9"), Kind.BOOT, *elsewhere)
+    disks = ((file, booted + written), (junk, b"no journal".ljust(BLOCK_BYTES) * 1024), (other, foreign))
+    for each, journal in disks:
+        vhd_file.create(each, 8 << 20)
+        with each.open("r+b") as disk:
+            disk.seek(JOURNAL_LBA * BLOCK_BYTES)
+            disk.write(journal)
+    before = lab.d1()
+    for each in (junk, other):
+        refused = lab.run("restore", "vm", "D1", str(each))
+        assert (refused.returncode, "does not start from" in refused.stderr) == (Exit.REFUSED, True), refused.stderr
+    assert lab.d1() == before or lab.fell_silent(before)
+    assert json.loads(lab.ok("restore", "vm", "D1", str(file), "--json"))["records_after"] == 2
+    assert lab.healthy()["generation"] < elsewhere[0]
+    lab.probe(0.2)
+
+
+def test_what_cannot_be_done_costs_the_vm_nothing(lab: Lab, tmp_path: Path) -> None:
+    """Bad input is refused while the VM runs on; whoever interrupts a checkpoint finds it online, and no file."""
+    file, large, damaged = tmp_path / "D1.vhd", tmp_path / "large.vhd", tmp_path / "damaged.vhd"
+    vhd_file.create(large, 18 << 20)
+    damaged.write_bytes(large.read_bytes()[:-2])
+    before = lab.d1()
+    for status, words, arguments in (
+        (Exit.REFUSED, "is there already", ("checkpoint", "vm", "D1", str(large))),
+        (Exit.REFUSED, "cannot be written", ("checkpoint", "vm", "D1", str(tmp_path / "none" / "D1.vhd"))),
+        (Exit.NOT_FOUND, "no VM 'D9'", ("checkpoint", "vm", "D9")),
+        (Exit.REFUSED, "give D1 19 MiB", ("restore", "vm", "D1", str(large))),
+        (Exit.REFUSED, "is no virtual disk", ("restore", "vm", "D1", str(damaged))),
+        (Exit.NOT_FOUND, "there is no file", ("restore", "vm", "D1", str(file))),
+    ):
+        refused = lab.run(*arguments)
+        assert (refused.returncode, words in refused.stderr) == (status, True), refused.stderr
+    assert lab.d1() == before or lab.fell_silent(before)
+
+    program = "from orchestrator.cli import main; main()"
+    line = [sys.executable, "-c", program, "checkpoint", "vm", "D1", str(file), "--lab", lab.name]
+    person, terminal = os.openpty()
+    termios.tcflow(terminal, termios.TCOOFF)  # so that it waits with the first percent until it is interrupted
+    with subprocess.Popen(line, env=lab.hvc.environment, stderr=terminal) as work:
+        end = time.monotonic() + 30
+        while not list(tmp_path.glob("*.part")):  # made right before the VM is taken offline
+            assert time.monotonic() < end
+            time.sleep(0.01)
+        work.send_signal(signal.SIGTERM)
+        termios.tcflow(terminal, termios.TCOON)
+        assert work.wait(60) == 130
+    os.close(terminal)
+    os.close(person)
+    assert lab.d1()["state"] == "ONLINE"
+    assert sorted(tmp_path.glob("*.vhd*")) == [damaged, large]
+    assert "in one file" in lab.ok("checkpoint", "vm", "D1", str(large), "--force")
+    assert vhd_file.problems(large) == []
+
+
+def test_what_does_not_run_cannot_be_broken(lab: Lab) -> None:
+    """The refusal says why, and how to go on."""
+    lab.ok("offline", "D1")
+    refused = lab.run("break", "vm", "D1")
+    lab.ok("online", "D1")
+    assert refused.returncode == Exit.REFUSED
+    assert "D1 is offline" in refused.stderr
+    assert "`hvc online D1" in refused.stderr

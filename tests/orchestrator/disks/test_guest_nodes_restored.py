@@ -1,0 +1,50 @@
+"""Guest nodes are put back to their checkpoints, and their cluster outlives that."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from orchestrator.errors import Exit
+from tests.orchestrator.cli.test_cli import Hvc
+from tests.orchestrator.test_guest_clusters import LAB, NestedLab
+
+
+@pytest.fixture
+def nest(tmp_path: Path) -> Iterator[NestedLab]:
+    """Two guest nodes on two hosts."""
+    hvc = Hvc(tmp_path)
+    (hvc.folder / "lab.toml").write_text(LAB)
+    made = NestedLab(hvc)
+    try:
+        done = hvc("up", "--timeout", "120", timeout=300)
+        assert done.returncode == Exit.OK, done.stderr
+        yield made
+    finally:
+        hvc("down", "--purge", "--lab", "HOSTS")
+
+
+@pytest.mark.timeout(600)  # its VMs boot seven times, for 15 s each
+def test_guest_nodes_are_restored_one_after_the_other(nest: NestedLab) -> None:
+    """Guest clusters: whoever is restored has forgotten what it agreed to. Where nobody else knows it, that is refused,
+    and costs nothing.
+    """
+    nest.healthy()
+    for vm in ("G1", "G2"):
+        nest.ok("HOSTS", "checkpoint", "vm", vm)
+        nest.healthy()
+    written = nest.probe()
+    for vm in ("G1", "G2"):
+        nest.ok("HOSTS", "offline", vm)
+    for command in (("restore", "vm"), ("vhd", "import")):
+        refused = nest.hvc(*command, "G1", "G1.vhd", "--lab", "HOSTS")
+        assert (refused.returncode, "no other node of it runs" in refused.stderr) == (Exit.REFUSED, True)
+    for vm in ("G1", "G2"):
+        nest.ok("HOSTS", "online", vm)
+    nest.healthy()
+    for vm in ("G1", "G2"):
+        nest.ok("HOSTS", "restore", "vm", vm, f"{vm}.vhd")
+    nest.healthy()
+    assert nest.probe()["records"] > written["records"]

@@ -1,0 +1,98 @@
+"""`hvc explain` on the logs that an emulated cluster writes: every story of `scenarios/` has a cause that is known."""
+
+from __future__ import annotations
+
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from model.scenario.faults import Fault, FaultWord
+from model.scenario.read_file import parse
+from orchestrator.explain.cause import Cause, Sure
+from orchestrator.explain.logs.case import read_lines
+from orchestrator.explain.together import incidents
+from orchestrator.observe import logs
+from orchestrator.observe.records import Recorded
+from sim.scenario.run import run
+
+SCENARIOS = Path(__file__).parents[3] / "scenarios"
+BEGAN_US: Final = 1_700_000_000_000_000
+_VM: Final = frozenset({"resource-failed"})
+_STORAGE: Final = frozenset({"storage-lost"})
+_NETWORK: Final = frozenset({"cut-off", "route-lost"})
+_WANTED: Final = frozenset({"moved-on-request"})
+CAUSES: Final[dict[FaultWord, frozenset[str]]] = {
+    **dict.fromkeys((FaultWord.KILL, FaultWord.CRASH, FaultWord.KILL_ALL), frozenset({"node-died", "quarantined"})),
+    FaultWord.FREEZE: frozenset({"stood-still"}),
+    **dict.fromkeys((FaultWord.STOP, FaultWord.SHUTDOWN, FaultWord.EVICT), frozenset({"stopped-on-purpose"})),
+    **dict.fromkeys((FaultWord.PARTITION, FaultWord.CUT_PEERS, FaultWord.CUT_BUSES, FaultWord.BUS_KILL), _NETWORK),
+    **dict.fromkeys((FaultWord.SAN_KILL, FaultWord.SAN_CRASH, FaultWord.SAN_POWER_LOSS, FaultWord.CUT_ARRAY), _STORAGE),
+    **dict.fromkeys((FaultWord.WITNESS_KILL, FaultWord.CUT_WITNESS), frozenset({"witness-lost"})),
+    **dict.fromkeys((FaultWord.MOVE, FaultWord.DRAIN, FaultWord.PAUSE), _WANTED),
+    **dict.fromkeys((FaultWord.CRASH_VM, FaultWord.HANG_VM, FaultWord.CRASH_APP, FaultWord.CUT_NETWORK), _VM),
+    **dict.fromkeys((FaultWord.CORRUPT_OS, FaultWord.CORRUPT_APP, FaultWord.INFECT, FaultWord.FILL_DISK), _VM),
+    **dict.fromkeys((FaultWord.FAIL_RESOURCE, FaultWord.CRASH_RESOURCE), _VM),
+    FaultWord.CRASH_MONITOR: frozenset({"monitor-ended"}),
+    FaultWord.HANG_MONITOR: frozenset({"deadlock"}),
+}
+"""What a fault is called when it is found in a log. The others harm nobody by themselves, or mend something."""
+NO_TRACE: Final = frozenset({"flapping-cable", "leader-cannot-call", "witness-disk-out-of-reach"})
+"""Stories whose fault is over before any node notices it, or which nobody needs to notice."""
+
+
+@cache
+def told(name: str) -> tuple[tuple[Fault, ...], tuple[Cause, ...]]:
+    """What was done in a story, and what the logs of its nodes are said to mean."""
+    scenario = parse(name, (SCENARIOS / f"{name}.toml").read_text(encoding="utf-8"))
+    outcome, definition = run(scenario, 1), scenario.definition
+    facts = [
+        Recorded(
+            fact.node,
+            number,
+            BEGAN_US + fact.at,
+            fact.at,
+            fact.kind.name,
+            fact.reason,
+            fact.line(),
+            fact.kind.event_id,
+            7,
+            {key: str(known) for key, known in fact.about},
+        )
+        for number, fact in enumerate(outcome.facts)
+    ]
+    written = {node.name: [*logs.of_node(facts, definition, node.id)] for node in definition.nodes}
+    cases = [read_lines(f"{node}_cluster.log", lines) for node, lines in written.items() if lines]
+    causes = tuple(cause for incident in incidents(cases) for cause in incident.causes)
+    return tuple(done.fault for done in outcome.performed if done.fault.word in CAUSES), causes
+
+
+def fits(fault: Fault, cause: Cause) -> bool:
+    """Whether a cause is that fault, on the node that it struck."""
+    named = fault.target.startswith("HyperV-") and bool(cause.lost)
+    return cause.name in CAUSES[fault.word] and (not named or fault.target in cause.lost)
+
+
+def has_a_cause(path: Path) -> bool:
+    """Whether something is done in a story that has a name here. Those of guest clusters have two clusters' logs."""
+    scenario = parse(path.stem, path.read_text(encoding="utf-8"))
+    done = {step.fault.word for step in scenario.steps if step.fault is not None}
+    return scenario.guests is None and bool(done & {*CAUSES})
+
+
+@pytest.mark.parametrize("name", [path.stem for path in sorted(SCENARIOS.glob("*.toml")) if has_a_cause(path)])
+def test_the_cause_is_what_was_done(name: str) -> None:
+    """The most likely cause is a fault of the story, on the node that it struck; what is said to be sure is right."""
+    faults, causes = told(name)
+    assert bool(causes) == (name not in NO_TRACE)
+    assert not causes or any(fits(fault, causes[0]) for fault in faults)
+    sure = [cause for cause in causes if cause.sure is Sure.CERTAIN]
+    assert all(any(cause.name in CAUSES[fault.word] for fault in faults) for cause in sure)
+
+
+def test_a_frozen_node_is_no_dead_node() -> None:
+    """To the others both fall silent. Only its own log tells."""
+    assert [cause.name for cause in told("node-frozen")[1]] == ["stood-still"]
+    assert [cause.name for cause in told("node-killed")[1]] == ["node-died"]
+    assert {cause.name for cause in told("minority-cut-off")[1]} == {"cut-off"}

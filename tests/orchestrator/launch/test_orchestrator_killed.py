@@ -1,0 +1,56 @@
+"""Whatever started a lab may die: it takes no part in anything."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from orchestrator.driver.state import LabDir, marked
+from orchestrator.launch import launcher
+from tests.orchestrator.cli.test_cli import Hvc
+from tests.orchestrator.test_lab_end_to_end import Lab
+
+STARTED_S = 30.0
+PROCESSES = 7
+
+
+def recorded(folder: Path) -> int:
+    """How many processes of the lab run, by its own record."""
+    return len(launcher.alive(LabDir(folder).load())) if folder.is_dir() else 0
+
+
+def test_a_lab_forms_and_fails_over_although_its_orchestrator_was_killed(tmp_path: Path) -> None:
+    """Failure table, orchestrator killed: nothing else happens, and `hvc down` still finds and ends everything."""
+    lab = Lab(Hvc(tmp_path), "ORPHAN")
+    folder = lab.folder
+    program = "from orchestrator.cli import main; main()"
+    starter = subprocess.Popen(
+        [sys.executable, "-c", program, "up", "ORPHAN.toml"],
+        cwd=tmp_path,
+        env=lab.hvc.environment,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+    )
+    try:
+        end = time.monotonic() + STARTED_S
+        # Not before all are started: what an orchestrator had not started yet, nobody starts in its place.
+        while recorded(folder) < PROCESSES and starter.poll() is None and time.monotonic() < end:
+            time.sleep(0.02)
+        starter.send_signal(signal.SIGKILL)
+        starter.wait(10)
+        end = time.monotonic() + STARTED_S
+        while len(marked(folder)) > PROCESSES and time.monotonic() < end:  # what forked them ends by itself
+            time.sleep(0.02)
+        assert len(marked(folder)) == PROCESSES, "every process of the lab runs on"
+        owner = lab.healthy()["owner"]  # the cluster forms without it
+        lab.ok("kill", owner)
+        lab.until(lambda d1: d1["owner"] != owner and d1["state"] == "ONLINE")
+        lab.probe()
+    finally:
+        starter.kill()
+        starter.wait()
+        lab.run("down", "--purge")
+    assert marked(folder) == []

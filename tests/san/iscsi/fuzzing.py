@@ -1,0 +1,330 @@
+"""Turns a fuzzer's bytes into PDUs on one iSCSI connection or into CDBs on one unit, and checks the array's answers.
+
+The bytes alone decide what happens, so that whatever is found can be replayed. They choose what is said, not how it is
+spelled: lengths, tags and digests are right unless the bytes want them wrong.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import struct
+from collections import Counter
+from typing import Final
+
+from model.cluster.vocabulary import LunId
+from runtime.iscsi import keys
+from runtime.iscsi.chap import Secrets
+from runtime.iscsi.pdu import Opcode, Pdu, whole
+from san.scsi.device_server import Answer, DeviceServer
+from san.scsi.operations import ALL
+from san.scsi.parameter_data import Identity
+from tests.san.core.array_driver import LUN
+from tests.san.iscsi.initiator import NAME, TARGET, Host, Wire, login_request, status_of
+
+MAX_STEPS: Final = 64
+"""PDUs, or CDBs, in one input."""
+NO_TAG: Final = 0xFFFF_FFFF
+SECRETS: Final = Secrets({"user": "a secret of 16 chars"}, "array", "another of 16 chars")
+STATUSES: Final = {0x00, 0x02, 0x08, 0x18, 0x28}
+AGREED: Final = (
+    ("HeaderDigest", "CRC32C"), ("DataDigest", "CRC32C"), ("InitialR2T", "No"), ("ImmediateData", "No"),
+    ("MaxBurstLength", "1024"), ("FirstBurstLength", "512"), ("MaxRecvDataSegmentLength", "512"),
+    ("SessionType", "Discovery"),
+)  # fmt: skip
+"""What a connection that is logged in already may have agreed on."""
+KEYS: Final = (
+    "InitiatorName=" + NAME, "TargetName=" + TARGET, "TargetName=another", "SessionType=Discovery", "SessionType=Odd",
+    "AuthMethod=CHAP,None", "AuthMethod=None", "CHAP_A=5", "CHAP_A=9", "CHAP_R=0bAAAA", "CHAP_I=1", "CHAP_C=0x0102",
+    "SendTargets=All", "SendTargets=", "SendTargets=" + TARGET, "MaxConnections=9", "DefaultTime2Wait=x",
+    "ErrorRecoveryLevel=0x2", "OFMarker=Yes", "IFMarkInt=1", *("=".join(pair) for pair in AGREED),
+)  # fmt: skip
+LOGIN_FLAGS: Final = (0x87, 0x81, 0x83, 0x80, 0x00, 0x04, 0x40, 0x44)
+"""Flags of a login: stages, changes of stage, and more text to come."""
+
+
+class Script:
+    """Reads choices from the fuzzer's bytes; after their end every choice is zero."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+        self._at = 0
+
+    def __bool__(self) -> bool:
+        return self._at < len(self._data)
+
+    def take(self, size: int) -> bytes:
+        """The next bytes."""
+        part = self._data[self._at : self._at + size]
+        self._at += size
+        return part.ljust(size, b"\0")
+
+    def number(self, size: int = 1) -> int:
+        """The next bytes as a number."""
+        return int.from_bytes(self.take(size), "big")
+
+    def segment(self) -> bytes:
+        """Data of any length up to 64 KiB, from few bytes."""
+        size, pattern = self.number(2), self.take(self.number() & 127) or b"\0"
+        return (pattern * (size // len(pattern) + 1))[:size]
+
+    def cdb(self) -> bytes:
+        """A command that exists with a few bytes changed, or anything at all."""
+        choice = self.number()
+        if choice >= len(ALL):
+            return self.take(16)
+        cdb = bytearray(16)
+        cdb[0], cdb[1] = ALL[choice].opcode, ALL[choice].action or 0
+        for _ in range(self.number() & 7):
+            cdb[self.number() & 15] ^= self.number()
+        return bytes(cdb)
+
+
+class Talk:
+    """One connection, and everything that came back on it."""
+
+    def __init__(self, script: Script) -> None:
+        self._script = script
+        options, agreed = script.number(), script.number()
+        self._wire = Wire(Host(SECRETS if options & 1 else None))
+        self._tag = 0
+        self._ttt = NO_TAG
+        self._asked = (0, 0)
+        self._expected: Counter[int] = Counter()
+        self._owed: Counter[int] = Counter()
+        self._challenge = ("0", "")
+        self._noise = False
+        if options & 3 == 0:
+            self._wire.login(*(pair for bit, pair in enumerate(AGREED) if agreed >> bit & 1))
+        if self._wire.connection.session is not None:
+            self._wire.connection.session.device_server.run(
+                LUN, bytes(16)
+            )  # is answered with the unit attention POWER ON
+
+    def go(self) -> None:
+        """Send everything, and check that the answers make sense and that the array still serves another connection."""
+        says = (self._command, self._command, self._data_out, self._data_out, self._manage, self._request, self._raw)
+        connection, waiting = self._wire.connection, b""
+        for _ in range(MAX_STEPS):
+            if not self._script or connection.closing:
+                break
+            choice = self._script.number()
+            if not connection.login.done and choice <= 0xF0:
+                self._exchange(self._login())
+                continue
+            waiting += says[choice % 7]()
+            if choice & 0x40 and connection.login.done:  # this PDU arrives together with the next
+                continue
+            end = max(0, len(waiting) - (self._script.number() if choice & 0x20 else 0))  # or it arrives in two pieces
+            self._exchange(waiting[:end])
+            waiting = waiting[end:]
+        self._exchange(waiting)
+        other = Wire(self._wire.host)
+        if self._wire.host.secrets("") is None:
+            other.login(isid=b"\x80\0\0\0\0\2")
+            assert status_of(other.command(bytes(6))[0]) in STATUSES
+
+    def _exchange(self, raw: bytes) -> None:
+        """Send some bytes, and take in everything that comes back."""
+        connection, framer = self._wire.connection, self._wire.framer
+        for pdu in self._wire.send(raw):
+            self._hear(pdu)
+        while connection.unread and not connection.closing:
+            before = len(connection.unread)
+            for pdu in self._wire.send(b""):
+                self._hear(pdu)
+            assert len(connection.unread) < before, "every turn gets on"
+        if connection.login.done:
+            agreed = connection.login.agreed
+            framer.header_digest, framer.data_digest = agreed.header_digest, agreed.data_digest
+
+    def _hear(self, pdu: Pdu) -> None:
+        (tag,) = struct.unpack_from(">I", pdu.header, 16)
+        if pdu.opcode == Opcode.R2T:
+            self._ttt = struct.unpack_from(">I", pdu.header, 20)[0]
+            self._asked = struct.unpack_from(">II", pdu.header, 40)
+        elif pdu.opcode == Opcode.LOGIN_RESPONSE:
+            told = dict(keys.read(bytes(pdu.data)))
+            self._challenge = (told.get("CHAP_I", self._challenge[0]), told.get("CHAP_C", self._challenge[1]))
+        elif pdu.opcode in (Opcode.SCSI_RESPONSE, Opcode.DATA_IN) and not self._noise:
+            if pdu.opcode == Opcode.DATA_IN:
+                self._expected[tag] -= len(pdu.data)
+                assert self._expected[tag] >= 0, "more than was asked for"
+            if pdu.opcode == Opcode.SCSI_RESPONSE or pdu.header[1] & 1:
+                self._owed[tag] -= 1
+                assert self._owed[tag] >= 0, "a command has one answer"
+                assert status_of(pdu) in STATUSES
+
+    def _pdu(self, header: bytes, data: bytes, *, damaged: bool = False) -> bytes:
+        """A PDU with its length, its CmdSN and its digests."""
+        login = self._wire.connection.login
+        header_digest, data_digest = (
+            (login.agreed.header_digest, login.agreed.data_digest) if login.done else (False, False)
+        )
+        header = header[:5] + len(data).to_bytes(3, "big") + header[8:]
+        if header[0] & 0x3F != Opcode.DATA_OUT:
+            header = header[:24] + self._wire.cmd_sn.to_bytes(4, "big") + header[28:]
+            self._wire.cmd_sn += not header[0] & 0x40
+        raw = bytearray(b"".join(whole(header, data, header_digest=header_digest, data_digest=data_digest)))
+        if damaged:
+            raw[-1] ^= 1
+        return bytes(raw)
+
+    def _command(self) -> bytes:
+        self._tag += 1
+        flags, blocks, cdb = self._script.number(), self._script.number(2), self._script.cdb()
+        expected = blocks << 9 if flags & 4 else blocks
+        data = self._script.segment() if flags & 1 else b""
+        field = bytes((0, LUN if not flags & 2 else self._script.number())) + bytes(6)
+        tag = self._tag - (flags >> 3 & 1)  # the tag of an ended command may be used again; else it must be refused
+        self._expected[tag] += expected
+        self._owed[tag] += 1
+        header = struct.pack(">BB6x8sIIII16s", 1, flags & 0xE0, field, tag, expected, 0, 0, cdb)
+        return self._pdu(header, data, damaged=flags & 0x18 == 0x18)
+
+    def _data_out(self) -> bytes:
+        """The data that the last R2T asked for, in one piece or several, or something else."""
+        wrong, (offset, size) = self._script.number(), self._asked
+        data = self._script.segment() if wrong & 1 else bytes(min(size, 1 << 18))
+        self._asked = (offset + len(data), max(0, size - len(data)))
+        final, sequence = 0 if wrong & 2 else 0x80, wrong >> 2 & 3
+        header = struct.pack(
+            ">BB14xII12xII4x", Opcode.DATA_OUT, final, self._tag, self._ttt, sequence, offset + (wrong >> 4 & 1)
+        )
+        return self._pdu(header, data, damaged=wrong > 0xF0)
+
+    def _manage(self) -> bytes:
+        function, referenced = self._script.number(), self._tag - self._script.number()
+        header = struct.pack(
+            ">BB6x8sII24x", 0x42, 0x80 | function & 15, bytes((0, LUN)) + bytes(6), 0, referenced & NO_TAG
+        )
+        return self._pdu(header, b"")
+
+    def _request(self) -> bytes:
+        """NOP-Out, text, logout, or an opcode that may not exist."""
+        first = self._script.number()
+        opcode = (Opcode.NOP_OUT, Opcode.TEXT, Opcode.LOGOUT, 0x08 | first & 0x37)[first >> 6]
+        return self._pdu(bytes((opcode | first & 0x40, self._script.number())) + self._script.take(46), self._text())
+
+    def _login(self) -> bytes:
+        choice = self._script.number()
+        flags = LOGIN_FLAGS[choice] if choice < len(LOGIN_FLAGS) else choice
+        return self._pdu(login_request(flags, {})[:48], self._text())
+
+    def _text(self) -> bytes:
+        """Keys as a login or a text request has them, the right answer to a challenge, and noise."""
+        parts: list[bytes] = []
+        for _ in range(self._script.number() & 7):
+            choice = self._script.number()
+            if choice < len(KEYS):
+                parts.append(KEYS[choice].encode())
+            elif choice < 0x80:
+                parts += self._proof()
+            else:
+                parts.append(self._script.take(choice & 31))
+        return b"".join(part + b"\0" for part in parts)
+
+    def _proof(self) -> list[bytes]:
+        number, challenge = self._challenge
+        secret = next(iter(SECRETS.users.values())).encode()
+        proof = hashlib.md5(bytes((int(number),)) + secret + bytes.fromhex(challenge[2:]))
+        return [b"CHAP_N=user", f"CHAP_R=0x{proof.hexdigest()}".encode()]
+
+    def _raw(self) -> bytes:
+        """Random bytes. After them nobody knows where a PDU begins, so answers are no longer matched with commands."""
+        self._noise = True
+        return self._script.take(self._script.number())
+
+
+def converse(data: bytes) -> None:
+    """One connection, from its login on, says what `data` tells it."""
+    Talk(Script(data)).go()
+
+
+def execute(data: bytes) -> None:
+    """CDBs one after the other on one nexus: each is answered, and with what its status allows."""
+    script, host = Script(data), Host()
+    session = host.open(NAME, b"\x80\0\0\0\0\1", 1, TARGET)
+    assert not isinstance(session, int)
+    for _ in range(MAX_STEPS):
+        if not script:
+            break
+        options, cdb = script.number(), script.cdb()
+        sent = script.segment()
+        wanted = DeviceServer.wants(cdb)
+        if options & 1 and wanted is not None:  # as much data as the CDB names
+            sent = (sent or b"\0")[:1] * min(wanted, 1 << 20)
+        answer = session.device_server.run(LunId(LUN if options & 2 else script.number(2)), cdb, sent)
+        _judge(answer)
+
+
+def _judge(answer: Answer) -> None:
+    assert answer.status in STATUSES
+    assert bool(answer.sense) == (answer.status == 2)
+    assert not answer.data or answer.status == 0
+    assert len(answer.data) <= 1 << 24
+
+
+def _named(name: str, *changes: tuple[int, int]) -> bytes:
+    """A command as a script has it: its place in the table, and the bytes that differ from zero."""
+    place = next(at for at, each in enumerate(ALL) if each.name == name)
+    return bytes((place, len(changes))) + b"".join(bytes(change) for change in changes)
+
+
+def _keys(*wanted: str) -> bytes:
+    return bytes((len(wanted), *(KEYS.index(key) for key in wanted)))
+
+
+_WRITE, _READ = _named("WRITE (10)", (8, 3)), _named("READ (10)", (8, 3))
+_NAMES: Final = ("InitiatorName=" + NAME, "TargetName=" + TARGET)
+_COMMAND, _DATA_OUT, _MANAGE, _REQUEST = b"\0", b"\2", b"\4", b"\5"
+_THREE_BLOCKS: Final = b"\0\3"
+_WRITES: Final = _COMMAND + b"\xa4" + _THREE_BLOCKS + _WRITE
+_READS_LATER: Final = b"\x46\xc4\0\x10" + _named("READ (10)", (8, 16))
+
+_LIST: Final = (
+    struct.pack(">BBH4xII", 0, 0, 32, 28, 0)
+    + struct.pack(">B3xBBxB20sxBH", 0xE4, 1, 3, 8, Identity(TARGET, LUN, 1).naa, 0, 512)
+    + struct.pack(">BxHHH2xHQQ", 2, 24, 0, 0, 3, 0, 8)
+)
+_COPY: Final = (
+    b"\2" + _named("TEST UNIT READY") + bytes(3)
+    + b"\2" + _named("EXTENDED COPY", (13, len(_LIST))) + bytes((0, len(_LIST), len(_LIST))) + _LIST
+    + b"\2" + _named("RECEIVE COPY STATUS", (13, 64)) + bytes(3)
+)  # fmt: skip
+
+
+def _reserve_out(name: str, data: bytes) -> bytes:
+    size = len(data)
+    return b"\2" + _named(f"PERSISTENT RESERVE OUT {name}", (2, 1), (8, size)) + bytes((0, size, size)) + data
+
+
+_PORT: Final = b"iqn.2026-01.lab:initiator,i,0x800000000002\0\0"
+_RESERVATIONS: Final = (
+    b"\2" + _named("TEST UNIT READY") + bytes(3)
+    + _reserve_out("REGISTER", struct.pack(">QQ8x", 0, 1))
+    + _reserve_out("RESERVE", struct.pack(">QQ8x", 1, 0))
+    + _reserve_out("REGISTER AND MOVE", struct.pack(">QQxBHIBxH", 1, 2, 0, 1, len(_PORT) + 4, 0x45, len(_PORT)) + _PORT)
+    + b"\2" + _named("PERSISTENT RESERVE IN READ FULL STATUS", (8, 255)) + bytes(3)
+)  # fmt: skip
+
+SEEDS: Final[dict[str, tuple[bytes, ...]]] = {
+    "connection": (
+        b"\0\0" + _COMMAND + b"\xc4" + _THREE_BLOCKS + _READ + _WRITES + _DATA_OUT + b"\0",
+        b"\0\x70" + _WRITES + (_DATA_OUT + b"\0") * 2 + _COMMAND + b"\xc4" + _THREE_BLOCKS + _READ,
+        b"\0\0" + _COMMAND + b"\xa5" + _THREE_BLOCKS + _WRITE + b"\6\0\1\x55" + _READS_LATER * 40 + _MANAGE + b"\5\0",
+        b"\0\3" + _WRITES + _DATA_OUT + b"\xf8" + _MANAGE + b"\5\0",
+        b"\0\x80" + _REQUEST + b"\x40\x80" + bytes(46) + _keys("SendTargets=All"),
+        b"\1\0\0\1"
+        + _keys(*_NAMES, "AuthMethod=CHAP,None")
+        + b"\0\1"
+        + _keys("CHAP_A=5")
+        + b"\0\1\1\x7f\0\0"
+        + _keys(),
+        b"\2\0\0\0" + _keys(*_NAMES, "HeaderDigest=CRC32C") + _WRITES,
+    ),
+    "cdb": (_COPY, _RESERVATIONS, *(b"\1" + bytes((place, 0)) for place in range(len(ALL)))),
+}
+"""Where a search begins: a few conversations that reach deep into the code, and every command there is."""
+
+TARGETS: Final = {"connection": converse, "cdb": execute}
+"""What can be fuzzed."""

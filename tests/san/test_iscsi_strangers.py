@@ -1,0 +1,155 @@
+"""Who does not belong on an iSCSI portal, or does not behave there: nobody else notices."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+import resource
+import struct
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+
+from runtime.process import ports
+from tests.san.iscsi.commands import GOOD, read, write
+from tests.san.iscsi.initiator import NAME, TARGET, login_request
+from tests.san.iscsi.libiscsi import Broken, Initiator, initiator, needed
+from tests.san.san_process import DEADLINE_S, LUN, SanProcess, array
+
+HALF_OPEN = 1_000
+FILES = 1_024
+"""What a process may open on most machines, unless it asks for more."""
+BLOCK = bytes(range(256)) * 2
+GARBAGE = [
+    b"GET / HTTP/1.1\r\nHost: array\r\n\r\n" * 4,
+    bytes(48),
+    b"\x43\x87\0\0\0\xff\xff\xff" + bytes(40),
+    struct.pack(">BB46x", 0x01, 0x80),
+    login_request(0x87, {"InitiatorName": NAME, "TargetName": "iqn.2026-01.lab:nobody"}),
+    login_request(0x87, {"InitiatorName": NAME, "TargetName": TARGET}, version=1),
+    *(random.Random(seed).randbytes(4_096) for seed in range(20)),
+]
+
+
+@pytest.fixture(autouse=True)
+def _library() -> None:
+    needed()
+
+
+@asynccontextmanager
+async def served(folder: Path, *options: str) -> AsyncIterator[tuple[SanProcess, int]]:
+    (port,) = ports.free(1)
+    async with array(folder, f"--iscsi-port={port}", f"--unmask={LUN}:*", *options) as san:
+        yield san, port
+
+
+def works(session: Initiator) -> None:
+    """A session writes and reads."""
+    assert session.run(LUN, write(0, 1), data=BLOCK).status == GOOD
+    assert session.run(LUN, read(0, 1), reads=512).data == BLOCK
+
+
+async def test_garbage_before_login_closes_that_connection_alone(tmp_path: Path) -> None:
+    """Noise, another protocol, endless segments, commands without a login: closed, and a session goes on."""
+    async with served(tmp_path) as (_, port):
+        with initiator(port, NAME, lun=LUN) as session:
+            for raw in GARBAGE:
+                reader, writer = await asyncio.open_connection("127.0.0.1", port)
+                writer.write(raw)
+                async with asyncio.timeout(DEADLINE_S):
+                    with contextlib.suppress(ConnectionResetError):
+                        assert len(await reader.read()) <= 256, "a refusal at most"
+                writer.close()
+                works(session)
+
+
+@contextlib.contextmanager
+def open_files(most: int) -> Iterator[None]:
+    """Let this process, and what it starts meanwhile, have so many open files."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, hard))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
+async def test_a_thousand_half_open_logins_stop_nobody(tmp_path: Path) -> None:
+    """Connections that say nothing, or half a login: a session works on, and others still get in."""
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    if hard != resource.RLIM_INFINITY and hard < 2 * HALF_OPEN:
+        pytest.skip(f"this machine lets a process open {hard} files")
+    port, grpc_port = ports.free(2)
+    san = SanProcess(tmp_path / "array", grpc_port, (f"--iscsi-port={port}", f"--unmask={LUN}:*"))
+    half = login_request(0x87, {"InitiatorName": NAME, "TargetName": TARGET})[:60]
+    lines: list[asyncio.StreamWriter] = []
+    try:
+        with open_files(FILES):
+            await san.start()
+        with open_files(2 * HALF_OPEN), initiator(port, NAME, lun=LUN) as session:
+            for number in range(HALF_OPEN):
+                lines.append((await asyncio.open_connection("127.0.0.1", port))[1])
+                if number % 2:
+                    lines[-1].write(half)
+                if number % 100 == 0:
+                    works(session)
+            with initiator(port, NAME, isid=2, lun=LUN) as other:
+                works(other)
+            works(session)
+    finally:
+        for line in lines:
+            line.close()
+        await san.close()
+
+
+def memory_bytes(san: SanProcess) -> int:
+    """What the array holds in memory."""
+    assert san.process is not None
+    status = Path(f"/proc/{san.process.pid}/status").read_text()
+    return int(status.partition("VmRSS:")[2].split()[0]) * 1024
+
+
+async def test_who_asks_for_much_and_takes_nothing_makes_nothing_grow(tmp_path: Path) -> None:
+    """Memory: reads far beyond the window from an initiator that never takes an answer; others are served."""
+    async with served(tmp_path) as (san, port):
+        with initiator(port, NAME, lun=LUN) as session:
+            before = memory_bytes(san)
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            keys = {"InitiatorName": NAME, "TargetName": TARGET, "MaxRecvDataSegmentLength": str(1 << 20)}
+            writer.write(login_request(0x87, keys))
+            await reader.readexactly(48)
+            pack = struct.Struct(">BB6x8sIIII16s").pack
+            unit = bytes((0, LUN)) + bytes(6)
+            writer.write(pack(0x01, 0x80, unit, 0, 0, 1, 0, bytes(16)))
+            works(session)
+            for number in range(1, 1_000):
+                writer.write(pack(0x01, 0xC0, unit, number, 1 << 20, number + 1, 0, read(0, 2_048).ljust(16, b"\0")))
+            for _ in range(200):
+                works(session)
+            assert memory_bytes(san) - before < 256 * 1024 * 1024
+            writer.transport.abort()
+            works(session)
+
+
+async def test_who_has_the_wrong_secret_or_target_stays_outside(tmp_path: Path) -> None:
+    """Bad input: a refusal names its reason, is logged once and without secrets, and who is inside works on."""
+    secrets = tmp_path / "secrets"
+    secrets.write_text("user a-secret-of-16-chars\n")
+    async with served(tmp_path, f"--chap={secrets}") as (san, port):
+        session = Initiator(port, NAME, chap=("user", "a-secret-of-16-chars"))
+        try:
+            session.attentions(LUN)
+            for chap in (("user", "another-of-16-chars"), ("nobody", "a-secret-of-16-chars"), None):
+                with pytest.raises(Broken, match="Authentication"):
+                    Initiator(port, NAME, isid=2, chap=chap)
+            with pytest.raises(Broken, match="Target not found"):
+                Initiator(port, NAME, isid=2, target="iqn.2026-01.lab:nobody", chap=("user", "a-secret-of-16-chars"))
+            works(session)
+            said = san.log.read_text()
+            assert (said.count("wrong name or secret"), said.count("no target")) == (2, 1)
+            assert "of-16-chars" not in said
+        finally:
+            session.close()

@@ -1,0 +1,203 @@
+"""Nodes are evicted and added while the cluster runs.
+
+A request that is refused changes nothing.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from model.cluster.definition import FileWitnessKind
+from model.cluster.vocabulary import NodeId
+from model.history.facts import FactKind
+from model.scenario.faults import Fault, FaultWord
+from node.core.interface import events as ev
+from node.core.quorum.force_quorum import refusal
+from sim.faults.injector import FaultInjector
+from sim.faults.labs import Plan
+from sim.judge.lab import Lab
+from tests.sim.lab import asked, database, leader, owners, since, votes, wait
+from tests.sim.votes.test_votes_by_operators import STATIC, lab
+
+ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
+
+
+def test_an_evicted_node_has_no_vote_and_no_vm() -> None:
+    """Remove-ClusterNode: its VMs start elsewhere, its vote is gone, and it does not come back by itself."""
+    world = lab(3, witness=True)
+    gone = next(node for node in (ONE, TWO, THREE) if node != leader(world).node)
+    began = world.now
+    assert asked(world, ev.EvictNode(gone, force=True)).ok
+    wait(world, 60)
+    nodes, witness = votes(world)
+    assert (nodes, witness) == ({1, 2, 3} - {int(gone)}, True)
+    assert gone not in owners(world).values()
+    assert len(owners(world)) == 3
+    (fact,) = since(world, began, FactKind.NODE_EVICTED)
+    assert fact.get("peer") == gone
+    assert "not in the cluster" in asked(world, ev.MoveGroup("D1", gone), seconds=5).text
+    assert world.judge.problems() == []
+    for machine in (world.machines[gone], leader(world)):
+        machine.kill()
+        machine.start()
+    wait(world, 60)
+    assert gone not in votes(world)[0]
+    assert gone not in owners(world).values()
+    assert since(world, began, FactKind.QUORUM_LOST) == []
+    assert asked(world, ev.AddNode(gone)).ok
+    wait(world, 60)
+    assert votes(world) == ({1, 2, 3}, False)
+    assert world.judge.problems() == []
+
+
+@pytest.mark.parametrize("static", [False, True])
+def test_a_leader_that_is_evicted_hands_over(static: bool) -> None:
+    """The next leader takes its vote away, and quorum is never lost."""
+    world = lab(3, witness=True, static=static)
+    first, began = leader(world).node, world.now
+    assert asked(world, ev.EvictNode(first, force=True)).ok
+    wait(world, 60)
+    assert leader(world).node != first
+    assert first not in votes(world)[0]
+    assert first not in owners(world).values()
+    assert since(world, began, FactKind.QUORUM_LOST) == []
+    assert world.judge.problems() == []
+
+
+def test_a_node_with_vms_is_not_evicted_without_force() -> None:
+    """An eviction turns no VMs off unless it is forced: the node may go once it is drained."""
+    world = lab(3, witness=True)
+    before = database(world)
+    reply = asked(world, ev.EvictNode(TWO), seconds=5)
+    assert (reply.ok, reply.code) == (False, "refused")
+    assert "drain it first" in reply.text
+    assert database(world) == before
+    assert asked(world, ev.SetNodePaused(TWO, True, drain=True)).ok
+    wait(world, 60)
+    assert asked(world, ev.EvictNode(TWO)).ok
+    assert TWO not in votes(world)[0]
+
+
+def test_what_would_lose_quorum_is_not_evicted() -> None:
+    """Static votes, one of three is dead: the second of the two that are left is needed; the dead one may go."""
+    world = lab(3, witness=False, static=True)
+    world.machines[THREE].kill()
+    wait(world, 60)
+    before = database(world), votes(world)
+    reply = asked(world, ev.EvictNode(TWO, force=True), seconds=5)
+    assert (reply.ok, reply.code) == (False, "quorum")
+    assert (database(world), votes(world)) == before
+    assert asked(world, ev.EvictNode(THREE)).ok
+    assert votes(world) == ({1, 2}, False)
+
+
+def test_the_last_node_is_not_evicted_nor_an_unknown_one() -> None:
+    """One node must be left, and a node that does not exist can be neither evicted nor added."""
+    world = lab(2, witness=True)
+    world.machines[TWO].kill()
+    wait(world, 60)
+    before = database(world)
+    assert asked(world, ev.EvictNode(ONE, force=True), seconds=5).code == "quorum"
+    assert asked(world, ev.EvictNode(NodeId(9)), seconds=5).code == "unknown-node"
+    assert asked(world, ev.AddNode(NodeId(9)), seconds=5).code == "unknown-node"
+    assert database(world) == before
+
+
+@pytest.mark.parametrize("only", [False, True], ids=["votes", "disk only"])
+def test_two_evictions_at_once_leave_one_node(only: bool) -> None:
+    """Both are asked for before either is committed: the second finds that it would take the last node."""
+    world = lab(2, witness=True)
+    if only:
+        assert asked(world, ev.SetQuorum(True, only=True)).ok
+    first = leader(world)
+    for ticket, node in ((8, TWO), (9, ONE)):
+        first.deliver(ev.Requested(ticket, ev.EvictNode(node, force=True)))
+    wait(world, 60)
+    members = leader(world).core.replica.database.members.values()
+    assert [member.id for member in members if not member.outside] == [ONE]
+    assert leader(world).node == ONE
+    assert set(owners(world).values()) == {ONE}
+    assert world.judge.problems() == []
+
+
+def test_an_evicted_node_that_is_away_waits_when_it_returns() -> None:
+    """A node that was evicted while it was dead learns it from the others, however old its own log is."""
+    world = lab(3, witness=False)
+    world.machines[THREE].kill()
+    wait(world, 60)
+    assert asked(world, ev.EvictNode(THREE)).ok
+    wait(world, 10)
+    world.machines[THREE].start()
+    wait(world, 60)
+    assert world.machines[THREE].core.replica.evicted
+    assert not world.machines[THREE].core.replica.member
+    assert votes(world)[0] <= {1, 2}
+    assert THREE not in owners(world).values()
+
+
+def test_a_cluster_grows_from_one_node() -> None:
+    """`outside`: a machine that runs and was never added has no vote; added, it has one."""
+    definition = Plan(nodes=3, vms=3, witness=True).definition()
+    nodes = tuple(replace(node, outside=node.id != ONE) for node in definition.nodes)
+    world = Lab(replace(definition, nodes=nodes), 1)
+    world.start()
+    wait(world, 60)
+    assert votes(world) == ({1}, False)
+    assert set(owners(world).values()) == {ONE}
+    for node, expected in ((TWO, ({1, 2}, True)), (THREE, ({1, 2, 3}, False))):
+        assert asked(world, ev.AddNode(node), node=node).ok, "any node may be asked, the new one as well"
+        wait(world, 20)
+        assert votes(world) == expected
+    assert world.judge.problems() == []
+
+
+def test_quorum_is_not_forced_on_a_node_that_was_evicted() -> None:
+    """The node does not belong to the cluster of its own database. The refusal says what to do instead."""
+    world = lab(3, witness=True)
+    assert asked(world, ev.EvictNode(THREE, force=True)).ok
+    wait(world, 10)
+    assert "add this one afterwards" in (refusal(THREE, world.machines[THREE].saved) or "")
+    assert refusal(ONE, world.machines[ONE].saved) is None
+
+
+def test_who_is_evicted_while_nobody_else_has_the_log_helps_to_elect_another() -> None:
+    """It still has its vote and the newest log. Nobody can lead without it, so it leads and hands over."""
+    world = lab(3, witness=False)
+    first = leader(world).node
+    gone, other = (node for node in (ONE, TWO, THREE) if node != first)
+    injector = FaultInjector(world)
+    injector.inject(Fault(FaultWord.PARTITION, side=(f"HyperV-{other}",)))
+    world.machines[first].deliver(ev.Requested(9, ev.EvictNode(gone, force=True)))
+    state = world.machines[gone].core.state
+    before = state.log.last_index
+    while state.log.last_index == before:
+        world.run_for(100)
+    assert state.log.configuration.voters == world.machines[other].core.state.log.configuration.voters
+    world.machines[first].kill()
+    injector.inject(Fault(FaultWord.HEAL))
+    wait(world, 90)
+    assert leader(world).node == other
+    assert votes(world)[0] == {int(other)}
+    assert world.judge.problems() == []
+
+
+@pytest.mark.parametrize("kind", [None, *FileWitnessKind])
+def test_an_evicted_leader_keeps_the_witness_while_nobody_can_follow_it(kind: FileWitnessKind | None) -> None:
+    """The other node dies at that moment: quorum needs the witness's vote, so the leader does not give it away."""
+    plan = Plan(nodes=2, vms=1, witness=True, file_witness=kind, properties=STATIC)
+    world = Lab(plan.definition(), 1)
+    world.start()
+    wait(world, 60)
+    first, began = leader(world), world.now
+    other = next(machine for machine in world.machines.values() if machine is not first)
+    first.deliver(ev.Requested(9, ev.EvictNode(first.node, force=True)))
+    other.kill()
+    wait(world, 120)
+    assert not since(world, began, FactKind.QUORUM_LOST)
+    assert leader(world) is first
+    other.start()
+    wait(world, 60)
+    assert leader(world) is other
+    assert not since(world, began, FactKind.QUORUM_LOST)

@@ -1,0 +1,247 @@
+"""Elections that take long: where messages are slow, and where the witness has to be won first."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from model.cluster.definition import FileWitnessKind
+from model.cluster.vocabulary import US_PER_S
+from model.history.facts import FactKind
+from model.scenario.faults import Fault, FaultWord
+from model.scenario.read_file import parse
+from node.core.interface import events as ev
+from sim.faults.injector import FaultInjector
+from sim.faults.run_seed import Plan
+from sim.judge.lab import Lab
+from sim.scenario.run import run
+from tests.sim.lab import leader, owners, running, since, wait
+
+SCENARIOS = Path(__file__).parents[3] / "scenarios"
+
+
+@pytest.mark.parametrize("slowness", [200, 1_000])
+@pytest.mark.parametrize("nodes", [3, 5])
+def test_no_survivor_loses_quorum_where_messages_take_up_to_2_s(nodes: int, slowness: int) -> None:
+    """A cluster that still has its majority is never down: an election of several rounds costs time, and no VM.
+
+    Two seconds are two heartbeats, and less than detection; a busy machine makes them of 50 ms in a lab.
+    """
+    for seed in range(12):
+        world = Lab(Plan(nodes=nodes, vms=1).definition(), seed)
+        world.start()
+        world.run_for(40 * US_PER_S)
+        world.network.slowness = slowness
+        world.run_for(10 * US_PER_S)
+        (leader,) = [machine for machine in world.machines.values() if machine.core.state.leads]
+        before = len(world.facts)
+        leader.kill()
+        world.run_for(40 * US_PER_S)
+        since = [fact.kind for fact in world.facts[before:]]
+        assert FactKind.LEADER_ELECTED in since
+        assert FactKind.QUORUM_LOST not in since, f"seed {seed}"
+
+
+@pytest.mark.parametrize("slowness", [1_500, 2_500])
+def test_somebody_is_elected_where_an_answer_takes_longer_than_a_candidacy(slowness: int) -> None:
+    """Each candidacy lasts longer than the one before, so answers of three to five seconds are in time for one."""
+    for seed in range(4):
+        world = Lab(Plan(nodes=3, vms=1).definition(), seed)
+        world.start()
+        world.run_for(40 * US_PER_S)
+        world.network.slowness = slowness
+        world.run_for(10 * US_PER_S)
+        before = len(world.facts)
+        next(machine for machine in world.machines.values() if machine.core.state.leads).kill()
+        world.run_for(110 * US_PER_S)
+        assert FactKind.LEADER_ELECTED in [fact.kind for fact in world.facts[before:]], f"seed {seed}"
+
+
+@pytest.mark.parametrize(("nodes", "kind"), [(4, None), (4, FileWitnessKind.FILE_SHARE), (6, None)])
+def test_half_of_the_nodes_go_on_without_the_others(nodes: int, kind: FileWitnessKind | None) -> None:
+    """A rack is lost, and the leader with it: the others have a majority with the witness, and wait until it is won."""
+    for seed in range(5):
+        world = running(Plan(nodes=nodes, vms=nodes, file_witness=kind), seed=seed)
+        leader = next(machine for machine in world.machines.values() if machine.core.state.leads)
+        others = [machine for machine in world.machines.values() if machine is not leader]
+        before = len(world.facts)
+        for machine in (leader, *others[: nodes // 2 - 1]):
+            machine.kill()
+        world.run_for(40 * US_PER_S)
+        since = [fact.kind for fact in world.facts[before:]]
+        assert FactKind.LEADER_ELECTED in since
+        assert FactKind.QUORUM_LOST not in since, f"seed {seed}"
+        assert world.judge.problems() == []
+
+
+@pytest.mark.parametrize("nodes", [2, 4])
+@pytest.mark.parametrize("returns_s", [3, 6, 9, 12, 15])
+def test_a_dead_node_that_returns_meanwhile_costs_the_others_nothing(nodes: int, returns_s: int) -> None:
+    """It votes for nobody yet. Whoever has to win the witness neither waits for it nor gives up because of it."""
+    world = running(Plan(nodes=nodes, vms=nodes), seed=1)
+    leader = next(machine for machine in world.machines.values() if machine.core.state.leads)
+    others = [machine for machine in world.machines.values() if machine is not leader]
+    before = len(world.facts)
+    for machine in (leader, *others[: nodes // 2 - 1]):
+        machine.kill()
+    world.run_for(returns_s * US_PER_S)
+    leader.start()
+    world.run_for(60 * US_PER_S)
+    assert FactKind.QUORUM_LOST not in [fact.kind for fact in world.facts[before:]]
+    assert world.judge.problems() == []
+
+
+@pytest.mark.parametrize("profile", ["ws2008r2", "ws2012r2"])
+def test_a_leader_that_needs_the_witness_again_waits_until_it_has_won_it(profile: str) -> None:
+    """It was away when the leader changed, so the dead leader still holds it; then it is needed, and takes its time,
+    which may be longer than entries wait for nodes.
+    """
+    static = (("dynamic_quorum", False), ("dynamic_witness", False))
+    plan = Plan(nodes=4, vms=4, file_witness=FileWitnessKind.FILE_SHARE, properties=static, profile=profile)
+    world = Lab(plan.definition(), 1)
+    injector = FaultInjector(world)
+    world.start()
+    world.run_for(60 * US_PER_S)
+    injector.inject(Fault(FaultWord.WITNESS_KILL))
+    next(machine for machine in world.machines.values() if machine.core.state.leads).kill()
+    world.run_for(60 * US_PER_S)
+    injector.inject(Fault(FaultWord.WITNESS_START))
+    world.run_for(60 * US_PER_S)
+    before = len(world.facts)
+    next(m for m in world.machines.values() if m.alive and not m.core.state.leads).kill()
+    world.run_for(40 * US_PER_S)
+    since = [fact.kind for fact in world.facts[before:]]
+    assert FactKind.WITNESS_CHALLENGED in since
+    assert FactKind.LEADER_RESIGNED not in since
+    assert FactKind.QUORUM_LOST not in since
+    assert world.judge.problems() == []
+
+
+def test_a_node_that_is_being_stopped_stays_when_the_others_die() -> None:
+    """Its VMs never lose quorum, it takes over what the others had, and the operator hears that it is the last one."""
+    for seed in range(3):
+        world = running(Plan(nodes=2, vms=2), seed=seed)
+        before = world.now
+        first = leader(world)
+        (last,) = [machine for machine in world.machines.values() if machine is not first]
+        last.deliver(ev.Requested(9, ev.StopNode(last.node)))
+        while not since(world, before, FactKind.NODE_LEAVING):
+            wait(world, 0.001)
+        first.kill()
+        wait(world, 40)
+        assert since(world, before, FactKind.QUORUM_LOST) == []
+        assert (last.replies[9].code, "5925" in last.replies[9].text) == ("quorum", True)
+        assert owners(world) == {"D1": last.node, "D2": last.node}
+
+
+def test_a_leader_that_is_being_stopped_leads_on_when_its_successor_cannot() -> None:
+    """It takes in one request more while it hands over. Nobody else has that, so nobody else can win, whatever the
+    order in which the two hear of the new term.
+    """
+    for seed in range(12):
+        world = running(Plan(nodes=2, vms=2, witness=False), seed=seed)
+        before = world.now
+        first = leader(world)
+        first.deliver(ev.Requested(9, ev.StopNode(first.node)))
+        while not since(world, before, FactKind.ELECTION_STARTED):
+            wait(world, 0.0001)
+        first.deliver(ev.Requested(10, ev.SetClusterProperty("quarantine_threshold", 5)))
+        wait(world, 4)
+        assert any(machine.core.state.leads for machine in world.machines.values()), f"seed {seed}"
+        wait(world, 60)
+        assert since(world, before, FactKind.QUORUM_LOST) == []
+        assert first.replies[9].ok
+
+
+def test_a_leader_that_stays_because_its_successor_died_has_lease_and_witness_again() -> None:
+    """Whoever asks another node to lead has no lease any more in that term, and gives up the witness that it needs."""
+    for seed in range(6):
+        world = running(Plan(nodes=2, vms=0), seed=seed)
+        before = world.now
+        first = leader(world)
+        first.deliver(ev.Requested(9, ev.StopNode(first.node)))
+        while not (first.core.quorum.handed_over or (first.core.witness is not None and first.core.witness.given)):
+            wait(world, 0.0001)
+        next(machine for machine in world.machines.values() if machine is not first).kill()
+        wait(world, 30)
+        assert since(world, before, FactKind.QUORUM_LOST) == []
+        assert not first.replies[9].ok
+        assert first.core.quorum.lease_stands(first.clock()), f"seed {seed}"
+
+
+def test_heartbeats_that_waited_for_a_frozen_node_tell_it_nothing_of_now() -> None:
+    """It was cut off while it was frozen. What its leader said before that is no quorum, and its VMs stop at once."""
+    world = running(Plan(nodes=3, vms=3), 1, 2, 3)
+    frozen = next(machine for machine in world.machines.values() if machine is not leader(world))
+    others = tuple(machine.node for machine in world.machines.values() if machine is not frozen)
+    frozen.freeze()
+    wait(world, 8)
+    world.network.partition((frozen.node,), others)
+    wait(world, 30)
+    before = world.now - 1
+    frozen.thaw()
+    wait(world, 2)
+    assert [fact.node for fact in since(world, before, FactKind.QUORUM_LOST)] == [frozen.node]
+
+
+def test_a_witness_on_an_array_that_stays_slow_keeps_its_vote() -> None:
+    """Each proof takes seconds to arrive, so the next one is asked for before this one runs out."""
+    world = running(Plan(nodes=2, vms=2))
+    first = leader(world)
+    (other,) = [machine for machine in world.machines.values() if machine is not first]
+    before = world.now
+    world.array.slow_us = int(1.28 * US_PER_S)
+    for machine in (first, other):
+        machine.kill()
+    wait(world, 1)
+    for machine in (other, first):
+        machine.start()
+    wait(world, 100)
+    assert since(world, before, FactKind.WITNESS_HELD)
+    assert since(world, before, FactKind.VOTES_CHANGED) == []
+
+
+@pytest.mark.parametrize("later_s", [0.0, 1.0])
+@pytest.mark.parametrize("answers_s", [1.2, 1.8, 2.2, 2.5, 2.9])
+def test_a_witness_that_was_won_slowly_keeps_its_vote(answers_s: float, later_s: float) -> None:
+    """The proof that it is ours is old once it has arrived: it is given anew, and no vote changes for that. The array
+    is fast again then, or still slow.
+    """
+    world = running(Plan(nodes=2, vms=2))
+    for machine in world.machines.values():
+        machine.kill()
+    wait(world, 1)
+    before = world.now
+    world.array.slow_us = int(answers_s * US_PER_S)
+    for machine in world.machines.values():
+        machine.start()
+    while not since(world, before, FactKind.WITNESS_HELD):
+        wait(world, 0.1)
+    world.array.slow_us = int(later_s * US_PER_S)
+    wait(world, 40)
+    assert since(world, before, FactKind.VOTES_CHANGED) == []
+    assert world.judge.problems() == []
+
+
+@pytest.mark.parametrize(("seed", "amount"), [(2, 18), (2, 19), (2, 20)])
+def test_a_candidate_that_dies_with_the_votes_costs_no_quorum(seed: int, amount: int) -> None:
+    """The leader is dead, and whoever was elected next dies before it says so: three of five go on without a break."""
+    text = (SCENARIOS / "successor-crashes-in-takeover.toml").read_text(encoding="utf-8")
+    text = text.replace("amount = 12", f"amount = {amount}").replace("wait_s = 9.8", "wait_s = 9.0")
+    outcome = run(parse("found", text), seed)
+    assert outcome.problem == ""
+    assert all(fact.kind is not FactKind.QUORUM_LOST for fact in outcome.facts)
+
+
+def test_a_leader_whose_followers_answer_late_stays() -> None:
+    """Answers that take longer than the pause before a question is repeated still count: entries are taken over."""
+    for seed in range(6):
+        world = Lab(Plan(nodes=3, vms=1).definition(), seed)
+        world.start()
+        world.run_for(40 * US_PER_S)
+        world.network.slowness = 1_500
+        world.run_for(10 * US_PER_S)
+        before = len(world.facts)
+        world.run_for(120 * US_PER_S)
+        assert FactKind.LEADER_RESIGNED not in [fact.kind for fact in world.facts[before:]], f"seed {seed}"
