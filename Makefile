@@ -10,7 +10,7 @@ SHELL := /bin/bash
 
 BIN := .venv/bin
 IMAGE ?= hvcluster:dev
-TEST_JOBS ?= 3
+TEST_JOBS ?= 4
 PYTEST_ARGS ?=
 ARGS ?=
 export PYTHON

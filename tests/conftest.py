@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import contextlib
 import os
+import random
 import signal
 import time
+from collections.abc import Sequence
 from pathlib import Path
+from typing import TypeVar
 
 import pytest
 from hypothesis import settings
@@ -35,17 +38,29 @@ def amount(usual: int, whole: int) -> int:
     return whole if WHOLE else usual
 
 
+T = TypeVar("T")
+
+
+def sample(cases: Sequence[T], usual: int) -> list[T]:
+    """So many cases of one behaviour, in their order, and others from run to run; all when no time is spared."""
+    chosen = random.Random(os.environ[SEED_BASE]).sample(range(len(cases)), amount(usual, len(cases)))
+    return [cases[at] for at in sorted(chosen)]
+
+
 TURNS = (
-    ("tests/docker/", "tests/console/"),
+    ("tests/docker/", "tests/console/test_pages.py", "tests/console/test_lessons.py"),
     ("tests/orchestrator/",),
-    ("tests/orchestrator/scenario/test_scenarios.py",),
-    ("tests/client/",),
-    ("tests/processes/",),
+    ("tests/console/", "tests/client/", "tests/node/", "tests/san/", "tests/runtime/"),
 )
-"""Tests that start real processes, in the order in which they begin: what takes longest first.
+"""Tests that start real processes, in turns of about the same length. Most of their time is spent waiting.
 
 A browser gives up what it loads whenever a network appears on its machine, so it has a turn with the containers.
 """
+COMPUTING = (
+    "tests/node/core/", "tests/node/iscsi/", "tests/san/core/", "tests/san/scsi/", "tests/san/iscsi/",
+    "tests/runtime/test_", "tests/orchestrator/explain/", "tests/orchestrator/observe/test_causes.py",
+)  # fmt: skip
+"""Tests in those folders that only compute."""
 SCOPES = frozenset(parts[0] for parts in TURNS)
 
 LEAST = 19
@@ -54,7 +69,9 @@ LEAST = 19
 
 def _turn(nodeid: str) -> int:
     """Which of them a test belongs to, the longest name that fits; the number after them all for one that computes."""
-    fitting = [(len(part), at) for at, parts in enumerate(TURNS) for part in parts if nodeid.startswith(part)]
+    fitting = [
+        (len(part), at) for at, parts in enumerate((*TURNS, COMPUTING)) for part in parts if nodeid.startswith(part)
+    ]
     return max(fitting)[1] if fitting else len(TURNS)
 
 
@@ -74,7 +91,7 @@ def _stand_back() -> None:
 class OneAtATime(LoadScopeScheduling):
     """Tests of one turn run one after the other, and turns side by side.
 
-    Labs compute while they start, so more turns at once than there are cores make nodes starve. Files of tests that
+    Labs compute while they start, so more turns at once would make nodes starve on two cores. Files of tests that
     only compute are for the worker that stands back, and come last for the others.
     """
 

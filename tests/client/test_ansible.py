@@ -22,6 +22,7 @@ def patched(lab: Lab, patch: str, folder: Path) -> subprocess.CompletedProcess[s
         "HOME": str(folder),
         "HVC_STATE": str(lab.state),
         "ANSIBLE_NOCOLOR": "1",
+        "ANSIBLE_PIPELINING": "1",
     }
     command = [str(PROGRAMS / "ansible-playbook"), str(PLAY), "-e", f"patch={patch}"]
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=200, check=False)

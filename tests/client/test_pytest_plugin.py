@@ -50,7 +50,7 @@ def test_expects_too_much(cluster):
 
 
 def run(folder: Path, *options: str, **files: str) -> subprocess.CompletedProcess[str]:
-    """A pytest of its own on these files."""
+    """A pytest of its own on these files, without the plugins that our own tests need."""
     for name, text in files.items():
         (folder / f"test_{name}.py").write_text(text)
     command = [
@@ -63,7 +63,7 @@ def run(folder: Path, *options: str, **files: str) -> subprocess.CompletedProces
         "no:cacheprovider",
         *options,
     ]
-    environment = {**os.environ, "PYTHONPATH": str(client.FILE.parents[1])}
+    environment = {**os.environ, "PYTHONPATH": str(client.FILE.parents[1]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
 
 
@@ -75,7 +75,7 @@ def test_the_examples_hold() -> None:
 
 def test_ten_lines_are_enough(tmp_path: Path) -> None:
     """Side by side with pytest-xdist, each test has a lab of its own."""
-    done = run(tmp_path, "-n", "2", one=TEN_LINES, two=TEN_LINES)
+    done = run(tmp_path, "-p", "xdist.plugin", "-n", "2", one=TEN_LINES, two=TEN_LINES)
     assert "2 passed" in done.stdout, done.stdout
 
 

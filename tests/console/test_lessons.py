@@ -14,7 +14,7 @@ from playwright.sync_api import Page, expect
 from console.feed.lessons import FOLDER
 from orchestrator.demos.catalogue import DEMOS
 from orchestrator.driver.state import marked
-from tests.conftest import WHOLE
+from tests.conftest import WHOLE, sample
 from tests.console.conftest import SOON_MS, Console, address_of, needs_browser, started
 from tests.orchestrator.cli.test_cli import Hvc
 
@@ -62,7 +62,7 @@ def checked(console: Console, lab: Path, text: str) -> int:
 
 
 @needs_browser
-@pytest.mark.parametrize("name", list(DEMOS) if WHOLE else ["recovery", "guest-cluster"])
+@pytest.mark.parametrize("name", list(DEMOS) if WHOLE else sample(["recovery", "guest-cluster"], 1))
 def test_a_lesson_is_played_to_its_end_and_leaves_nothing(console: Console, page: Page, name: str) -> None:
     """The lessons: each step by a click, told from what was measured, and what was lost in a table. Whoever looks at
     another lab goes on doing so.

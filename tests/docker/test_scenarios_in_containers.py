@@ -20,7 +20,7 @@ from orchestrator.errors import Exit, Failure
 from orchestrator.lab import lab_file
 from orchestrator.launch import compose_project
 from orchestrator.scenario.run import run
-from tests.conftest import SEED_BASE, WHOLE
+from tests.conftest import WHOLE
 from tests.docker import engine
 
 OWN = (
@@ -35,8 +35,8 @@ SHARED = (
     "minority-cut-off",  # docker network disconnect
     "orchestrator-killed",  # the project's onlooker
 )
-"""What `test_compose_project` does to containers as well: one of them in each run, another one from run to run."""
-STORIES = (*OWN, *(SHARED if WHOLE else [SHARED[int(os.environ[SEED_BASE]) % len(SHARED)]]))
+"""What `test_compose_project` does to containers as well."""
+STORIES = (*OWN, *(SHARED if WHOLE else ()))
 AT_ONCE = 1
 """An engine that removes two projects at once often keeps a network of one."""
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import os
 from pathlib import Path
 
 import pytest
@@ -20,7 +19,7 @@ from orchestrator.driver.state import Life, Role
 from orchestrator.errors import Exit
 from orchestrator.lab.lab import Lab
 from orchestrator.observe.snapshot import Snapshot
-from tests.conftest import SEED_BASE, WHOLE
+from tests.conftest import sample
 from tests.orchestrator.cli.test_cli import Hvc
 
 BOTH = lab_files.read(lab_files.BOTH)
@@ -127,14 +126,8 @@ def hvc(tmp_path: Path) -> Hvc:
     return Hvc(tmp_path)
 
 
-def _told() -> list[str]:
-    """One of them, another one from run to run; `make stories` tells all."""
-    others = [name for name in DEMOS if name != DEFAULT]
-    return others if WHOLE else [others[int(os.environ[SEED_BASE]) % len(others)]]
-
-
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("name", _told())
+@pytest.mark.parametrize("name", sample([name for name in DEMOS if name != DEFAULT], 1))
 def test_a_demo_of_a_guest_cluster_keeps_its_promises(hvc: Hvc, name: str) -> None:
     """The demos: before and after on real processes, every promise held, a closing table; nothing is left."""
     done = hvc("demo", name, timeout=400)

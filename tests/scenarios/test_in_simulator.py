@@ -31,7 +31,7 @@ def test_every_story_is_listed_and_says_why() -> None:
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-@pytest.mark.parametrize("seed", range(1, 1 + amount(2, 10)))
+@pytest.mark.parametrize("seed", range(1, 1 + amount(1, 10)))
 def test_a_scenario_ends_as_it_says(path: Path, seed: int) -> None:
     """Failure table and oracle: each fault has the result its story expects, whatever the seed of the wires."""
     outcome = run(read(path), seed)

@@ -21,7 +21,7 @@ from sim.cli import exhaust
 from sim.exhaustive import steps
 from sim.exhaustive.fingerprint import digests, fingerprint
 from sim.exhaustive.search import BOUNDS, Bound, Limits, Report, Search, start
-from tests.conftest import WHOLE
+from tests.conftest import WHOLE, amount
 
 BY_NAME = {bound.name: bound for bound in BOUNDS}
 
@@ -48,9 +48,9 @@ def test_every_order_of_events_within_the_bound_keeps_the_invariants(name: str) 
 @pytest.mark.parametrize("name", ["witness-frozen", "nodes-frozen", "votes-nodes"])
 def test_larger_bounds_hold_as_far_as_they_are_searched(name: str) -> None:
     """Issue 3, a model: a frozen owner wakes anywhere in the takeover; votes change. `hvc sim exhaust` goes on."""
-    report = _search(BY_NAME[name], states=500)
+    report = _search(BY_NAME[name], states=amount(150, 500))
     assert report.broken == "", "\n".join([report.broken, *report.story])
-    assert report.states >= 500
+    assert report.states >= amount(150, 500)
 
 
 def nobody_is_preempted(patch: pytest.MonkeyPatch) -> None:

@@ -13,6 +13,8 @@ from typing import Any
 
 import pytest
 
+from tests.conftest import WHOLE
+
 ROOT = Path(__file__).resolve().parents[2]
 CHECK = ROOT / "spec" / "check.py"
 
@@ -39,12 +41,16 @@ def _checked() -> str:
 def test_the_protocol_holds_and_every_bad_variant_breaks_what_it_must() -> None:
     """Issue 3, a model: checked exhaustively by spin; the known-bad variants fail; docs/model.md tells the figures.
 
-    The large searches are made again when a model has changed since docs/model.md was written.
+    All searches are made again when a model has changed since docs/model.md was written. Otherwise one bad variant for
+    each invariant shows that spin still sees it.
     """
     text = (ROOT / "docs" / "model.md").read_text(encoding="utf-8")
     known = f"`{_checked()}`" in text
     listed = [line.split() for line in _run("--list").stdout.splitlines()]
-    done = _run("--json", *(name for name, _, expected, *_ in listed if not (known and expected == "holds")))
+    names = [name for name, _, expected, *_ in listed if not (known and expected == "holds")]
+    if known and not WHOLE:
+        names = list({expected: name for name, _, expected, *_ in reversed(listed) if name in names}.values())
+    done = _run("--json", *names)
     assert done.returncode == 0, done.stdout + done.stderr
     figures: dict[str, Any] = json.loads(done.stdout.splitlines()[-1])
     runs = figures["runs"]

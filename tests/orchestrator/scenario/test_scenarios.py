@@ -1,15 +1,12 @@
 """The stories of `scenarios/` on real processes: the files that the simulator runs in virtual time.
 
-Each run tells those of the failure table in ARCHITECTURE.md, as many more as it takes to make every fault and to meet
-every kind of expectation and of witness once, and a few others, which change from run to run. `make stories` tells all.
+Each run tells as many as it takes to make every fault and to meet every kind of expectation and of witness once, and a
+few others, which change from run to run. `make stories` tells all.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
-import random
-import re
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import fields
@@ -22,10 +19,10 @@ from model.scenario.scenario import Scenario
 from orchestrator.driver.state import marked
 from orchestrator.errors import Failure
 from orchestrator.scenario.run import STALL_S, run
-from tests.conftest import SEED_BASE, WHOLE
+from tests.conftest import WHOLE, sample
 
 ROOT = Path(__file__).parents[3]
-OTHERS = 3
+OTHERS = 2
 """So many more stories in each run."""
 
 
@@ -47,20 +44,18 @@ def _covers(story: Scenario) -> frozenset[str]:
 
 
 def _chosen() -> list[Path]:
-    """The failure table, and the fewest others that show all the rest: whichever shows most that is new is next."""
+    """The fewest stories that show everything: whichever shows most that is new is next."""
     files = sorted((ROOT / "scenarios").glob("*.toml"))
     if WHOLE:
         return files
     left = {file: _covers(parse(str(file), file.read_bytes())) for file in files}
-    table = (ROOT / "ARCHITECTURE.md").read_text(encoding="utf-8").partition("\n| fault | what must happen | file |")[2]
-    chosen = [ROOT / "scenarios" / f"{name}.toml" for name in re.findall(r"\| `([a-z0-9-]+)` \|$", table, re.MULTILINE)]
-    assert len(chosen) > 10
-    missing = frozenset().union(*left.values()) - frozenset().union(*(left.pop(file) for file in chosen))
+    chosen: list[Path] = []
+    missing = frozenset().union(*left.values())
     while missing:
         best = max(left, key=lambda file: len(left[file] & missing))
         chosen.append(best)
         missing -= left.pop(best)
-    return sorted([*chosen, *random.Random(os.environ[SEED_BASE]).sample(sorted(left), OTHERS)])
+    return sorted([*chosen, *sample(sorted(left), OTHERS)])
 
 
 FILES = _chosen()

@@ -26,7 +26,7 @@ PLANS = {
 @pytest.mark.parametrize("name", PLANS)
 def test_no_invariant_breaks_under_random_disasters(name: str) -> None:
     """Invariants: one writer, one chain, Raft's five, no quorum no VMs, liveness, reasons; after every event."""
-    for seed in range(amount(4, 20)):
+    for seed in range(amount(2, 20)):
         verdict = run_seed(PLANS[name], seed)
         assert verdict.ok, verdict.broken
         assert verdict.counts["acknowledged"] > 20, "clients were served, between the disasters"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import os
 import shutil
@@ -11,9 +12,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.conftest import amount
+
 ROOT = Path(__file__).parents[3]
 SOURCES = os.pathsep.join(str(ROOT / part) for part in ("model", "node", "san", "sim"))
-STORIES = sorted(str(path) for path in (ROOT / "scenarios").glob("*.toml"))[:6]
+STORIES = sorted(str(path) for path in (ROOT / "scenarios").glob("*.toml"))[: amount(2, 6)]
 SEEDS = """
 from sim.faults.run_seed import Plan, run_seed
 from sim.faults.labs import random_plan
@@ -24,6 +27,7 @@ for seed in (3, 5, 8):
 """
 
 
+@functools.cache
 def traces(python: str, hash_seed: str) -> list[str]:
     """Digests of some stories and of some random histories, as one interpreter makes them."""
     env = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": SOURCES}
@@ -68,5 +72,5 @@ def test_a_trace_is_the_same_under_another_python() -> None:
     if not others:
         pytest.skip("no other Python from 3.11 on is installed here")
     first = traces(sys.executable, "0")
-    for python in others[-2:]:
+    for python in others[-amount(1, 2) :]:
         assert traces(python, "7") == first, python

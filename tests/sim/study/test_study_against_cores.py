@@ -17,6 +17,7 @@ from sim.study.quorum import Membership
 from sim.study.study_file import Component, Topology
 from sim.study.years import Part, Years
 from sim.world.machine import Machine
+from tests.conftest import sample
 from tests.sim.study.study_bench import rate, study, topology
 
 CLUSTERS = {
@@ -142,7 +143,7 @@ def downtime_s(cluster: Topology, story: list[tuple[float, Part, bool]], until_s
 
 @pytest.mark.parametrize(
     ("hosts", "witness", "dynamic", "seed"),
-    [(2, True, False, "a"), (2, False, True, "b"), (3, False, False, "f"), (3, True, True, "d")],
+    sample([(2, True, False, "a"), (2, False, True, "b"), (3, False, False, "f"), (3, True, True, "d")], 1),
 )
 def test_a_history_of_a_study_played_in_the_simulator_costs_the_same(
     hosts: int, witness: bool, dynamic: bool, seed: str
