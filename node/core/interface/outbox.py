@@ -77,6 +77,10 @@ class Outbox:
             self._append.extend(entries)
             self._unsaved = True
 
+    def is_unsaved(self, index: int) -> bool:
+        """Whether the entry at an index was appended in this event, and so is not on the disk yet."""
+        return any(entry.index == index for entry in self._append)
+
     def save_truncate(self, index: int) -> None:
         self._append = [entry for entry in self._append if entry.index < index]
         self._truncate = index if self._truncate is None else min(index, self._truncate)

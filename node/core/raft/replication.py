@@ -388,6 +388,8 @@ class Replication:
         index = self.state.commit
         if len(log.quorums_at(index)) > 1:
             return  # a snapshot names one configuration; the change of votes is over in a moment
+        if self._out.is_unsaved(index):
+            return  # the only voter commits at once; an entry that no log on a disk ever had could be checked by nobody
         term = log.term_at(index)
         assert term is not None, "what is committed is in the log"
         log.compact(Snapshot(index, term, log.configuration_at(index), database()))
