@@ -285,7 +285,9 @@ def _records(api: APIRouter, watch: Watch) -> None:
             return number in (NOBODY, fact.node) and (not kinds or fact.kind in kinds)
 
         found = [_fact(fact, lab) for fact in lab.reel.facts if wanted(fact)][-last:]
-        return StreamingResponse(_stream(lab, found, wanted), media_type="text/event-stream") if follow else found
+        if not follow:
+            return found
+        return StreamingResponse(_stream(lab, found, len(lab.reel.facts), wanted), media_type="text/event-stream")
 
 
 async def _number(observer: Observer, name: str | None) -> NodeId:
@@ -306,10 +308,12 @@ def _fact(fact: Recorded, lab: Lab) -> json_models.Fact:
     }
 
 
-async def _stream(lab: Lab, found: list[json_models.Fact], wanted: Callable[[Recorded], bool]) -> AsyncIterator[str]:
-    """Server-sent events: what is there already, then what comes."""
+async def _stream(
+    lab: Lab, found: list[json_models.Fact], told: int, wanted: Callable[[Recorded], bool]
+) -> AsyncIterator[str]:
+    """Server-sent events: what was `found` among the first `told` facts, then all later ones."""
     more = asyncio.Event()
-    told = len(lab.reel.facts)
+    more.set()  # facts may have come while the head of the answer was sent
     with lab.listening(more.set):
         for fact in found:
             yield _event(fact)
