@@ -6,6 +6,7 @@ Sets the environment of a run, and offers nothing that a test could rely on.
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import random
 import signal
@@ -119,11 +120,13 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> OneAtAT
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """The same order on every worker, and the longest first."""
     items.sort(key=lambda item: _turn(item.nodeid))
+    gc.freeze()  # all modules and tests stay to the end: nobody has to look for garbage among them
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Another base for every run; the processes that run tests side by side get the same one, and one stands back."""
     os.environ.setdefault(SEED_BASE, str(int(time.time())))
+    gc.set_threshold(20_000, 20, 20)
     worker = getattr(config, "workerinput", None)
     if worker is not None and _stands_back(worker["workercount"], worker["workerid"]):
         _stand_back()

@@ -34,8 +34,8 @@ Progress = Callable[[str], None]
 
 _WAVES = ((Role.BUS, Role.SAN, Role.WITNESS), (Role.NODE, Role.SWITCH))
 """Who must serve before whom: nodes retry, but a lab whose wires are there first is healthy sooner."""
-FORKED: Final = ("node", "orchestrator.switch")
-"""Programs of the second wave."""
+FORKED: Final = ("node", "san", "orchestrator.switch")
+"""Programs that every lab has."""
 
 
 def silent(_: str) -> None:
@@ -70,11 +70,11 @@ async def up(lab: Lab, directory: LabDir, options: StartOptions, progress: Progr
     tie = Tie(own=True) if options.tied else NO_TIE
     try:
         with contextlib.ExitStack() as stack:
-            server = _fork_server(directory, stack)  # it loads while the first wave starts
+            server = _fork_server(directory, stack)
+            forks = server if server is not None and await server.loaded() else None
             for wave in _WAVES:
                 specs = [p.spec for p in runtime.processes if p.spec.role in wave]
                 progress(f"starting {', '.join(spec.name for spec in specs)}")
-                forks = server if Role.NODE in wave and server is not None and await server.loaded() else None
                 async with asyncio.TaskGroup() as group:
                     started = [
                         group.create_task(
@@ -94,7 +94,7 @@ async def up(lab: Lab, directory: LabDir, options: StartOptions, progress: Progr
 
 
 def _fork_server(directory: LabDir, stack: contextlib.ExitStack) -> ForkServer | None:
-    """What forks the nodes and the switch; None where every process has to load its modules itself."""
+    """What forks the nodes, the array and the switch; None where every process has to load its modules itself."""
     try:
         return stack.enter_context(ForkServer(FORKED, processes.environment(directory)))
     except OSError:

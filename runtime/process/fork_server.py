@@ -141,9 +141,10 @@ def _adopt(more: int) -> None:
 def main(arguments: Sequence[str]) -> int:
     """Fork until the launcher hangs up; in a forked process, run its program. Returns the exit status."""
     packages = arguments[1].split(",")
+    gc.disable()  # loading makes next to no garbage
     mains = {package: import_module(f"{package}.__main__").main for package in packages}
-    gc.collect()
     gc.freeze()  # collecting garbage would write to pages that are shared
+    gc.enable()
     with socket.socket(fileno=int(arguments[0])) as launcher:
         with contextlib.suppress(BrokenPipeError):  # the launcher has died meanwhile
             launcher.send(b"!")

@@ -93,7 +93,7 @@ def votes_change_at_once(patch: pytest.MonkeyPatch) -> None:
     ("mutant", "name", "words"),
     [
         (votes_change_at_once, "votes-nodes", "they could not form a cluster"),
-        (nobody_is_preempted, "nodes-frozen", "after generation 2 had completed step 5"),
+        (nobody_is_preempted, "nodes-frozen", "whose key has never held the reservation"),
         (votes_are_not_saved, "nodes-crash", "but its disk says"),
         (votes_are_not_saved, "witness-crash", "counts a vote of term 3 that node"),
         (one_copy_is_enough, "witness-crash", "which no quorum of"),
