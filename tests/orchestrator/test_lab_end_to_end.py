@@ -90,7 +90,6 @@ class Lab:
         end = time.monotonic() + PATIENCE_S
         while not holds(d1 := self.d1()):
             assert time.monotonic() < end, d1
-            time.sleep(0.05)
         return d1
 
     def probe(self, seconds: float = 0.5) -> Seen:

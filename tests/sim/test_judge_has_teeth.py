@@ -65,7 +65,7 @@ def test_the_judge_sees_a_deliberate_fault(name: str) -> None:
 
 @pytest.mark.parametrize("after_s", [0.3, 0.95])
 def test_the_judge_sees_who_gives_up_when_a_rack_is_lost(after_s: float) -> None:
-    """It needs a long calm before, which few histories of the hunt have. `after_s`: since the judge last looked."""
+    """It needs a long calm before. `after_s`: since the judge last looked."""
     with put_on(named("nobody_waits_for_the_arbitration_of_another")):
         world = running(Plan(nodes=4, vms=4))
         Majority(world)

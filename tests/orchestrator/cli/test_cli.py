@@ -49,8 +49,12 @@ class Hvc:
         for name in ("HVC_LAB", "HVC_STATE", "HVC_COMPOSE", "HVC_INSIDE"):
             self.environment.pop(name, None)
         self._anew = anew
+        self._last: tuple[str, ...] = ()
 
     def __call__(self, *arguments: str, timeout: float = 120) -> subprocess.CompletedProcess[str]:
+        if arguments == self._last:  # a test that asks until something holds would take a whole core from its lab
+            time.sleep(0.15)
+        self._last = arguments
         if not self._anew:
             return loaded_hvc.called(arguments, self.folder, self.environment, timeout)
         return subprocess.run(

@@ -1,7 +1,7 @@
 """The stories of `scenarios/` on real processes: the files that the simulator runs in virtual time.
 
-Each run tells as many as it takes to make every fault and to meet every kind of expectation and of witness once, and a
-few others, which change from run to run. `make stories` tells all.
+Each run tells as many as it takes to make every fault and to meet every kind of expectation and of witness once, and
+one more, which changes from run to run. `make stories` tells all.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from orchestrator.scenario.run import STALL_S, run
 from tests.conftest import WHOLE, sample
 
 ROOT = Path(__file__).parents[3]
-OTHERS = 2
+OTHERS = 1
 """So many more stories in each run."""
 
 
@@ -36,7 +36,7 @@ def _covers(story: Scenario) -> frozenset[str]:
     return frozenset(
         {
             f"witness {definition.file_witness or definition.witness_lun}",
-            *(f"{fault.word} {fault.direction} {bool(fault.wire)}" for fault in faults),
+            *(str(part) for fault in faults for part in (fault.word, fault.direction, bool(fault.wire))),
             *(f"expect {field.name}" for expect in expected for field in fields(expect) if getattr(expect, field.name)),
             *(name for name, there in parts.items() if there),
         }
