@@ -28,7 +28,7 @@ from .guest.program import ProgramFile
 from .net.witness_client import WitnessAddress
 
 # ----------------------------------------------------------------------------------------------------------------------
-# The addresses of everything that a node talks to. `options` reads them from the command line.
+# The addresses of everything that a node talks to.
 
 TARGET_NAME: Final = "iqn.2026-01.lab.hvcluster:array"
 """The array's name when none is given: the default of `python -m san`."""

@@ -62,6 +62,8 @@ COMPUTING = (
     "tests/runtime/test_", "tests/orchestrator/explain/", "tests/orchestrator/observe/test_causes.py",
 )  # fmt: skip
 """Tests in those folders that only compute."""
+WITH_DEADLINES = ("tests/house/", "tests/sim/explore/test_explore", "tests/sim/explore/test_traces.py", "tests/spec/")
+"""They compute in other processes and do not wait for those for ever: nothing for the worker that stands back."""
 SCOPES = frozenset(parts[0] for parts in TURNS)
 
 LEAST = 19
@@ -102,7 +104,8 @@ class OneAtATime(LoadScopeScheduling):
 
     def _assign_work_unit(self, node: WorkerController) -> None:
         if _stands_back(self.numnodes, node.gateway.id):
-            computing = next((scope for scope in self.workqueue if scope not in SCOPES), None)
+            patient = (scope for scope in self.workqueue if not scope.startswith(WITH_DEADLINES))
+            computing = next((scope for scope in patient if scope not in SCOPES), None)
             if computing is None:
                 node.shutdown()
                 return
@@ -120,6 +123,9 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> OneAtAT
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """The same order on every worker, and the longest first."""
     items.sort(key=lambda item: _turn(item.nodeid))
+    for item in items:
+        if _turn(item.nodeid) == len(TURNS):
+            item.add_marker(pytest.mark.timeout(900))  # it may get no processor for as long as labs need them all
     gc.freeze()  # all modules and tests stay to the end: nobody has to look for garbage among them
 
 

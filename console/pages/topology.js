@@ -1,4 +1,4 @@
-// Draws a scene (console/scene.py) as an administrator would: clients, hosts with their VMs, networks, and the array.
+// Draws a scene (console/feed/scene.py) as an administrator would: clients, hosts with their VMs, networks, and the array.
 //
 // Gets whole parts of a scene and keeps the rest. Draws cables as lines between what is on the page, so that it needs
 // no positions of its own.

@@ -20,7 +20,7 @@ from .vocabulary import LunId
 # Reads and writes dependency expressions between the resources of a group, as Set-ClusterResourceDependency takes them.
 #
 # Also says whether an expression holds while certain resources are online. Which resources exist is not known here
-# (`resources` checks that). Whatever a person or a peer may write raises `BadExpression` and nothing else.
+# (`complaints` checks that). Whatever a person or a peer may write raises `BadExpression` and nothing else.
 
 MAX_TEXT: Final = 4096
 """Most characters of one expression: some sixty names of the usual length."""

@@ -1,6 +1,6 @@
 """Reads, checks and writes the roles of resources in a scenario file: [[lab.group]] and [[lab.group.resource]].
 
-What a resource consists of is known to `toml_resources`. The LUNs of roles follow those of VMs and volumes.
+What a resource consists of is known to `toml_groups`. The LUNs of roles follow those of VMs and volumes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The node's side of its resource monitor (RHS): starts it when it is first needed, speaks with it, ends it.
+"""The node's side of its resource monitor (RHS): starts it, speaks with it, ends it, and knows the roles in it.
 
 There is one monitor at a time, in a process group of its own, so that ending it ends everything its resources have
 started. Its death is told once, after the process is gone; the next call starts another.

@@ -29,7 +29,7 @@ from orchestrator.observe.inventory import Row
 # ----------------------------------------------------------------------------------------------------------------------
 # Tells what kind of virtual disk a file is, from its first and last bytes, and what makes a fixed VHD of it.
 #
-# Reads headers only: `vhd_file` reads the VHDs themselves, `qemu-img` all other formats. Sources: Microsoft, Virtual
+# Reads headers only: VHDs themselves are read below, all other formats by `qemu-img`. Sources: Microsoft, Virtual
 # Hard Disk Image Format Specification 1.0 and [MS-VHDX]; VMware, Virtual Disk Format 5.0; QEMU, docs/interop/qcow2.txt.
 
 TO_FIXED: Final = ("-O", "vpc", "-o", "subformat=fixed,force_size=on")

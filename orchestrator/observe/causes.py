@@ -330,7 +330,7 @@ class _Inquiry:
 
 
 # ----------------------------------------------------------------------------------------------------------------------
-# Tells why a group is where it is: what `causes` found, as a sentence, as lines, and as plain values.
+# Tells why a group is where it is: what was found above, as a sentence, as lines, and as plain values.
 #
 # Lays out, and decides nothing about causes.
 

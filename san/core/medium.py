@@ -1,4 +1,4 @@
-"""Commands that read and change the blocks of a unit: each is checked, carried out on the medium, and answered.
+"""Checks and carries out the commands that read and change blocks, and gives the fast path its permits for them.
 
 Each is executed whole before the next is looked at. One that reads before it writes gets its data before any other
 event.

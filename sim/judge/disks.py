@@ -1,6 +1,6 @@
 """Judges LUNs and shared volumes: one writer, no lost write, one VM per generation, no reservation left behind.
 
-Looks only at what the array executed and at what guests were told, never at what a node believes. The steps that it
+Looks at what the array executed, guests were told and was committed, not at what a node believes. The steps that it
 speaks of are those of the reservation procedure in ARCHITECTURE.md.
 """
 
@@ -322,7 +322,7 @@ class Disks:
 # ----------------------------------------------------------------------------------------------------------------------
 # Judges Cluster Shared Volumes: whose writes into the blocks of a VM are accepted, and which keys outlive their VMs.
 #
-# Looks at what the array executed; `disks` judges what is in the blocks. Whether a node may register is judged by the
+# Looks at what the array executed; `Disks` judges what is in the blocks. Whether a node may register is judged by the
 # database that it has applied, which is the cluster's, not by what the node makes of it.
 
 _ANY_REGISTER = "PERSISTENT RESERVE OUT REGISTER"

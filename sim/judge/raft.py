@@ -349,7 +349,7 @@ class Consensus:
 # ----------------------------------------------------------------------------------------------------------------------
 # Judges what comes before an election: who grants a pre-vote to whom, and who may challenge for the witness.
 #
-# Of a core's state it reads only what the core itself acts on. `raft` judges the votes that follow.
+# Of a core's state it reads only what the core itself acts on. `Consensus` judges the votes that follow.
 
 
 class PreVotes:

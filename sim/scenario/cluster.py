@@ -1,4 +1,4 @@
-"""The simulated cluster in which a scenario is played: faults go in, observations come out.
+"""The simulated cluster of a scenario, with its guest cluster if it has one: faults go in, observations come out.
 
 Does so when it is told to; `model.scenario` judges what an observation means.
 """

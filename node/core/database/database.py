@@ -1,4 +1,4 @@
-"""The replicated cluster database: nodes, groups, rules and volumes, changed by committed commands only.
+"""The replicated cluster database: how it begins, and how committed commands change nodes, groups and volumes.
 
 A pure state machine: equal logs give equal databases on every node. A command whose guard does not hold changes
 nothing.

@@ -1,7 +1,7 @@
 """This node's copy of the cluster database: applies what is committed in the log, in order, and records what was
 decided.
 
-The only writer of the database; what follows from a change is decided in `ready_loop`. The leader records each decision
+The only writer of the database; what follows from a change is decided in `node`. The leader records each decision
 once, with its reason: also what operators want, and what becomes of a node that left suddenly and of its VMs. The
 others record only that a node was lost.
 """

@@ -1,6 +1,6 @@
 """The steps that make a LUN belong to one node, as SPC-4 commands: register, look, reserve, preempt, give up.
 
-The callers, such as `disk_online` and `disk_witness_arbitration`, decide who gets the LUN. UNKNOWN is resolved by
+The callers, such as `disk_online` and `disk_witness`, decide who gets the LUN. UNKNOWN is resolved by
 reading again, never by assuming. Every command that registers, or takes a registration back, asks that registrations
 persist through a loss of power, for the last such command decides for the whole LUN.
 """

@@ -1,6 +1,6 @@
 """Drives reservation procedures step by step against the array's own core, with answers that get lost and crashes.
 
-For tests of `disk_online`, `disk_witness_arbitration` and others that reserve LUNs. The array is the real one; only the
+For tests of `disk_online`, `disk_witness` and others that reserve LUNs. The array is the real one; only the
 wire to it is simulated.
 """
 

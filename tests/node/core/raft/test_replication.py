@@ -231,6 +231,9 @@ def test_a_follower_that_lacks_what_was_compacted_gets_the_snapshot() -> None:
     leader = Side(1, [], voters(1, 2), 1).lead()
     leader.replication.propose(tuple(Noop() for _ in range(9)))
     leader.state.commit = leader.state.log.last_index
+    leader.replication.compact(lambda: b"too early", 3)
+    assert leader.state.log.snapshot_index == 1, "not in the event that appended these entries"
+    leader.out.take()
     leader.replication.compact(lambda: b'{"of":10}', 3)
     leader.replication.propose((Noop(),))
     follower = Side(2, [], voters(1, 2), 1)
