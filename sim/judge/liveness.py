@@ -15,7 +15,7 @@ from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import NOBODY, US_PER_S, NodeId
 from model.cluster.votes import Configuration
 from model.history.facts import Fact
-from node.core.quorum.force_quorum import Start
+from node.core.quorum.force_quorum import Start, evicted
 from node.core.quorum.witness import HoldState
 from node.core.raft.state import Role
 
@@ -184,12 +184,25 @@ class Majority:
             return
         world.judge.counts["majorities seen"] = world.judge.counts.get("majorities seen", 0) + 1
         led = any(m.alive and m.core.state.leads and m.core.quorum.held for m in world.machines.values())
-        if not led and not world.judge.leadership_changes_hands():
+        if not led and not world.judge.leadership_changes_hands() and not self._needs_evicted(sight):
             who = ", ".join(f"node {node}" for node in sorted(nodes)) + " and the witness" * bool(sight[1])
             raise world.broken(
                 f"nobody leads, although {who} have been well since {self._since / US_PER_S:.1f} s, "
                 f"have a majority of the votes last committed, {votes}, and the newest entry"
             )
+
+    def _needs_evicted(self, sight: _Sight) -> bool:
+        """Whether the witness is needed, and only evicted nodes reach it, which may not lead.
+
+        The newest log tells: nodes that have started anew and have no leader have applied their snapshots alone.
+        """
+        nodes, users, _ = sight
+        logs = (self._world.machines[node].core.state.log for node in sorted(nodes))
+        log = max(logs, key=lambda each: (each.last_term, each.last_index))
+        if log.snapshot is None or self._world.judge.votes_of(set(nodes), witness=False) is not None:
+            return False
+        database, entries = log.snapshot.database, log.entries_from(log.snapshot_index + 1, log.length)
+        return all(evicted(node, database, entries) for node in users)
 
     def _quorum_lost(self, fact: Fact) -> None:
         """Nobody stops its VMs because others died, if whoever is left has a majority.
@@ -225,8 +238,8 @@ class Majority:
                 frozenset(),
                 (),
             )  # an administrator forced quorum, and not everybody follows that side yet
-        evicted = {m.id for one in well for m in one.core.replica.database.members.values() if m.outside}
-        users = frozenset(m.node for m in well if m.node not in evicted and reaches_witness(self._world, m))
+        outside = {m.id for one in well for m in one.core.replica.database.members.values() if m.outside}
+        users = frozenset(m.node for m in well if m.node not in outside and reaches_witness(self._world, m))
         lives = [(m.life, m.alive, m.frozen, reaches_witness(self._world, m)) for m in self._world.machines.values()]
         cuts = frozenset(network.bus_cut), frozenset(network.peer_cut)
         return frozenset(machine.node for machine in well), users, (*lives, *cuts)

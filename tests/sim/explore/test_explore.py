@@ -257,6 +257,7 @@ def test_labs_and_schedules_are_drawn_from_the_seed_alone() -> None:
         (6_926_392, 3.0, "a leader did not take back the witness that it had given to a successor that froze"),
         (6_924_480, 3.0, "the judge counted the vote of a node that was started to form no cluster"),
         (7_049_928, 3.0, "the only voter thawed, and put entries into a snapshot before they were ever in its log"),
+        (7_083_956, 3.0, "the judge forgot an eviction when all nodes had started anew, and expected that one to lead"),
     ],
 )
 def test_what_the_explorer_once_found_stays_mended(seed: int, minutes: float, what: str) -> None:
