@@ -319,7 +319,8 @@ async def _stream(
             yield _event(fact)
         while True:
             try:
-                await asyncio.wait_for(more.wait(), ALIVE_S)
+                async with asyncio.timeout(ALIVE_S):
+                    await more.wait()
             except TimeoutError:
                 yield f": {int(time.time())}\n\n"
                 continue

@@ -198,7 +198,8 @@ class Lab:
         """Look at everything when something has been recorded, and now and then without that."""
         while True:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._stale.wait(), LOOK_EVERY_S)
+                async with asyncio.timeout(LOOK_EVERY_S):
+                    await self._stale.wait()
             self._stale.clear()
             await self._calm()
             heard, began = self._heard, time.monotonic()

@@ -47,6 +47,12 @@ class Console:
         assert done.returncode == Exit.OK, done.stderr
 
 
+def ended(process: subprocess.Popen[str]) -> int:
+    """Ask a console to end; returns its exit status. It stands back for everything else, so this may take long."""
+    process.terminate()
+    return process.wait(120)
+
+
 def started(hvc: Hvc, *options: str) -> subprocess.Popen[str]:
     """`hvc console` on a free port; its first line says where."""
     command = [sys.executable, "-c", "from orchestrator.cli import main; main()", "console", "--port", "0", *options]
@@ -74,8 +80,7 @@ def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Console]:
     try:
         yield Console(address_of(process), hvc, process)
     finally:
-        process.terminate()
-        process.wait(10)
+        ended(process)
         hvc("down", "--purge")
 
 

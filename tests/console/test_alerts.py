@@ -23,7 +23,7 @@ from orchestrator.driver.initiator import Session
 from orchestrator.errors import Exit
 from runtime.process import ports
 from runtime.rpc import channels
-from tests.console.conftest import Console, address_of, started
+from tests.console.conftest import Console, address_of, ended, started
 from tests.console.prometheus import MISSING, WATCH, Prometheus, until
 from tests.orchestrator.cli.test_cli import Hvc
 
@@ -123,8 +123,7 @@ def watched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
         finally:
             prometheus.stop()
     finally:
-        process.terminate()
-        process.wait(10)
+        ended(process)
         hvc("down", "--purge")
 
 

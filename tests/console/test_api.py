@@ -19,7 +19,7 @@ from console.feed.actions import ACTIONS
 from hvcluster.v1 import node_pb2
 from orchestrator.driver.state import marked
 from orchestrator.errors import Exit
-from tests.console.conftest import Console, address_of, started
+from tests.console.conftest import Console, address_of, ended, started
 from tests.console.prometheus import until
 from tests.orchestrator.cli.test_cli import Hvc
 
@@ -138,8 +138,7 @@ def test_a_console_without_a_lab_waits_for_one(tmp_path: Path) -> None:
         assert (code, problem["exit"]) == (HTTPStatus.NOT_FOUND, Exit.NOT_FOUND)
         assert "hvc up" in problem["remedy"]
     finally:
-        process.terminate()
-        assert process.wait(10) == 0
+        assert ended(process) == 0
 
 
 def test_a_demo_is_broken_in_the_browser_and_leaves_nothing(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import LunId, NodeId
 from orchestrator.observe.records import Recorded
 from orchestrator.observe.snapshot import Snapshot
-from tests.console.conftest import Console, address_of, started
+from tests.console.conftest import Console, address_of, ended, started
 from tests.console.prometheus import until
 from tests.console.test_api import ask
 from tests.orchestrator.cli.test_cli import Hvc
@@ -147,8 +147,7 @@ def test_a_console_without_a_lab_says_so(tmp_path: Path) -> None:
     try:
         assert scraped(address_of(process)) == {("hvcluster_up", frozenset()): 0.0}
     finally:
-        process.terminate()
-        process.wait(10)
+        ended(process)
 
 
 def definition(profile: str) -> ClusterDefinition:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import os
 import subprocess
 import sys
@@ -143,6 +144,10 @@ def _serve(application: Callable[[], FastAPI], host: str, port: int, ready: Call
     except OSError as error:
         text = f"port {port} of {host} cannot be had: {error.strerror}"
         raise Failure(Exit.PORT_BUSY, text, "choose another with --port, or 0 for any that is free") from None
+    finally:
+        # Python would look for garbage among all that the pages have loaded before it ends. That takes half a second of
+        # a core, for which a process that stands back waits ten times as long.
+        gc.freeze()
 
 
 def _stand_back() -> None:
