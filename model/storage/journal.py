@@ -195,7 +195,7 @@ def decode(block: bytes) -> Record | None:
 
 def is_blank(blocks: bytes) -> bool:
     """Whether nothing was ever written there."""
-    return blocks.count(0) == len(blocks)
+    return blocks == bytes(len(blocks))
 
 
 def follow_problem(tail: Tail, record: Record) -> str | None:

@@ -199,10 +199,11 @@ class Reservations:
     `capable` (PTPL_C): without it every command that asks for registrations that outlive a loss of power is refused.
     """
 
-    __slots__ = ("_capable", "_generation", "_holder", "_keys", "_needed", "_type", "persists")
+    __slots__ = ("_capable", "_generation", "_holder", "_keys", "_needed", "_sorted", "_type", "persists")
 
     def __init__(self, image: LunImage, *, capable: bool = True) -> None:
         self._keys: dict[Nexus, int] = dict(image.registrations) if capable else {}
+        self._sorted = tuple(sorted(self._keys.items()))  # they are read far more often than they change
         self._capable = capable
         self._generation = 0
         self.persists = bool(self._keys)
@@ -223,13 +224,13 @@ class Reservations:
 
     def parts(self) -> tuple[int, tuple[tuple[Nexus, int], ...], Nexus | None, ReservationType | None]:
         """PRgeneration, registrations sorted by nexus, holder and type, as `LunImage` keeps them."""
-        return self._generation, tuple(sorted(self._keys.items())), self._holder, self._type
+        return self._generation, self._sorted, self._holder, self._type
 
     def read(self, action: ReserveIn) -> Payload:
         """Parameter data of PERSISTENT RESERVE IN (SPC-4 6.15)."""
         match action:
             case ReserveIn.READ_KEYS:
-                return Keys(self._generation, tuple(key for _, key in sorted(self._keys.items())))
+                return Keys(self._generation, tuple(key for _, key in self._sorted))
             case ReserveIn.READ_RESERVATION:
                 if self._type is None:
                     return Reservation(self._generation, None, None)
@@ -240,7 +241,7 @@ class Reservations:
             case ReserveIn.READ_FULL_STATUS:
                 rows = tuple(
                     Registration(nexus, key, held := self._holds(nexus), self._type if held else None)
-                    for nexus, key in sorted(self._keys.items())
+                    for nexus, key in self._sorted
                 )
                 return FullStatus(self._generation, rows)
 
@@ -250,6 +251,13 @@ class Reservations:
         The RESERVATION KEY must be the one registered for the nexus, except where the service action says
         otherwise (SPC-4 6.16.3).
         """
+        outcome = self._carry_out(nexus, command, shows)
+        if outcome.changed:
+            self._sorted = tuple(sorted(self._keys.items()))
+            self._keys = dict(self._sorted)  # sorting what is nearly in order takes few comparisons
+        return outcome
+
+    def _carry_out(self, nexus: Nexus, command: PersistentReserveOut, shows: Callable[[str], bool]) -> Outcome:
         action, key = command.action, self._keys.get(nexus)
         if command.aptpl and not self._capable and action in _REGISTERING:
             return Outcome(sense.INVALID_FIELD)

@@ -58,8 +58,10 @@ _NAMED: Final[dict[type, Callable[[Any], Plain]]] = {
 _PAST: Final = frozenset({"counts", "refused", "replies", "asked", "acknowledged_count"})
 _TABLES: Final = frozenset({"_performs", "_handlers"})
 _TIMES: Final = frozenset({"_arrival", "_return"})
-_IGNORED: Final = _PAST | _TABLES | _TIMES
-"""Attributes that nothing reads in order to decide, tables that never change, times that are choices here."""
+_DERIVED: Final = frozenset({"group_index", "definitions", "_bonds_for", "_last_read", "_sorted"})
+_IGNORED: Final = _PAST | _TABLES | _TIMES | _DERIVED
+"""Attributes that nothing reads in order to decide, tables that never change, times that are choices here, and what
+follows from the rest."""
 
 _OPENED: Final = frozenset({"saved", "guests", "links", "core"})
 """Attributes of a machine that are written down apart from the rest."""

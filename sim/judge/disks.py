@@ -6,6 +6,7 @@ speaks of are those of the reservation procedure in ARCHITECTURE.md.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from mmap import mmap
 from typing import TYPE_CHECKING
 
@@ -54,7 +55,7 @@ class Disks:
         }
         for group in groups:
             if group.extent is not None:
-                self._volumes[group.lun].extents.append(self._by_group[group.name])
+                self._volumes[group.lun].add(self._by_group[group.name], group.extent)
         self._lives: dict[tuple[str, int], NodeId] = {}
         self._ended: set[tuple[str, int]] = set()
         self._commands = 0
@@ -389,7 +390,18 @@ class JudgedDisk:
 class JudgedVolume:
     """One volume, with the disks of VMs on it."""
 
-    __slots__ = ("_broken", "_commands", "_counts", "_held", "_lun", "_refused", "_registered", "_world", "extents")
+    __slots__ = (
+        "_broken",
+        "_commands",
+        "_counts",
+        "_firsts",
+        "_held",
+        "_lun",
+        "_refused",
+        "_registered",
+        "_world",
+        "extents",
+    )
 
     def __init__(
         self,
@@ -405,9 +417,16 @@ class JudgedVolume:
         self._refused = refused
         self._lun = lun
         self.extents: list[JudgedDisk] = []
+        self._firsts: list[int] = []  # where each of them begins, in rising order
         self._held = False
         self._commands = 0
         self._registered: dict[Nexus, int] = {}
+
+    def add(self, disk: JudgedDisk, extent: Extent) -> None:
+        """The disk of a VM lies here."""
+        at = bisect_right(self._firsts, extent.first)
+        self._firsts.insert(at, extent.first)
+        self.extents.insert(at, disk)
 
     def powered_on(self) -> None:
         """The array is back after a loss of power. If it can keep reservations it must have: all nodes ask for it."""
@@ -499,7 +518,9 @@ class JudgedVolume:
         return disk
 
     def _at(self, lba: int) -> JudgedDisk:
-        for disk in self.extents:
-            if disk.extent is not None and disk.extent.first <= lba < disk.extent.end:
+        before = bisect_right(self._firsts, lba)
+        if before:
+            disk = self.extents[before - 1]
+            if disk.extent is not None and lba < disk.extent.end:
                 return disk
         raise self._broken(f"block {lba} of LUN {self._lun}, which belongs to no VM, was written")

@@ -78,6 +78,9 @@ class Joining:
     def _look(self) -> None:
         world = self._world
         world.after(JOINING_EVERY_US, self._look)
+        if all(not machine.alive or machine.core.replica.member for machine in world.machines.values()):
+            self._since.clear()
+            return
         leader = self._leader()
         for machine in world.machines.values():
             if leader is None or not self._waits(machine, leader):

@@ -129,31 +129,37 @@ MOST_NODES: Final = 6
 class _Log:
     """A node's log as it stands on its disk: how new it is, and which votes count at each index."""
 
-    __slots__ = ("_saved", "last", "quorums")
+    __slots__ = ("last", "quorums", "saved")
 
-    def __init__(self, saved: SavedState) -> None:
+    def __init__(self, saved: SavedState, before: _Log | None = None) -> None:
+        """`before`: the same disk at an earlier time. What has stayed as it was is not read again."""
         assert saved.snapshot is not None
         snapshot = saved.snapshot
-        self._saved = saved
+        self.saved = saved
         self.last = (
             (saved.entries[-1].term, saved.entries[-1].index) if saved.entries else (snapshot.term, snapshot.index)
         )
         self.quorums: list[tuple[int, Quorums]] = [(snapshot.index, (snapshot.configuration,))]
-        for entry in saved.entries:
+        read = 0
+        if before is not None and before.saved.snapshot is snapshot:
+            old = before.saved.entries
+            if saved.entries[: len(old)] == old:
+                self.quorums, read = list(before.quorums), len(old)
+        for entry in saved.entries[read:]:
             if isinstance(entry.command, Configure):
                 self.quorums.append((entry.index, after(self.quorums[-1][1], entry.command)))
 
     def has(self, term: int, index: int) -> bool:
         """Whether an entry is in it; one that a snapshot covers is."""
-        snapshot = self._saved.snapshot
+        snapshot = self.saved.snapshot
         assert snapshot is not None
         at = index - snapshot.index - 1
-        return at < 0 or (at < len(self._saved.entries) and self._saved.entries[at].term == term)
+        return at < 0 or (at < len(self.saved.entries) and self.saved.entries[at].term == term)
 
     def term_at(self, index: int) -> int:
-        snapshot = self._saved.snapshot
+        snapshot = self.saved.snapshot
         assert snapshot is not None
-        return self._saved.entries[index - snapshot.index - 1].term if index > snapshot.index else snapshot.term
+        return self.saved.entries[index - snapshot.index - 1].term if index > snapshot.index else snapshot.term
 
 
 class Survivors:
@@ -166,6 +172,7 @@ class Survivors:
         self._broken = broken
         self._counts = counts
         self._witness = witness
+        self._last_read: dict[NodeId, _Log] = {}
 
     def started(self, machine: NodeProcess) -> None:
         """A new life of a node's service counts the votes that its disk names, in the middle of a change as well."""
@@ -190,10 +197,16 @@ class Survivors:
         helped = witness and bool(known) and (self._witness.has_copy or max(known) >= self._witness.last)
         return votes if holders & here and self._quorum(votes, here & set(logs), witness=helped) else None
 
+    def _log(self, machine: NodeProcess) -> _Log:
+        log = self._last_read.get(machine.node)
+        if log is None or log.saved is not machine.saved:
+            log = self._last_read[machine.node] = _Log(machine.saved, log)
+        return log
+
     def _logs(self) -> dict[NodeId, _Log]:
         """The logs on disks that have one; none at all while a node does not follow the side that was forced last."""
         machines = self._world.machines.values()
-        logs = {machine.node: _Log(machine.saved) for machine in machines if machine.saved.snapshot is not None}
+        logs = {machine.node: self._log(machine) for machine in machines if machine.saved.snapshot is not None}
         epochs = {epoch_of(log.last[0]) for log in logs.values()} | {
             epoch_of(machine.saved.term) for machine in machines
         }
@@ -217,7 +230,7 @@ class Survivors:
             candidates.append((self._witness.last, on_witness, THE_WITNESS))
         self._counts["survivors looked at"] = self._counts.get("survivors looked at", 0) + 1
         votes = self._last_committed(logs, logs[min(holders)], committed[1])
-        for count in range(1, len(logs) + 1):
+        for count in range(max(1, votes.quorum - votes.witness), len(logs) + 1):
             for nodes in combinations(logs, count):
                 here = set(nodes)
                 for witness in (False, True):

@@ -163,7 +163,7 @@ class SimArray:
 
     def _read(self, effect: array_io.ReadBlocks) -> None:
         at = effect.lba * BLOCK_BYTES
-        data = bytes(self.media[effect.lun][at : at + effect.blocks * BLOCK_BYTES])
+        data = self.media[effect.lun][at : at + effect.blocks * BLOCK_BYTES]
         self.feed(array_io.BlocksRead(effect.token, data))
 
     def _allocate(self, effect: array_io.AllocateBlocks) -> None:
@@ -236,7 +236,8 @@ class Link:
     @property
     def held(self) -> bool:
         """Whether batches or logins are held back on this path."""
-        return self._world.now < max(self._logins_from, *self._held.values(), 0)
+        now = self._world.now
+        return now < self._logins_from or any(now < until for until in self._held.values())
 
     def submit(self, owner: Vm | None, token: int, lun: LunId, command: Command) -> None:
         """Send one command; its one answer goes to `owner`."""

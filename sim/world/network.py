@@ -43,20 +43,21 @@ class Network:
 
     # buses
 
+    def _carries(self, bus: str, node: NodeId, way: str) -> bool:
+        return self.buses[bus] and not (self.bus_cut and (bus, node, way) in self.bus_cut)
+
     def publish(self, sender: NodeId, beat: Heartbeat, to: NodeId = NOBODY) -> None:
         """A heartbeat on every bus that is up, for one node alone or for all (NOBODY)."""
-        for bus, up in self.buses.items():
-            if up and (bus, sender, "out") not in self.bus_cut:
+        for bus in self.buses:
+            if self._carries(bus, sender, "out"):
                 self._world.after(self._delay(BUS_LOW_US, BUS_HIGH_US), self._heard, bus, sender, beat, to)
 
     def _heard(self, bus: str, sender: NodeId, beat: Heartbeat, to: NodeId) -> None:
-        if not self.buses[bus] or ((bus, sender, "out") in self.bus_cut):
+        if not self._carries(bus, sender, "out"):
             return
         event = ev.HeartbeatHeard(bus, beat)
-        for node, machine in self._machines.items():
-            if to not in (NOBODY, node):
-                continue
-            if node != sender and machine.alive and (bus, node, "in") not in self.bus_cut and not self._lost():
+        for machine in list(self._machines.values()) if to == NOBODY else [self._machines[to]]:
+            if machine.node != sender and machine.alive and self._carries(bus, machine.node, "in") and not self._lost():
                 machine.deliver(event)
 
     def will(self, node: NodeId, incarnation: Incarnation) -> None:

@@ -6,6 +6,7 @@ nothing.
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import replace
 from functools import lru_cache
 
@@ -64,6 +65,43 @@ def _image(data: bytes) -> Image:
     return load(Image, data)
 
 
+class GroupIndex:
+    """The names of groups by what is asked after every change, so that nobody has to read thousands of them."""
+
+    __slots__ = ("last_move", "owned", "pending", "running", "watched")
+
+    def __init__(self) -> None:
+        self.owned: dict[NodeId, set[str]] = {}
+        self.pending: dict[NodeId, set[str]] = {}
+        self.running: dict[NodeId, int] = {}
+        """How many groups each node has online or pending."""
+        self.watched: set[str] = set()
+        """Those that are not `Group.at_rest`."""
+        self.last_move = 0
+
+    def add(self, group: Group) -> None:
+        """Enter a group."""
+        name, owner = group.name, group.owner
+        self.owned.setdefault(owner, set()).add(name)
+        if group.state is GroupState.PENDING:
+            self.pending.setdefault(owner, set()).add(name)
+        if group.runs:
+            self.running[owner] = self.running.get(owner, 0) + 1
+        if not group.at_rest:
+            self.watched.add(name)
+        self.last_move = max(self.last_move, group.moves)
+
+    def remove(self, group: Group) -> None:
+        """Take a group out, as it was entered."""
+        name, owner = group.name, group.owner
+        self.owned[owner].discard(name)
+        if group.state is GroupState.PENDING:
+            self.pending[owner].discard(name)
+        if group.runs:
+            self.running[owner] -= 1
+        self.watched.discard(name)
+
+
 class Database:
     """Nodes and groups by id and name; iterate `members` and `groups`, which are sorted."""
 
@@ -71,9 +109,11 @@ class Database:
         "_dynamic_witness",
         "_witness",
         "changes",
+        "definitions",
         "disk_only",
         "epoch",
         "forced",
+        "group_index",
         "groups",
         "members",
         "rules",
@@ -84,6 +124,11 @@ class Database:
     def __init__(self, image: Image) -> None:
         self.members: dict[NodeId, Member] = {m.id: m for m in sorted(image.members, key=lambda m: m.id)}
         self.groups: dict[str, Group] = {g.name: g for g in sorted(image.groups, key=lambda g: g.name)}
+        self.definitions = tuple(group.definition for group in self.groups.values())
+        """Of all groups: the same tuple until an operator changes one."""
+        self.group_index = GroupIndex()
+        for group in self.groups.values():
+            self.group_index.add(group)
         self._witness = image.witness
         self._dynamic_witness = image.dynamic_witness
         self.epoch = image.epoch
@@ -154,7 +199,29 @@ class Database:
         return member is not None and member.up and member.incarnation == incarnation
 
     def owned_by(self, node: NodeId) -> list[Group]:
-        return [group for group in self.groups.values() if group.owner == node]
+        """The groups of a node, whatever their state, by name."""
+        return self._named(self.group_index.owned.get(node))
+
+    def pending_on(self, node: NodeId) -> list[Group]:
+        """The groups that a node is to bring online, by name."""
+        return self._named(self.group_index.pending.get(node))
+
+    def in_question(self, able: Container[NodeId]) -> list[Group]:
+        """The groups about which a leader may have to decide, by name: all but those at rest on nodes that are able."""
+        names = self.group_index.watched
+        for node, owned in self.group_index.owned.items():
+            if owned and node not in able:
+                names = names | owned
+        return self._named(names)
+
+    def _named(self, names: set[str] | None) -> list[Group]:
+        return [self.groups[name] for name in sorted(names)] if names else []
+
+    def _put(self, group: Group) -> None:
+        """The only way in which a group changes."""
+        self.group_index.remove(self.groups[group.name])
+        self.group_index.add(group)
+        self.groups[group.name] = group
 
     def apply(self, command: Command) -> bool:
         """Apply one committed command. False when its guard did not hold, or when it concerns only votes."""
@@ -224,7 +291,7 @@ class Database:
         self.forced = True
         least = first_generation(command.epoch)
         for group in tuple(self.groups.values()):
-            self.groups[group.name] = group.outranking(least)
+            self._put(group.outranking(least))
         for member in tuple(self.members.values()):
             self.members[member.id] = replace(member, admission=max(member.admission, least))
         return self._form(command.reason)
@@ -234,10 +301,10 @@ class Database:
             self.members[member.id] = replace(member, up=False, isolated=False)
         for group in tuple(self.groups.values()):
             if group.runs or group.state is GroupState.OFFLINE:
-                self.groups[group.name] = group.taken_offline("form", reason, waiting=True)
+                self._put(group.taken_offline("form", reason, waiting=True))
         if offline:
             for group in tuple(self.groups.values()):
-                self.groups[group.name] = replace(group, desired=False)
+                self._put(replace(group, desired=False))
         return True
 
     def _up(self, command: NodeUp) -> bool:
@@ -257,7 +324,7 @@ class Database:
         self.members[member.id] = replace(member, up=False, isolated=False, losses=losses, recalls=False)
         for group in self.owned_by(member.id):
             if group.runs:
-                self.groups[group.name] = group.taken_offline("node", command.reason, waiting=group.waiting)
+                self._put(group.taken_offline("node", command.reason, waiting=group.waiting))
         return True
 
     def _rewrite(self, command: ChangeGroup) -> bool:
@@ -269,7 +336,8 @@ class Database:
         )
         if definition == group.definition:
             return False
-        self.groups[group.name] = replace(group, definition=definition)
+        self._put(replace(group, definition=definition))
+        self.definitions = tuple(each.definition for each in self.groups.values())
         return True
 
     def _pause(self, command: PauseNode) -> bool:
@@ -281,7 +349,7 @@ class Database:
         if not command.paused and command.failback is Failback.NO_FAILBACK:
             for group in tuple(self.groups.values()):
                 if group.home == member.id:
-                    self.groups[group.name] = replace(group, home=NOBODY)
+                    self._put(replace(group, home=NOBODY))
         return True
 
     def _ruled(self, command: PutRule | DropRule) -> tuple[AffinityRule, ...]:
@@ -337,7 +405,7 @@ class Database:
         if group is None:
             return False
         changed = group.asked(command)
-        self.groups[group.name] = changed
+        self._put(changed)
         return changed != group
 
     def _handed(self, group: Group, command: AssignGroup) -> bool:
@@ -369,7 +437,7 @@ class Database:
                 if not group.may_begin(command):
                     return False
                 # Over all groups, so that it tells their order as well: who migrates first.
-                changed = group.begun(command, 1 + max(other.moves for other in self.groups.values()))
+                changed = group.begun(command, 1 + self.group_index.last_move)
             case Preempt():
                 if group.generation != command.seen or not group.runs or group.preempted:
                     return False
@@ -383,7 +451,7 @@ class Database:
                 if group.generation != command.seen or not group.runs or not group.news(command):
                     return False
                 changed = group.reported(command)
-        self.groups[group.name] = changed
+        self._put(changed)
         return True
 
 
@@ -396,10 +464,15 @@ FIRST_INDEX = 1
 FIRST_TERM = 1
 
 
+@lru_cache(maxsize=1)
+def _first_snapshot(definition: ClusterDefinition) -> Snapshot:
+    database = Database.created(definition)
+    return Snapshot(FIRST_INDEX, FIRST_TERM, database.first_configuration(), database.encode())
+
+
 def founded(definition: ClusterDefinition, node: NodeId) -> SavedState:
     """What `New-Cluster` writes to the disk of `node`: the same database on every node, nobody a member yet."""
-    database = Database.created(definition)
-    snapshot = Snapshot(FIRST_INDEX, FIRST_TERM, database.first_configuration(), database.encode())
+    snapshot = _first_snapshot(definition)
     return SavedState(first_store(definition.id, node), Incarnation(0), FIRST_TERM, NOBODY, snapshot, ())
 
 

@@ -42,7 +42,6 @@ from node.core.interface.commands import (
 )
 
 NEVER_ADMITTED = Generation(0)
-_RUNS = (GroupState.ONLINE, GroupState.PENDING)
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +176,15 @@ class Group:
     @property
     def runs(self) -> bool:
         """Whether its owner is to have it online, or is on its way there."""
-        return self.state in _RUNS
+        return self.state is GroupState.ONLINE or self.state is GroupState.PENDING
+
+    @property
+    def at_rest(self) -> bool:
+        """Whether a leader has nothing to decide about it, as long as its owner may take groups."""
+        if self.definition.policy.auto_failback:
+            return False
+        stays = self.moving_to == NOBODY and self.home == NOBODY and self.migration is not MigrationState.FAILURE
+        return not self.desired or (self.runs and stays and not self.definition.network)
 
     @property
     def leaves(self) -> bool:

@@ -48,6 +48,8 @@ class InjectedFaults:
     @property
     def failed(self) -> tuple[str, ...]:
         """The services that have failed."""
+        if not self._failed and not self.damage:
+            return ()
         return tuple(sorted(self._failed | {JOURNAL_SERVICE} if self.damage & Damage.APPLICATION else self._failed))
 
     @property

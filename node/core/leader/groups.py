@@ -141,12 +141,11 @@ class GroupPlanner:
         return self._look(self._database(), set())
 
     def _look(self, database: Database, without: set[NodeId]) -> Candidates:
-        classes = tuple((g.name, g.definition.policy.anti_affinity_class_names) for g in database.groups.values())
         enforced = self._settings.now.cluster_enforced_anti_affinity
-        bound_by = (enforced, database.rules, *classes)
+        bound_by = (enforced, database.rules, database.definitions)
         if bound_by != self._bonds_for:
-            definitions = [group.definition for group in database.groups.values()]
-            self._bonds, self._bonds_for = bonds_of(definitions, database.rules, enforced), bound_by
+            self._bonds = bonds_of(database.definitions, database.rules, enforced)
+        self._bonds_for = bound_by
         where: dict[str, NodeId] = {}
         if self._bonds:
             running = [group for group in database.groups.values() if group.runs and group.owner not in without]
@@ -178,8 +177,9 @@ class GroupPlanner:
             self._failures.array_away(now)
         self._preempted = []
         self._order.look(now, database)
-        self.failbacks.look(now, nodes.groups, database.groups.values())
-        for group in sorted(database.groups.values(), key=_by_priority):
+        groups = database.in_question(nodes.groups)
+        self.failbacks.look(now, nodes.groups, groups)
+        for group in sorted(groups, key=_by_priority) if groups else groups:
             planned = group.desired and not self.unmonitored(now, group)
             command = self._group(now, database, group, down) if planned else None
             if command is not None:

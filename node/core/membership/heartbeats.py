@@ -187,7 +187,7 @@ class Heartbeats:
             peer.unlinked = {}
         peer.store = beat.store
         peer.last_heard = now
-        if route not in peer.routes or now - peer.routes[route] >= self._detection:
+        if now - peer.routes.get(route, NEVER) >= self._detection:
             self._out.fact(
                 FactKind.ROUTE_UP, f"heartbeats of node {peer.id} arrive on {route}", peer=peer.id, route=route
             )
@@ -254,7 +254,7 @@ class Heartbeats:
     def check_routes(self, now: Instant) -> None:
         """Record routes that went quiet while another still carries heartbeats."""
         for peer in self.peers.values():
-            if len(peer.routes) > 1:
+            if len(peer.routes) > 1 and any(now - at >= self._detection for at in peer.routes.values()):
                 for route, at in tuple(peer.routes.items()):
                     if now - at >= self._detection:
                         del peer.routes[route]

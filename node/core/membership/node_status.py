@@ -41,8 +41,10 @@ class NodeStatus:
 
     def lives_on(self, member: Member) -> bool:
         """Whether a member still lives the life under which it is up."""
-        alive = self.alive(member.id)
-        return member.up and alive is not None and alive[0] == member.incarnation
+        if member.id == self._me:
+            return member.up and member.incarnation == self._incarnation
+        peer = self._beats.peers.get(member.id)
+        return member.up and peer is not None and not peer.unreachable and peer.incarnation == member.incarnation
 
     def is_leaving(self, node: NodeId) -> bool:
         """Whether a node was asked to stop."""
@@ -62,10 +64,7 @@ class NodeStatus:
         able: dict[NodeId, int] = {}
         for member in database.members.values():
             if member.id not in without and self._takes_groups(member) and self.storage_of(member.id)[0]:
-                able[member.id] = 0
-        for group in database.groups.values():
-            if group.owner in able and group.runs:
-                able[group.owner] += 1
+                able[member.id] = database.group_index.running.get(member.id, 0)
         return able
 
     def _takes_groups(self, member: Member) -> bool:

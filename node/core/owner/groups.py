@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 
 from model.cluster.properties import Properties, Timing, watches_applications
-from model.cluster.vocabulary import NOBODY, US_PER_MS, Generation, GroupState, Incarnation, Instant, NodeId, PathName
+from model.cluster.vocabulary import NOBODY, US_PER_MS, Generation, Incarnation, Instant, NodeId, PathName
 from model.history.facts import FactKind, Value
 from model.storage.damage import sentence
 from node.core.database.database import Database, Group
@@ -196,8 +196,8 @@ class Groups:
                 self._take_offline(now, run, group.cause if group.desired else "it is to be offline")
         self._incoming.look()
         self._volumes.look(now)
-        if member:
-            mine = [g for g in database.groups.values() if g.owner == self._me and g.state is GroupState.PENDING]
+        mine = database.pending_on(self._me)
+        if member and mine:
             for group in sorted(mine, key=lambda g: -g.definition.policy.priority):
                 if group.name not in self.runs:
                     self._consider(now, group)

@@ -194,7 +194,7 @@ class Volumes:
 
     def note(self) -> None:
         """Record how volumes are reached where that has changed; not that they are reached for the first time."""
-        if self._mine() is None:
+        if not self._volumes or self._mine() is None:
             return
         for lun, volume in self._volumes.items():
             before, volume.state = volume.state, self._state(lun)
@@ -208,13 +208,15 @@ class Volumes:
 
     def look(self, now: Instant) -> None:
         """Bring our key to where it is missing or has an older number."""
-        mine = self._mine()
+        mine = self._mine() if self._volumes else None
         if mine is None:
             return
+        paths = self.paths()
         for lun, volume in self._volumes.items():
+            if not volume.partly and all(volume.fresh.get(path) == mine for path in paths):
+                continue
             name = procedure_on(lun)
-            missing = [path for path in self.paths() if volume.fresh.get(path) != mine]
-            if (missing or volume.partly) and not self._procedures.active(name) and not self._outlived(lun):
+            if not self._procedures.active(name) and not self._outlived(lun):
                 steps = adopt(volume.known, self.paths, self._initiator, lun, mine, partial(self._idle, lun))
                 self._procedures.start(now, name, steps, partial(self._adopted, lun, mine))
 
@@ -269,8 +271,10 @@ class Volumes:
             return None
         keys = answer.payload.keys
         for key in sorted(set(keys)):
+            if self._judge(key) is not Whose.STALE:
+                continue
             at, parts = self.standing(run.lun), ReservationKey.decode(key)
-            if at is None or parts is None or parts.node == self._me or self._judge(key) is not Whose.STALE:
+            if at is None or parts is None or parts.node == self._me:
                 continue
             if (yield from preempt(at.paths[0], run.lun, at.key, key)) is Status.GOOD:
                 removed(self._out, run.group, run.lun, key, OVER)

@@ -6,8 +6,6 @@ heartbeats, and its hold on the witness. A follower's is a leader that says its 
 
 from __future__ import annotations
 
-from functools import partial
-
 from model.cluster.force_epochs import term_text
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import Instant, NodeId
@@ -38,6 +36,7 @@ class Quorum:
         "_evidence",
         "_handed_over",
         "_held",
+        "_lasts",
         "_out",
         "_state",
         "_timing",
@@ -49,6 +48,7 @@ class Quorum:
         self._election = election
         self._beats = beats
         self._timing = timing
+        self._lasts = timing.detection + timing.regroup + GRACE_DELAYS * timing.delay  # evidence does so long at least
         self._out = out
         self.witness: Witness | None = None
         self._evidence = NEVER
@@ -110,7 +110,10 @@ class Quorum:
         return votes >= configuration.quorum
 
     def _leader_evidence(self) -> Instant:
-        return max(self._elected_at, *map(self._evidence_by, self._state.log.quorums))
+        newest = self._elected_at
+        for configuration in self._state.log.quorums:
+            newest = max(newest, self._evidence_by(configuration))
+        return newest
 
     def _evidence_by(self, configuration: Configuration) -> Instant:
         """Up to when a quorum of some votes is known to have followed us."""
@@ -179,7 +182,7 @@ class Quorum:
             longer = self.witness.challenge + ELECTION_DELAYS * timing.delay
         if not self._state.leads and self._can_elect(self._out.now):
             longer = max(longer, SLOW_ELECTION * timing.detection)
-        return Instant(self.evidence + timing.detection + timing.regroup + GRACE_DELAYS * timing.delay + longer)
+        return Instant(self.evidence + self._lasts + longer)
 
     def _can_elect(self, now: Instant) -> bool:
         """Whether enough voters to elect somebody without the witness hear us, and we hear them.
@@ -188,7 +191,7 @@ class Quorum:
         """
         recent = now - self._timing.detection
         return any(
-            sum(map(partial(self._hears_us, recent), configuration.voters)) >= configuration.quorum
+            sum(self._hears_us(recent, voter) for voter in configuration.voters) >= configuration.quorum
             for configuration in self._state.log.quorums
         )
 
@@ -215,6 +218,8 @@ class Quorum:
         state, beats = self._state, self._beats
         if state.leads or not beats.reachable(state.leader):
             return False
+        if not any(configuration.witness for configuration in state.log.quorums):
+            return False
         near = {v.node for c in state.log.quorums for v in c.voters if v.node == state.me or beats.reachable(v.node)}
         return needs_witness(state.log.quorums, near)
 
@@ -226,6 +231,8 @@ class Quorum:
     def lost(self, now: Instant) -> bool:
         """Look at the evidence; True at the moment when held quorum has run out."""
         self._remember()
+        if self._held and now < self._evidence + self._lasts:
+            return False
         due = self.due()
         if now < due:
             if not self._held:

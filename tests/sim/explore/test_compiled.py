@@ -47,8 +47,9 @@ def test_a_changed_source_is_noticed(tmp_path: Path) -> None:
     """What was compiled from other sources is never run."""
     for folder in overlay.TREES.values():
         shutil.copytree(overlay.ROOT / folder, tmp_path / folder, ignore=shutil.ignore_patterns("__pycache__"))
-    (tmp_path / overlay.COMPILER).parent.mkdir()
-    shutil.copy(overlay.ROOT / overlay.COMPILER, tmp_path / overlay.COMPILER)
+    (tmp_path / "tools").mkdir()
+    for file in overlay.COMPILER:
+        shutil.copy(overlay.ROOT / file, tmp_path / file)
     assert overlay.fingerprint(tmp_path) == overlay.fingerprint()
     changed = tmp_path / overlay.TREES["node.core"] / "quorum" / "lease.py"
     changed.write_text(changed.read_text(encoding="utf-8") + "\n", encoding="utf-8")

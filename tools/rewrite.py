@@ -1,0 +1,190 @@
+"""Rewrites a module into the Python that mypyc makes fast; `compile` builds the result. No source changes.
+
+Each rewrite keeps the meaning. Values and frozen dataclasses become plain classes, `match` on classes becomes
+`isinstance`, and constants become `Final`: mypyc would leave each of these to the interpreter's own, general functions.
+"""
+
+from __future__ import annotations
+
+import ast
+import importlib
+import re
+from collections.abc import Iterator
+from operator import attrgetter
+
+ORDER = {"__lt__": "<", "__le__": "<=", "__gt__": ">", "__ge__": ">="}
+
+ONLY_DATA = re.compile(r"model\..*|.*\.interface(\..*)?|.*\.records")
+"""Modules whose values hold nothing but other values. They are in no cycle, so the garbage collector skips them."""
+
+NEEDED = """\
+import typing as types_of_fields
+from mypy_extensions import mypyc_attr
+from model.values import has_fields
+"""
+"""What a module imports so that it can be written out."""
+
+
+class Plainer(ast.NodeTransformer):
+    """All rewrites of one module."""
+
+    def __init__(self, module: str) -> None:
+        self._module = importlib.import_module(module)
+        self._acyclic = ONLY_DATA.fullmatch(module) is not None
+
+    def visit_Module(self, node: ast.Module) -> ast.Module:
+        """A constant that is not `Final` is looked up by its name each time."""
+        self.generic_visit(node)
+        for at, line in enumerate(node.body):
+            match line:
+                case ast.Assign([ast.Name(name) as target], value) if name.isupper() and len(name) > 1:
+                    node.body[at] = ast.AnnAssign(target, _expression("types_of_fields.Final"), value, 1)
+                case _:
+                    pass
+        return node
+
+    def visit_Match(self, node: ast.Match) -> ast.Match | list[ast.stmt]:
+        """A chain of `if` for a `match` whose cases name classes, and at most give names to their fields."""
+        self.generic_visit(node)
+        if not isinstance(node.subject, ast.Name) or not all(_is_simple(case) for case in node.cases):
+            return node
+        subject = node.subject.id
+        chain: list[ast.stmt] = []
+        for case in reversed(node.cases):
+            classes = _classes(case.pattern)
+            if not classes:
+                chain = case.body
+                continue
+            test = _expression(f"isinstance({subject}, ({', '.join(ast.unparse(each.cls) for each in classes)}))")
+            chain = [ast.If(test, [*self._captures(subject, classes[0]), *case.body], chain)]
+        return chain
+
+    def _captures(self, subject: str, pattern: ast.MatchClass) -> list[ast.stmt]:
+        if not pattern.patterns:
+            return []
+        fields = attrgetter(ast.unparse(pattern.cls))(self._module).__match_args__
+        names = [ast.unparse(each) for each in pattern.patterns]
+        assert subject not in names, "the fields after it would be read from the wrong object"
+        lines = (f"{name} = {subject}.{field}" for name, field in zip(names, fields, strict=False) if name != "_")
+        return ast.parse("\n".join(lines)).body
+
+    def visit_ClassDef(self, node: ast.ClassDef) -> ast.ClassDef | list[ast.stmt]:
+        """One class, and for a dataclass what tells `dataclasses` of its fields."""
+        self.generic_visit(node)
+        marks = {ast.unparse(mark).partition("(")[0]: ast.unparse(mark) for mark in node.decorator_list}
+        if "value" in marks:
+            return WrittenOut(node, self._acyclic).plain()
+        if "dataclass" in marks:
+            assert "frozen=True" in marks["dataclass"], f"{node.name} can be changed"
+            assert not node.bases, f"{node.name} has inherited fields"
+            return WrittenOut(node, self._acyclic).dataclass(ordered="order=True" in marks["dataclass"])
+        if any(ast.unparse(base).endswith("Error") for base in node.bases):  # mypyc makes no native exceptions
+            node.decorator_list.append(_expression("mypyc_attr(native_class=False)"))
+        return node
+
+    def visit_Call(self, node: ast.Call) -> ast.Call:
+        """`isinstance(it, A | B)` makes the union anew for each call, and `replace` asks for the fields each time."""
+        self.generic_visit(node)
+        if isinstance(node.func, ast.Name) and node.func.id == "replace":
+            names: list[ast.expr | None] = [ast.Constant(each.arg) if each.arg else None for each in node.keywords]
+            changes = ast.Dict(names, [each.value for each in node.keywords])
+            return ast.Call(ast.Attribute(node.args[0], "with_fields", ast.Load()), [changes], [])
+        if isinstance(node.func, ast.Name) and node.func.id == "isinstance" and isinstance(node.args[1], ast.BinOp):
+            node.args[1] = ast.Tuple(list(_alternatives(node.args[1])), ast.Load())
+        return node
+
+
+def _expression(text: str) -> ast.expr:
+    return ast.parse(text, mode="eval").body
+
+
+def _classes(pattern: ast.pattern) -> list[ast.MatchClass]:
+    each = pattern.patterns if isinstance(pattern, ast.MatchOr) else [pattern]
+    return [one for one in each if isinstance(one, ast.MatchClass)]
+
+
+def _is_simple(case: ast.match_case) -> bool:
+    """Whether a case is `_`, `A() | B()` or `A(name, _)`, without a guard."""
+    kind = r"(\w+\.)?_?[A-Z]\w*"
+    shapes = rf"_|{kind}\(\)( \| {kind}\(\))*|{kind}\([a-z_]+(, [a-z_]+)*\)"
+    return case.guard is None and re.fullmatch(shapes, ast.unparse(case.pattern)) is not None
+
+
+def _alternatives(union: ast.expr) -> Iterator[ast.expr]:
+    if isinstance(union, ast.BinOp):
+        yield from _alternatives(union.left)
+        yield from _alternatives(union.right)
+    else:
+        yield union
+
+
+class WrittenOut:
+    """A class without its decorator: fields declared, and the methods that `dataclass` would have made."""
+
+    def __init__(self, node: ast.ClassDef, acyclic: bool) -> None:
+        self._node = node
+        self._types: dict[str, str] = {}
+        self._defaults: dict[str, str] = {}
+        body: list[ast.stmt] = []
+        for line in node.body:
+            if isinstance(line, ast.AnnAssign) and "ClassVar" not in ast.unparse(line.annotation):
+                assert isinstance(line.target, ast.Name)
+                self._types[line.target.id] = ast.unparse(line.annotation)
+                if line.value is not None:
+                    made = re.fullmatch(r"field\(default_factory=(\w+)\)", ast.unparse(line.value))
+                    self._defaults[line.target.id] = f"{made[1]}()" if made else ast.unparse(line.value)
+                line = ast.AnnAssign(line.target, line.annotation, None, 1)
+            body.append(line)
+        node.body = body
+        node.decorator_list = [_expression("types_of_fields.final"), _expression(f"mypyc_attr(acyclic={acyclic})")]
+        self._key = "".join(f"self.{name}, " for name in self._types)
+
+    def plain(self) -> ast.ClassDef:
+        """The class of a value."""
+        name, names = self._node.name, list(self._types)
+        arguments = "".join(
+            f", {each}: {kind}" + (f" = {self._defaults[each]}" if each in self._defaults else "")
+            for each, kind in self._types.items()
+        )
+        same = " and ".join(f"self.{each} == other.{each}" for each in names) or "True"
+        shown = ", ".join(f"{each}={{self.{each}!r}}" for each in names)
+        self._add(
+            f"__match_args__ = {tuple(names)!r}",
+            f"def __init__(self{arguments}) -> None:",
+            *([f"    self.{each} = {each}" for each in names] or ["    pass"]),
+            "def __eq__(self, other: object) -> bool:",
+            f"    return self is other or (isinstance(other, {name}) and {same})",
+            "def __hash__(self) -> int:",
+            f"    return hash(({self._key}))",
+            "def __repr__(self) -> str:",
+            f"    return f'{name}({shown})'",
+        )
+        return self._node
+
+    def dataclass(self, ordered: bool) -> list[ast.stmt]:
+        """The class of a frozen dataclass: it can be sent to other processes, and `dataclasses` knows its fields."""
+        self.plain()
+        name, theirs = self._node.name, self._key.replace("self.", "other.")
+        self._node.body.insert(
+            0, ast.parse("__dataclass_fields__: types_of_fields.ClassVar[dict[str, types_of_fields.Any]]").body[0]
+        )
+        self._add("def __reduce__(self) -> tuple[object, ...]:", f"    return ({name}, ({self._key}))")
+        changed = ", ".join(f"new.get({each!r}, self.{each})" for each in self._types)
+        self._add(
+            f"def with_fields(self, new: dict[str, types_of_fields.Any]) -> {name}:", f"    return {name}({changed})"
+        )
+        for method, sign in ORDER.items() if ordered else ():
+            self._add(f"def {method}(self, other: {name}) -> bool:", f"    return ({self._key}) {sign} ({theirs})")
+        defaults = ", ".join(f"{each!r}: {value}" for each, value in self._defaults.items())
+        return [self._node, *ast.parse(f"has_fields({name}, {self._types!r}, {{{defaults}}})").body]
+
+    def _add(self, *lines: str) -> None:
+        self._node.body.extend(ast.parse("\n".join(lines)).body)
+
+
+def plain_text(module: str, text: str) -> str:
+    """A module as mypyc gets it."""
+    tree = Plainer(module).visit(ast.parse(text))
+    at = next(at for at, line in enumerate(tree.body) if isinstance(line, ast.ImportFrom)) + 1
+    tree.body[at:at] = ast.parse(NEEDED).body
+    return ast.unparse(ast.fix_missing_locations(tree))
