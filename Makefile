@@ -133,7 +133,7 @@ conformance: setup-dev ## Write docs/conformance.md again: which test shows what
 lock: ## Pin the dependencies again: make lock ARGS=--upgrade
 	tools/lock.sh $(ARGS)
 
-.PHONY: bench-failover bench-guest bench-migration bench-restore bench-sim bench-idle bench-iscsi bench-scale bench-explain bench-console bench-watched
+.PHONY: bench-failover bench-guest bench-migration bench-restore bench-sim bench-idle bench-iscsi bench-scale bench-limit bench-growth bench-explain bench-console bench-watched
 bench-migration: setup ## Measure how long the clients of a VM wait while it is live-migrated
 	@$(BIN)/python -m bench.migration $(ARGS)
 
@@ -153,8 +153,14 @@ bench-sim: setup-dev ## Measure how much faster than real time the simulator is,
 bench-idle: setup ## Measure what an idle node costs in CPU and memory
 	@$(BIN)/python -m bench.idle $(ARGS)
 
-bench-scale: setup ## Measure a lab of 16 hosts and 200 VMs: until it is up, idle, and after the death of a host
+bench-scale: setup ## Measure a lab of 64 hosts and 1,000 VMs: until it is up, idle, and after the death of a host
 	@$(BIN)/python -m bench.scale $(ARGS)
+
+bench-limit: setup ## Simulate 64 hosts and 8,000 VMs: one host dies, half of them die, a rack flaps for an hour
+	@$(BIN)/python -m bench.limit $(ARGS)
+
+bench-growth: setup-dev ## Count what is sent and kept, from 3 to 64 hosts and from 10 to 8,000 VMs, and draw it
+	@$(BIN)/python -m bench.growth $(ARGS)
 
 bench-explain: setup ## Measure how fast 300 MB of cluster logs are explained, and in how much memory
 	@$(BIN)/python -m bench.explain $(ARGS)

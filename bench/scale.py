@@ -1,8 +1,7 @@
 """Measures a large lab of real processes on one machine: until it is up, idle, and after the death of one host.
 
-All VMs of the host that dies have to be online elsewhere. A cluster of Windows Server takes 64 hosts; so many processes
-are not ready on two cores within the time that each of them gets. Memory is the proportional set size, in which
-processes that share a page share its cost. The last line is JSON.
+All VMs of the host that dies have to be online elsewhere. Memory is the proportional set size, in which processes that
+share a page share its cost. The last line is JSON.
 """
 
 from __future__ import annotations
@@ -17,10 +16,10 @@ import time
 from pathlib import Path
 
 from bench.failover import first, last
-from bench.idle import TICKS, cpu_ticks
+from bench.usage import cpu_seconds
 from model.cluster.definition import EXTENT_BLOCKS, Extent, volumes_of
-from model.cluster.properties import defaults, with_values
-from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId
+from model.cluster.properties import Timing, defaults, with_values
+from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, LunId, NodeId
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
 from orchestrator.lab.lab import Lab, LabLun, LabNode, LabVm
@@ -32,18 +31,19 @@ from orchestrator.operate import faults
 
 DEADLINE_S = 600.0
 SETTLE_S = 10.0
+VMS_OF_A_VOLUME = 125
 
 
 def make_lab(nodes: int, vms: int, time_scale: float) -> Lab:
-    """VMs in turn on all hosts, on a shared volume for each of these (a target has 255 LUNs), and a disk witness."""
-    volumes = volumes_of(nodes, LunId(2))
+    """VMs in turn on all hosts, on shared volumes (a target has 255 LUNs), and a disk witness."""
+    volumes = volumes_of(-(-vms // VMS_OF_A_VOLUME), LunId(2))
 
     def vm(at: int) -> LabVm:
-        extent = Extent(1 + at // nodes * EXTENT_BLOCKS, EXTENT_BLOCKS)
+        extent = Extent(1 + at % VMS_OF_A_VOLUME * EXTENT_BLOCKS, EXTENT_BLOCKS)
         owner = NodeId(at % nodes + 1)
-        return LabVm(f"D{at + 1}", volumes[at % nodes].lun, owner=owner, boot_delay_ms=0, extent=extent)
+        return LabVm(f"D{at + 1}", volumes[at // VMS_OF_A_VOLUME].lun, owner=owner, boot_delay_ms=0, extent=extent)
 
-    blocks = (vms // nodes + 2) * EXTENT_BLOCKS
+    blocks = (VMS_OF_A_VOLUME + 1) * EXTENT_BLOCKS
     return Lab(
         name="SCALE",
         nodes=tuple(LabNode(NodeId(n), f"HyperV-{n}") for n in range(1, nodes + 1)),
@@ -65,10 +65,10 @@ async def idle(driver: Local, nodes: set[str], seconds: float) -> dict[str, floa
     """What all processes cost while nothing happens."""
     await asyncio.sleep(SETTLE_S)
     members = await driver.members()
-    began, before = time.monotonic(), {m.name: cpu_ticks(m.pid) for m in members}
+    began, before = time.monotonic(), {m.name: cpu_seconds(m.pid) for m in members}
     await asyncio.sleep(seconds)
     passed = time.monotonic() - began
-    cpu = {m.name: (cpu_ticks(m.pid) - before[m.name]) / TICKS / passed * 100 for m in members}
+    cpu = {m.name: (cpu_seconds(m.pid) - before[m.name]) / passed * 100 for m in members}
     memory = {m.name: pss_mib(m.pid) for m in members}
     return {
         "node_cpu_percent": round(statistics.mean(cpu[name] for name in nodes), 2),
@@ -93,6 +93,7 @@ async def one_host_dies(driver: Local, observer: Observer) -> dict[str, float]:
 
     killed_us = time.monotonic_ns() // 1000
     await faults.kill(driver, driver.definition.node_name(NodeId(victim)))
+    await asyncio.sleep(Timing.of(driver.definition.properties).detection / US_PER_S + 2)  # looking costs time, too
     await observer.until(all_back, "every VM online elsewhere", DEADLINE_S)
     told = await observer.all_facts()
     by_leader = [each for each in told if each.node == best.leader]  # followers hear less of each other
@@ -127,8 +128,8 @@ async def run(nodes: int, vms: int, seconds: float, time_scale: float) -> dict[s
 def main() -> int:
     """Parse, measure, print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--nodes", type=int, default=16, help="[16]")
-    parser.add_argument("--vms", type=int, default=200, help="[200]")
+    parser.add_argument("--nodes", type=int, default=64, help="[64]")
+    parser.add_argument("--vms", type=int, default=1000, help="[1000]")
     parser.add_argument("--seconds", type=float, default=30.0, help="how long to watch it idle [30]")
     parser.add_argument("--time-scale", type=float, default=1.0, help="1.0: Windows timing [1.0]")
     asked = parser.parse_args()

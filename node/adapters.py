@@ -303,7 +303,7 @@ class Adapters:
 
     def announce_node(self) -> None:
         """The node's own retained announcement, if it says something new."""
-        view = self.service.view()
+        view = self.service.view(brief=True)
         self._announcer.node(view.service.name, view.incarnation, self.admin_address)
 
     # --- what adapters hear

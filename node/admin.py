@@ -57,7 +57,7 @@ ReplyT = TypeVar("ReplyT")
 class Driver(Protocol):
     """What answers requests: `driver.Service`."""
 
-    def view(self) -> View: ...
+    def view(self, *, brief: bool = False) -> View: ...
 
     async def request(self, request: ev.Request, deadline_s: float) -> Reply: ...
 
@@ -102,7 +102,10 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         context: grpc.aio.ServicerContext[node_pb2.StatusRequest, node_pb2.StatusReply],
     ) -> node_pb2.StatusReply:
         """The node's own view."""
-        view = self._driver.view()
+        return self.reply_of(self._driver.view(brief=request.brief))
+
+    def reply_of(self, view: View) -> node_pb2.StatusReply:
+        """A view of this node as it goes over the wire."""
         rejected: Counter[str] = Counter()
         for (reason, _), count in self._ignored().items():
             rejected[reason] += count

@@ -122,7 +122,7 @@ class Core(Protocol):
 
     def handle(self, now: Instant, event: Event) -> Sequence[Effect]: ...
 
-    def view(self, now: Instant) -> View: ...
+    def view(self, now: Instant, *, brief: bool = False) -> View: ...
 
 
 class Keeper(Protocol):
@@ -232,9 +232,9 @@ class Service:
         else:
             self._put(event)
 
-    def view(self) -> View:
-        """The core's view of things, now."""
-        return self._core.view(monotonic_us())
+    def view(self, *, brief: bool = False) -> View:
+        """The core's view of things, now. `brief`: of the groups, only those that this node owns."""
+        return self._core.view(monotonic_us(), brief=brief)
 
     async def request(self, request: ev.Request, deadline_s: float) -> Reply:
         """Ask the core for something. Raises TimeoutError: it may still be carried out."""

@@ -18,12 +18,12 @@ from model.storage.scsi import TestUnitReady
 from .interface import events as ev
 from .interface import messages as msg
 from .interface.commands import Command, Noop
-from .interface.effects import Effect, Publish, Reply, Send
+from .interface.effects import Effect, Reply
 from .interface.procedure import PREFIX
 from .interface.saved_state import SavedState
 from .interface.view import View
 from .leader.waits import TIMER as GROUPS_TIMER
-from .membership.heartbeats import DIRECT, Peer
+from .membership.heartbeats import DIRECT, Peer, shown
 from .migration import handover
 from .migration.offline import within_means
 from .migration.source import TIMER as MIGRATION_TIMER
@@ -122,9 +122,9 @@ class NodeCore(Parts):
         """How the next life of this process begins."""
         return self.start.after(self.joined)
 
-    def view(self, now: Instant) -> View:
-        """A copy of what this node shows of itself."""
-        return view_of(self, now)
+    def view(self, now: Instant, *, brief: bool = False) -> View:
+        """A copy of what this node shows of itself. `brief`: of the groups, only those that it owns."""
+        return view_of(self, now, brief=brief)
 
     # events
 
@@ -202,7 +202,7 @@ class NodeCore(Parts):
     def _follower_beat(self, now: Instant, peer: Peer, old: msg.Heartbeat | None, beat: msg.Heartbeat) -> None:
         if beat.last_index < self.state.log.last_index or old is None:
             self.replication.send(now, peer.id, peer.store)
-        if old is None or not beat.member or _shown(old) != _shown(beat):
+        if old is None or not beat.member or shown(old) != shown(beat):
             self._dirty = True
 
     def _message(self, now: Instant, event: ev.MessageReceived) -> None:
@@ -278,10 +278,9 @@ class NodeCore(Parts):
             if has and not self.node_status.array_seen(self.replica.database, since):
                 self.work.array_back(now, since)
         if event.up:
-            for group in self.definition.groups:
-                if group.extent is not None or not redirected:
-                    # Takes the unit attention of the new login out of a later takeover's way.
-                    self.procedures.submit(event.path, group.lun, TestUnitReady())
+            for lun in dict.fromkeys(g.lun for g in self.definition.groups if g.extent is not None or not redirected):
+                # Takes the unit attention of the new login out of a later takeover's way.
+                self.procedures.submit(event.path, lun, TestUnitReady())
             self.groups.path_up(now, event.path, event.login)
         else:
             self.groups.path_down(event.path)
@@ -428,12 +427,8 @@ class NodeCore(Parts):
         self._dirty = True
 
     def _publish(self, now: Instant) -> None:
-        beat = heartbeat_of(self, now)
-        to = self.beats.audience(now, self.state.leader)
-        self.out.add(Publish(beat, to))
-        for node in self.beats.wants_direct(now):
-            if to in (NOBODY, node):
-                self.out.add(Send(node, beat))
+        audience = self.beats.audience(now, self.state.leader)
+        self.beats.send(now, heartbeat_of(self, now, audience), audience)
 
     def _resend_reports(self) -> None:
         for report in tuple(self.groups.reports.values()):
@@ -603,8 +598,3 @@ def _gave_up(old: msg.Heartbeat | None, beat: msg.Heartbeat, term: int) -> bool:
     """
     led = old is not None and old.leader == old.node and old.term == term
     return beat.term > term or (beat.term == term and led)
-
-
-def _shown(beat: msg.Heartbeat) -> tuple[bool, bool, bool, tuple[str, ...]]:
-    """The parts of a heartbeat on which a leader's plans depend."""
-    return beat.storage, beat.redirected, beat.leaving, beat.unlinked

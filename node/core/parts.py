@@ -23,7 +23,7 @@ from .leader.groups import GroupPlanner
 from .leader.planner import Planner
 from .leader.resiliency import Resiliency
 from .leave import Leaving
-from .membership.heartbeats import Heartbeats
+from .membership.heartbeats import heartbeats_for
 from .membership.node_status import NodeStatus
 from .migration.source import Migrations
 from .migration.target import Incoming
@@ -77,7 +77,7 @@ class Parts:
         self.settings = settings = Settings(properties)
         self.replica = replica = Replica(node, incarnation, saved, settings, out)
         peers = [n.id for n in definition.nodes]
-        self.beats = beats = Heartbeats(node, incarnation, peers, timing, properties.connection_loss_detection, out)
+        self.beats = beats = heartbeats_for(node, incarnation, peers, timing, properties.connection_loss_detection, out)
         self.replication = replication = Replication(state, timing, out, replica.install)
         self.election = Election(state, replication, timing, self, out, hooks.won)
         self.quorum = quorum = Quorum(state, beats, self.election, timing, out)

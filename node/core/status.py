@@ -44,8 +44,8 @@ PAUSED = "PAUSED"
 """The phase shown of a VM that is frozen because its disk does not answer."""
 
 
-def heartbeat_of(core: Parts, now: Instant) -> Heartbeat:
-    """The next heartbeat of this node."""
+def heartbeat_of(core: Parts, now: Instant, audience: NodeId) -> Heartbeat:
+    """The next heartbeat of this node, for one peer or for all (NOBODY)."""
     state = core.state
     return Heartbeat(
         core.me,
@@ -60,7 +60,7 @@ def heartbeat_of(core: Parts, now: Instant) -> Heartbeat:
         state.commit,
         any(core.up_paths.values()),
         core.leaving.asked,
-        core.beats.hears(now),
+        core.beats.hears(now, audience),
         tuple(sorted(core.node_status.unlinked)),
         core.node_status.ignores,
         core.node_status.redirected,
@@ -78,7 +78,7 @@ def service_of(core: Parts, now: Instant) -> ServiceState:
     return ServiceState.UP if now < core.quorum.due() else ServiceState.ISOLATED
 
 
-def view_of(core: Parts, now: Instant) -> View:
+def view_of(core: Parts, now: Instant, *, brief: bool) -> View:
     """A copy of what the node knows and does."""
     state = core.state
     configuration = state.log.configuration
@@ -98,7 +98,7 @@ def view_of(core: Parts, now: Instant) -> View:
         commit=state.commit,
         last_index=state.log.last_index,
         nodes=tuple(_node(member, member.id in voting, database.forced) for member in database.members.values()),
-        groups=_groups(core, now, unmonitored),
+        groups=_groups(core, now, database.owned_by(core.me) if brief else list(database.groups.values()), unmonitored),
         votes=configuration.votes,
         needed=configuration.quorum if configuration.votes else 0,
         witness_lun=core.definition.witness_lun if used else None,
@@ -138,16 +138,15 @@ def _node(member: Member, votes: bool, forced: bool) -> NodeView:
     )  # fmt: skip
 
 
-def _groups(core: Parts, now: Instant, unmonitored: set[NodeId]) -> tuple[GroupView, ...]:
-    groups = core.replica.database.groups
-    let = admitted(groups, core.settings.now)
+def _groups(core: Parts, now: Instant, groups: list[Group], unmonitored: set[NodeId]) -> tuple[GroupView, ...]:
+    let = admitted(core.replica.database.groups, core.settings.now)
     return tuple(
         _group(
             group, unmonitored, _migration(core, group), group.migrates and group.name not in let,
             _problem(now, core.group_planner.waits.of(group) if core.state.leads else None),
             {name: _problem(now, why) for name, why in core.work.problems(group.name, group.generation).items()},
         )
-        for group in groups.values()
+        for group in groups
     )  # fmt: skip
 
 

@@ -87,6 +87,9 @@ ANSWER_S: Final = 2.0
 """CONNACK, SUBACK and the last write at the end: local brokers need a millisecond, a busy machine some hundred."""
 MAX_UNWRITTEN: Final = 128
 """Messages a socket has not taken yet: more than a turn ever makes, and few enough to be worthless when late."""
+RECEIVE_BYTES: Final = 64 * 1024
+MAX_READ: Final = 64
+"""Messages that are read in one turn of the loop, after the first."""
 MAX_RETAINED: Final = 2_048
 """Announcements of one node: itself and its VMs; a lab has some hundred at most."""
 
@@ -374,21 +377,36 @@ class _Client(aiomqtt.Client):
         super().__init__(hostname, port, **options)  # type: ignore[arg-type]  # passed through as they are
         self._client.connect_timeout = CONNECT_S
         self._unwritten: deque[_Written] = deque()
+        self._received = bytearray()
+        self._receive_more = self._client._sock_recv
+        self._client._sock_recv = self._receive  # type: ignore[method-assign]
         self._read_one = self._client.loop_read
         self._client.loop_read = self._read  # type: ignore[method-assign, assignment]
 
+    def _receive(self, bufsize: int) -> bytes:
+        """paho asks for each byte of a header by itself; the socket is asked once, for all that waits."""
+        if not self._received:
+            self._received += self._receive_more(RECEIVE_BYTES)
+        taken = bytes(self._received[:bufsize])
+        del self._received[:bufsize]
+        return taken
+
     def _read(self, max_packets: int = 1) -> int:
-        """Read a message, and see to it that the end of the connection is read as well.
+        """Read the messages that have come, and see to it that the end of the connection is read as well.
 
         uvloop tells only once that a connection was reset, whatever is left to read. A node that wakes from a freeze
         would read the first message, and not notice for a second that its broker has given it up.
         """
         failed = self._read_one(max_packets)
+        for _ in range(MAX_READ):
+            if failed or not self._received:
+                break
+            failed = self._read_one(max_packets)
         connection = self._client.socket()
         if not failed and connection is not None:
             state = select.poll()
             state.register(connection, 0)  # of nothing but errors, such as a reset
-            if state.poll(0):
+            if self._received or state.poll(0):
                 asyncio.get_running_loop().call_soon(self._client.loop_read)
         return failed
 

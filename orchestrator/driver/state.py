@@ -264,13 +264,15 @@ class LabDir:
             data = (self.path / RECORD).read_bytes()
         except FileNotFoundError:
             return None
-        return canonical_json.load(Runtime, data)
+        return _LAST.get(data) or _kept(data, canonical_json.load(Runtime, data))
 
     def save(self, runtime: Runtime) -> None:
         """Replace the record in one step."""
         temporary = self.path / (RECORD + ".new")
-        temporary.write_bytes(canonical_json.dump(runtime))
+        data = canonical_json.dump(runtime)
+        temporary.write_bytes(data)
         os.replace(temporary, self.path / RECORD)
+        _kept(data, runtime)
 
     def update(self, record: ProcessRecord) -> Runtime:
         """Replace one process in the record; returns the new record."""
@@ -291,6 +293,16 @@ class LabDir:
     def purge(self) -> None:
         """Remove everything the lab ever wrote."""
         shutil.rmtree(self.path, ignore_errors=True)
+
+
+_LAST: Final[dict[bytes, Runtime]] = {}
+"""The record that was read or written last. Each look at a lab reads it, and with 1,000 VMs it is a megabyte."""
+
+
+def _kept(data: bytes, runtime: Runtime) -> Runtime:
+    _LAST.clear()
+    _LAST[data] = runtime
+    return runtime
 
 
 def labs(home: Path) -> list[LabDir]:

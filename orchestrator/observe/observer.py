@@ -6,7 +6,7 @@ Each question has a deadline, and silence is an answer. Only `request` and `insi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Final
@@ -28,6 +28,10 @@ BUSY_S: Final = 4.0
 """On a machine with much else to do, every node may be late at once."""
 LOOK_S: Final = 0.05
 """Seconds between two looks while waiting."""
+ROUTE_S: Final = 0.0005
+"""Or so long for each pair of nodes, which tell of their routes to each other: looking must not keep a lab busy."""
+MOST_ROWS: Final = 500
+"""Where all nodes together would tell of more groups, each tells of its own, and the one to believe of all."""
 REQUEST_S: Final = 60.0
 """A planned move waits for a boot; the product's own pending timeout is 180 s, more than a person waits."""
 RESTARTED: Final = "restarted"
@@ -84,18 +88,29 @@ class Observer:
         members = await self.driver.members()
         addresses = await self.driver.addresses()
         running = {m.node for m in members if m.life is Life.RUNNING and m.node}
-        asked = sorted(node for node in addresses.nodes if node in running)
+        asked = {node: address for node, address in sorted(addresses.nodes.items()) if node in running}
+        definition = self.driver.definition
+        brief = len(asked) * len(definition.groups) > MOST_ROWS
         answers, luns = await asyncio.gather(
-            asyncio.gather(*(self._status(addresses.nodes[node], ASK_S) for node in asked)), self._luns(addresses.san)
+            self._answers(asked, BUSY_S if brief else ASK_S, brief=brief), self._luns(addresses.san)
         )
-        if all(answer is None for answer in answers):
-            answers = await asyncio.gather(*(self._status(addresses.nodes[node], BUSY_S) for node in asked))
-        replies = {node: reply for node, reply in zip(asked, answers, strict=True) if reply is not None}
-        ours = {node: r for node, r in replies.items() if r.cluster_id == self.driver.definition.id and r.node == node}
-        return Snapshot(self.driver.definition, members, ours, luns)
+        answers = answers or await self._answers(asked, BUSY_S, brief=brief)
+        short = set(answers) if brief else set()
+        while (best := Snapshot(definition, members, answers).best) is not None and best.node in short:
+            node = NodeId(best.node)  # the one to believe has to tell of all groups
+            short.remove(node)
+            del answers[node]
+            answers |= await self._answers({node: asked[node]}, BUSY_S, brief=False)
+        return Snapshot(definition, members, answers, luns)
 
-    async def _status(self, address: Address, deadline_s: float) -> node_pb2.StatusReply | None:
-        return (await channels.unary(self.node_stub(address).Status, node_pb2.StatusRequest(), deadline_s)).reply
+    async def _answers(
+        self, asked: Mapping[NodeId, Address], deadline_s: float, *, brief: bool
+    ) -> dict[NodeId, node_pb2.StatusReply]:
+        """What nodes say in time, as far as they are those of this lab."""
+        request, cluster = node_pb2.StatusRequest(brief=brief), self.driver.definition.id
+        calls = (channels.unary(self.node_stub(address).Status, request, deadline_s) for address in asked.values())
+        replies = zip(asked, (answer.reply for answer in await asyncio.gather(*calls)), strict=True)
+        return {node: r for node, r in replies if r is not None and r.cluster_id == cluster and r.node == node}
 
     async def _luns(self, address: Address | None) -> tuple[san_pb2.LunRow, ...] | None:
         if address is None:
@@ -132,7 +147,7 @@ class Observer:
                 raise Failure(
                     Exit.TIMEOUT, f"{what} was not reached within {deadline_s:g} s ({missing})", "see `hvc log`"
                 )
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(max(LOOK_S, ROUTE_S * len(snapshot.answers) ** 2))
 
     async def until_healthy(self, deadline_s: float, shown: Callable[[Snapshot], None] | None = None) -> Snapshot:
         """Wait until every node is UP and every VM is Online."""

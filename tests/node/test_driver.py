@@ -39,7 +39,7 @@ class Script:
         self.seen.append(event)
         return self.on(event)
 
-    def view(self, now: Instant) -> View:
+    def view(self, now: Instant, *, brief: bool = False) -> View:
         raise AssertionError("nobody looks here")
 
 

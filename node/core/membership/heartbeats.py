@@ -6,12 +6,12 @@ every route is down. A last will and a refused probe together mean the same at o
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
-from node.core.interface.effects import ProbePeer
+from node.core.interface.effects import ProbePeer, Publish
 from node.core.interface.messages import Heard, Heartbeat
 from node.core.interface.outbox import Outbox
 
@@ -24,11 +24,6 @@ MAX_PROBES = 5
 QUIET_DELAYS = (
     2.5  # after so many heartbeats missed in a row a bus is quiet towards a peer; then we also speak directly
 )
-SMALL = 8
-"""Up to so many nodes, each hears every heartbeat of each other."""
-FEWEST = 2
-"""Between followers of larger clusters at least so many arrive within the detection time."""
-MOST_PAUSED = 3
 WANTED_DELAYS = 3  # for so long a peer gets our heartbeats directly after one that did not say it hears us on a bus
 
 
@@ -41,10 +36,12 @@ class Peer:
         "echo",
         "id",
         "incarnation",
+        "last_beat",
         "last_bus",
         "last_heard",
         "probes",
         "regrouping",
+        "relayed",
         "routes",
         "storage_since",
         "store",
@@ -59,7 +56,9 @@ class Peer:
         self.store = StoreId(0)
         self.beat: Heartbeat | None = None
         self.routes: dict[str, Instant] = {}
-        self.last_heard = NEVER
+        self.last_beat = NEVER  # when a heartbeat of its own arrived
+        self.last_heard = NEVER  # the same, or when a leader told of a new one
+        self.relayed = 0  # the newest sequence of its that a leader has told of
         self.last_bus = NEVER
         self.echo = 0  # newest sequence of ours that it says it heard
         self.direct_wanted_until = NEVER
@@ -85,11 +84,9 @@ class Heartbeats:
         "_incarnation",
         "_me",
         "_out",
-        "_pause",
         "_quiet",
         "_sent",
         "_timing",
-        "_told_all",
         "_wanted",
         "lost",
         "peers",
@@ -112,11 +109,8 @@ class Heartbeats:
         self._detection = timing.detection
         self._connection_loss = connection_loss
         self.peers: dict[NodeId, Peer] = {node: Peer(node) for node in sorted(peers) if node != me}
-        large = len(self.peers) >= SMALL
-        self._pause = min(MOST_PAUSED, (timing.threshold - 1) // FEWEST) if large else 1
-        self._told_all = NEVER
-        self._quiet = int(timing.delay * (QUIET_DELAYS + self._pause - 1))
-        self._wanted = timing.delay * (WANTED_DELAYS + self._pause - 1)
+        self._quiet = int(timing.delay * QUIET_DELAYS)
+        self._wanted = timing.delay * WANTED_DELAYS
         self.sequence = 0
         self._sent: dict[int, Instant] = {}
         self.lost: list[NodeId] = []
@@ -145,26 +139,24 @@ class Heartbeats:
         return self.sequence
 
     def audience(self, now: Instant, leader: NodeId) -> NodeId:
-        """For whom the next heartbeat is: NOBODY means everybody.
+        """For whom the next heartbeat is: NOBODY means everybody."""
+        return NOBODY
 
-        Followers need each other only to elect. In a large cluster every third heartbeat of theirs is for all, and the
-        others are for the leader: what each node has to read would grow with the number of nodes, and that of all nodes
-        with its square.
-        """
-        often = self._pause == 1 or leader in (NOBODY, self._me) or not self.reachable(leader)
-        if often or now - self._told_all >= self._pause * self._timing.delay - self._timing.delay // 2:
-            self._told_all = now
-            return NOBODY
-        return leader
-
-    def hears(self, now: Instant) -> tuple[Heard, ...]:
-        """What our heartbeat says of every peer that is reachable."""
+    def hears(self, now: Instant, audience: NodeId = NOBODY) -> tuple[Heard, ...]:
+        """What our heartbeat says of every reachable peer; to the leader alone, of those heard at first hand."""
         quiet = now - self._quiet
+        since = NEVER if audience == NOBODY else now - self._detection
         return tuple(
             Heard(peer.id, peer.incarnation, peer.beat.sequence, peer.last_bus > quiet)
             for peer in self.peers.values()
-            if not peer.unreachable and peer.beat is not None
+            if peer.last_beat > since and not peer.unreachable and peer.beat is not None
         )
+
+    def send(self, now: Instant, beat: Heartbeat, audience: NodeId) -> None:
+        """Publish our heartbeat, and send it directly where a bus is quiet."""
+        self._out.add(Publish(beat, audience))
+        for node in self.wants_direct(now):
+            self._out.send(node, beat)
 
     def wants_direct(self, now: Instant) -> list[NodeId]:
         """Peers that must be spoken to directly, because a bus is quiet between us in either direction."""
@@ -181,12 +173,12 @@ class Heartbeats:
             if old is not None and not peer.unreachable:
                 self.lost.append(peer.id)
             peer.incarnation = beat.incarnation
-            peer.echo = 0
+            peer.echo = peer.relayed = 0
             peer.beat = old = None
             peer.routes.clear()
             peer.unlinked = {}
         peer.store = beat.store
-        peer.last_heard = now
+        peer.last_heard = peer.last_beat = now
         if now - peer.routes.get(route, NEVER) >= self._detection:
             self._out.fact(
                 FactKind.ROUTE_UP, f"heartbeats of node {peer.id} arrive on {route}", peer=peer.id, route=route
@@ -209,15 +201,19 @@ class Heartbeats:
         return peer
 
     def _read_echo(self, now: Instant, peer: Peer, beat: Heartbeat) -> None:
+        echo = self._echo(peer, beat)
+        if echo is None or not echo.on_bus:
+            peer.direct_wanted_until = Instant(now + self._wanted)
+
+    def _echo(self, peer: Peer, beat: Heartbeat) -> Heard | None:
+        """Take in what a heartbeat says of this life of ours; None: nothing."""
         for heard in beat.hears:
             if heard.node == self._me:
-                if heard.incarnation == self._incarnation:
-                    if heard.sequence > peer.echo:
-                        peer.echo = heard.sequence
-                    if heard.on_bus:
-                        return
-                break
-        peer.direct_wanted_until = Instant(now + self._wanted)
+                if heard.incarnation != self._incarnation:
+                    break
+                peer.echo = max(peer.echo, heard.sequence)
+                return heard
+        return None
 
     def detection_due(self, now: Instant, node: NodeId) -> None:
         """The detection timer of a peer fired: either it was heard meanwhile, or it is unreachable."""
@@ -306,3 +302,138 @@ class Heartbeats:
         peer = self.peers.get(node)
         if peer is not None and not peer.unreachable:
             self._unreachable(peer, "it left politely")
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Large clusters (decision 0026). Heartbeats from all to all grow with the square of the nodes, and followers need each
+# other only to elect. So a follower speaks to its leader, whose own heartbeat tells everybody who is there.
+
+SMALL = 8
+"""Up to so many nodes, each hears every heartbeat of each other."""
+LATE_DELAYS = 2
+"""A leader that is silent for so long may be gone: its followers speak to each other, in time for the election."""
+FEWEST = 2
+"""Of those heartbeats, at least so many arrive within the detection time."""
+MOST_PAUSED = 3
+FEW = 3
+"""So many peers are answered one by one, or are called although nothing is heard of them, with one heartbeat."""
+
+
+def heartbeats_for(
+    me: NodeId, incarnation: Incarnation, nodes: Collection[NodeId], timing: Timing, connection_loss: bool, out: Outbox
+) -> Heartbeats:
+    """The heartbeats of one of some nodes. With a threshold below five there is no time to miss the leader first."""
+    if len(nodes) > SMALL and timing.threshold > LATE_DELAYS + FEWEST:
+        return RelayedHeartbeats(me, incarnation, nodes, timing, connection_loss, out)
+    return Heartbeats(me, incarnation, nodes, timing, connection_loss, out)
+
+
+def shown(beat: Heartbeat) -> tuple[bool, bool, bool, tuple[str, ...]]:
+    """The parts of a heartbeat on which a leader's plans depend."""
+    return beat.storage, beat.redirected, beat.leaving, beat.unlinked
+
+
+class RelayedHeartbeats(Heartbeats):
+    """Heartbeats of which each node sends and reads a few a second, however many nodes there are; the leader reads all.
+
+    What a leader tells keeps a peer reachable. It never makes one reachable, and it is no echo: no lease rests on it.
+    """
+
+    __slots__ = ("_asking", "_misses", "_news", "_pause", "_said", "_told_all", "_unheard")
+
+    def __init__(
+        self,
+        me: NodeId,
+        incarnation: Incarnation,
+        peers: Iterable[NodeId],
+        timing: Timing,
+        connection_loss: bool,
+        out: Outbox,
+    ) -> None:
+        super().__init__(me, incarnation, peers, timing, connection_loss, out)
+        longer = (min(MOST_PAUSED, (timing.threshold - 1) // FEWEST) - 1) * timing.delay
+        self._pause = longer + timing.delay // 2  # between two heartbeats of a follower for all, at least
+        self._quiet += longer
+        self._wanted += longer
+        self._told_all = NEVER
+        self._said: Heartbeat | None = None
+        self._news = 0  # so many more heartbeats are for all, because they say something new
+        self._misses = False  # the leader hears somebody whom we do not
+        self._unheard: dict[NodeId, Instant] = {}  # peers that say nothing of us, and since when
+        self._asking: set[NodeId] = set()  # those of them that have said so since our last heartbeat
+
+    def audience(self, now: Instant, leader: NodeId) -> NodeId:
+        """The leader, while we hear each other. Followers take turns to tell all, for news may have been lost."""
+        peer, late = self.peers.get(leader), LATE_DELAYS * self._timing.delay
+        if peer is None or peer.unreachable or now - peer.last_beat >= late:
+            return NOBODY
+        if peer.last_beat - (self.sent_at(peer.echo) or NEVER) >= late:
+            return NOBODY
+        our_turn = (self.sequence + self._me) % (2 * len(self.peers)) == 0
+        return NOBODY if our_turn or self._news or self._misses else leader
+
+    def send(self, now: Instant, beat: Heartbeat, audience: NodeId) -> None:
+        """The leader gets every heartbeat, and so does who has missed us; all others some of those for all."""
+        said, self._said = self._said, beat
+        asking, self._asking = self._asking, set()
+        if said is not None and (shown(said) != shown(beat) or said.ignores != beat.ignores):
+            self._news = FEWEST
+        if beat.leader == self._me:
+            super().send(now, beat, NOBODY)
+            return
+        if audience == NOBODY and now - self._told_all >= self._pause:
+            self._told_all, self._news = now, max(0, self._news - 1)
+            self._out.add(Publish(beat, NOBODY))
+        else:
+            if len(asking) > FEW:
+                self._news = max(1, self._news)
+            for node in sorted({beat.leader, *(asking if len(asking) <= FEW else ())} - {NOBODY}):
+                self._out.add(Publish(beat, node))
+        for node in self._called(now, audience, asking):
+            self._out.send(node, beat)
+
+    def _called(self, now: Instant, audience: NodeId, asking: set[NodeId]) -> list[NodeId]:
+        """Who gets a follower's heartbeat directly. When a cluster starts, nobody is heard yet: those take turns."""
+        wanted = self.wants_direct(now)
+        if audience != NOBODY:
+            return [node for node in wanted if node == audience or node in asking]
+        silent = [node for node in wanted if self.peers[node].unreachable]
+        turn = [silent[(self._me + FEW * self.sequence + at) % len(silent)] for at in range(min(FEW, len(silent)))]
+        return [node for node in wanted if not self.peers[node].unreachable or node in turn]
+
+    def _read_echo(self, now: Instant, peer: Peer, beat: Heartbeat) -> None:
+        """A peer that has not heard us yet is answered on the buses first, and directly if that does not help."""
+        echo = self._echo(peer, beat)
+        if echo is None:
+            self._asking.add(peer.id)
+            needs_call = now - self._unheard.setdefault(peer.id, now) >= self._quiet
+        else:
+            self._unheard.pop(peer.id, None)
+            needs_call = not echo.on_bus
+        if needs_call:
+            peer.direct_wanted_until = Instant(now + self._wanted)
+        if beat.leader == beat.node:
+            self._relayed(now, peer, beat)
+
+    def _relayed(self, now: Instant, leader: Peer, beat: Heartbeat) -> None:
+        """Take a leader's word for the peers of which it has heard something new."""
+        self._misses = False
+        buses = {route: at for route, at in leader.routes.items() if route != DIRECT}
+        for heard in beat.hears:
+            peer = self.peers.get(heard.node)
+            if peer is None or heard.incarnation < peer.incarnation:
+                continue
+            if peer.beat is None or heard.incarnation > peer.incarnation:
+                self._misses = True
+                continue
+            if heard.sequence > max(peer.relayed, peer.beat.sequence):
+                peer.relayed = heard.sequence
+                if peer.unreachable:
+                    self._misses = True
+                else:
+                    peer.last_heard, peer.regrouping = now, None
+            if heard.on_bus and not peer.unreachable:
+                peer.last_bus = max(peer.last_bus, leader.last_bus)
+                for route, at in buses.items():
+                    if at > peer.routes.get(route, at):
+                        peer.routes[route] = at

@@ -12,7 +12,7 @@ from model.history.facts import FactKind
 from node.core.interface.effects import ProbePeer, Record, SetTimer
 from node.core.interface.messages import Heard, Heartbeat
 from node.core.interface.outbox import Outbox
-from node.core.membership.heartbeats import DIRECT, Heartbeats, Peer
+from node.core.membership.heartbeats import DIRECT, Heartbeats, Peer, heartbeats_for
 
 ME, PEER, OTHER = NodeId(1), NodeId(2), NodeId(3)
 TIMING = Timing.of(defaults("ws2012r2"))
@@ -221,17 +221,19 @@ def test_a_peer_that_left_politely_is_not_waited_for() -> None:
     assert ear.beats.reachable(PEER), "when it speaks again it is there again"
 
 
-def test_in_a_large_cluster_followers_hear_every_third_heartbeat_of_each_other() -> None:
-    """Otherwise what 64 nodes read would grow with the square of their number; the leader hears each."""
-    large = Heartbeats(ME, Incarnation(7), tuple(map(NodeId, range(1, 65))), TIMING, False, Outbox(ME))
-    large.heard(Instant(0), "A", PLAIN)
-
-    def heard(leader: NodeId) -> list[NodeId]:
-        return [large.audience(Instant(beat * TIMING.delay), leader) for beat in range(6)]
-
-    assert heard(PEER) == [NOBODY, PEER, PEER, NOBODY, PEER, PEER]
-    assert set(heard(ME)) == {NOBODY}
-    assert set(heard(OTHER)) == {NOBODY}, "it is not within reach: whoever is left elects"
+def test_a_leaders_word_keeps_a_peer_reachable_while_it_is_news() -> None:
+    """It makes nobody reachable whom we have not heard, and a heartbeat that is told of twice counts once."""
+    large = heartbeats_for(ME, Incarnation(7), tuple(map(NodeId, range(1, 65))), TIMING, False, Outbox(ME))
+    large.heard(Instant(0), "A", replace(PLAIN, node=OTHER))
+    last = 30
+    for beat in range(1, last + TIMING.threshold + 1):
+        assert large.reachable(OTHER)
+        hears = tuple(Heard(node, PLAIN.incarnation, min(beat, last), True) for node in (OTHER, NodeId(4)))
+        large.heard(Instant(beat * TIMING.delay), "A", replace(PLAIN, leader=PEER, sequence=beat, hears=hears))
+        large.detection_due(Instant(beat * TIMING.delay), OTHER)
+        assert not large.reachable(NodeId(4))
+    assert large.take_lost() == [OTHER]
+    assert large.peers[OTHER].echo == 0
 
 
 def test_in_a_small_cluster_everybody_hears_every_heartbeat() -> None:

@@ -1,0 +1,83 @@
+"""What one simulated lab sends and keeps, in messages and bytes of the wire: the figures of `growth`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+from unittest.mock import Mock
+
+from bench.large_lab import LargeLab
+from console.metrics.route import Scrape
+from model.cluster.vocabulary import NOBODY
+from node.admin import Admin
+from node.core.interface.effects import Publish, Send
+from node.core.interface.messages import Heartbeat
+from node.net import codec
+from orchestrator.observe.observer import MOST_ROWS
+from orchestrator.observe.snapshot import Snapshot
+from sim.judge.lab import Lab
+from sim.world.machine import Machine
+
+REST_S = 30
+
+
+def tapped(world: Lab) -> Counter[str]:
+    """Counts from now on what nodes say: heartbeats `read` and `direct`, `heartbeat_bytes` and `other_bytes`."""
+    counts: Counter[str] = Counter()
+    buses, cluster = len(world.network.buses), world.definition.id
+
+    def count(machine: Machine, perform: Callable[[Any], None], effect: Publish | Send) -> None:
+        if isinstance(effect, Publish):
+            counts["read"] += buses * (len(world.machines) - 1 if effect.to == NOBODY else 1)
+            counts["heartbeat_bytes"] += buses * len(codec.heartbeat_bytes(cluster, effect.heartbeat))
+        elif isinstance(effect.message, Heartbeat):
+            counts["direct"] += 1
+        else:
+            sender = codec.Membership(cluster, machine.node, frozenset())
+            life = machine.saved.store, machine.core.incarnation
+            counts["other_bytes"] += len(codec.envelope_bytes(sender, *life, effect.to, effect.message))
+        perform(effect)
+
+    for machine in world.machines.values():
+        for kind in (Publish, Send):
+            machine._performs[kind] = partial(count, machine, machine._performs[kind])
+    return counts
+
+
+def look_at(lab: LargeLab) -> Snapshot:
+    """What the nodes would answer to `hvc status`."""
+    world, vms = lab.world, Mock(address=lambda *_: "127.0.0.1:50000")
+    brief = len(world.machines) * len(world.definition.groups) > MOST_ROWS
+    answers = {}
+    for node, machine in world.machines.items():
+        admin = Admin(world.definition, node, Mock(), vms, Mock(), dict, {}, {})
+        answers[node] = admin.reply_of(machine.core.view(machine.clock(), brief=brief and machine is not lab.leader))
+    return Snapshot(world.definition, (), answers)
+
+
+def costs_of(nodes: int, vms: int) -> dict[str, float]:
+    """At rest, and for the death of one host."""
+    lab = LargeLab(nodes, vms)
+    lab.measured(lab.up)
+    lab.wait(10)
+    counts = tapped(lab.world)
+    lab.wait(REST_S)
+    snapshot = look_at(lab)
+    costs = {
+        "heartbeats read a second": (counts["read"] + counts["direct"]) / REST_S,
+        "bytes of heartbeats sent a second": counts["heartbeat_bytes"] / REST_S,
+        "bytes of the database": len(lab.leader.core.replica.database.encode()),
+        "bytes of one status": sum(answer.ByteSize() for answer in snapshot.answers.values()),
+        "series of metrics": sum(len(family.samples) for family in Scrape(snapshot).collect()),
+    }
+    counts.clear()
+    before = lab.leader.core.state.commit
+    problems = lab.measured(lab.kill)["problems"]
+    assert not problems, "what a failover costs that does not end says nothing"
+    return costs | {
+        "a host dies: entries of the log": lab.leader.core.state.commit - before,
+        "a host dies: bytes between nodes": counts["other_bytes"],
+        "a host dies: facts": len(lab.world.facts),
+    }

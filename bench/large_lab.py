@@ -1,0 +1,126 @@
+"""A simulated lab of many hosts and VMs on shared volumes, and what `limit` and `growth` do to it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition, on_volume, volumes_of
+from model.cluster.properties import defaults
+from model.cluster.vocabulary import US_PER_MS, US_PER_S, LunId, NodeId
+from model.history.facts import FactKind
+from sim.faults.run_seed import collecting_rarely
+from sim.judge.lab import Lab, Sides
+from sim.judge.liveness import Joining, Keeping, Majority
+from sim.world.machine import Machine
+
+VMS_OF_A_VOLUME = 125
+RACKS = 8
+PATIENCE_S = 600
+CUTS_S = (3, 8, 15, 30)
+"""For how long of each minute the rack is away, in turn: shorter than detection takes, and longer than a lease."""
+
+
+def definition_of(nodes: int, vms: int) -> ClusterDefinition:
+    """Windows Server 2012 R2, which waits for no lost host, with a disk witness."""
+    volumes = volumes_of(-(-vms // VMS_OF_A_VOLUME), LunId(2))
+    hosts = tuple(NodeDefinition(NodeId(n), f"HyperV-{n}") for n in range(1, nodes + 1))
+    groups = tuple(on_volume(GroupDefinition(f"D{at + 1}", LunId(0)), at, volumes) for at in range(vms))
+    return ClusterDefinition(
+        "LARGE", "large", hosts, groups, LunId(1), properties=defaults("ws2012r2"), volumes=volumes
+    )
+
+
+class LargeLab:
+    """Each story returns the hosts that it has disturbed. Every VM has a client that writes every five seconds."""
+
+    def __init__(self, nodes: int, vms: int, seed: int = 1) -> None:
+        self.world = Lab(definition_of(nodes, vms), seed)
+        self.world.witness_blocks = 1 << 20  # 512 MiB, as the product asks for
+        self._uncommitted = 0
+
+    @property
+    def leader(self) -> Machine:
+        """The node that leads a lab that is well."""
+        return next(m for m in self.world.machines.values() if m.alive and m.core.state.leads)
+
+    def up(self) -> set[NodeId]:
+        """Switch everything on."""
+        self.world.start()
+        for watch in (Sides, Majority, Joining, Keeping):
+            watch(self.world)
+        return set()
+
+    def kill(self) -> set[NodeId]:
+        """The fullest host that does not lead dies."""
+        followers = (m for m in self.world.machines.values() if m is not self.leader)
+        return self._kill([max(followers, key=lambda m: len(m.guests))])
+
+    def storm(self) -> set[NodeId]:
+        """Half of the hosts die in one instant, the leader among them: the others need the witness."""
+        machines = sorted(self.world.machines.values(), key=lambda m: not m.core.state.leads)
+        return self._kill(machines[: len(machines) // 2])
+
+    def flap(self, minutes: int) -> set[NodeId]:
+        """The rack with most VMs is cut off from all other hosts once a minute; it keeps the array."""
+        world = self.world
+        nodes = sorted(world.machines, key=lambda node: -len(world.machines[node].guests))
+        size = max(1, len(nodes) // RACKS)
+        for minute in range(minutes):
+            away_s = CUTS_S[minute % len(CUTS_S)]
+            world.disturbances.disturbed()
+            world.network.partition(tuple(nodes[:size]), tuple(nodes[size:]))
+            self.wait(away_s)
+            world.disturbances.disturbed()
+            world.network.heal()
+            self.wait(60 - away_s)
+        return set(nodes[:size])
+
+    def _kill(self, machines: list[Machine]) -> set[NodeId]:
+        self.world.disturbances.disturbed()
+        for machine in machines:
+            machine.kill()
+        return {machine.node for machine in machines}
+
+    def wait(self, seconds: int) -> None:
+        """Let time pass, and look every millisecond how many entries a leader has not committed."""
+        for _ in range(seconds * 10):
+            states = [m.core.state for m in self.world.machines.values() if m.alive and m.core.state.leads]
+            for _ in range(100):
+                self.world.run_for(US_PER_MS)
+                for state in states:
+                    self._uncommitted = max(self._uncommitted, state.log.last_index - state.commit)
+
+    def _until_well(self) -> int:
+        """How many problems are left in the end."""
+        for _ in range(PATIENCE_S // 5):
+            self.wait(5)
+            if not self.world.judge.problems():
+                return 0
+        return len(self.world.judge.problems())
+
+    @collecting_rarely()
+    def measured(self, story: Callable[[], set[NodeId]]) -> dict[str, float]:
+        """Tell a story in a lab whose hosts all run, until all is well again. Raises Broken."""
+        world = self.world
+        if world.now:
+            for machine in world.machines.values():
+                machine.start()
+            self.wait(30)
+        world.facts.clear()
+        self._uncommitted = 0
+        began, virtual = time.perf_counter(), world.now
+        disturbed = story()
+        problems = self._until_well()
+        wall_s, virtual_s = time.perf_counter() - began, (world.now - virtual) / US_PER_S
+        online = [fact.at for fact in world.facts if fact.kind is FactKind.VM_ONLINE]
+        return {
+            "virtual_s": virtual_s,
+            "wall_s": round(wall_s, 1),
+            "times_real_time": round(virtual_s / wall_s, 2),
+            "vms_started": len(online),
+            "last_vm_s": round((max(online, default=virtual) - virtual) / US_PER_S, 1),
+            "most_uncommitted": self._uncommitted,
+            "quorum_lost": sum(f.kind is FactKind.QUORUM_LOST and f.node not in disturbed for f in world.facts),
+            "problems": problems,
+        }

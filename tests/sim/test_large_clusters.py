@@ -1,0 +1,84 @@
+"""Clusters of more than eight nodes, in which the leader tells who is there (decision 0026)."""
+
+from __future__ import annotations
+
+import pytest
+
+from bench.costs import tapped
+from bench.large_lab import LargeLab
+from model.history.facts import FactKind
+from sim.faults.labs import Plan
+from sim.judge.lab import Lab
+from tests.sim.lab import leader, owners, running, since, wait
+
+NODES = 12
+THRESHOLDS = pytest.mark.parametrize("threshold", [5, 10])
+BUSES = pytest.mark.parametrize("buses", [True, False], ids=["buses", "no-bus"])
+
+
+def large(threshold: int, buses: bool = True) -> Lab:
+    world = running(Plan(NODES, NODES, profile="ws2012r2", properties=(("same_subnet_threshold", threshold),)))
+    began = world.now
+    world.disturbances.disturbed()
+    world.network.buses.update(A=buses, B=buses)
+    wait(world, 20)
+    assert since(world, began, FactKind.NODE_UNREACHABLE) == []
+    return world
+
+
+@pytest.mark.parametrize("nodes", [NODES, 2 * NODES])
+def test_heartbeats_at_rest_grow_with_the_nodes_and_not_with_their_square(nodes: int) -> None:
+    """On each bus one from the leader, one for it, and half a one of those who take turns; and nobody is missed."""
+    world = running(Plan(nodes, 0))
+    counts, began, seconds = tapped(world), world.now, 2 * (nodes - 1)
+    wait(world, seconds)
+    assert 4 * (nodes - 1) <= counts["read"] / seconds <= 5 * nodes
+    assert counts["direct"] == 0
+    assert since(world, began) == []
+
+
+def test_nodes_that_start_do_not_call_all_others() -> None:
+    """On real processes each call to another node is a connection."""
+    nodes = 2 * NODES
+    world = Lab(Plan(nodes, 0).definition(), 1)
+    counts = tapped(world)
+    world.start()
+    wait(world, 20)
+    assert world.judge.problems() == []
+    assert counts["direct"] < nodes * (nodes - 1) / 2
+
+
+@THRESHOLDS
+@BUSES
+def test_followers_outlive_the_leader_that_told_them_of_each_other(threshold: int, buses: bool) -> None:
+    """Nobody else is missed, and no other VM moves."""
+    world = large(threshold, buses)
+    dead, before, began = leader(world), owners(world), world.now
+    dead.kill()
+    wait(world, threshold + 4)
+    assert {fact.get("peer") for fact in since(world, began, FactKind.NODE_UNREACHABLE)} == {dead.node}
+    after = owners(world)
+    assert {owner for vm, owner in before.items() if after[vm] != owner} == {dead.node}
+
+
+@THRESHOLDS
+@BUSES
+def test_everybody_misses_a_follower_and_knows_it_again(threshold: int, buses: bool) -> None:
+    """Whoever leads next, the newcomer included, has to know who is there."""
+    world = large(threshold, buses)
+    dead, began = next(m for m in world.machines.values() if m is not leader(world)), world.now
+    dead.kill()
+    wait(world, threshold + 2)
+    assert len(since(world, began, FactKind.NODE_UNREACHABLE)) == NODES - 1
+    dead.start()
+    wait(world, 10)
+    assert all(m.core.reachable(node) for m in world.machines.values() for node in world.machines)
+
+
+def test_half_of_the_hosts_die_and_a_rack_flaps() -> None:
+    """The stories of `make bench-limit`, in a smaller lab."""
+    lab = LargeLab(NODES, 2 * NODES)
+    for story in (lab.up, lab.storm, lambda: lab.flap(3)):
+        figures = lab.measured(story)
+        assert figures["vms_started"] > 0
+        assert (figures["problems"], figures["quorum_lost"]) == (0, 0)
