@@ -296,6 +296,7 @@ class _Screen:
             "wall_s": round(wall, 1),
             "deaths": report.deaths,
             "coverage": report.coverage.as_json(),
+            "pairs_never_met": report.coverage.pairs_never_met(),
         }
         if self._json:
             print(json.dumps(values))

@@ -48,6 +48,10 @@ REPAIRS: Final = frozenset(
 )  # fmt: skip
 NOT_DRAWN: Final = frozenset({FaultWord.ORCHESTRATOR_KILL, FaultWord.KILL_ALL, FaultWord.START_ALL, FaultWord.MEND})
 """Words that no schedule draws: the same is said by others, or there is nothing of the kind in the simulator."""
+PAIRED: Final = tuple(word.name for word in FaultWord if word not in REPAIRS and word not in NOT_DRAWN)
+"""The faults that pairs are made of."""
+PAIR_LINES: Final = 10
+"""A short campaign misses most pairs: the table names those that begin with so many faults."""
 
 
 @dataclass(slots=True)
@@ -65,6 +69,11 @@ class Coverage:
         self.faults.update(other.faults)
         self.pairs.update(other.pairs)
         self.transitions.update(other.transitions)
+
+    def pairs_never_met(self) -> dict[str, list[str]]:
+        """For each fault those that never followed it, if there are any."""
+        never = {first: [then for then in PAIRED if not self.pairs[f"{first} then {then}"]] for first in PAIRED}
+        return {first: missed for first, missed in never.items() if missed}
 
     def as_json(self) -> dict[str, dict[str, int]]:
         """Plain values, sorted by name."""
@@ -106,20 +115,31 @@ def table(coverage: Coverage) -> Iterator[str]:
     """The blind spots first, then the figures."""
     words = [word.name for word in FaultWord if word not in NOT_DRAWN]
     kinds = [kind.name for kind in FactKind]
-    faults = [word.name for word in FaultWord if word not in REPAIRS and word not in NOT_DRAWN]
-    possible = [f"{first} then {second}" for first in faults for second in faults]
-    rows = (
-        ("faults", words, coverage.faults),
-        ("facts", kinds, coverage.facts),
-        ("fault pairs", possible, coverage.pairs),
-    )
     yield f"{'':16}{'seen':>8}{'of':>8}   never seen"
-    for name, known, seen in rows:
+    for name, known, seen in (("faults", words, coverage.faults), ("facts", kinds, coverage.facts)):
         never = [one for one in known if not seen[one]]
         yield f"{name:16}{len(known) - len(never):8}{len(known):8}   {_few(never)}"
+    missed, possible = coverage.pairs_never_met(), len(PAIRED) ** 2
+    named = _pairs_named(missed) or ["-"]
+    yield f"{'fault pairs':16}{possible - sum(map(len, missed.values())):8}{possible:8}   {named[0]}"
+    for line in named[1:]:
+        yield f"{'':32}   {line}"
     yield f"{'transitions':16}{len(coverage.transitions):8}{'':8}   one fact of a VM or a node after another"
     rarest = sorted(coverage.faults.items(), key=lambda item: (item[1], item[0]))[:5]
     yield f"rarest faults: {', '.join(f'{name} {count}' for name, count in rarest) or 'none'}"
+
+
+def _pairs_named(never: Mapping[str, list[str]]) -> list[str]:
+    """One line for the faults that are in no pair at all, then the other pairs by their first fault."""
+    met = {name for first in PAIRED for then in PAIRED if then not in never.get(first, ()) for name in (first, then)}
+    alone = [name for name in PAIRED if name not in met]
+    lines = [f"every pair with {_few(alone)}"] if alone else []
+    rest = [(first, [then for then in missed if then in met]) for first, missed in never.items() if first in met]
+    rest = [(first, missed) for first, missed in rest if missed]
+    lines += [f"{first} then {_few(missed)}" for first, missed in rest[:PAIR_LINES]]
+    if more := sum(len(missed) for _, missed in rest[PAIR_LINES:]):
+        lines.append(f"and {more} more; --json names them all")
+    return lines
 
 
 def _few(names: list[str]) -> str:

@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections import Counter
 from dataclasses import asdict, replace
 from pathlib import Path
 
@@ -16,13 +17,27 @@ import pytest
 from model.cluster.definition import FileWitnessKind
 from model.scenario.faults import FaultWord
 from sim.cli.explore import main
-from sim.explore.campaign import Assignment, Coverage, Done, Journal, Pool, Report, coverage_of, explore, run_one, table
+from sim.explore.campaign import (
+    PAIR_LINES,
+    PAIRED,
+    Assignment,
+    Coverage,
+    Done,
+    Journal,
+    Pool,
+    Report,
+    coverage_of,
+    explore,
+    run_one,
+    table,
+)
 from sim.faults.labs import Plan, random_plan
 from sim.faults.run_seed import run_seed
 from sim.faults.schedule import draw
 
 SMALL = Plan(nodes=2, vms=1, minutes=0.5, fault_every_s=8)
 ASSIGNMENT = Assignment(SMALL, random_lab=False, first=1, count=6)
+EVERY_PAIR = {f"{first} then {then}" for first in PAIRED for then in PAIRED}
 
 
 def quietly(_: Report, __: str) -> None:
@@ -195,6 +210,8 @@ def test_json_has_a_line_for_each_seed_and_one_for_the_campaign(capsys: pytest.C
     assert [line.get("seed") for line in lines] == [1, 2, None]
     assert lines[-1]["broken"] == []
     assert lines[-1]["coverage"]["facts"]["LEADER_ELECTED"] >= 2
+    never = {f"{first} then {then}" for first, missed in lines[-1]["pairs_never_met"].items() for then in missed}
+    assert never == EVERY_PAIR - set(lines[-1]["coverage"]["pairs"])
 
 
 def test_labs_and_schedules_are_drawn_from_the_seed_alone() -> None:
@@ -288,6 +305,31 @@ def test_coverage_adds_up_in_any_order_and_names_what_was_never_seen() -> None:
     lines = list(table(coverage_of((), ())))
     assert any(line.startswith("faults") and "KILL" in line for line in lines)
     assert asdict(done[0]) == asdict(replace(run_one(ASSIGNMENT, 1), cpu_s=done[0].cpu_s))
+
+
+@pytest.mark.parametrize(
+    ("never", "named"),
+    [
+        (set(), ["-"]),
+        ({"STOP then KILL", "STOP then WIPE"}, ["STOP then KILL, WIPE"]),
+        (
+            {"KILL then WIPE", *(pair for pair in EVERY_PAIR if "INFECT" in pair or "FILL_DISK" in pair)},
+            ["every pair with INFECT, FILL_DISK", "KILL then WIPE"],
+        ),
+        (
+            {f"{first} then KILL" for first in PAIRED},
+            [
+                *(f"{first} then KILL" for first in PAIRED[:PAIR_LINES]),
+                f"and {len(PAIRED) - PAIR_LINES} more; --json names them all",
+            ],
+        ),
+    ],
+)
+def test_the_table_names_the_pairs_never_met_in_a_few_lines(never: set[str], named: list[str]) -> None:
+    """A blind spot is visible: a fault that is in no pair is named once, and hides no other pair."""
+    lines = list(table(Coverage(pairs=Counter(EVERY_PAIR - never))))[3:-2]
+    assert lines[0].split()[:4] == ["fault", "pairs", str(len(EVERY_PAIR - never)), str(len(EVERY_PAIR))]
+    assert [line[35:] for line in lines] == named
 
 
 def test_workers_end_with_the_campaign_that_was_killed(tmp_path: Path) -> None:
