@@ -213,10 +213,9 @@ class Probe:
         """Read the whole journal back and compare it with what was acknowledged until now."""
         promised = dict(self.seen[vm].acknowledged)
         try:
-            records = await self._records(vm)
+            return judge(vm, await self._records(vm), promised)  # an infected VM answers with something else
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError, TypeError) as error:
             return Verdict(vm, 0, len(promised), (), (f"the journal cannot be read: {error!r}",))
-        return judge(vm, records, promised)
 
     async def _records(self, vm: str) -> list[RecordJson]:
         """All records, over a new connection each time: those of the clients may lead to a host that has died. A VM may

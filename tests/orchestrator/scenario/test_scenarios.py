@@ -126,3 +126,10 @@ async def test_a_machine_that_stands_still_excuses_no_violation(
     outcome = await run(story, tmp_path, stall)
     assert (violation or "PAUSED") in outcome.broken
     assert (outcome.stalled_s >= STALL_S) == (not violation)
+
+
+async def test_a_story_that_ends_with_a_virus_gets_a_verdict(tmp_path: Path) -> None:
+    """`hvc run` says that the journal of a VM that answers wrongly cannot be read, and does not end with an error."""
+    step = '[[step]]\ndo = "infect"\ntarget = "D1"\nexpect = { within_s = 10, unserved = ["D1"] }\n'
+    outcome = await run(parse("virus", 'why = "a test"\n[lab]\nnodes = 1\nvms = 1\n' + step), tmp_path)
+    assert "the journal cannot be read" in outcome.broken
