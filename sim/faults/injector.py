@@ -110,7 +110,8 @@ class Checkpoints:
         leader = self._leader()
         group = leader.core.replica.database.groups[vm] if leader is not None else None
         off = group is not None and not group.desired and group.state in (GroupState.OFFLINE, GroupState.FAILED)
-        off = off and not any(vm in machine.guests for machine in self._world.machines.values())
+        # No operator sees what a frozen host still has, or waits for it.
+        off = off and not any(vm in machine.guests and not machine.frozen for machine in self._world.machines.values())
         if group is not None and (group.desired if online else off):
             if then is not None:
                 then(vm)
