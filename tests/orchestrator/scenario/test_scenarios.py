@@ -49,12 +49,15 @@ def _chosen() -> list[Path]:
     if WHOLE:
         return files
     left = {file: _covers(parse(str(file), file.read_bytes())) for file in files}
-    chosen: list[Path] = []
+    chosen: dict[Path, frozenset[str]] = {}
     missing = frozenset().union(*left.values())
     while missing:
         best = max(left, key=lambda file: len(left[file] & missing))
-        chosen.append(best)
-        missing -= left.pop(best)
+        chosen[best] = left.pop(best)
+        missing -= chosen[best]
+    for file in list(chosen):  # later ones may show all that an early one was chosen for
+        if chosen[file] <= frozenset().union(*(shown for other, shown in chosen.items() if other != file)):
+            left[file] = chosen.pop(file)
     return sorted([*chosen, *sample(sorted(left), OTHERS)])
 
 
