@@ -3,8 +3,9 @@
 The VM must be offline: a copy of a disk that is still written to would mix several moments.
 
 The reservations on the LUN hold for an import too. It registers under a key of generation 0, which is older than that
-of any owner: a node that brings the VM online removes it, and from then on no more blocks are written. It never
-reserves, and so can release nothing. Until the last block is written, a VM finds no VHD on its LUN.
+of any owner: a node that brings the VM online removes it, and from then on no more blocks are written. A host that
+is down may only be frozen, with the VM still in it: the import removes its key first, as a new owner would. It never
+releases a reservation. Until the last block is written, a VM finds no VHD on its LUN.
 """
 
 from __future__ import annotations
@@ -17,7 +18,19 @@ from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId, ReservationKey
 from model.storage import vhd
-from model.storage.scsi import Command, PersistentReserveOut, Read, ReserveOut, Status, SynchronizeCache, Write
+from model.storage.scsi import (
+    Command,
+    Keys,
+    PersistentReserveIn,
+    PersistentReserveOut,
+    Read,
+    Reservation,
+    ReserveIn,
+    ReserveOut,
+    Status,
+    SynchronizeCache,
+    Write,
+)
 from orchestrator.driver.initiator import Session
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.observer import Observer
@@ -98,6 +111,7 @@ async def load(observer: Observer, vm: str, file: Path, tell: Callable[[int], No
         await dispensable(observer, disk.vm)
         async with session(observer, disk.lun) as path, registered(path, disk):
             await offline(observer, vm)  # a node that began before we registered may not have seen our key
+            await fence(observer, path, disk)
             await write(path, disk, image, tell)
     return (disk.blocks - 1) * BLOCK_BYTES
 
@@ -120,7 +134,27 @@ async def registered(session: Session, disk: VmDisk) -> AsyncIterator[None]:
     try:
         yield
     finally:
-        await session.do(disk.lun, PersistentReserveOut(ReserveOut.REGISTER, key=KEY, service_key=0))
+        held = (await session.do(disk.lun, PersistentReserveIn(ReserveIn.READ_RESERVATION))).payload
+        if isinstance(held, Reservation) and held.key != KEY:  # else the key stays until the next owner preempts it
+            await session.do(disk.lun, PersistentReserveOut(ReserveOut.REGISTER, key=KEY, service_key=0))
+
+
+async def fence(observer: Observer, session: Session, disk: VmDisk) -> None:
+    """Remove the keys of hosts that are down from the disk's LUN. Raises Failure.
+
+    Keys are read before the cluster is asked, so none is of a host that has joined since. An isolated host keeps its
+    key on a volume, where its other VMs go on.
+    """
+    found = (await session.do(disk.lun, PersistentReserveIn(ReserveIn.READ_KEYS))).payload
+    best = (await observer.look()).best
+    if best is None or not isinstance(found, Keys):
+        raise Failure(Exit.UNREACHABLE, f"nobody says who may write to LUN {disk.lun}", "see `hvc status`")
+    shared = any(volume.lun == disk.lun for volume in observer.driver.definition.volumes)
+    down = {row.id for row in best.nodes if row.state == "DOWN" and not (shared and row.status == "ISOLATED")}
+    for key in sorted(set(found.keys)):
+        parts = ReservationKey.decode(key)
+        if parts is not None and parts.node in down:
+            await _do(session, disk, PersistentReserveOut(ReserveOut.PREEMPT, KEY, key))
 
 
 async def write(session: Session, disk: VmDisk, image: Image, tell: Callable[[int], None]) -> None:

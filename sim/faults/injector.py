@@ -14,7 +14,17 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from model.cluster.force_epochs import epoch_of
-from model.cluster.vocabulary import BLOCK_BYTES, NOBODY, US_PER_MS, US_PER_S, GroupState, LunId, NodeId
+from model.cluster.vocabulary import (
+    BLOCK_BYTES,
+    NOBODY,
+    US_PER_MS,
+    US_PER_S,
+    Generation,
+    GroupState,
+    LunId,
+    NodeId,
+    ReservationKey,
+)
 from model.cluster.votes import Voter
 from model.formats.toml_groups import MOVE_KINDS
 from model.scenario.faults import (
@@ -29,6 +39,7 @@ from model.scenario.faults import (
     FaultWord,
     Target,
 )  # fmt: skip
+from model.storage.scsi import PersistentReserveOut, ReserveOut
 from model.storage.vhd import restored
 from node.core.interface import events as ev
 from node.core.quorum.force_quorum import Start, refusal
@@ -134,8 +145,26 @@ class Checkpoints:
         self._kept[vm] = Checkpoint(self._world.array.media[lun][where], self._world.judge.records(vm))
         self._ask(vm, True, None, MOST)
 
+    def _fenced(self, lun: LunId) -> bool:
+        """Remove the keys of hosts that are down, as an import does; False while that is not done."""
+        leader, array = self._leader(), self._world.array
+        if leader is None or not array.alive:
+            return False
+        members = leader.core.replica.database.members
+        for _, key in array.core.image_of(lun).registrations:
+            parts = ReservationKey.decode(key)
+            if parts is not None and parts.node in members and not members[parts.node].up:
+                mine = ReservationKey(Generation(0), NOBODY).encode()
+                register = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=mine)
+                array.from_operator(lun, register, PersistentReserveOut(ReserveOut.PREEMPT, mine, key))
+                return False
+        return True
+
     def _put_back(self, vm: str) -> None:
         lun, where = self._where(vm)
+        if not self._fenced(lun):
+            self._world.after(ASK_EVERY_US, self.restore, vm)
+            return
         kept = self._kept[vm]
         disk = kept.disk[:-BLOCK_BYTES] + restored(kept.disk[-BLOCK_BYTES:])
         self._world.array.media[lun][where] = disk

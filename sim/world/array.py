@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId, PathName
-from model.storage.scsi import UNKNOWN, Command, Nexus, Result
+from model.storage.scsi import UNKNOWN, Command, Nexus, Result, TestUnitReady
 from san.core import interface as array_io
 from san.core.array import Array
 
@@ -22,6 +22,7 @@ from .simulation import Simulation
 LINK_LOW_US, LINK_HIGH_US = 100, 800
 LOGIN_EVERY_US = 100_000
 NO_LIFE = -1
+OPERATOR = Nexus("iqn.2026-01.lab.hvcluster:operator", PathName("A"))
 
 Batch = list[tuple[int, LunId, Command]]
 """Commands that travel together, each with its tag and unit."""
@@ -113,6 +114,14 @@ class SimArray:
             if not self.alive:
                 return
             self.feed(array_io.CommandReceived(session, tag, lun, command))
+
+    def from_operator(self, lun: LunId, *commands: Command) -> None:
+        """An operator's tool logs in, reads the unit attentions away, sends commands and leaves."""
+        self._sessions += 1
+        self.feed(array_io.Unmask(0, lun, OPERATOR.initiator))
+        self.feed(array_io.Login(OPERATOR, self._sessions))
+        self.receive(self._sessions, [(0, lun, each) for each in (TestUnitReady(), TestUnitReady(), *commands)])
+        self.feed(array_io.Logout(self._sessions))
 
     def feed(self, event: array_io.Event) -> None:
         for effect in self.core.handle(self._world.now, event):

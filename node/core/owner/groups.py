@@ -35,7 +35,10 @@ from .workloads import Workloads
 # A path that goes down is taken from every run, and what was found on it says nothing of its next login. The steps that
 # bring a path to a disk are in `disk_online`; for a disk on a Cluster Shared Volume `volumes` does it.
 
-_USE = (Phase.BOOTING, Phase.RUNNING)
+
+def _uses_paths(run: Run) -> bool:
+    """Whether a VM has something to write: one that is being saved or shut down has."""
+    return run.phase in (Phase.BOOTING, Phase.RUNNING) or (run.phase is Phase.STOPPING and run.planned)
 
 
 class RunPaths:
@@ -70,7 +73,7 @@ class RunPaths:
     def offer(self, now: Instant) -> None:
         """Let the VMs that run here have every path that is up."""
         for run in tuple(self._runs.values()):
-            if run.phase in _USE:
+            if _uses_paths(run):
                 self.join(now, run)
 
     def join(self, now: Instant, run: Run) -> None:
@@ -87,7 +90,7 @@ class RunPaths:
                 self._procedures.start(now, name, steps, partial(self._joined, run, path))
 
     def _joined(self, run: Run, path: PathName, now: Instant, usable: bool) -> None:
-        if self._runs.get(run.group) is not run or run.phase not in _USE:
+        if self._runs.get(run.group) is not run or not _uses_paths(run):
             return
         if usable:
             run.paths.add(path)
@@ -104,7 +107,7 @@ class RunPaths:
         return tuple((path, self._logins.get(path, 0)) for path in sorted(run.paths))
 
     def leave(self, run: Run) -> None:
-        """A VM stops: it gets no more paths."""
+        """A VM is off, or is being turned off: it gets no more paths."""
         for path in self._logins:
             self._procedures.cancel(joining(run, path))
 
@@ -381,11 +384,12 @@ class Groups:
         self._stop(now, run, ending, reason=reason)
 
     def _stop(self, now: Instant, run: Run, how: Ending, *, reason: str, moved: bool = False) -> None:
+        if not run.planned:
+            self._use.leave(run)
         match run.phase:
             case Phase.BOOTING | Phase.RUNNING:
                 run.phase = Phase.STOPPING
                 run.since = now
-                self._use.leave(run)
                 run.saving_us = how.saving_us
                 self.work.stop(now, run, how, reason, moved)
             case Phase.STOPPING:
@@ -400,6 +404,7 @@ class Groups:
                     self.look_again = True
 
     def _released(self, run: Run) -> None:
+        self._use.leave(run)
         del self.runs[run.group]
         off = "it is offline" if run.has_resources else "its VM is off"
         reason = f"{off}; the reservation stays until the next owner preempts it"

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from hvcluster.v1 import node_pb2
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId, ReservationKey
 from model.storage import vhd
-from model.storage.scsi import PersistentReserveOut, Read, ReserveOut, Status
+from model.storage.scsi import PersistentReserveOut, Read, ReserveOut, Status, Write
 from orchestrator.disks import vhd_copy, vhd_file
 from orchestrator.driver.driver import Address
 from orchestrator.driver.initiator import Session
@@ -45,3 +47,22 @@ async def test_who_brings_the_vm_online_ends_the_import(tmp_path: Path) -> None:
         assert isinstance(footer, bytes)
         assert vhd.footer_problem(footer, BLOCKS) is None
         assert vhd.footer_problem(vhd_copy.UNFINISHED, BLOCKS) is not None
+
+
+@pytest.mark.parametrize(("state", "late"), [("DOWN", Status.RESERVATION_CONFLICT), ("UP", Status.GOOD)])
+async def test_an_import_fences_a_host_that_is_down(tmp_path: Path, state: str, late: Status) -> None:
+    """It may be frozen, and wake up when the import is over: the LUN is still reserved then."""
+    disk, mine = VmDisk("D1", LUN, 0, BLOCKS), ReservationKey(Generation(1), NodeId(1)).encode()
+    best = node_pb2.StatusReply(nodes=[node_pb2.NodeRow(id=1, state=state)])
+    observer = Mock(look=AsyncMock(return_value=Mock(best=best)))
+    observer.driver.definition.volumes = ()
+    async with (
+        array(tmp_path) as san,
+        Session(Address("127.0.0.1", san.port), "a", "A") as owner,
+        Session(Address("127.0.0.1", san.port), "b", "A") as tool,
+    ):
+        await owner.do(LUN, PersistentReserveOut(ReserveOut.REGISTER, service_key=mine))
+        await owner.do(LUN, PersistentReserveOut(ReserveOut.RESERVE, key=mine))
+        async with vhd_copy.registered(tool, disk):
+            await vhd_copy.fence(observer, tool, disk)
+        assert (await owner.do(LUN, Write(0, bytes(BLOCK_BYTES)))).status is late
