@@ -70,6 +70,8 @@ class Connection:
         self.unread = b""
         self.session: Opened | None = None
         self._framer = Framer(keys.MAX_SEGMENT)
+        self._begun = b""
+        """The beginning of the command that `fast_path` waits for."""
         self._full = False
         self._tasks: dict[int, Task] = {}
         self._buffered = 0
@@ -98,6 +100,8 @@ class Connection:
         self._read = 0
         if self.unread:
             chunk, self.unread = self.unread + chunk, b""
+        elif self._begun:
+            chunk, self._begun = self._begun + chunk, b""
         try:
             if not self._framer.parts:
                 self._go_through(chunk)
@@ -116,6 +120,9 @@ class Connection:
             done = fast.take(piece, self.out)
             if fast.full:
                 self.unread = bytes(piece[done:])
+                return
+            if fast.waits:
+                self._begun = bytes(piece[done:])
                 return
             if done == len(piece):
                 return

@@ -25,6 +25,8 @@ _DATA_IN: Final = struct.Struct(">BBxxI8xIIIII12x")
 _RESPONSE: Final = struct.Struct(">BBxxI8xI4xIII12x")
 _TURN: Final = 256 * 1024
 """Bytes that are read before any leave, so that the initiator takes them while others are read."""
+_SMALL: Final = 16 * 1024
+"""The longest data that are waited for here. What has come of them is copied again with every further piece."""
 _COMMAND: Final = 0x01
 _TEN: Final = 0x28
 _SIXTEEN: Final = 0x88
@@ -71,28 +73,33 @@ class FastCommands:
     """The short way of one connection without digests. `segment`: the longest data that its initiator takes in a PDU.
 
     `full`: it stopped because enough was read for one turn, and can go on from there.
+    `waits`: it stopped at a small command whose data are on their way. Initiators send a header and its data apart.
     """
 
-    __slots__ = ("_fast_paths", "_find", "_order", "_segment", "full")
+    __slots__ = ("_fast_paths", "_find", "_order", "_segment", "full", "waits")
 
     def __init__(self, order: Order, segment: int, find: Callable[[LunId], FastPath | None]) -> None:
         self._order = order
         self._segment = segment
         self._find = find
         self._fast_paths: dict[bytes, FastPath] = {}
-        self.full = False
+        self.full = self.waits = False
 
     def take(self, chunk: bytes | memoryview, out: list[bytes | memoryview]) -> int:
         """Answer what can be answered; how many bytes of `chunk` that was."""
         order, fast_paths, segment = self._order, self._fast_paths, self._segment
         due, stat_sn = order.exp_cmd_sn, order.stat_sn
         at, size, room = 0, len(chunk), _TURN
-        self.full = False
+        self.full = self.waits = False
         while size - at >= _BHS:
             opcode, flags, length, field, tag, expected, cmd_sn, code, bits, lba, group, blocks, control = (
                 _SHORT.unpack_from(chunk, at)
             )
             if opcode != _COMMAND or cmd_sn != due:
+                break
+            end = at + _BHS + length
+            if end > size:
+                self.waits = length <= _SMALL
                 break
             kind = code & 0xFD  # one bit tells WRITE from READ
             if kind == _SIXTEEN:
@@ -108,7 +115,6 @@ class FastCommands:
                     break
             if lba + blocks > fast_path.blocks or blocks > fast_path.most:
                 break
-            end = at + _BHS + length
             if not code & 2:
                 if flags & 0xE0 != _READS or length or expected > segment or not fast_path.reads:
                     break
@@ -123,7 +129,7 @@ class FastCommands:
                     ), data,
                 )  # fmt: skip
             else:
-                if flags & 0xE0 != _WRITES or length != expected or end > size or not fast_path.writes:
+                if flags & 0xE0 != _WRITES or length != expected or not fast_path.writes:
                     break
                 fast_path.write(lba, blocks, memoryview(chunk)[end - length : end])
                 due = (due + 1) & MASK

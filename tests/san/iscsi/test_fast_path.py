@@ -11,6 +11,7 @@ from san.iscsi.connection import Connection
 from tests.san.core.array_driver import BLOCKS, LUN
 from tests.san.iscsi.initiator import Host, Wire, padded, read10, write10
 
+GOOD, CONFLICT = 0x00, 0x18
 READY = bytes(6)
 EJECT = bytes.fromhex("1b0000000200")
 LOAD = bytes.fromhex("1b0000000300")
@@ -95,3 +96,22 @@ def test_the_short_way_is_taken() -> None:
     assert len(host.bench.effects) == seen
     wire.command(long_form(0x88, 1, 1, 8), expected=512)
     assert len(host.bench.effects) > seen
+
+
+@pytest.mark.parametrize("cut", [47, 48, 49, 559])
+@pytest.mark.parametrize("reserved", [False, True])
+def test_a_write_is_judged_when_its_last_byte_has_come(cut: int, reserved: bool) -> None:
+    """A reservation that another nexus takes between the pieces of a write refuses that write."""
+    host = Host()
+    wire, other = Wire(host), Wire(host, group=2)
+    for each in (wire, other):
+        each.login()
+        each.command(READY)
+    old, new = b"o" * 512, b"n" * 512
+    wire.command(write10(0, 1), data=old)
+    write = struct.pack(">BB2xI8sIII4x16s", 0x01, 0xA0, 512, bytes((0, LUN)), 9, 512, wire.cmd_sn, write10(0, 1)) + new
+    assert wire.send(write[:cut]) == []
+    if reserved:
+        other.command(RESERVE6)
+    (answer,) = wire.send(write[cut:])
+    assert (answer.header[3], bytes(host.bench.media[LUN][:512])) == ((CONFLICT, old) if reserved else (GOOD, new))
