@@ -43,8 +43,11 @@ class FaultDomain(Enum):
 
     def of(self, place: tuple[str, ...]) -> tuple[str, ...]:
         """The domain of this level at a place (site, rack, chassis) with those around it; empty where none is."""
-        depth = tuple(FaultDomain).index(self) + 1
+        depth = _WIDEST_FIRST.index(self) + 1
         return place[:depth] if len(place) >= depth and place[depth - 1] else ()
+
+
+_WIDEST_FIRST = tuple(FaultDomain)
 
 
 class RuleKind(Enum):

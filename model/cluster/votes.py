@@ -221,8 +221,9 @@ def _old_vote_ends(voter: Voter) -> str:
 
 
 def _dynamic_step(configuration: Configuration, electorate: Electorate) -> Step | None:
-    entitled = set(electorate.entitled)
-    for voter in electorate.silent_first(configuration.voters):
+    entitled = electorate.entitled
+    all_vote = entitled == configuration.voters  # as nearly always
+    for voter in [] if all_vote else electorate.silent_first(configuration.voters):
         if len(configuration.voters) == 1 or voter in entitled:
             continue
         if electorate.replaced(voter):
@@ -230,7 +231,9 @@ def _dynamic_step(configuration: Configuration, electorate: Electorate) -> Step 
         if voter.node != electorate.leader:
             why = electorate.barred(voter.node) or f"node {voter.node} left"
             return Step(configuration.without(voter), f"{why}; its vote no longer counts")
-    missing = [v for v in electorate.leader_first(electorate.ready) if v not in configuration.voters]
+    missing = (
+        [] if all_vote else [v for v in electorate.leader_first(electorate.ready) if v not in configuration.voters]
+    )
     if configuration.witness and not configuration.voters:
         return Step(configuration.with_voter(missing[0]), f"node {missing[0].node} votes again") if missing else None
     if configuration.witness and not electorate.witness_configured:

@@ -17,6 +17,7 @@ import hashlib
 import struct
 from collections.abc import Sequence
 from enum import IntEnum
+from functools import lru_cache
 from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId
@@ -173,6 +174,7 @@ def encode(
     return body + mark, Tail(vm, sequence, generation, node, boots, number, kind is Kind.SAVED, damage)
 
 
+@lru_cache(maxsize=4096)  # a VM reads the end of its journal again with every boot
 def decode(block: bytes) -> Record | None:
     """The record in a block, or None for anything that `encode` does not write."""
     if len(block) != BLOCK_BYTES or not block.startswith(MAGIC):

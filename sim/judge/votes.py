@@ -6,7 +6,6 @@ cluster.
 
 from __future__ import annotations
 
-from itertools import combinations
 from typing import TYPE_CHECKING, Final
 
 from model.cluster.force_epochs import epoch_of, first_term, forced_node
@@ -21,7 +20,7 @@ from .committed_log import Histories, History, Quorums, after
 from .witness import OnWitness
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from sim.world.interface import Broken, NodeProcess
     from sim.world.world import World
@@ -122,8 +121,18 @@ class Votes:
 # only ones to live on from that instant.
 
 THE_WITNESS: Final = NodeId(0)
+_WITNESS: Final = 1 << THE_WITNESS
 MOST_NODES: Final = 6
 """With more, there would be too many sets of survivors to look at."""
+
+
+def _bits(nodes: Iterable[NodeId]) -> int:
+    """A set of nodes as a number, with the bit of each id. Hundreds of sets are looked at for each change of votes."""
+    return sum(1 << node for node in nodes)
+
+
+def _count(bits: int) -> int:
+    return 0 if bits == 0 else 1 + _count(bits & (bits - 1))
 
 
 class _Log:
@@ -214,7 +223,7 @@ class Survivors:
 
     def look(self, committed: tuple[int, int]) -> None:
         """Votes have changed on some disk. `committed`: term and index of the newest entry known to be committed."""
-        if len(self._world.machines) > MOST_NODES:
+        if max(self._world.machines) > MOST_NODES:
             return
         logs = self._logs()
         committed = self._committed(logs, committed)
@@ -230,13 +239,12 @@ class Survivors:
             candidates.append((self._witness.last, on_witness, THE_WITNESS))
         self._counts["survivors looked at"] = self._counts.get("survivors looked at", 0) + 1
         votes = self._last_committed(logs, logs[min(holders)], committed[1])
-        for count in range(max(1, votes.quorum - votes.witness), len(logs) + 1):
-            for nodes in combinations(logs, count):
-                here = set(nodes)
-                for witness in (False, True):
-                    enough = self._quorum(votes, here, witness=witness) and (here & holders or (witness and copied))
-                    if enough and not self._forms(here, witness, logs, candidates):
-                        self._stranded(here, witness, votes, logs)
+        casting, holding = self._casting(votes), _bits(holders) | (_WITNESS if copied else 0)
+        ways, everybody = self._ways(logs, candidates), _bits(logs) | _WITNESS
+        for here in range(2, everybody + 1):
+            enough = not here & ~everybody and here & holding and _count(here & casting) >= votes.quorum
+            if enough and not any(here & stands and _count(here & gets) >= needs for stands, gets, needs in ways):
+                self._stranded({node for node in logs if here >> node & 1}, bool(here & _WITNESS), votes, logs)
 
     def _stranded(self, here: set[NodeId], witness: bool, votes: Configuration, logs: dict[NodeId, _Log]) -> None:
         who = " and ".join([f"node {node}" for node in sorted(here)] + ["the witness"] * witness)
@@ -279,22 +287,22 @@ class Survivors:
                 return quorums[0]
         return newest.quorums[0][1][0]
 
-    def _forms(
-        self,
-        here: set[NodeId],
-        witness: bool,
-        logs: dict[NodeId, _Log],
-        candidates: list[tuple[tuple[int, int], Quorums, NodeId]],
-    ) -> bool:
-        """Whether one of them can win: with its own log, or with the one that it finds on the witness."""
+    def _ways(
+        self, logs: dict[NodeId, _Log], candidates: list[tuple[tuple[int, int], Quorums, NodeId]]
+    ) -> list[tuple[int, int, int]]:
+        """The ways to win: whose log stands (a node's or the witness's), who would vote for it, how many must."""
+        ways: list[tuple[int, int, int]] = []
         for last, quorums, node in candidates:
-            if node not in here and not (witness and node == THE_WITNESS):
-                continue
-            voting = {other for other in here if logs[other].last <= last}
-            helped = witness and self._witness.last <= last
-            if any(self._quorum(votes, voting, witness=helped) for votes in quorums):
-                return True
-        return False
+            willing = _bits([other for other, log in logs.items() if log.last <= last])
+            willing |= _WITNESS if self._witness.last <= last else 0
+            ways += [(1 << node, willing & self._casting(votes), votes.quorum) for votes in quorums]
+        return ways
+
+    def _casting(self, votes: Configuration) -> int:
+        """Who can cast one of these votes."""
+        machines = self._world.machines
+        nodes = _bits([voter.node for voter in votes.voters if machines[voter.node].saved.store == voter.store])
+        return nodes | (_WITNESS if votes.witness else 0)
 
     def _quorum(self, votes: Configuration, nodes: set[NodeId], *, witness: bool) -> bool:
         machines = self._world.machines

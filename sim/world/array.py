@@ -7,7 +7,7 @@ it is answered UNKNOWN; a new login of the same nexus makes the array drop what 
 from __future__ import annotations
 
 from collections.abc import Callable
-from mmap import mmap
+from mmap import ACCESS_COPY, mmap
 from typing import Any, ClassVar
 
 from model.cluster.definition import initiator_name
@@ -176,7 +176,7 @@ class SimArray:
         self.feed(array_io.BlocksRead(effect.token, data))
 
     def _allocate(self, effect: array_io.AllocateBlocks) -> None:
-        self.media[effect.lun] = mmap(-1, effect.blocks * BLOCK_BYTES)  # zeros, and no memory until written
+        self.media[effect.lun] = mmap(-1, effect.blocks * BLOCK_BYTES, access=ACCESS_COPY)  # no memory until written
 
     def _end(self, effect: array_io.EndSession) -> None:
         self.links.pop(effect.session, None)
@@ -335,7 +335,7 @@ class Link:
         self._watching = False
         if self._dead or not self._outstanding:
             return
-        first = min(deadline for deadline, _, _ in self._outstanding.values())
+        first = next(iter(self._outstanding.values()))[0]
         if first <= self._world.now and not self._machine.frozen:
             if self.session is not None and not self.cut_out:
                 self._world.at(self._world.now, self._arrives, self.session, None)

@@ -72,7 +72,10 @@ class Resiliency:
 
     def observe(self, now: Instant, database: Database) -> None:
         """The database changed: note since when nodes are isolated or quarantined, and when they were lost."""
+        nothing_noted = not (self._back or self._isolated or self._quarantined or self._losses)
         for member in database.members.values():
+            if nothing_noted and not (member.isolated or member.quarantined or member.losses):
+                continue
             if not member.quarantined:
                 self._back.pop(member.id, None)
             for noted, holds in ((self._isolated, member.isolated), (self._quarantined, member.quarantined)):
@@ -165,6 +168,8 @@ class Resiliency:
     # quarantine
 
     def _quarantine(self, now: Instant, database: Database) -> list[Command]:
+        if not any(member.losses for member in database.members.values()):
+            return []
         threshold = self._settings.now.quarantine_threshold
         commands: list[Command] = []
         members = {member.id: member for member in database.members.values() if not member.outside}

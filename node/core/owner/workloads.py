@@ -82,6 +82,8 @@ class Workloads:
 
     def checked(self, run: Run, group: Group, said: VmChecked, *, watches: bool) -> None:
         """How a VM is. One that is ill is turned off; `watches`: also for the services in it that are monitored."""
+        if said.health is VmHealth.WELL:
+            return
         policy = group.definition.policy
         failed = sorted(set(said.failed) & set(policy.monitored_services))
         if said.health is VmHealth.SILENT and policy.check_heartbeat:

@@ -397,6 +397,8 @@ class Arrangement:
 
     def settle(self, commands: Sequence[Command]) -> list[Command]:
         """The commands of this plan with the nodes that were found last; moves that make way for others come first."""
+        if not commands and not self._moves:
+            return []
         told = {command.group for command in commands if isinstance(command, AssignGroup | BeginMove)}
         changed = (self._changed(command) for command in commands)
         moves = (move for name, move in self._moves.items() if name not in told)

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import struct
 import zlib
+from functools import lru_cache
 
 from model.cluster.vocabulary import BLOCK_BYTES, NOBODY, NodeId
 from model.formats.canonical_json import Malformed, dump, dump_tagged, load, load_tagged
 from model.values import value
-from node.core.interface.commands import COMMANDS
+from node.core.interface.commands import COMMANDS, Command
 from node.core.interface.messages import Entry
 from node.core.interface.saved_state import Snapshot
 
@@ -25,6 +26,8 @@ MAX_RECORD_BYTES = 1 << 20
 IMAGE_BITS = 16
 """The epoch of an image is the term of the leader that began it, and these bits to count its images."""
 MAX_EPOCH = 1 << 63
+KEPT = 512
+"""So many commands are remembered with their bytes: who wins the witness reads its whole log and writes it anew."""
 
 
 @value
@@ -92,9 +95,19 @@ def pad(data: bytes) -> bytes:
     return data.ljust(blocks_of(len(data)) * BLOCK_BYTES, b"\0")
 
 
+@lru_cache(maxsize=KEPT)
+def _payload(command: Command) -> bytes:
+    return dump_tagged(command)
+
+
+@lru_cache(maxsize=KEPT)
+def _command(payload: bytes) -> Command:
+    return load_tagged(COMMANDS, payload)
+
+
 def encode_record(epoch: int, entry: Entry) -> bytes:
     """One log entry as whole blocks."""
-    payload = dump_tagged(entry.command)
+    payload = _payload(entry.command)
     head = _RECORD.pack(RECORD_MAGIC, epoch, entry.index, entry.term, len(payload), zlib.crc32(payload))
     return pad(head + struct.pack(">I", zlib.crc32(head)) + payload)
 
@@ -149,7 +162,7 @@ def decode_record(header: Header, data: bytes, offset: int, index: int) -> tuple
     if len(payload) < size or zlib.crc32(payload) != crc:
         return None
     try:
-        command = load_tagged(COMMANDS, payload)
+        command = _command(payload)
     except Malformed:
         return None
     return Entry(index, term, command), blocks_of(_RECORD.size + 4 + size) * BLOCK_BYTES

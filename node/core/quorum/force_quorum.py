@@ -14,7 +14,7 @@ from model.cluster.vocabulary import NodeId
 from model.cluster.votes import Configuration, Voter
 from model.history.facts import FactKind
 from node.core.database.database import Database
-from node.core.interface.commands import Configure, ForceQuorum
+from node.core.interface.commands import AddMember, Configure, EvictMember, ForceQuorum
 from node.core.interface.messages import Entry
 from node.core.interface.outbox import Outbox
 from node.core.interface.saved_state import SavedState
@@ -57,8 +57,9 @@ def refusal(node: NodeId, saved: SavedState) -> str | None:
 def evicted(node: NodeId, snapshot: bytes, entries: tuple[Entry, ...]) -> bool:
     """Whether a node belongs to the cluster no more, by all that is written down, committed or not."""
     database = Database.decode(snapshot)
-    for entry in entries:
-        database.apply(entry.command)
+    if any(isinstance(entry.command, EvictMember | AddMember) for entry in entries):
+        for entry in entries:
+            database.apply(entry.command)
     me = database.members.get(node)
     return me is not None and me.outside
 
