@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition, on_volume, volumes_of
-from model.cluster.properties import defaults
+from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import US_PER_MS, US_PER_S, LunId, NodeId
 from model.history.facts import FactKind
 from sim.faults.run_seed import collecting_rarely
@@ -22,13 +22,15 @@ CUTS_S = (3, 8, 15, 30)
 
 
 def definition_of(nodes: int, vms: int) -> ClusterDefinition:
-    """Windows Server 2012 R2, which waits for no lost host, with a disk witness."""
+    """Windows Server 2012 R2, which waits for no lost host, with a disk witness.
+
+    A snapshot holds all VMs, so the log may grow with their number before one is written.
+    """
+    properties = with_values(defaults("ws2012r2"), {"snapshot_entries": max(2000, 4 * vms)})
     volumes = volumes_of(-(-vms // VMS_OF_A_VOLUME), LunId(2))
     hosts = tuple(NodeDefinition(NodeId(n), f"HyperV-{n}") for n in range(1, nodes + 1))
     groups = tuple(on_volume(GroupDefinition(f"D{at + 1}", LunId(0)), at, volumes) for at in range(vms))
-    return ClusterDefinition(
-        "LARGE", "large", hosts, groups, LunId(1), properties=defaults("ws2012r2"), volumes=volumes
-    )
+    return ClusterDefinition("LARGE", "large", hosts, groups, LunId(1), properties=properties, volumes=volumes)
 
 
 class LargeLab:

@@ -13,7 +13,7 @@ from typing import Final
 from structlog.typing import FilteringBoundLogger
 
 from model.cluster.definition import ClusterDefinition, initiator_name
-from model.cluster.properties import Timing
+from model.cluster.properties import Timing, patience
 from model.cluster.vocabulary import US_PER_S, Generation, Incarnation, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact, FactKind
 from model.storage.damage import CAUGHT
@@ -93,9 +93,8 @@ class Adapters:
             self._bus(name, address, timing, log) for name, address in sorted(addresses.buses.items())
         )
         self._announcer = Announcer(definition, node, self.buses)
-        self.peers = Peers(
-            addresses.peers, self.membership, self.cuts, self.ignored, log, timing.delay / US_PER_S, self._tell
-        )
+        call_s = timing.delay * patience(len(addresses.peers)) / US_PER_S
+        self.peers = Peers(addresses.peers, self.membership, self.cuts, self.ignored, log, call_s, self._tell)
         self._parts = peers.Fragmenter(node), peers.Reassembler()
         self.memory = MemoryStreams(addresses.peers, self.membership, self.cuts)
         self.initiator = Initiator(

@@ -325,3 +325,11 @@ def with_values(properties: Properties, values: Mapping[str, int | float | bool 
         if name not in known:
             raise KeyError(name)
     return replace(properties, **values)  # type: ignore[arg-type]
+
+
+def patience(peers: int) -> int:
+    """How many times longer a node with so many peers waits for an answer before it asks again: 1 up to 15, 4 for 63.
+
+    A leader or a candidate serves them one after the other. Whoever asked again too soon would add to its work.
+    """
+    return 1 + peers // 16

@@ -11,6 +11,7 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.force_epochs import epoch_of, epoch_text
+from model.cluster.properties import patience
 from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from model.storage.scsi import TestUnitReady
@@ -58,6 +59,7 @@ class NodeCore(Parts):
     ) -> None:
         super().__init__(definition, node, saved, start, Hooks(self._won, self._look_again, self._leave))
         self._dirty = False  # something the planner looks at has changed
+        self._reported: set[Command] = set()  # reports that are proposed; owners repeat them until they are committed
         self._led = False
         self._announced = (0, 0)
         self._replied: tuple[NodeId, StoreId] | None = None  # whose answer this event was
@@ -368,7 +370,8 @@ class NodeCore(Parts):
                 state.resign(f"entries after {state.commit} were not taken over, although heartbeats arrive")
         if self.leaving.give_up(now):
             self.node_status.leaving = False
-        self._resend_reports()
+        if self.beats.sequence % patience(len(self.beats.peers)) == 0:
+            self._resend_reports()
         self.groups.check_pending(now)
         self._redirect(now)
 
@@ -451,6 +454,9 @@ class NodeCore(Parts):
                 command = handover.decide(self.replica.database, able, sender, incarnation, report)
             else:
                 command = self.group_planner.report(sender, incarnation, report)
+                if command is None or command in self._reported:
+                    return
+                self._reported.add(command)
             if command is not None:
                 self._propose((command,))
 
@@ -463,6 +469,7 @@ class NodeCore(Parts):
     def _won(self, now: Instant) -> None:
         """We were elected."""
         self.replication.start()
+        self._reported.clear()
         self.planner.start(now)
         self.quorum.elected(now)
         self.quorum.lost(now)
@@ -547,6 +554,8 @@ class NodeCore(Parts):
             self._follow_database(now)
             if not self._send_fresh():
                 break
+        if state.commit == state.log.last_index:
+            self._reported.clear()
         if replica.left:
             for node in replica.left:
                 self.beats.left(node)

@@ -78,7 +78,7 @@ def service_of(core: Parts, now: Instant) -> ServiceState:
     return ServiceState.UP if now < core.quorum.due() else ServiceState.ISOLATED
 
 
-def view_of(core: Parts, now: Instant, *, brief: bool) -> View:
+def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
     """A copy of what the node knows and does."""
     state = core.state
     configuration = state.log.configuration

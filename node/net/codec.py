@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
+from functools import lru_cache
 from itertools import pairwise
 from typing import Any, Final
 
@@ -430,16 +431,19 @@ def _migration_in(data: bytes) -> m.MigrationMessage:
         raise Rejected(Reason.MALFORMED, f"about a migration: {error}") from None
 
 
+@lru_cache(maxsize=4 * MAX_ENTRIES)
+def _entry_out(entry: m.Entry) -> consensus_pb2.Entry:
+    """A leader sends the same entry to each follower; what takes this one makes a copy."""
+    return consensus_pb2.Entry(index=entry.index, term=entry.term, command=canonical_json.dump_tagged(entry.command))
+
+
 def _append_out(message: m.AppendEntries) -> consensus_pb2.AppendEntries:
     return consensus_pb2.AppendEntries(
         term=message.term,
         prev_index=message.prev_index,
         prev_term=message.prev_term,
         commit=message.commit,
-        entries=[
-            consensus_pb2.Entry(index=e.index, term=e.term, command=canonical_json.dump_tagged(e.command))
-            for e in message.entries
-        ],
+        entries=[_entry_out(entry) for entry in message.entries],
         probe=message.probe,
     )
 

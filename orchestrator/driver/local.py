@@ -120,13 +120,12 @@ class Local:
             Path(record.spec.data).mkdir(parents=True, exist_ok=True, mode=0o700)
         tie, fd = self._tie(runtime)
         try:
-            child, _ = await processes.start(record.spec, self.directory, tie, how.arguments)
+            self._children |= await processes.start([record.spec], self.directory, tie, how.arguments)
         except ready.NotReady as error:
             raise Failure(Exit.FAILED, str(error), f"its log is {record.spec.log}") from None
         finally:
             if fd >= 0:
                 os.close(fd)
-        self._children[record.spec.name] = child
 
     def _tie(self, runtime: Runtime) -> tuple[Tie, int]:
         """Children of a tied lab end with its owner, also those that another command starts."""

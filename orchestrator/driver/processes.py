@@ -24,6 +24,8 @@ from .state import MARK, LabDir, Life, ProcessRecord, ProcessSpec, Role, life, m
 
 READY_S: Final = 20.0
 """Python with grpc takes half a second to start on an idle core, and many nodes start at once."""
+READY_MORE_S: Final = 1.0
+"""For each further process that starts on the same cores at the same time."""
 STOP_S: Final = 5.0
 """A polite stop that takes longer than this has failed; SIGKILL follows."""
 _OF_A_MACHINE: Final = (signal.SIGKILL, signal.SIGSTOP, signal.SIGCONT)
@@ -122,22 +124,41 @@ def spawn(
 
 
 async def start(
-    spec: ProcessSpec, lab: LabDir, tie: Tie, more: Sequence[str] = (), server: ForkServer | None = None
-) -> tuple[Child, ready.Ready]:
-    """Start the process, record it, wait until it says it is ready. Raises ready.NotReady (it is ended then)."""
-    log = Path(spec.log)
-    with ready.Announcement() as announcement:
-        extra = [*more, *(announcement.arguments() if spec.announces else ())]
-        child = spawn(spec, lab, tie, extra, [announcement.fd] if spec.announces else [], server)
-        lab.update(ProcessRecord(spec, child.pid, start_time(child.pid)))
+    specs: Sequence[ProcessSpec], lab: LabDir, tie: Tie, more: Sequence[str] = (), server: ForkServer | None = None
+) -> dict[str, Child]:
+    """Start processes, record them, and wait until each says that it is ready; returns them by name.
+
+    Raises ready.NotReady; all of them are ended then.
+    """
+    children: dict[str, Child] = {}
+    deadline_s = READY_S + READY_MORE_S * (len(specs) - 1)
+
+    async def until_ready(spec: ProcessSpec, announcement: ready.Announcement) -> None:
+        child, log = children[spec.name], Path(spec.log)
+        if spec.announces:
+            await announcement.wait(child, spec.name, deadline_s, log)
+        else:
+            await ready.wait_listening(child, spec.name, spec.host, spec.port, deadline_s, log)
+
+    with contextlib.ExitStack() as stack:
+        announced = [(spec, stack.enter_context(ready.Announcement())) for spec in specs]
         try:
-            if spec.announces:
-                return child, await announcement.wait(child, spec.name, READY_S, log)
-            return child, await ready.wait_listening(child, spec.name, spec.host, spec.port, READY_S, log)
-        except BaseException:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(child.pid, signal.SIGKILL)
+            for spec, announcement in announced:
+                extra = [*more, *(announcement.arguments() if spec.announces else ())]
+                children[spec.name] = spawn(spec, lab, tie, extra, [announcement.fd] if spec.announces else [], server)
+            pids = ((spec, children[spec.name].pid) for spec in specs)
+            lab.update(*(ProcessRecord(spec, pid, start_time(pid)) for spec, pid in pids))
+            async with asyncio.TaskGroup() as group:
+                for spec, announcement in announced:
+                    group.create_task(until_ready(spec, announcement), name=f"start {spec.name}")
+        except BaseException as error:
+            for child in children.values():
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(child.pid, signal.SIGKILL)
+            if isinstance(error, ExceptionGroup):
+                raise error.exceptions[0] from None
             raise
+    return children
 
 
 def send(record: ProcessRecord, boot: str, number: signal.Signals) -> bool:

@@ -274,12 +274,13 @@ class LabDir:
         os.replace(temporary, self.path / RECORD)
         _kept(data, runtime)
 
-    def update(self, record: ProcessRecord) -> Runtime:
-        """Replace one process in the record; returns the new record."""
+    def update(self, *records: ProcessRecord) -> Runtime:
+        """Replace processes in the record; returns the new record."""
         with self.locked():
             runtime = self.load()
             assert runtime is not None, "a process is recorded only in a lab that has a record"
-            runtime = runtime.with_process(record)
+            for record in records:
+                runtime = runtime.with_process(record)
             self.save(runtime)
         return runtime
 

@@ -75,19 +75,12 @@ async def up(lab: Lab, directory: LabDir, options: StartOptions, progress: Progr
             for wave in _WAVES:
                 specs = [p.spec for p in runtime.processes if p.spec.role in wave]
                 progress(f"starting {', '.join(spec.name for spec in specs)}")
-                async with asyncio.TaskGroup() as group:
-                    started = [
-                        group.create_task(
-                            processes.start(spec, directory, tie, server=forks), name=f"start {spec.name}"
-                        )
-                        for spec in specs
-                    ]
-                children |= {spec.name: task.result()[0] for spec, task in zip(specs, started, strict=True)}
+                children |= await processes.start(specs, directory, tie, server=forks)
     except BaseException as error:
         await down(directory)
         if tie_fd >= 0:
             os.close(tie_fd)
-        if isinstance(error, ExceptionGroup):
+        if isinstance(error, ready.NotReady):
             raise _failure(error) from None
         raise
     return Local(directory, children)
@@ -168,15 +161,10 @@ def _open_tie(directory: LabDir) -> int:
         os.close(reading)
 
 
-def _failure(group: BaseExceptionGroup[BaseException]) -> BaseException:
-    """The first of several simultaneous failures, as one a person can use."""
-    first: BaseException = group
-    while isinstance(first, BaseExceptionGroup):
-        first = first.exceptions[0]
-    if isinstance(first, ready.NotReady):
-        busy = "busy" in str(first) or "in use" in str(first)
-        return Failure(Exit.PORT_BUSY if busy else Exit.FAILED, str(first), "see above; nothing stays started")
-    return first
+def _failure(error: ready.NotReady) -> Failure:
+    """Why a process did not start, as a person can use it."""
+    busy = "busy" in str(error) or "in use" in str(error)
+    return Failure(Exit.PORT_BUSY if busy else Exit.FAILED, str(error), "see above; nothing stays started")
 
 
 async def down(directory: LabDir, purge: bool = False, progress: Progress = silent) -> int:

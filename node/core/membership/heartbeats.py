@@ -310,8 +310,9 @@ class Heartbeats:
 
 SMALL = 8
 """Up to so many nodes, each hears every heartbeat of each other."""
-LATE_DELAYS = 2
-"""A leader that is silent for so long may be gone: its followers speak to each other, in time for the election."""
+LEAST_THRESHOLD = 5
+LATE = 0.4
+"""A leader that is silent for this share of the detection time may be gone: its followers speak to each other."""
 FEWEST = 2
 """Of those heartbeats, at least so many arrive within the detection time."""
 MOST_PAUSED = 3
@@ -322,8 +323,8 @@ FEW = 3
 def heartbeats_for(
     me: NodeId, incarnation: Incarnation, nodes: Collection[NodeId], timing: Timing, connection_loss: bool, out: Outbox
 ) -> Heartbeats:
-    """The heartbeats of one of some nodes. With a threshold below five there is no time to miss the leader first."""
-    if len(nodes) > SMALL and timing.threshold > LATE_DELAYS + FEWEST:
+    """The heartbeats of one of some nodes. With a low threshold there is no time to miss the leader first."""
+    if len(nodes) > SMALL and timing.threshold >= LEAST_THRESHOLD:
         return RelayedHeartbeats(me, incarnation, nodes, timing, connection_loss, out)
     return Heartbeats(me, incarnation, nodes, timing, connection_loss, out)
 
@@ -353,7 +354,7 @@ class RelayedHeartbeats(Heartbeats):
         super().__init__(me, incarnation, peers, timing, connection_loss, out)
         longer = (min(MOST_PAUSED, (timing.threshold - 1) // FEWEST) - 1) * timing.delay
         self._pause = longer + timing.delay // 2  # between two heartbeats of a follower for all, at least
-        self._quiet += longer
+        self._quiet = max(self._quiet + longer, timing.detection * 2 // 3)  # a bus that is only slow needs no calls
         self._wanted += longer
         self._told_all = NEVER
         self._said: Heartbeat | None = None
@@ -364,7 +365,7 @@ class RelayedHeartbeats(Heartbeats):
 
     def audience(self, now: Instant, leader: NodeId) -> NodeId:
         """The leader, while we hear each other. Followers take turns to tell all, for news may have been lost."""
-        peer, late = self.peers.get(leader), LATE_DELAYS * self._timing.delay
+        peer, late = self.peers.get(leader), int(LATE * self._detection)
         if peer is None or peer.unreachable or now - peer.last_beat >= late:
             return NOBODY
         if peer.last_beat - (self.sent_at(peer.echo) or NEVER) >= late:
@@ -398,8 +399,13 @@ class RelayedHeartbeats(Heartbeats):
         if audience != NOBODY:
             return [node for node in wanted if node == audience or node in asking]
         silent = [node for node in wanted if self.peers[node].unreachable]
-        turn = [silent[(self._me + FEW * self.sequence + at) % len(silent)] for at in range(min(FEW, len(silent)))]
-        return [node for node in wanted if not self.peers[node].unreachable or node in turn]
+        heard = [node for node in wanted if not self.peers[node].unreachable]
+        if len(wanted) < len(self.peers):  # a bus works here; who has none calls us
+            return self._in_turn(heard, SMALL) + self._in_turn(silent, 1)
+        return heard + self._in_turn(silent, FEW)
+
+    def _in_turn(self, nodes: list[NodeId], most: int) -> list[NodeId]:
+        return [nodes[(self._me + most * self.sequence + at) % len(nodes)] for at in range(min(most, len(nodes)))]
 
     def _read_echo(self, now: Instant, peer: Peer, beat: Heartbeat) -> None:
         """A peer that has not heard us yet is answered on the buses first, and directly if that does not help."""

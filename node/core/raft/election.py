@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from model.cluster.force_epochs import epoch_of, term_text
-from model.cluster.properties import Timing
+from model.cluster.properties import Timing, patience
 from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
 from model.cluster.votes import Voter
 from model.history.facts import FactKind
@@ -26,6 +26,8 @@ ELECTION_DELAYS = 4
 """Once the witness is won, an election takes less."""
 CANDIDACY_DELAYS = 2
 """So many heartbeats after it stood, a candidate asks again, or asks whether it could win the next term."""
+ASKS_DELAYS = 3
+"""A voter among many that has not asked again for so many heartbeats has given up."""
 
 
 class WitnessVote(Protocol):
@@ -78,7 +80,9 @@ class Election:
         "_around",
         "_asked_at",
         "_backed",
+        "_before_us",
         "_ends",
+        "_holds_back_since",
         "_newer_than",
         "_nominates",
         "_out",
@@ -125,6 +129,8 @@ class Election:
         self._yielded = 0  # the last term in which we let a voter before us stand first
         self._backed: tuple[NodeId, Incarnation | None, Instant] = (NOBODY, None, Instant(0))
         """Who has our word for the next term, in which life, and since when somebody has it."""
+        self._before_us = Instant(0)  # until when a voter with a lower id and a log as new as ours is taken to ask
+        self._holds_back_since: Instant | None = None
         self._quiet_until = Instant(0)
         self._patience = 0  # how long our last candidacy lasted at most, in microseconds; 0: somebody has led since
         self._asked_at = Instant(0)  # when we began to ask whether we could win
@@ -215,7 +221,28 @@ class Election:
         if not state.may_stand or not self._around.may_stand():
             self._stand_aside(now, self._timing.delay)  # whoever could stand instead may be lost as well
             return
+        if self._holds_back(now):
+            self._out.timer(TIMER, now + self._timing.delay + self._stagger())
+            return
         self._ask(now)
+
+    def _holds_back(self, now: Instant) -> bool:
+        """Among many nodes: whether asking is of no use yet, or it is the turn of another voter.
+
+        Were all to ask all, none would be answered in time. The other voter has two detection times, for its questions
+        may arrive and its requests for votes not.
+        """
+        if patience(len(self._around.known())) == 1 or self.state.role is Role.CANDIDATE:
+            return False
+        if not self.needs_no_witness() and not self._needs_witness():
+            self._holds_back_since = None
+            return True
+        since = self._holds_back_since
+        if since is None or since < self.state.leader_heard:
+            since = self._holds_back_since = now
+            if not self.state.leader_heard and self._stagger():
+                return True  # its first timer was set before it knew who else is there
+        return now < self._before_us and now - since < 2 * self._timing.detection
 
     def _stand_aside(self, now: Instant, pause: int) -> None:
         """This node may not lead, as it may have learned from the database on the witness: it leaves that to others."""
@@ -252,7 +279,8 @@ class Election:
         if first:
             self._asked_at = now
             self._out.fact(FactKind.PRE_VOTE_STARTED, reason, term=state.term + 1, last_index=log.last_index)
-        self._out.timer(TIMER, now + 2 * self._timing.stagger + self._stagger())
+        pause = 2 * self._timing.stagger * patience(len(self._around.known()))
+        self._out.timer(TIMER, now + pause + self._stagger())
         asked = self._takes_over == state.term
         for node in self._around.known():
             if self._around.reachable(node):
@@ -349,6 +377,8 @@ class Election:
     def pre_vote(self, now: Instant, sender: NodeId, message: PreVote) -> None:
         """Somebody asks whether it could win."""
         state, log = self.state, self.state.log
+        if sender < state.me and message.term > state.term and log.is_behind(message.last_term, message.last_index):
+            self._before_us = Instant(now + ASKS_DELAYS * self._timing.delay)
         abstains = not self._around.may_vote() or (now < self._quiet_until and not message.transfer)
         reason = self._refusal(now, sender, message.transfer)
         if reason is None and message.term <= state.term:
