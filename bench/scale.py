@@ -9,6 +9,8 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import os
+import signal
 import statistics
 import sys
 import tempfile
@@ -21,7 +23,7 @@ from model.cluster.definition import EXTENT_BLOCKS, Extent, volumes_of
 from model.cluster.properties import Timing, defaults, with_values
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, LunId, NodeId
 from orchestrator.driver.local import Local
-from orchestrator.driver.state import LabDir
+from orchestrator.driver.state import LabDir, Life
 from orchestrator.lab.lab import Lab, LabLun, LabNode, LabVm
 from orchestrator.launch import launcher
 from orchestrator.launch.launcher import StartOptions
@@ -106,7 +108,34 @@ async def one_host_dies(driver: Local, observer: Observer) -> dict[str, float]:
     }
 
 
-async def run(nodes: int, vms: int, seconds: float, time_scale: float) -> dict[str, float]:
+async def half_die(driver: Local, observer: Observer) -> dict[str, float]:
+    """Start who is dead; then kill half of the hosts at once, the leader among them, and wait for every VM."""
+    for member in await driver.members():
+        if member.life is Life.DEAD:
+            await driver.start(member.name)
+    await observer.until_healthy(DEADLINE_S)
+    await asyncio.sleep(SETTLE_S)  # until it votes again
+    best = (await observer.until_healthy(DEADLINE_S)).best
+    assert best is not None, "a healthy lab answers"
+    hosts = sorted((m for m in await driver.members() if m.node), key=lambda m: m.node != best.leader)
+    victims = {member.node: member.pid for member in hosts[: len(hosts) // 2]}
+
+    def all_back(now: Snapshot) -> bool:
+        return now.best is not None and all(g.state == "ONLINE" and g.owner not in victims for g in now.best.groups)
+
+    killed_us = time.monotonic_ns() // 1000
+    for pid in victims.values():
+        os.kill(pid, signal.SIGKILL)
+    await observer.until(all_back, "every VM online on the other half", DEADLINE_S)
+    told = await observer.all_facts()
+    return {
+        "storm_vms_moved": sum(group.owner in victims for group in best.groups),
+        "storm_last_vm_s": round((last(told, killed_us, "VM_ONLINE") - killed_us) / US_PER_S, 1),
+        "quorum_lost": sum(each.line.kind == "QUORUM_LOST" for each in told),
+    }
+
+
+async def run(nodes: int, vms: int, seconds: float, time_scale: float, storm: bool) -> dict[str, float]:
     """Up, idle, kill."""
     lab = make_lab(nodes, vms, time_scale)
     with tempfile.TemporaryDirectory(prefix="hvcluster-bench-") as home:
@@ -121,7 +150,9 @@ async def run(nodes: int, vms: int, seconds: float, time_scale: float) -> dict[s
             print(f"everything takes {result['all_pss_mib']} MiB and {result['all_cpu_percent']} %", flush=True)
             async with Observer(driver) as observer:
                 result |= await one_host_dies(driver, observer)
-    print(f"a host died: its {result['vms_moved']} VMs were online {result['overhead_ms']} ms after detection")
+                print(f"a host died: its VMs were online {result['overhead_ms']} ms after detection", flush=True)
+                if storm:
+                    result |= await half_die(driver, observer)
     return result
 
 
@@ -132,8 +163,9 @@ def main() -> int:
     parser.add_argument("--vms", type=int, default=1000, help="[1000]")
     parser.add_argument("--seconds", type=float, default=30.0, help="how long to watch it idle [30]")
     parser.add_argument("--time-scale", type=float, default=1.0, help="1.0: Windows timing [1.0]")
+    parser.add_argument("--storm", action="store_true", help="in the end, kill half of the hosts at once")
     asked = parser.parse_args()
-    print(json.dumps(asyncio.run(run(asked.nodes, asked.vms, asked.seconds, asked.time_scale))))
+    print(json.dumps(asyncio.run(run(asked.nodes, asked.vms, asked.seconds, asked.time_scale, asked.storm))))
     return 0
 
 

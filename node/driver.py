@@ -17,6 +17,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
+from pathlib import Path
 from typing import Final, Protocol, TypeAlias
 
 from structlog.typing import FilteringBoundLogger
@@ -216,6 +217,7 @@ class Service:
         self._tickets: dict[int, asyncio.Future[Reply]] = {}
         self._next_ticket = 1
         self._held_up = False
+        self._asleep_us = monotonic_us() - _runnable_us()
         self.dropped = 0
         self.events = 0
 
@@ -268,10 +270,18 @@ class Service:
     # --- one turn
 
     def _put(self, event: Waiting) -> None:
-        if isinstance(event, Due) and time.monotonic_ns() // 1000 - event.at > HELD_UP_US:
+        if isinstance(event, Due) and time.monotonic_ns() // 1000 - event.at > HELD_UP_US and self._stood_still():
             self._held_up = True
         self._inbox.append(event)
         self._wake.set()
+
+    def _stood_still(self) -> bool:
+        """Whether the process has been asleep since it last was late, and did not only work or wait for a core.
+
+        A node that is late for load must not let everything else go first: it would never catch up.
+        """
+        before, self._asleep_us = self._asleep_us, monotonic_us() - _runnable_us()
+        return self._asleep_us - before > HELD_UP_US
 
     def _turn(self) -> bool:
         """Handle what waits; True when the process is to end."""
@@ -281,7 +291,7 @@ class Service:
         before = int(asyncio.get_running_loop().time() * 1e6)  # uvloop says when this round of the loop began
         for _ in range(min(len(inbox), EVENTS_PER_TURN)):
             now = monotonic_us()
-            if now - before > HELD_UP_US:
+            if now - before > HELD_UP_US and self._stood_still():
                 self._held_up = True
                 break
             before = now
@@ -429,6 +439,15 @@ class Service:
                 self._put(ev.PathChanged(path, True, login))
         for network in self._outside.unplugged():
             self._put(ev.LinkChanged(network, False))
+
+
+def _runnable_us() -> int:
+    """For how long this thread has run or waited for a core; 0 where the system does not say (Linux does)."""
+    try:
+        ran, waited, _ = Path("/proc/thread-self/schedstat").read_text().split()
+    except (OSError, ValueError):
+        return 0
+    return (int(ran) + int(waited)) // 1000
 
 
 def _day_us() -> int:

@@ -73,6 +73,7 @@ def heartbeat_bytes(cluster_id: str, beat: m.Heartbeat) -> bytes:
     return heartbeat_out(cluster_id, beat).SerializeToString()
 
 
+@lru_cache(maxsize=MAX_NODES)  # it comes once from each bus
 def read_heartbeat(payload: bytes, membership: Membership) -> m.Heartbeat:
     """A peer's (or our own) heartbeat. Raises Rejected."""
     if len(payload) > MAX_HEARTBEAT_BYTES:

@@ -168,6 +168,7 @@ class _Line:
         self._wake.set()
 
     async def run(self, host: str, port: int) -> None:
+        await self._wake.wait()  # most followers never call each other
         caller = channels.Caller(host, port, _deliver)
         try:
             while True:

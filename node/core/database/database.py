@@ -59,10 +59,14 @@ from .records import Group, Image, Member, Volume, fresh
 __all__ = ["Database", "Group", "Image", "Member", "Volume"]
 
 
+_FOUNDED: dict[bytes, Image] = {}
+"""The database of the cluster that was founded last: a new node need not read what it has just written."""
+
+
 @lru_cache(maxsize=2)
 def _image(data: bytes) -> Image:
     """What the bytes say, which is never changed. A node reads its snapshot several times when it starts."""
-    return load(Image, data)
+    return _FOUNDED.get(data) or load(Image, data)
 
 
 class GroupIndex:
@@ -174,13 +178,15 @@ class Database:
 
     def encode(self) -> bytes:
         """Canonical bytes of all of it."""
+        return dump(self.image())
+
+    def image(self) -> Image:
+        """All of it as a value."""
         members, groups = tuple(self.members.values()), tuple(self.groups.values())
         volumes = tuple(self.volumes.values())
-        return dump(
-            Image(
-                members, groups, self._witness, self._dynamic_witness, self.epoch, self.forced, self.rules, volumes,
-                self.changes, self.disk_only,
-            )
+        return Image(
+            members, groups, self._witness, self._dynamic_witness, self.epoch, self.forced, self.rules, volumes,
+            self.changes, self.disk_only,
         )  # fmt: skip
 
     @staticmethod
@@ -467,7 +473,10 @@ FIRST_TERM = 1
 @lru_cache(maxsize=1)
 def _first_snapshot(definition: ClusterDefinition) -> Snapshot:
     database = Database.created(definition)
-    return Snapshot(FIRST_INDEX, FIRST_TERM, database.first_configuration(), database.encode())
+    data = database.encode()
+    _FOUNDED.clear()
+    _FOUNDED[data] = database.image()
+    return Snapshot(FIRST_INDEX, FIRST_TERM, database.first_configuration(), data)
 
 
 def founded(definition: ClusterDefinition, node: NodeId) -> SavedState:

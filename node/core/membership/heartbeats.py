@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from model.cluster.properties import Timing
+from model.cluster.properties import Timing, patience
 from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from node.core.interface.effects import ProbePeer, Publish
@@ -315,7 +315,7 @@ LATE = 0.4
 """A leader that is silent for this share of the detection time may be gone: its followers speak to each other."""
 FEWEST = 2
 """Of those heartbeats, at least so many arrive within the detection time."""
-MOST_PAUSED = 3
+MOST_PAUSED = 4
 FEW = 3
 """So many peers are answered one by one, or are called although nothing is heard of them, with one heartbeat."""
 
@@ -390,22 +390,26 @@ class RelayedHeartbeats(Heartbeats):
                 self._news = max(1, self._news)
             for node in sorted({beat.leader, *(asking if len(asking) <= FEW else ())} - {NOBODY}):
                 self._out.add(Publish(beat, node))
-        for node in self._called(now, audience, asking):
+        for node in self._called(now, beat.leader, audience, asking):
             self._out.send(node, beat)
 
-    def _called(self, now: Instant, audience: NodeId, asking: set[NodeId]) -> list[NodeId]:
+    def _called(self, now: Instant, leader: NodeId, audience: NodeId, asking: set[NodeId]) -> list[NodeId]:
         """Who gets a follower's heartbeat directly. When a cluster starts, nobody is heard yet: those take turns."""
         wanted = self.wants_direct(now)
         if audience != NOBODY:
             return [node for node in wanted if node == audience or node in asking]
         silent = [node for node in wanted if self.peers[node].unreachable]
         heard = [node for node in wanted if not self.peers[node].unreachable]
-        if len(wanted) < len(self.peers):  # a bus works here; who has none calls us
-            return self._in_turn(heard, SMALL) + self._in_turn(silent, 1)
-        return heard + self._in_turn(silent, FEW)
+        seldom = patience(len(self.peers))
+        if self.sequence >= seldom and all(now - peer.last_bus >= self._quiet for peer in self.peers.values()):
+            return heard + self._in_turn(silent, FEW)
+        # A bus works here, or may in a moment. Who has none calls us.
+        some = self._in_turn(heard, SMALL) + self._in_turn(silent, 1, every=seldom**2)
+        return [node for node in wanted if node == leader or node in some]
 
-    def _in_turn(self, nodes: list[NodeId], most: int) -> list[NodeId]:
-        return [nodes[(self._me + most * self.sequence + at) % len(nodes)] for at in range(min(most, len(nodes)))]
+    def _in_turn(self, nodes: list[NodeId], most: int, every: int = 1) -> list[NodeId]:
+        turn, between = divmod(self.sequence + self._me, every)
+        return [] if between else [nodes[(most * turn + at) % len(nodes)] for at in range(min(most, len(nodes)))]
 
     def _read_echo(self, now: Instant, peer: Peer, beat: Heartbeat) -> None:
         """A peer that has not heard us yet is answered on the buses first, and directly if that does not help."""
