@@ -12,6 +12,7 @@ follow and be given VMs. Heartbeats do not, for they are on the buses anyway.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 import struct
 import time
@@ -168,21 +169,34 @@ class _Line:
         self._wake.set()
 
     async def run(self, host: str, port: int) -> None:
-        await self._wake.wait()  # most followers never call each other
-        caller = channels.Caller(host, port, _deliver)
-        try:
-            while True:
+        while True:
+            await self._wake.wait()  # most followers never call each other
+            caller = channels.Caller(host, port, _deliver)
+            try:
+                while await self._has_more():
+                    await self._call(caller)
+            finally:
+                await caller.close()
+
+    async def _has_more(self) -> bool:
+        """Wait for something to send. False: the peer does not answer, and nobody speaks to it any more.
+
+        Its channel is closed then, which would go on trying to connect twice a second.
+        """
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(None if self._last is Outcome.OK else channels.RENEWED_S):
                 await self._wake.wait()
-                self._wake.clear()
-                while batch := self._take():
-                    together = codec.join([envelope for envelope, _ in batch])
-                    answer = await caller.unary(lambda deliver: deliver, together, self._deadline_s)
-                    if answer.outcome is not Outcome.OK:
-                        self.dropped[answer.outcome.value] += len(batch)
-                        self._go_around(batch)
-                    self._note(answer.outcome, answer.detail)
-        finally:
-            await caller.close()
+        return self._wake.is_set()
+
+    async def _call(self, caller: channels.Caller[grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]]) -> None:
+        self._wake.clear()
+        while batch := self._take():
+            together = codec.join([envelope for envelope, _ in batch])
+            answer = await caller.unary(lambda deliver: deliver, together, self._deadline_s)
+            if answer.outcome is not Outcome.OK:
+                self.dropped[answer.outcome.value] += len(batch)
+                self._go_around(batch)
+            self._note(answer.outcome, answer.detail)
 
     def _go_around(self, batch: list[tuple[bytes, bool]]) -> None:
         """Send over the buses what a call did not deliver, and what has waited for it."""

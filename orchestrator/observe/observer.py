@@ -6,6 +6,7 @@ Each question has a deadline, and silence is an answer. Only `request` and `insi
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
 from types import TracebackType
@@ -41,6 +42,8 @@ LEADERLESS: Final = "no-leader"
 ELECTION_S: Final = 5.0
 """On a lab's clock an election takes less, its detection included; without quorum there is none."""
 READ_S: Final = 10.0
+READ_AT_ONCE: Final = 4
+"""Of so many nodes the facts are read side by side; with dozens, none would be done within its time."""
 MAX_FACTS: Final = 200_000
 """Per node: a long campaign's worth; beyond it the rest is left out rather than the memory used up."""
 
@@ -59,6 +62,7 @@ class Observer:
     def __init__(self, driver: Driver) -> None:
         self.driver = driver
         self._channels: dict[Address, grpc.aio.Channel] = {}
+        self._reading = asyncio.Semaphore(READ_AT_ONCE)
 
     async def __aenter__(self) -> Observer:
         return self
@@ -220,8 +224,9 @@ class Observer:
         """The recorded facts of one node, oldest first; ends quietly when the node cannot be asked."""
         request = node_pb2.FactsRequest(from_sequence=start, follow=follow)
         try:
-            async for line in self.node_stub(address).Facts(request, timeout=None if follow else READ_S):
-                yield Told(node, line)
+            async with contextlib.nullcontext() if follow else self._reading:
+                async for line in self.node_stub(address).Facts(request, timeout=None if follow else READ_S):
+                    yield Told(node, line)
         except grpc.aio.AioRpcError:
             return
 

@@ -366,3 +366,23 @@ async def test_a_core_that_raises_ends_the_driver() -> None:
     with pytest.raises(CoreFailed):
         await driven.service.run()
     assert driven.world.log == []
+
+
+async def test_a_process_that_is_only_busy_does_not_pause(drive: Drive, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With 64 nodes on two cores every turn is late; a pause before each would leave the core no time at all."""
+    monkeypatch.setattr("node.driver._runnable_us", monotonic_us)  # it has never slept
+    seen: list[str] = []
+
+    def on(event: Event) -> list[Effect]:
+        if event == _term(1):
+            asyncio.get_running_loop().call_soon(seen.append, "others")
+            time.sleep(0.3)
+        if event == _term(2):
+            seen.append("core")
+        return []
+
+    driven = drive(on)
+    for number in (1, 2):
+        driven.service.post(_term(number))
+    await driven.until(lambda: len(seen) == 2)
+    assert seen == ["core", "others"]

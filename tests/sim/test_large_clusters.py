@@ -6,7 +6,9 @@ import pytest
 
 from bench.costs import tapped
 from bench.large_lab import LargeLab
+from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
+from node.core.interface.commands import ReportGroup
 from sim.faults.labs import Plan
 from sim.judge.lab import Lab
 from tests.sim.lab import leader, owners, running, since, wait
@@ -82,3 +84,26 @@ def test_half_of_the_hosts_die_and_a_rack_flaps() -> None:
         figures = lab.measured(story)
         assert figures["vms_started"] > 0
         assert (figures["problems"], figures["quorum_lost"]) == (0, 0)
+
+
+def test_many_voters_hold_back_for_the_first() -> None:
+    """They start over many seconds, as processes on few cores do; only one of them asks the others."""
+    world = Lab(Plan(20, 0).definition(), 1)
+    world.array.start()
+    for machine in world.machines.values():
+        machine.start()
+        wait(world, 0.7)
+    wait(world, 20)
+    assert world.judge.problems() == []
+    assert {fact.node for fact in since(world, 0, FactKind.PRE_VOTE_STARTED)} == {1}
+
+
+def test_a_report_that_is_repeated_is_proposed_once() -> None:
+    """A leader that commits slowly would get the more to commit, the slower it is."""
+    world = running(Plan(3, 1), 2)
+    first = leader(world).core.state.log.last_index + 1
+    world.network.slowness = 1000
+    world.machines[NodeId(2)].break_vm("D1", "crash")
+    wait(world, 40)
+    entries = leader(world).core.state.log.entries_from(first, 100)
+    assert [e.command.state.name for e in entries if isinstance(e.command, ReportGroup)] == ["FAILED", "ONLINE"]

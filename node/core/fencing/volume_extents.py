@@ -248,6 +248,7 @@ def bring_extent_online(
     ours = claimed = False
     patience = GRACE_ROUNDS
     rounds = ROUNDS
+    fewest: int | None = None  # keys that were to be removed, in any round so far
     while rounds:
         rounds -= 1
         at = standing()
@@ -276,6 +277,9 @@ def bring_extent_online(
             rounds += 1
             yield Wait(GRACE_PAUSE_US)
             continue
+        left = len(_to_remove(kinds))
+        if fewest is None or left < fewest:
+            rounds, fewest = ROUNDS - 1, left  # other owners remove the same keys: that is help, and no contention
         if (yield from _clear(out, wanted, path, at.key, what, kinds)):
             status, but = yield from proof(path, wanted.lun)
             verified = _verified(status, initiator, standing(), judge)
@@ -287,17 +291,22 @@ def bring_extent_online(
     return DiskOutcome.CONTENDED, ()
 
 
+def _to_remove(kinds: dict[int, Whose]) -> list[int]:
+    return [key for key, kind in kinds.items() if kind in (Whose.STALE, Whose.LATE)]
+
+
 def _clear(out: Outbox, wanted: Wanted, path: PathName, mine: int, what: Seen, kinds: dict[int, Whose]) -> Steps[bool]:
     """Remove every key that is nobody's any more. The holder's reservation passes to us with its key, so the volume is
     never without one.
     """
     if what.holder is None and (yield from reserve(path, wanted.lun, mine)) is not Status.GOOD:
         return False
-    for key, kind in kinds.items():
-        if kind in (Whose.STALE, Whose.LATE):
-            if (yield from preempt(path, wanted.lun, mine, key)) is not Status.GOOD:
-                return False
-            removed(out, wanted.group, wanted.lun, key, _LATE if kind is Whose.LATE else OVER)
+    keys = _to_remove(kinds)
+    first = wanted.claim.vm[0] % max(1, len(keys))  # when many hosts die, each VM begins with another one's key
+    for key in keys[first:] + keys[:first]:
+        if (yield from preempt(path, wanted.lun, mine, key)) is not Status.GOOD:
+            return False
+        removed(out, wanted.group, wanted.lun, key, _LATE if kinds[key] is Whose.LATE else OVER)
     return True
 
 

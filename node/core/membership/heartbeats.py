@@ -404,7 +404,8 @@ class RelayedHeartbeats(Heartbeats):
         if self.sequence >= seldom and all(now - peer.last_bus >= self._quiet for peer in self.peers.values()):
             return heard + self._in_turn(silent, FEW)
         # A bus works here, or may in a moment. Who has none calls us.
-        some = self._in_turn(heard, SMALL) + self._in_turn(silent, 1, every=seldom**2)
+        some = self._in_turn([node for node in heard if self.peers[node].direct_wanted_until > now], SMALL)
+        some += self._in_turn(heard, SMALL // seldom) + self._in_turn(silent, 1, every=seldom**2)
         return [node for node in wanted if node == leader or node in some]
 
     def _in_turn(self, nodes: list[NodeId], most: int, every: int = 1) -> list[NodeId]:

@@ -282,3 +282,27 @@ async def test_a_probe_tells_a_closed_port_from_an_open_one() -> None:
         await until(lambda: len(outcomes) == 3)
         await served.stop(0)
     assert outcomes == [ProbeOutcome.REFUSED, ProbeOutcome.ANSWERED, ProbeOutcome.UNKNOWN]
+
+
+async def test_a_dead_peer_to_whom_nothing_is_said_keeps_no_channel(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each would try to connect twice a second for ever; the next message gets a new one."""
+    made: list[grpc.aio.Channel] = []
+    make = channels.channel
+
+    def channel(host: str, port: int) -> grpc.aio.Channel:
+        made.append(make(host, port))
+        return made[-1]
+
+    monkeypatch.setattr(channels, "channel", channel)
+    monkeypatch.setattr(channels, "RENEWED_S", 0.05)
+    here, there = ports.free(2)
+    one, two = Node(1, there), Node(2, here)
+    async with sending(one):
+        one.peers.send(NodeId(2), TimeoutNow(1))
+        await until(lambda: [each.get_state() for each in made] == [grpc.ChannelConnectivity.SHUTDOWN])
+        served = await two.serve(there)
+        try:
+            one.peers.send(NodeId(2), TimeoutNow(2))
+            await until(lambda: two.terms() == [2])
+        finally:
+            await served.stop(0)

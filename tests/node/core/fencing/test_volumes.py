@@ -10,7 +10,8 @@ from model.cluster.definition import Extent
 from model.cluster.vocabulary import Generation, Incarnation, NodeId, PathName, StoreId
 from model.storage.scsi import Nexus, PersistentReserveOut, Read, ReserveOut, Status
 from node.core.database.database import Database, Image, Member, Volume
-from node.core.fencing.disk_online import DiskOutcome
+from node.core.fencing.disk_online import ROUNDS, DiskOutcome
+from node.core.fencing.reservation import preempt
 from node.core.fencing.volume_extents import (
     GRACE_ROUNDS,
     Adopted,
@@ -26,7 +27,7 @@ from node.core.fencing.volume_extents import (
     whose,
 )
 from node.core.interface.commands import AssignGroup, AssignVolume, ForceQuorum, NodeUp
-from node.core.interface.procedure import Steps
+from node.core.interface.procedure import Ask, Steps
 from node.core.placement.balancer import coordinators
 from sim.faults.labs import Plan
 from tests.node.core.scsi_steps import Life, Wire, holder, initiator, key, may_write, once, outbox, registrations, these
@@ -303,3 +304,26 @@ def test_coordinators_are_dealt_out_evenly_and_fail_over() -> None:
     assert planned(made, 1, 3) == [], "even"
     assert not made.apply(AssignVolume("Volume1", 0, NodeId(1), "late"))
     assert Database.decode(made.encode()).volumes == made.volumes
+
+
+def test_owners_that_remove_the_same_keys_do_not_wear_each_other_out() -> None:
+    """Many hosts have died, and another owner is one step ahead at each of their keys."""
+    bench, dead = Bench(), tuple(range(3, 3 + 2 * ROUNDS))
+    for node in (1, 2, *dead):
+        join(bench, node, 1)
+    taking = start(bench, 2, 2, database(*[1] * dead[-1], down=dead))
+    steps = taking.steps
+
+    def outrun() -> Steps[DiskOutcome]:
+        step = next(steps)
+        while True:
+            command = step.commands[0] if isinstance(step, Ask) else None
+            if isinstance(command, PersistentReserveOut):
+                Life(bench, 1, preempt(PathName("A"), LUN, key(1, 1).encode(), command.service_key)).run()
+            try:
+                step = steps.send((yield step))
+            except StopIteration as end:
+                return DiskOutcome(end.value)
+
+    assert Life(bench, 2, outrun()).run() is DiskOutcome.ONLINE
+    assert len(registrations(bench)) == 2
