@@ -172,7 +172,7 @@ class SimArray:
 
     def _read(self, effect: array_io.ReadBlocks) -> None:
         at = effect.lba * BLOCK_BYTES
-        data = self.media[effect.lun][at : at + effect.blocks * BLOCK_BYTES]
+        data = bytes(self.media[effect.lun][at : at + effect.blocks * BLOCK_BYTES])
         self.feed(array_io.BlocksRead(effect.token, data))
 
     def _allocate(self, effect: array_io.AllocateBlocks) -> None:

@@ -35,7 +35,7 @@ class Unfinished(Exception):
 
 def initiator(node: int) -> str:
     """The bench's initiators are called a, b, c, d; node 1 is a."""
-    return "abcd"[node - 1]
+    return chr(ord("a") + node - 1)
 
 
 def key(generation: int, node: int) -> ReservationKey:

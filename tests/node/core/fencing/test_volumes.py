@@ -308,7 +308,8 @@ def test_coordinators_are_dealt_out_evenly_and_fail_over() -> None:
 
 def test_owners_that_remove_the_same_keys_do_not_wear_each_other_out() -> None:
     """Many hosts have died, and another owner is one step ahead at each of their keys."""
-    bench, dead = Bench(), tuple(range(3, 3 + 2 * ROUNDS))
+    dead = tuple(range(3, 5 + ROUNDS))
+    bench = Bench([initiator(node) for node in (1, 2, *dead)])
     for node in (1, 2, *dead):
         join(bench, node, 1)
     taking = start(bench, 2, 2, database(*[1] * dead[-1], down=dead))
@@ -326,4 +327,4 @@ def test_owners_that_remove_the_same_keys_do_not_wear_each_other_out() -> None:
                 return DiskOutcome(end.value)
 
     assert Life(bench, 2, outrun()).run() is DiskOutcome.ONLINE
-    assert len(registrations(bench)) == 2
+    assert [nexus.initiator for nexus, _ in bench.array.image_of(LUN).registrations] == ["a", "b"]
