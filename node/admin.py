@@ -215,6 +215,7 @@ def _nodes(view: View) -> list[node_pb2.NodeRow]:
             dynamic_weight=row.dynamic_weight,
             drain=row.drain.name,
             drains=row.drains,
+            admission=row.admission,
             status=row.status.name,
             needs_prevent_quorum=row.needs_prevent_quorum,
             outside=row.outside,

@@ -135,6 +135,7 @@ def _node(member: Member, votes: bool, forced: bool) -> NodeView:
     return NodeView(
         member.id, member.name, state, member.incarnation, member.weight, int(votes), member.drain,
         member.drains, status, forced and not member.up and not member.outside, member.outside,
+        member.admission if member.up else 0,
     )  # fmt: skip
 
 

@@ -143,17 +143,17 @@ async def fence(observer: Observer, session: Session, disk: VmDisk) -> None:
     """Remove the keys of hosts that are down from the disk's LUN. Raises Failure.
 
     Keys are read before the cluster is asked, so none is of a host that has joined since. An isolated host keeps its
-    key on a volume, where its other VMs go on.
+    key on a volume, where its other VMs go on, unless a VM has been taken from it since it got that key.
     """
     found = (await session.do(disk.lun, PersistentReserveIn(ReserveIn.READ_KEYS))).payload
     best = (await observer.look()).best
     if best is None or not isinstance(found, Keys):
         raise Failure(Exit.UNREACHABLE, f"nobody says who may write to LUN {disk.lun}", "see `hvc status`")
     shared = any(volume.lun == disk.lun for volume in observer.driver.definition.volumes)
-    down = {row.id for row in best.nodes if row.state == "DOWN" and not (shared and row.status == "ISOLATED")}
+    down = {row.id: row.admission for row in best.nodes if row.state == "DOWN"}
     for key in sorted(set(found.keys)):
         parts = ReservationKey.decode(key)
-        if parts is not None and parts.node in down:
+        if parts is not None and parts.node in down and not (shared and parts.generation == down[parts.node]):
             await _do(session, disk, PersistentReserveOut(ReserveOut.PREEMPT, KEY, key))
 
 

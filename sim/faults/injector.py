@@ -151,9 +151,13 @@ class Checkpoints:
         if leader is None or not array.alive:
             return False
         members = leader.core.replica.database.members
+        shared = any(volume.lun == lun for volume in self._world.definition.volumes)
         for _, key in array.core.image_of(lun).registrations:
             parts = ReservationKey.decode(key)
-            if parts is not None and parts.node in members and not members[parts.node].up:
+            member = members.get(parts.node) if parts is not None else None
+            if parts is None or member is None:
+                continue
+            if not member.up or (member.isolated and not (shared and parts.generation == member.admission)):
                 mine = ReservationKey(Generation(0), NOBODY).encode()
                 register = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=mine)
                 array.from_operator(lun, register, PersistentReserveOut(ReserveOut.PREEMPT, mine, key))

@@ -107,3 +107,25 @@ def test_a_report_that_is_repeated_is_proposed_once() -> None:
     wait(world, 40)
     entries = leader(world).core.state.log.entries_from(first, 100)
     assert [e.command.state.name for e in entries if isinstance(e.command, ReportGroup)] == ["FAILED", "ONLINE"]
+
+
+def test_a_follower_that_loses_buses_and_leader_keeps_the_other_followers() -> None:
+    """Nobody tells it of them any more, so they do themselves. With a threshold of five some would be too late."""
+    threshold = 10
+    world = large(threshold)
+    head, began = leader(world).node, world.now
+    alone = next(node for node in world.machines if node != head)
+    world.network.partition((alone,), (head,))
+    wait(world, threshold + 2)
+    missed = {(fact.node, fact.get("peer")) for fact in since(world, began, FactKind.NODE_UNREACHABLE)}
+    assert missed == {(alone, head), (head, alone)}
+
+
+def test_nobody_holds_back_for_long_for_a_voter_that_gets_no_answers() -> None:
+    """Its questions arrive, and it can never win."""
+    world = running(Plan(17, 0))
+    leader(world).kill()
+    first, *others = (node for node, machine in world.machines.items() if machine.alive)
+    world.network.cut_peers(first, tuple(others), "in")
+    wait(world, 18)
+    assert leader(world).node in others

@@ -41,6 +41,7 @@ class NodeView:
     status: NodeStatus
     needs_prevent_quorum: bool
     outside: bool
+    admission: int  # the number of its key on shared volumes; 0: it is no member
 
 
 @dataclass(frozen=True, slots=True)

@@ -340,7 +340,7 @@ class RelayedHeartbeats(Heartbeats):
     What a leader tells keeps a peer reachable. It never makes one reachable, and it is no echo: no lease rests on it.
     """
 
-    __slots__ = ("_asking", "_misses", "_news", "_pause", "_said", "_told_all", "_unheard")
+    __slots__ = ("_asking", "_audience", "_misses", "_news", "_pause", "_said", "_told_all", "_unheard")
 
     def __init__(
         self,
@@ -357,11 +357,12 @@ class RelayedHeartbeats(Heartbeats):
         self._quiet = max(self._quiet + longer, timing.detection * 2 // 3)  # a bus that is only slow needs no calls
         self._wanted += longer
         self._told_all = NEVER
+        self._audience = NOBODY  # of our last heartbeat
         self._said: Heartbeat | None = None
         self._news = 0  # so many more heartbeats are for all, because they say something new
         self._misses = False  # the leader hears somebody whom we do not
         self._unheard: dict[NodeId, Instant] = {}  # peers that say nothing of us, and since when
-        self._asking: set[NodeId] = set()  # those of them that have said so since our last heartbeat
+        self._asking: set[NodeId] = set()  # peers that have shown since our last heartbeat that they lack it
 
     def audience(self, now: Instant, leader: NodeId) -> NodeId:
         """The leader, while we hear each other. Followers take turns to tell all, for news may have been lost."""
@@ -375,7 +376,7 @@ class RelayedHeartbeats(Heartbeats):
 
     def send(self, now: Instant, beat: Heartbeat, audience: NodeId) -> None:
         """The leader gets every heartbeat, and so does who has missed us; all others some of those for all."""
-        said, self._said = self._said, beat
+        said, self._said, self._audience = self._said, beat, audience
         asking, self._asking = self._asking, set()
         if said is not None and (shown(said) != shown(beat) or said.ignores != beat.ignores):
             self._news = FEWEST
@@ -425,6 +426,15 @@ class RelayedHeartbeats(Heartbeats):
             peer.direct_wanted_until = Instant(now + self._wanted)
         if beat.leader == beat.node:
             self._relayed(now, peer, beat)
+        elif self._audience != NOBODY and self._lacks_leader(beat):
+            self._asking.add(peer.id)
+
+    def _lacks_leader(self, beat: Heartbeat) -> bool:
+        """Whether a peer is without our leader's latest heartbeats, and so is not told of us."""
+        newest = self.peers[self._audience].beat
+        return newest is not None and not any(
+            heard.node == newest.node and heard.sequence >= newest.sequence - 1 for heard in beat.hears
+        )
 
     def _relayed(self, now: Instant, leader: Peer, beat: Heartbeat) -> None:
         """Take a leader's word for the peers of which it has heard something new."""

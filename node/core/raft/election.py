@@ -237,6 +237,10 @@ class Election:
         if not self.needs_no_witness() and not self._needs_witness():
             self._holds_back_since = None
             return True
+        asks_us = now - self._asked_at
+        unanswered = self.state.role is Role.PRE_CANDIDATE and not self._ends
+        if unanswered and ASKS_DELAYS * self._timing.delay <= asks_us < self._timing.detection * 2:
+            return True  # perhaps no answer can reach it, and the others hold back for it in vain
         since = self._holds_back_since
         if since is None or since < self.state.leader_heard:
             since = self._holds_back_since = now

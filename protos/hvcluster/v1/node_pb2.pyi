@@ -223,6 +223,7 @@ class NodeRow(_message.Message):
     WEIGHT_FIELD_NUMBER: _builtins.int
     DYNAMIC_WEIGHT_FIELD_NUMBER: _builtins.int
     DRAIN_FIELD_NUMBER: _builtins.int
+    ADMISSION_FIELD_NUMBER: _builtins.int
     DRAINS_FIELD_NUMBER: _builtins.int
     STATUS_FIELD_NUMBER: _builtins.int
     NEEDS_PREVENT_QUORUM_FIELD_NUMBER: _builtins.int
@@ -236,6 +237,8 @@ class NodeRow(_message.Message):
     dynamic_weight: _builtins.int
     drain: _builtins.str
     """DrainStatus name"""
+    admission: _builtins.int
+    """the number of its key on shared volumes; 0: it is no member"""
     drains: _builtins.int
     """how many were begun"""
     status: _builtins.str
@@ -254,6 +257,7 @@ class NodeRow(_message.Message):
         weight: _builtins.int = ...,
         dynamic_weight: _builtins.int = ...,
         drain: _builtins.str = ...,
+        admission: _builtins.int = ...,
         drains: _builtins.int = ...,
         status: _builtins.str = ...,
         needs_prevent_quorum: _builtins.bool = ...,
@@ -261,7 +265,7 @@ class NodeRow(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["drain", b"drain", "drains", b"drains", "dynamic_weight", b"dynamic_weight", "id", b"id", "incarnation", b"incarnation", "name", b"name", "needs_prevent_quorum", b"needs_prevent_quorum", "outside", b"outside", "state", b"state", "status", b"status", "weight", b"weight"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["admission", b"admission", "drain", b"drain", "drains", b"drains", "dynamic_weight", b"dynamic_weight", "id", b"id", "incarnation", b"incarnation", "name", b"name", "needs_prevent_quorum", b"needs_prevent_quorum", "outside", b"outside", "state", b"state", "status", b"status", "weight", b"weight"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

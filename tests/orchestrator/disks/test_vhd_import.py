@@ -49,13 +49,24 @@ async def test_who_brings_the_vm_online_ends_the_import(tmp_path: Path) -> None:
         assert vhd.footer_problem(vhd_copy.UNFINISHED, BLOCKS) is not None
 
 
-@pytest.mark.parametrize(("state", "late"), [("DOWN", Status.RESERVATION_CONFLICT), ("UP", Status.GOOD)])
-async def test_an_import_fences_a_host_that_is_down(tmp_path: Path, state: str, late: Status) -> None:
+@pytest.mark.parametrize(
+    ("state", "admission", "shared", "fenced"),
+    [
+        pytest.param("DOWN", 0, False, True, id="down"),
+        pytest.param("UP", 1, False, False, id="up"),
+        pytest.param("DOWN", 1, False, True, id="isolated"),
+        pytest.param("DOWN", 1, True, False, id="isolated with its VMs on a volume"),
+        pytest.param("DOWN", 2, True, True, id="isolated, and one VM on the volume was taken from it"),
+    ],
+)
+async def test_an_import_fences_a_host_that_is_down(
+    tmp_path: Path, state: str, admission: int, shared: bool, fenced: bool
+) -> None:
     """It may be frozen, and wake up when the import is over: the LUN is still reserved then."""
     disk, mine = VmDisk("D1", LUN, 0, BLOCKS), ReservationKey(Generation(1), NodeId(1)).encode()
-    best = node_pb2.StatusReply(nodes=[node_pb2.NodeRow(id=1, state=state)])
+    best = node_pb2.StatusReply(nodes=[node_pb2.NodeRow(id=1, state=state, admission=admission)])
     observer = Mock(look=AsyncMock(return_value=Mock(best=best)))
-    observer.driver.definition.volumes = ()
+    observer.driver.definition.volumes = [Mock(lun=LUN)] * shared
     async with (
         array(tmp_path) as san,
         Session(Address("127.0.0.1", san.port), "a", "A") as owner,
@@ -65,4 +76,5 @@ async def test_an_import_fences_a_host_that_is_down(tmp_path: Path, state: str, 
         await owner.do(LUN, PersistentReserveOut(ReserveOut.RESERVE, key=mine))
         async with vhd_copy.registered(tool, disk):
             await vhd_copy.fence(observer, tool, disk)
-        assert (await owner.do(LUN, Write(0, bytes(BLOCK_BYTES)))).status is late
+        late = await owner.do(LUN, Write(0, bytes(BLOCK_BYTES)))
+        assert late.status is (Status.RESERVATION_CONFLICT if fenced else Status.GOOD)
