@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeAlias
 
+from bench import floor
 from hvcluster.v1 import node_pb2
 from model.cluster.properties import Timing, defaults, with_values
 from model.cluster.vocabulary import LunId, NodeId
@@ -232,6 +233,8 @@ async def run(asked: argparse.Namespace) -> dict[str, object]:
                 result["connection_loss"] = figures(kills)
             else:
                 result |= figures(kills)
+    result |= await floor.measure(asked.vms)
+    print(f"the floor, for a client that decides nothing: {result['floor_ms']} ms")
     return result
 
 

@@ -17,6 +17,8 @@ import statistics
 import sys
 import tempfile
 import time
+from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -79,8 +81,10 @@ async def measure(
     return took
 
 
-async def through_the_wire(seconds: float, array_options: list[str]) -> dict[str, float]:
-    """Start an array, log in, measure everything."""
+async def through_the_wire(
+    work: Callable[[Initiator], Awaitable[dict[str, float]]], array_options: list[str]
+) -> dict[str, float]:
+    """Start an array, log in, and measure what `work` does."""
     figures: dict[str, float] = {}
     with tempfile.TemporaryDirectory(prefix="hvcluster-bench-", dir=Path.cwd()) as data, ready.Announcement() as said:
         arguments = ["-m", "san", "--data", data, "--lun", f"{LUN}:{BLOCKS}", "--unmask", f"{LUN}:{NAME}"]
@@ -103,7 +107,7 @@ async def through_the_wire(seconds: float, array_options: list[str]) -> dict[str
             async with asyncio.TaskGroup() as group:
                 running = group.create_task(initiator.run(), name="initiator")
                 await up.wait()
-                figures = await _all(initiator, seconds)
+                figures = await work(initiator)
                 running.cancel()
         finally:
             array.terminate()
@@ -160,7 +164,7 @@ def main() -> None:
     core = core_alone()
     print(f"{'core alone':14} {core:8,.0f} writes/s     {1e6 / core:.1f} us each")
     array_options = ["--no-power-loss-safe"] if options.no_power_loss_safe else []
-    figures = loop.run(through_the_wire(options.seconds, array_options), options.loop)
+    figures = loop.run(through_the_wire(partial(_all, seconds=options.seconds), array_options), options.loop)
     figures |= {"core_writes_per_s": round(core), "power_loss_safe": not options.no_power_loss_safe}
     print(json.dumps({"bench": "san", "python": platform.python_version(), **figures}))
 

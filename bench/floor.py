@@ -1,0 +1,74 @@
+"""The floor of a failover: the round trips that it needs, made by a client that decides nothing and records nothing.
+
+Each VM needs three for its reservation and four to boot, and all VMs share them. Before that an entry is sent,
+acknowledged and said to be committed: three calls, for which three empty commands stand. A lab waits for no flush.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import statistics
+import time
+from collections.abc import Sequence
+from functools import partial
+
+from bench.san import BLOCKS, LUN, NAME, PATH, through_the_wire
+from model.cluster.vocabulary import BLOCK_BYTES, LunId
+from model.storage import scsi
+from model.storage.journal import CHUNK_BLOCKS, JOURNAL_LBA
+from node.array.initiator import Initiator
+from node.core.fencing.reservation import READ_FULL_STATUS, READ_KEYS, READ_RESERVATION, REPORT_CAPABILITIES
+
+CALLS = 3
+TIMES = 21
+REST_S = 0.2
+"""A failover meets processes that have been asleep."""
+
+
+def _register(key: int) -> scsi.Command:
+    return scsi.PersistentReserveOut(scsi.ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=key)
+
+
+def _takeover(key: int) -> list[list[scsi.Command]]:
+    """The commands of each round trip."""
+    return [
+        [_register(key), READ_KEYS, READ_RESERVATION],
+        [scsi.PersistentReserveOut(scsi.ReserveOut.PREEMPT, key, key)],
+        [READ_FULL_STATUS, REPORT_CAPABILITIES],
+        [scsi.ReadCapacity()],
+        [scsi.Read(BLOCKS - 1, 1)],
+        [scsi.Read(JOURNAL_LBA, CHUNK_BLOCKS)],
+        [scsi.Write(JOURNAL_LBA, bytes(BLOCK_BYTES))],
+    ]
+
+
+async def _round_trip(initiator: Initiator, luns: Sequence[LunId], commands: Sequence[scsi.Command]) -> bool:
+    """Whether all were carried out."""
+    answers: list[asyncio.Future[scsi.Result]] = []
+    for lun in luns:
+        for command in commands:
+            answers.append(asyncio.get_running_loop().create_future())
+            initiator.submit(PATH, lun, command, answers[-1].set_result)
+    return all(result.status is scsi.Status.GOOD for result in await asyncio.gather(*answers))
+
+
+async def _takeovers(luns: Sequence[LunId], initiator: Initiator) -> dict[str, float]:
+    reserve = scsi.PersistentReserveOut(scsi.ReserveOut.RESERVE, key=1)
+    await _round_trip(initiator, luns, [scsi.TestUnitReady(), _register(1), reserve])
+    took: list[float] = []
+    for key in range(2, 2 + TIMES):
+        await asyncio.sleep(REST_S)
+        began = time.perf_counter()
+        for _ in range(CALLS):
+            await _round_trip(initiator, luns[:1], [scsi.TestUnitReady()])
+        good = [await _round_trip(initiator, luns, commands) for commands in _takeover(key)]
+        took.append(time.perf_counter() - began)
+        assert all(good), "a refusal is quicker than the work"
+    return {"floor_ms": round(1000 * statistics.median(took), 1)}
+
+
+async def measure(vms: int) -> dict[str, float]:
+    """The median for so many VMs, each on a LUN of its own."""
+    luns = [LunId(LUN + at) for at in range(vms)]
+    more = [word for lun in luns[1:] for word in ("--lun", f"{lun}:{BLOCKS}", "--unmask", f"{lun}:{NAME}")]
+    return await through_the_wire(partial(_takeovers, luns), more)
