@@ -67,7 +67,8 @@ async def _insisting(codes: list[str]) -> tuple[Node, node_pb2.OperatorReply | F
     served = await servers.serve(register, [], "127.0.0.1", 0)
     try:
         driver = Lone(
-            port=served.port, definition=SimpleNamespace(id="c", nodes=(SimpleNamespace(id=1, name="HyperV-1"),))
+            port=served.port,
+            definition=SimpleNamespace(groups=(), id="c", nodes=(SimpleNamespace(id=1, name="HyperV-1"),)),
         )
         async with Observer(cast("Driver", driver)) as observer:
             try:
