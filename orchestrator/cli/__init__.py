@@ -165,14 +165,27 @@ def run(arguments: list[str]) -> int:
         error.show()
         return Exit.USAGE
     except (Abort, KeyboardInterrupt):
-        complain("interrupted")
-        return 130
+        return interrupted()
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return Exit.FAILED
     except (Failure, OSError, ExceptionGroup) as error:
         return _report(error)
     return result
+
+
+def interrupted() -> int:
+    """Say that Ctrl-C has ended the command, and nothing after that; returns the exit status.
+
+    Ctrl-C comes between any two steps. It may leave half an event loop behind, or a coroutine that nobody has begun,
+    and Python would report each as it tidies up.
+    """
+    import warnings
+
+    warnings.simplefilter("ignore", RuntimeWarning)
+    sys.unraisablehook = lambda _: None
+    complain("interrupted")
+    return 130
 
 
 def _is_plain(arguments: Sequence[str]) -> bool:

@@ -68,8 +68,8 @@ def asked(
     if len(call) > MESSAGE_BYTES:
         return None
     rights = b"".join(file.to_bytes(4, sys.byteorder) for file in files)
-    server.sendmsg([call], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, rights)])
     try:
+        server.sendmsg([call], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, rights)])
         begun = server.recv(MESSAGE_BYTES)
     except KeyboardInterrupt:  # it ends with this process
         os.write(2, b"hvc: interrupted\n")

@@ -178,14 +178,26 @@ def _carry_out(listener: socket.socket, telling: socket.socket, is_current: Call
     os.environ.clear()
     os.environ.update(call["environment"])
     sys.argv = ["hvc", *call["arguments"]]
-    run = import_module("orchestrator.cli").run
+    cli = import_module("orchestrator.cli")
     threading.Thread(target=_end_with, args=(caller,), daemon=True).start()
-    caller.send(b"%d" % os.getpid())  # from now on it may be interrupted
-    status = run(call["arguments"])
+    try:
+        _tell(caller, os.getpid())  # from now on it may be interrupted
+        status = cli.run(call["arguments"])
+    except KeyboardInterrupt:  # before the command had begun
+        status = cli.interrupted()
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     sys.stdout.flush()
     sys.stderr.flush()
-    caller.send(b"%d" % status)
+    _tell(caller, status)
     os._exit(0)  # taking all that is loaded to pieces takes longer than most commands
+
+
+def _tell(caller: socket.socket, number: int) -> None:
+    """End without a word if the caller has gone: what we print would appear behind its user's next prompt."""
+    try:
+        caller.send(b"%d" % number)
+    except OSError:
+        os._exit(0)
 
 
 if __name__ == "__main__":

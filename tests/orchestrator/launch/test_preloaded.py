@@ -95,6 +95,32 @@ def test_who_interrupts_a_command_interrupts_what_carries_it_out(lab: dict[str, 
     assert (asked.returncode, said.strip()) == (130, "hvc: interrupted")
 
 
+@pytest.mark.parametrize("function", ["new_event_loop", "set_debug", "_make_self_pipe", "create_task"])
+def test_an_interrupt_while_the_event_loop_is_made_is_told_in_one_line(lab: dict[str, str], function: str) -> None:
+    """What it leaves half made is nobody's mistake. Here it comes as asyncio calls one function or another."""
+    interrupt = (
+        "import signal, sys; sys.setprofile(lambda frame, event, _:"
+        f" (event, frame.f_code.co_name) == ('call', {function!r}) and signal.raise_signal(signal.SIGINT))"
+    )
+    command = [sys.executable, "-c", f"import asyncio, grpc; {interrupt}; {HVC}", "status"]
+    done = subprocess.run(
+        command, env=lab | {hand_over.OFF: "no"}, capture_output=True, text=True, timeout=WAIT_S, check=False
+    )
+    assert (done.returncode, done.stderr.strip()) == (130, "hvc: interrupted")
+
+
+def test_a_caller_that_has_gone_at_once_is_told_nothing(lab: dict[str, str]) -> None:
+    """It was interrupted before it knew who carries its command out."""
+    read, write = os.pipe()
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as server:
+        server.connect(f"{lab['XDG_STATE_HOME']}/hvcluster/.commands")
+        server.shutdown(socket.SHUT_RD)
+        assert hand_over.asked(server, ["labs"], "/", lab, [write, write, write]) is None
+        os.close(write)
+        with os.fdopen(read) as said:
+            assert said.read() == ""
+
+
 def test_a_command_ends_with_its_caller(lab: dict[str, str]) -> None:
     """`timeout 5 hvc probe ...` probes no longer than that, whoever carries it out."""
     command = [sys.executable, "-c", HVC, "probe", "D1", "--seconds", "60"]
