@@ -14,6 +14,7 @@ from model.cluster.definition import VolumeDefinition
 from model.cluster.vocabulary import (
     NOBODY,
     Generation,
+    GroupState,
     Incarnation,
     Instant,
     LunId,
@@ -59,6 +60,8 @@ _NOTES = {
     VolumeState.UNAVAILABLE: (FactKind.VOLUME_LOST, "no path is up, and no VM of this node waits for one"),
 }
 _USES = (Phase.BOOTING, Phase.RUNNING, Phase.STOPPING)
+_OFF = (GroupState.OFFLINE, GroupState.FAILED)
+_REPLACED = "it has registered a newer one"
 
 
 class _Volume:
@@ -69,7 +72,7 @@ class _Volume:
         self.state = VolumeState.UNAVAILABLE  # as it was last noted
         self.known: Known = {}
         self.fresh: dict[PathName, int] = {}  # paths whose key was looked at since they came up, and the key
-        self.partly = False  # one did not answer when they were: an older key of ours may have been left there
+        self.partly = False  # an older key of ours may be there: a path did not answer, or the key was seen
 
 
 class Volumes:
@@ -261,8 +264,7 @@ class Volumes:
             volume.fresh.pop(path, None)
 
     def keep(self, run: Run) -> Steps[tuple[int, ...] | None]:
-        """Read the keys on the volume of a VM that runs, and remove those of other nodes' lives that are over; None: no
-        answer.
+        """Read the keys on the volume of a VM that runs, and remove those that nobody answers for; None: no answer.
 
         Such a key was registered late. This node's own keys on its other paths are left to `adopt`.
         """
@@ -271,20 +273,42 @@ class Volumes:
             return None
         keys = answer.payload.keys
         for key in sorted(set(keys)):
-            if self._judge(key) is not Whose.STALE:
+            kind = self._judge(key)
+            if kind is not Whose.STALE and not (kind is Whose.LATE and self._left_behind(key, run.lun, keys)):
                 continue
             at, parts = self.standing(run.lun), ReservationKey.decode(key)
             if at is None or parts is None or parts.node == self._me:
                 continue
             if (yield from preempt(at.paths[0], run.lun, at.key, key)) is Status.GOOD:
-                removed(self._out, run.group, run.lun, key, OVER)
+                removed(self._out, run.group, run.lun, key, OVER if kind is Whose.STALE else _REPLACED)
         return keys
 
-    def alive(self, run: Run, _: Instant, keys: Iterable[int] | None) -> None:
+    def _left_behind(self, key: int, lun: LunId, keys: tuple[int, ...]) -> bool:
+        """Whether an older key of a member stands beside its current one, on a volume where it runs nothing.
+
+        A member with VMs there sees the key itself. It alone knows whether one of them still writes under it.
+        """
+        parts, database = ReservationKey.decode(key), self._database()
+        assert parts is not None, "it is a member's"
+        if ReservationKey(database.members[parts.node].admission, parts.node).encode() not in keys:
+            return False
+        return all(group.definition.lun != lun or group.state in _OFF for group in database.owned_by(parts.node))
+
+    def alive(self, run: Run, now: Instant, keys: tuple[int, ...] | None) -> None:
         """The keys on a volume, as just read: one of them must be ours, or its VMs cannot write."""
-        ours = {key for known in self._volumes[run.lun].known.values() for key in known}
-        if keys is not None and self.runs.get(run.group) is run and ours.isdisjoint(keys):
+        if keys is None or self.runs.get(run.group) is not run:
+            return
+        volume, mine = self._volumes[run.lun], self._mine()
+        ours = {key for known in volume.known.values() for key in known}
+        if ours.isdisjoint(keys):
             self._lost(run)
+        elif any(key != mine and self._is_own(key) for key in keys):
+            volume.partly = True
+            self.look(now)
+
+    def _is_own(self, key: int) -> bool:
+        parts = ReservationKey.decode(key)
+        return parts is not None and parts.node == self._me
 
     def _lost(self, run: Run) -> None:
         """A VM must go off: its node is not registered any more."""

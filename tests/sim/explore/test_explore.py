@@ -249,6 +249,7 @@ def test_labs_and_schedules_are_drawn_from_the_seed_alone() -> None:
             1.5,
             "a candidate looked whether the witness was still its own while a write there was not answered",
         ),
+        (5_000_314, 3.0, "a frozen carrier passed a registration on when its node was back under a newer key"),
         (5_035_303, 3.0, "events within events of a machine that froze were finished in the wrong order"),
         (5_039_908, 3.0, "a path that was lost while a node brought its new key to a volume kept the old one"),
         (5_602_383, 3.0, "a node that read on the witness that it has no vote kept the witness from all others"),

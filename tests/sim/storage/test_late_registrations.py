@@ -10,11 +10,11 @@ from dataclasses import replace
 import pytest
 
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import Generation, LunId, NodeId, ReservationKey
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
 from model.scenario.read_file import parse
-from model.storage.scsi import PersistentReserveOut, ReserveOut, TestUnitReady
+from model.storage.scsi import Nexus, PersistentReserveOut, ReserveOut, TestUnitReady
 from node.core.fencing.reservation import Seen, look
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps
@@ -93,6 +93,15 @@ def registered(world: Lab, lun: LunId) -> set[int]:
     return {key for _, key in world.array.core.image_of(lun).registrations}
 
 
+def register_late(world: Lab, nexus: Nexus, lun: LunId, key: int) -> None:
+    """A registration that was stuck on its way arrives."""
+    command = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=key)
+    world.array.feed(array_io.Login(nexus, SESSION))
+    for tag in range(4):  # each tells a unit attention: of the login, and of what happened since the last one
+        world.array.feed(array_io.CommandReceived(SESSION, tag, lun, TestUnitReady()))
+    world.array.feed(array_io.CommandReceived(SESSION, 4, lun, command))
+
+
 def owner_key(world: Lab) -> ReservationKey:
     """The key of whoever has D1."""
     group = leader(world).core.replica.database.groups["D1"]
@@ -135,11 +144,7 @@ def test_a_late_key_on_a_shared_volume_is_removed_by_whoever_has_vms_there() -> 
     members = registered(world, lun)
     assert len(members) == 4
     nexus, key = stuck
-    command = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=key)
-    world.array.feed(array_io.Login(nexus, SESSION))
-    for tag in range(4):  # each tells a unit attention: of the login, and of what happened since the last one
-        world.array.feed(array_io.CommandReceived(SESSION, tag, lun, TestUnitReady()))
-    world.array.feed(array_io.CommandReceived(SESSION, 4, lun, command))
+    register_late(world, nexus, lun, key)
     assert registered(world, lun) == {*members, key}
     began = world.now
     wait(world, 15)
@@ -147,6 +152,29 @@ def test_a_late_key_on_a_shared_volume_is_removed_by_whoever_has_vms_there() -> 
     removals = since(world, began, FactKind.DISK_PREEMPTED)
     assert {fact.get("victim") for fact in removals} == {2}
     assert since(world, began, FactKind.DISK_LOST) == [], "nobody else's key was touched"
+
+
+@pytest.mark.parametrize("has_vm", [False, True])
+def test_a_late_key_of_a_node_that_is_a_member_again_is_removed(has_vm: bool) -> None:
+    """Its carrier was frozen, and passes the command on after the node is back under a newer key. No VM notices."""
+    world = lab(volumes=1)
+    lun, injector = world.definition.volumes[0].lun, FaultInjector(world)
+    before = registered(world, lun)
+    for word in (FaultWord.KILL, FaultWord.START):
+        injector.inject(Fault(word, "HyperV-2"))
+        wait(world, 40)
+    if has_vm:
+        injector.inject(Fault(FaultWord.MOVE, "D2"))  # to the node with the fewest groups
+        wait(world, 30)
+    assert bool(leader(world).core.replica.database.owned_by(NodeId(2))) == has_vm
+    members, key = registered(world, lun), ReservationKey(Generation(1), NodeId(2)).encode()
+    assert key in before - members
+    register_late(world, Nexus(initiator_name("HyperV-2"), "via-3"), lun, key)
+    assert registered(world, lun) == {*members, key}
+    began = world.now
+    wait(world, 15)
+    assert registered(world, lun) == members
+    assert since(world, began, FactKind.VM_STOPPED) == []
 
 
 def only_looks(
