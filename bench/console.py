@@ -20,7 +20,7 @@ from typing import Any, Final, cast
 
 from fastapi import FastAPI
 
-from bench.idle import TICKS, cpu_ticks, rss_mib
+from bench.usage import cpu_seconds, rss_mib
 from console import server, service
 from console.feed.watch import Lab, Watch
 from console.pages import live
@@ -108,9 +108,9 @@ def measure(console: subprocess.Popen[str], events: int, idle_s: float) -> dict[
         page = browser.new_page(viewport={"width": 1280, "height": 900})
         page.goto(address)
         page.wait_for_timeout(2000)
-        ticks, began = cpu_ticks(console.pid), time.monotonic()
+        before, began = cpu_seconds(console.pid), time.monotonic()
         page.wait_for_timeout(idle_s * 1000)
-        idle = (cpu_ticks(console.pid) - ticks) / TICKS / (time.monotonic() - began) * 100
+        idle = (cpu_seconds(console.pid) - before) / (time.monotonic() - began) * 100
         page.evaluate(WATCHED)
         late = []
         for _ in range(events):

@@ -1,7 +1,7 @@
 """Measures what an idle lab costs: CPU and memory of each node's process, at 3 and at 16 nodes, with Windows timing.
 
-CPU is user plus system time from /proc over the measured seconds, in percent of a core; memory is the resident set at
-the end. The last line is JSON.
+CPU is the time that a process ran in the measured seconds, in percent of a core. Memory is its resident set at the end,
+and its proportional set size, in which processes that share a page share its cost. The last line is JSON.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
-import os
 import statistics
 import sys
 import tempfile
@@ -17,6 +16,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from bench.usage import cpu_seconds, pss_mib, rss_mib
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import LunId, NodeId
 from orchestrator.driver.state import LabDir
@@ -29,17 +29,15 @@ VMS = 3
 HEALTHY_S = 120.0
 SETTLE_S = 5.0
 
-TICKS = os.sysconf("SC_CLK_TCK")
-PAGE = os.sysconf("SC_PAGE_SIZE")
-
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """One process over the measured time: percent of one core, and MiB resident."""
+    """One process over the measured time: percent of one core, and MiB resident and proportional."""
 
     name: str
     cpu_percent: float
     rss_mib: float
+    pss_mib: float
 
 
 def make_lab(nodes: int, time_scale: float) -> Lab:
@@ -54,17 +52,6 @@ def make_lab(nodes: int, time_scale: float) -> Lab:
     )
 
 
-def cpu_ticks(pid: int) -> int:
-    """User and system time of a process, in clock ticks (proc(5): fields 14 and 15 of stat)."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return int(fields[11]) + int(fields[12])
-
-
-def rss_mib(pid: int) -> float:
-    """Resident set of a process."""
-    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * PAGE / 2**20
-
-
 async def measure(nodes: int, seconds: float, time_scale: float) -> list[Cost]:
     """Start a lab, let it settle, watch it do nothing."""
     lab = make_lab(nodes, time_scale)
@@ -75,11 +62,11 @@ async def measure(nodes: int, seconds: float, time_scale: float) -> list[Cost]:
             await asyncio.sleep(SETTLE_S)
             members = await driver.members()
             began = time.monotonic()
-            before = {m.name: cpu_ticks(m.pid) for m in members}
+            before = {m.name: cpu_seconds(m.pid) for m in members}
             await asyncio.sleep(seconds)
             passed = time.monotonic() - began
             return [
-                Cost(m.name, (cpu_ticks(m.pid) - before[m.name]) / TICKS / passed * 100, rss_mib(m.pid))
+                Cost(m.name, (cpu_seconds(m.pid) - before[m.name]) / passed * 100, rss_mib(m.pid), pss_mib(m.pid))
                 for m in members
             ]
 
@@ -88,14 +75,13 @@ def show(nodes: int, costs: list[Cost], node_names: set[str]) -> dict[str, float
     """Print one lab; returns the figures of its node processes."""
     ours = [cost for cost in costs if cost.name in node_names]
     print(f"{nodes} nodes, {VMS} VMs, idle")
-    print(f"  {'process':16}{'CPU % of a core':>18}{'resident MiB':>15}")
-    for cost in (c for c in costs if c.name not in node_names):
-        print(f"  {cost.name:16}{cost.cpu_percent:18.2f}{cost.rss_mib:15.1f}")
-    cpu = statistics.mean(cost.cpu_percent for cost in ours)
-    rss = statistics.mean(cost.rss_mib for cost in ours)
-    print(f"  {'each node (mean)':16}{cpu:18.2f}{rss:15.1f}")
-    print(f"  {'most of a node':16}{max(c.cpu_percent for c in ours):18.2f}{max(c.rss_mib for c in ours):15.1f}")
-    return {"node_cpu_percent": round(cpu, 2), "node_rss_mib": round(rss, 1)}
+    columns = [cost.cpu_percent for cost in ours], [cost.rss_mib for cost in ours], [cost.pss_mib for cost in ours]
+    cpu, rss, pss = map(statistics.mean, columns)
+    others = [cost for cost in costs if cost.name not in node_names]
+    print(f"  {'process':16}{'CPU % of a core':>18}{'resident MiB':>15}{'proportional':>15}")
+    for cost in (*others, Cost("each node (mean)", cpu, rss, pss), Cost("most of a node", *map(max, columns))):
+        print(f"  {cost.name:16}{cost.cpu_percent:18.2f}{cost.rss_mib:15.1f}{cost.pss_mib:15.1f}")
+    return {"node_cpu_percent": round(cpu, 2), "node_rss_mib": round(rss, 1), "node_pss_mib": round(pss, 1)}
 
 
 def main() -> int:

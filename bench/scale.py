@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 from bench.failover import first, last
-from bench.usage import cpu_seconds
+from bench.usage import cpu_seconds, pss_mib
 from model.cluster.definition import EXTENT_BLOCKS, Extent, volumes_of
 from model.cluster.properties import Timing, defaults, with_values
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, LunId, NodeId
@@ -55,12 +55,6 @@ def make_lab(nodes: int, vms: int, time_scale: float) -> Lab:
         properties=with_values(defaults("ws2012r2"), {"time_scale": time_scale}),
         volumes=volumes,
     )
-
-
-def pss_mib(pid: int) -> float:
-    """Proportional set size of a process."""
-    lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith("Pss:")) / 1024
 
 
 async def idle(driver: Local, nodes: set[str], seconds: float) -> dict[str, float]:
