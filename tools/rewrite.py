@@ -149,7 +149,7 @@ class WrittenOut:
         same = " and ".join(f"self.{each} == other.{each}" for each in names) or "True"
         shown = ", ".join(f"{each}={{self.{each}!r}}" for each in names)
         self._add(
-            f"__match_args__ = {tuple(names)!r}",
+            f"__match_args__: types_of_fields.Final = {tuple(names)!r}",  # else mypyc makes it a field
             f"def __init__(self{arguments}) -> None:",
             *([f"    self.{each} = {each}" for each in names] or ["    pass"]),
             "def __eq__(self, other: object) -> bool:",

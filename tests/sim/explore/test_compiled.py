@@ -23,6 +23,14 @@ verdicts = [run_seed(random_plan(seed, Plan(minutes=2)), seed, keep_facts=True) 
 told = [[v.broken, v.events, v.counts, [f"{f.at} {f.node} {f.line()}" for f in v.facts]] for v in verdicts]
 print(json.dumps([runs, told]))
 """
+MATCH = """
+from sim.explore import compiled as overlay
+runs = overlay.use()
+from model.storage.scsi import Read
+match Read(7, 2):
+    case Read(first, blocks):
+        print(runs, first, blocks)
+"""
 
 
 def histories(*, compiled: bool) -> list[object]:
@@ -41,6 +49,14 @@ def test_compiled_and_interpreted_histories_are_the_same() -> None:
     assert made == "compiled"
     _, interpreted = histories(compiled=False)
     assert compiled == interpreted
+
+
+def test_a_module_that_is_not_compiled_matches_compiled_values() -> None:
+    """The codecs of the wire take values apart by position, also in a benchmark that runs the compiled cores."""
+    if not overlay.current():
+        pytest.skip("the compiled simulator is not there or older than the sources: make compiled")
+    done = subprocess.run([sys.executable, "-c", MATCH], capture_output=True, text=True, check=False)
+    assert done.stdout.split() == ["compiled", "7", "2"], done.stderr
 
 
 def test_a_changed_source_is_noticed(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import Generation, LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import Generation, LunId, NodeId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
 from model.scenario.read_file import parse
@@ -169,7 +169,7 @@ def test_a_late_key_of_a_node_that_is_a_member_again_is_removed(has_vm: bool) ->
     assert bool(leader(world).core.replica.database.owned_by(NodeId(2))) == has_vm
     members, key = registered(world, lun), ReservationKey(Generation(1), NodeId(2)).encode()
     assert key in before - members
-    register_late(world, Nexus(initiator_name("HyperV-2"), "via-3"), lun, key)
+    register_late(world, Nexus(initiator_name("HyperV-2"), PathName("via-3")), lun, key)
     assert registered(world, lun) == {*members, key}
     began = world.now
     wait(world, 15)
