@@ -181,6 +181,18 @@ AMOUNTS: Final[dict[FaultWord, Amount]] = {
 }
 """Faults of which there is more or less; the others have no amount."""
 
+WITH_DIRECTION: Final = (
+    FaultWord.CUT_BUSES, FaultWord.CUT_PEERS, FaultWord.CUT_ARRAY, FaultWord.CUT_WITNESS, FaultWord.HOLD_PATH,
+)  # fmt: skip
+"""Faults that may hit one direction of a wire alone."""
+WITH_SIDE: Final = (FaultWord.PARTITION, FaultWord.CUT_PEERS)
+"""Faults that may name several nodes in `side`."""
+REQUESTS: Final = (
+    FaultWord.MOVE, FaultWord.CANCEL_MOVE, FaultWord.OFFLINE, FaultWord.ONLINE, FaultWord.STOP, FaultWord.PAUSE,
+    FaultWord.DRAIN, FaultWord.RESUME, FaultWord.FAIL_RESOURCE, FaultWord.OFFLINE_RESOURCE, FaultWord.ONLINE_RESOURCE,
+    FaultWord.WEIGH, FaultWord.USE_WITNESS, FaultWord.EVICT, FaultWord.ADD_NODE, FaultWord.SET_PROPERTY,
+)  # fmt: skip
+"""What an operator asks of the cluster; `via` may name the node that is asked."""
 ONE_WIRE: Final = (FaultWord.CUT_BUSES, FaultWord.CUT_ARRAY, FaultWord.HOLD_PATH, FaultWord.CUT_NETWORK)
 """Faults that may hit one wire of several."""
 ON_THE_FILE: Final = (
@@ -191,6 +203,20 @@ OF_RESOURCES: Final = (
     FaultWord.FAIL_RESOURCE, FaultWord.OFFLINE_RESOURCE, FaultWord.ONLINE_RESOURCE, FaultWord.CRASH_RESOURCE,
 )  # fmt: skip
 """Faults of a role of resources."""
+OF_CHECKPOINTS: Final = (FaultWord.CHECKPOINT_VM, FaultWord.RESTORE_VM)
+"""Not for guest nodes: one with an older disk would not know any more what it has voted for."""
+ON_GUESTS: Final = frozenset(
+    {
+        FaultWord.KILL, FaultWord.FREEZE, FaultWord.THAW, FaultWord.PAUSE, FaultWord.DRAIN, FaultWord.RESUME,
+        FaultWord.CUT_BUSES, FaultWord.CUT_PEERS, FaultWord.CUT_ARRAY, FaultWord.PARTITION, FaultWord.HEAL,
+        FaultWord.MOVE, FaultWord.OFFLINE, FaultWord.ONLINE, FaultWord.CRASH_APP,
+    }
+)  # fmt: skip
+"""What may befall a guest node as a node, and its roles. What else befalls it, befalls its VM."""
+ON_BOTH: Final = frozenset(
+    {FaultWord.HEAL, FaultWord.MEND, FaultWord.LOSS, FaultWord.DOUBLING, FaultWord.SLOWNESS, FaultWord.SAN_SLOW}
+)
+"""Without a target they concern every wire, those of guest nodes as well."""
 BREAKS: Final = {
     FaultWord.CRASH_VM: "crash",
     FaultWord.HANG_VM: "hang",
@@ -201,10 +227,13 @@ BREAKS: Final = {
     FaultWord.FILL_DISK: "disk-full",
 }
 """Faults inside a VM, as its host is asked for them."""
-SIMULATED_ONLY: Final = (
-    FaultWord.DRIFT, FaultWord.HOLD_PATH, FaultWord.SLOW_OFF, FaultWord.CRASH_RESOURCE,
-)  # fmt: skip
-"""Faults that real processes cannot be given: they share one clock, and nothing stands between them and the wire."""
+SIMULATED_ONLY: Final = {
+    FaultWord.DRIFT: "all processes of one machine share its clock",
+    FaultWord.HOLD_PATH: "a real connection that stalls also ends, and what it held is gone",
+    FaultWord.CRASH_RESOURCE: "a real resource that fails is a script or an application of the lab's own",
+    FaultWord.SLOW_OFF: "the VM of a real process is off when the process says so",
+}
+"""Faults that real processes cannot be given, each with the reason."""
 
 MOVE_TYPES: Final = ("live", "quick", "shutdown", "shutdown-force", "turn-off")
 """How an operator may have a group moved."""

@@ -25,19 +25,6 @@ MAX_ROLES: Final = 16
 BOOT_MS: Final = 15_000
 """How long a guest node boots: an operating system takes longer to boot than a cluster to fail over."""
 
-ON_GUESTS: Final = frozenset(
-    {
-        FaultWord.KILL, FaultWord.FREEZE, FaultWord.THAW, FaultWord.PAUSE, FaultWord.DRAIN, FaultWord.RESUME,
-        FaultWord.CUT_BUSES, FaultWord.CUT_PEERS, FaultWord.CUT_ARRAY, FaultWord.PARTITION, FaultWord.HEAL,
-        FaultWord.MOVE, FaultWord.OFFLINE, FaultWord.ONLINE, FaultWord.CRASH_APP,
-    }
-)  # fmt: skip
-"""What may befall a guest node as a node, and its roles. What else befalls it, befalls its VM."""
-ON_BOTH: Final = frozenset(
-    {FaultWord.HEAL, FaultWord.MEND, FaultWord.LOSS, FaultWord.DOUBLING, FaultWord.SLOWNESS, FaultWord.SAN_SLOW}
-)
-"""Without a target they concern every wire, those of guest nodes as well."""
-
 
 def guest_names(count: int) -> tuple[str, ...]:
     """The VMs that are guest nodes."""

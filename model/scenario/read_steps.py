@@ -19,17 +19,22 @@ from .faults import (
     BY_DUTY,
     HOLDER,
     MOVE_TYPES,
+    OF_CHECKPOINTS,
+    ON_GUESTS,
     ON_THE_FILE,
     ONE_WIRE,
     OTHER_SIDE,
     OWNER_OF,
+    REQUESTS,
     TARGETS,
+    WITH_DIRECTION,
+    WITH_SIDE,
     Direction,
     Fault,
     FaultWord,
     Target,
 )
-from .guest_cluster import ON_GUESTS, among_guests
+from .guest_cluster import among_guests
 from .scenario import Expectation, Step
 
 MAX_STEPS: Final = 200
@@ -41,22 +46,6 @@ _STEP_KEYS: Final = (*_FAULT_KEYS, "at_s", "do", "expect", "remember", "wait_s")
 _VM_LISTS: Final = ("online", "stayed", "moved", "restarted", "down", "served", "unserved")
 _NODE_LISTS: Final = ("not_on", "off", "refused")
 _EXPECT_KEYS: Final = (*_VM_LISTS, *_NODE_LISTS, "healthy", "hold", "node", "state", "within_s")
-_CUTS: Final = (
-    FaultWord.CUT_BUSES,
-    FaultWord.CUT_PEERS,
-    FaultWord.CUT_ARRAY,
-    FaultWord.CUT_WITNESS,
-    FaultWord.HOLD_PATH,
-)
-_SIDES: Final = (FaultWord.PARTITION, FaultWord.CUT_PEERS)
-_ON_FILES: Final = (FaultWord.CHECKPOINT_VM, FaultWord.RESTORE_VM)
-"""Not for guest nodes: one with an older disk would not know any more what it has voted for."""
-_OPERATOR: Final = (
-    FaultWord.MOVE, FaultWord.CANCEL_MOVE, FaultWord.OFFLINE, FaultWord.ONLINE, FaultWord.STOP, FaultWord.PAUSE,
-    FaultWord.DRAIN, FaultWord.RESUME, FaultWord.FAIL_RESOURCE, FaultWord.OFFLINE_RESOURCE, FaultWord.ONLINE_RESOURCE,
-    FaultWord.WEIGH, FaultWord.USE_WITNESS, FaultWord.EVICT, FaultWord.ADD_NODE,
-    FaultWord.SET_PROPERTY,
-)  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,7 +155,7 @@ class _Steps:
         direction = ways.get(str(step.get("direction", "both")))
         if direction is None:
             wrong.add(path, f"`direction` is {step['direction']!r}; write both, in or out", "direction")
-        for key, words_with in (("direction", _CUTS), ("side", _SIDES), ("via", _OPERATOR)):
+        for key, words_with in (("direction", WITH_DIRECTION), ("side", WITH_SIDE), ("via", REQUESTS)):
             if key in step and word not in words_with:
                 wrong.add(path, f"`{step['do']}` has no {key}; leave it out", key)
         sided = word is FaultWord.PARTITION or (word is FaultWord.CUT_PEERS and "side" in step)
@@ -222,7 +211,7 @@ class _Steps:
         elif wanted is Target.PROPERTY:
             good, known = target in CHANGEABLE, listed(CHANGEABLE)
         elif wanted is Target.VM:
-            guests = self._guests.names if self._guests is not None and word in _ON_FILES else ()
+            guests = self._guests.names if self._guests is not None and word in OF_CHECKPOINTS else ()
             vms = tuple(name for name in cast.vms if name not in guests)
             good, known = target in vms, listed(vms)
         elif wanted is Target.RESOURCE:

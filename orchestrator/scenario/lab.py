@@ -22,13 +22,6 @@ from orchestrator.lab.lab import LAB_TIME_SCALE, Lab, LabLun, LabNode, LabVm
 LUN_BYTES: Final = 16 << 20
 SYSTEM_BYTES: Final = 64 << 20
 """Size of a guest node's disk: whatever the node saves is added there."""
-_WHY_SIMULATED: Final[dict[FaultWord, str]] = {
-    FaultWord.DRIFT: "all processes of one machine share its clock",
-    FaultWord.HOLD_PATH: "a real connection that stalls also ends, and what it held is gone",
-    FaultWord.CRASH_RESOURCE: "a real resource that fails is a script or an application of the lab's own",
-    FaultWord.SLOW_OFF: "the VM of a real process is off when the process says so",
-}
-assert set(_WHY_SIMULATED) == set(SIMULATED_ONLY)
 
 
 def lab_of(definition: ClusterDefinition, write_cache: bool = False, transports: Sequence[Transport] = ()) -> Lab:
@@ -121,4 +114,4 @@ def _simulated(scenario: Scenario) -> Iterator[str]:
             yield f"{scenario.name}: step {number}: `orchestrator_kill`: a lab with guests ends with whoever started it"
         if step.fault is not None and step.fault.word in SIMULATED_ONLY:
             word = step.fault.word
-            yield f"{scenario.name}: step {number}: `{word.name.lower()}`: {_WHY_SIMULATED[word]}"
+            yield f"{scenario.name}: step {number}: `{word.name.lower()}`: {SIMULATED_ONLY[word]}"

@@ -22,8 +22,8 @@ from model.history.invariants import (
     one_writer,
     one_writer_an_extent,
 )
-from model.scenario.faults import OTHER_SIDE, Fault, FaultWord
-from model.scenario.guest_cluster import ON_BOTH, for_guests, together
+from model.scenario.faults import ON_BOTH, OTHER_SIDE, Fault, FaultWord
+from model.scenario.guest_cluster import for_guests, together
 from model.scenario.scenario import Expectation, GroupSeen, Observation, Scenario, Step, unmet
 from model.storage.scsi import Transport
 from orchestrator.clients.probe import INTERVAL_S, Probe, unserved
@@ -61,8 +61,9 @@ class Level:
         self.observer = observer
         self.injector = FaultInjector(driver, observer, tell, orchestrator)
 
-    async def see(self, asked: tuple[str, ...] = ()) -> Observation:
-        """One look. `asked`: VMs to which a client's record is sent, to see whether they serve."""
+    async def see(self, expect: Expectation | None = None) -> Observation:
+        """One look. VMs are sent a client's record, and the array's journal is read, only where `expect` needs it."""
+        asked = () if expect is None else (*expect.served, *expect.unserved)
         snapshot = await look(self.observer)
         best = snapshot.best
         rows = best.groups if best is not None else ()
@@ -75,7 +76,7 @@ class Level:
             groups={g.name: GroupSeen(g.state, snapshot.node_name(g.owner), g.generation) for g in rows},
             nodes={n.name: n.state for n in best.nodes} if best is not None and best.quorum else {},
             running={vm: tuple(names) for vm, names in running.items()},
-            refused=await self._refused(snapshot),
+            refused=await self._refused(snapshot) if expect is not None and expect.refused else frozenset(),
             unserved=await unserved((await self.driver.addresses()).vms, asked) if asked else frozenset(),
         )
 
@@ -123,7 +124,8 @@ class Level:
 # One story from its start to its verdict.
 
 HEALTHY_S: Final = 60.0
-LOOK_S: Final = 0.05
+LOOK_S: Final = 0.1
+"""Between two looks at a lab: one of its heartbeats."""
 ON_DISK: Final = (FaultWord.CORRUPT_OS, FaultWord.CORRUPT_APP, FaultWord.INFECT, FaultWord.FILL_DISK)
 """What no restart mends."""
 GUESTS_HEALTHY_S: Final = 120.0
@@ -375,16 +377,16 @@ class ScenarioRunner:
             expect = replace(expect, online=tuple(group.name for group in self._scenario.definition.groups))
         end = loop.time() + expect.within_s * self._scale + (0.0 if expect.hold else SLACK_S)
         while True:
-            missing = unmet(expect, await self._see((*expect.served, *expect.unserved)), remembered)
+            missing = unmet(expect, await self._see(expect), remembered)
             if bool(missing) == expect.hold:
                 return missing if expect.hold else ""
             if loop.time() >= end:
                 return missing
             await asyncio.sleep(LOOK_S)
 
-    async def _see(self, asked: tuple[str, ...] = ()) -> Observation:
-        """One look at everything. `asked`: VMs to which a client's record is sent, to see whether they serve."""
-        seen = [await level.see(asked) for level in self._levels]
+    async def _see(self, expect: Expectation | None = None) -> Observation:
+        """One look at all clusters of the lab."""
+        seen = [await level.see(expect) for level in self._levels]
         return seen[0] if len(seen) == 1 else together(*seen)
 
 

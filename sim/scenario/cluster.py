@@ -10,8 +10,8 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.vocabulary import US_PER_S, NodeState
 from model.history.facts import Fact
-from model.scenario.faults import Fault, FaultWord
-from model.scenario.guest_cluster import ON_BOTH, for_guests, together
+from model.scenario.faults import ON_BOTH, Fault, FaultWord
+from model.scenario.guest_cluster import for_guests, together
 from model.scenario.scenario import GroupSeen, Observation, Scenario
 from node.core.status import shown_state
 from sim.faults.injector import FaultInjector
