@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from typing import Final
 
 import grpc.aio
-from structlog.typing import FilteringBoundLogger
 
 from hvcluster.v1 import chaos_pb2_grpc, node_pb2_grpc
 from runtime.process import logs, loop, parent, ready
+from runtime.process.logs import Logger
 from runtime.rpc import servers
 
 from . import admin, chaos, options
@@ -82,7 +82,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         beginning.store.close()
 
 
-async def _run(chosen: Options, beginning: Beginning, log: FilteringBoundLogger) -> int:
+async def _run(chosen: Options, beginning: Beginning, log: Logger) -> int:
     stop = loop.install()
     facts = FactLog(chosen.data, log)
     adapters = Adapters(chosen.definition, chosen.node, chosen.addresses, facts, log, chosen.programs)
@@ -139,9 +139,7 @@ async def _serve(chosen: Options, service: Service, adapters: Adapters, facts: F
     return await servers.serve(register, names, *chosen.bind)
 
 
-async def _drive(
-    service: Service, adapters: Adapters, stop: loop.Stop, chosen: Options, log: FilteringBoundLogger
-) -> int:
+async def _drive(service: Service, adapters: Adapters, stop: loop.Stop, chosen: Options, log: Logger) -> int:
     """Until the core ends the process, or a stop that was asked for is over. Returns the exit status."""
     try:
         async with asyncio.TaskGroup() as tasks:
@@ -157,7 +155,7 @@ async def _drive(
     return stop.exit_status
 
 
-def _explained(error: Exception, log: FilteringBoundLogger) -> int:
+def _explained(error: Exception, log: Logger) -> int:
     """Log why the node cannot go on; returns the exit status."""
     match error:
         case CorruptState():
@@ -176,7 +174,7 @@ async def _leave(
     service: Service,
     driver: asyncio.Task[None],
     chosen: Options,
-    log: FilteringBoundLogger,
+    log: Logger,
 ) -> None:
     """When asked to stop: let the core leave the cluster, within the time given; then end anyway."""
     await stop.event.wait()

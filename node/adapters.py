@@ -10,8 +10,6 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from structlog.typing import FilteringBoundLogger
-
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.properties import Timing, patience
 from model.cluster.vocabulary import US_PER_S, Generation, Incarnation, LunId, NodeId, PathName, StoreId
@@ -19,7 +17,7 @@ from model.history.facts import Fact, FactKind
 from model.storage.damage import CAUGHT
 from model.storage.scsi import UNKNOWN, Command, Result
 from model.storage.witness_file import ShareAnswer, ShareRequest
-from runtime.process.logs import OncePerSender
+from runtime.process.logs import Logger, OncePerSender
 
 from .array.disk_export import DiskRelay
 from .array.initiator import Initiator
@@ -69,7 +67,7 @@ class Adapters:
         node: NodeId,
         addresses: Addresses,
         facts: FactLog,
-        log: FilteringBoundLogger,
+        log: Logger,
         programs: Mapping[str, ProgramFile] | None = None,
     ) -> None:
         timing = Timing.of(definition.properties)
@@ -123,7 +121,7 @@ class Adapters:
         self.roles = Roles(placement, disks, self._resource_answered, self._monitor_died, self._announcer.vm, log)
         self._service: Service | None = None
 
-    def _bus(self, name: str, address: tuple[str, int], timing: Timing, log: FilteringBoundLogger) -> MqttBus:
+    def _bus(self, name: str, address: tuple[str, int], timing: Timing, log: Logger) -> MqttBus:
         return MqttBus(
             name,
             address,

@@ -20,12 +20,11 @@ from datetime import datetime
 from pathlib import Path
 from typing import Final, Protocol, TypeAlias
 
-from structlog.typing import FilteringBoundLogger
-
 from model.cluster.vocabulary import Generation, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
 from model.storage.scsi import Command, Result
 from model.storage.witness_file import ShareAnswer, ShareRequest
+from runtime.process.logs import Logger
 
 from .core.interface import effects as fx
 from .core.interface import events as ev
@@ -202,7 +201,7 @@ class Service:
         keeper: Keeper,
         state: SavedState,
         outside: Outside,
-        log: FilteringBoundLogger,
+        log: Logger,
     ) -> None:
         self._make = make
         self._keeper = keeper

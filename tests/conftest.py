@@ -62,6 +62,11 @@ COMPUTING = (
     "tests/runtime/test_", "tests/orchestrator/explain/", "tests/orchestrator/observe/test_causes.py",
 )  # fmt: skip
 """Tests in those folders that only compute."""
+OF_STORIES = (
+    "tests/scenarios/test_in_simulator.py", "tests/orchestrator/explain/test_own_clusters.py",
+    "tests/orchestrator/observe/test_causes.py",
+)  # fmt: skip
+"""They read the same simulated stories, which one worker plays once."""
 WITH_DEADLINES = ("tests/house/", "tests/sim/explore/test_explore", "tests/sim/explore/test_traces.py", "tests/spec/")
 """They compute in other processes and do not wait for those for ever: nothing for the worker that stands back."""
 SCOPES = frozenset(parts[0] for parts in TURNS)
@@ -99,6 +104,8 @@ class OneAtATime(LoadScopeScheduling):
     """
 
     def _split_scope(self, nodeid: str) -> str:
+        if nodeid.startswith(OF_STORIES):
+            return OF_STORIES[0]
         turn = _turn(nodeid)
         return TURNS[turn][0] if turn < len(TURNS) else nodeid.split("::", 1)[0]
 

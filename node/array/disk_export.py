@@ -18,8 +18,6 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
-from structlog.typing import FilteringBoundLogger
-
 from model.cluster.vocabulary import US_PER_S, Generation, LunId, NodeId, PathName, ReservationKey
 from model.storage.scsi import Transport
 from node.core.fencing.disk_online import join_path
@@ -28,6 +26,7 @@ from node.core.interface.procedure import Answers, Ask, Steps
 from node.iscsi.login import FORBIDDEN, UNAVAILABLE, Introduction, Who, introduced, refusal, text_bytes
 from runtime.iscsi.isid import path_of
 from runtime.iscsi.pdu import BHS
+from runtime.process.logs import Logger
 from runtime.process.ports import LOOPBACK
 
 from .blocking_session import LOGIN_S, CannotLogIn, DiskSession
@@ -109,7 +108,7 @@ class Ways(Protocol):
 class DiskRelay:
     """All disks that a node lends. Use it on one event loop."""
 
-    def __init__(self, node: NodeId, ways: Ways, target: str, log: FilteringBoundLogger) -> None:
+    def __init__(self, node: NodeId, ways: Ways, target: str, log: Logger) -> None:
         self._node = node
         self._ways = ways
         self._target = target
@@ -139,7 +138,7 @@ class DiskRelay:
 class _Lent:
     """One disk, and the programs that use it."""
 
-    def __init__(self, claim: Claim, ways: Ways, log: FilteringBoundLogger) -> None:
+    def __init__(self, claim: Claim, ways: Ways, log: Logger) -> None:
         self._claim = claim
         self._ways = ways
         self._log = log

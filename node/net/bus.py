@@ -25,13 +25,12 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 import aiomqtt
-from structlog.typing import FilteringBoundLogger
 
 from hvcluster.v1 import heartbeat_pb2
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NOBODY, US_PER_S, Generation, Incarnation, NodeId
 from node.core.interface.messages import Heartbeat
-from runtime.process.logs import OncePerSender
+from runtime.process.logs import Logger, OncePerSender
 
 from . import codec
 from .codec import Membership, Reason, Rejected
@@ -145,7 +144,7 @@ class MqttBus:
         listener: Listener,
         cuts: Cuts,
         ignored: OncePerSender,
-        log: FilteringBoundLogger,
+        log: Logger,
         *,
         scale: float = 1.0,
         keepalive_s: int = 1,

@@ -22,13 +22,12 @@ from typing import Final, Protocol, TypeAlias
 
 import grpc
 import grpc.aio
-from structlog.typing import FilteringBoundLogger
 
 from hvcluster.v1 import consensus_pb2
 from model.cluster.vocabulary import MAX_NODES, US_PER_S, Incarnation, NodeId, StoreId
 from node.core.interface.events import ProbeOutcome
 from node.core.interface.messages import Heartbeat, Message
-from runtime.process.logs import OncePerSender
+from runtime.process.logs import Logger, OncePerSender
 from runtime.rpc import channels
 from runtime.rpc.channels import Outcome
 
@@ -72,7 +71,7 @@ class Peers:
         membership: Membership,
         cuts: Cuts,
         ignored: OncePerSender,
-        log: FilteringBoundLogger,
+        log: Logger,
         deadline_s: float,
         by_bus: ByBus = _nowhere,
     ) -> None:
@@ -148,7 +147,7 @@ class Peers:
 class _Line:
     """The way to one peer: a bounded queue, and the task that empties it."""
 
-    def __init__(self, node: NodeId, deadline_s: float, log: FilteringBoundLogger, by_bus: ByBus) -> None:
+    def __init__(self, node: NodeId, deadline_s: float, log: Logger, by_bus: ByBus) -> None:
         self._node = node
         self._deadline_s = deadline_s
         self._log = log

@@ -15,14 +15,13 @@ import sys
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from structlog.typing import FilteringBoundLogger
-
 from model.cluster.resources import ON_DISK, Entry
 from model.cluster.vocabulary import Generation, LunId
 from model.formats.canonical_json import Malformed
 from node.array.disk_export import DiskRelay
 from node.core.interface.effects import CallResource
 from node.guest.interface import Placement
+from runtime.process.logs import Logger
 
 from .protocol import MAX_LINE, SERVES, Call, answer_in, line
 
@@ -37,7 +36,7 @@ _END_S: Final = 5.0
 class Monitor:
     """The resource monitor of one node."""
 
-    def __init__(self, answered: Answered, died: Died, log: FilteringBoundLogger) -> None:
+    def __init__(self, answered: Answered, died: Died, log: Logger) -> None:
         self._answered = answered
         self._died = died
         self._log = log
@@ -146,7 +145,7 @@ class Roles:
 
     def __init__(
         self, placement: Placement, disks: DiskRelay, answered: Answered, died: Died, serves: Serves,
-        log: FilteringBoundLogger,
+        log: Logger,
     ) -> None:  # fmt: skip
         """`serves` hears a group, its generation and HOST:PORT when a service has come online."""
         self._placement = placement

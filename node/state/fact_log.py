@@ -16,9 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from structlog.typing import FilteringBoundLogger
-
 from model.history.facts import Fact
+from runtime.process.logs import Logger
 
 FILE_NAME: Final = "facts.jsonl"
 KEPT: Final = 100_000
@@ -45,7 +44,7 @@ class Numbered:
 class FactLog:
     """Record facts, and read or follow them. The file is flushed to the system, not to the device."""
 
-    def __init__(self, folder: Path, log: FilteringBoundLogger, kept: int = KEPT) -> None:
+    def __init__(self, folder: Path, log: Logger, kept: int = KEPT) -> None:
         self._path = folder / FILE_NAME
         self._log = log
         self._ring: deque[Numbered] = deque(maxlen=kept)

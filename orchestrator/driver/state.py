@@ -335,10 +335,16 @@ def life(record: ProcessRecord, boot: str) -> Life:
     return Life.FROZEN if fields[0] in "Tt" else Life.RUNNING
 
 
+def _of_process(pid: int, name: str) -> bytes:
+    """A file of /proc/PID. Every look at a lab reads many, and a `Path` would take longer to make than one to read."""
+    with open(f"/proc/{pid}/{name}", "rb", buffering=0) as file:
+        return file.read()
+
+
 def _stat(pid: int) -> list[str] | None:
     """/proc/PID/stat from the state on: the name before it may hold spaces and parentheses."""
     try:
-        text = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
+        text = _of_process(pid, "stat").decode(errors="replace")
     except OSError:
         return None
     return text[text.rindex(")") + 2 :].split()
@@ -351,6 +357,6 @@ def marked(path: Path) -> list[int]:
     for entry in os.listdir("/proc") if os.path.isdir("/proc") else ():
         if entry.isdigit() and int(entry) != os.getpid():
             with contextlib.suppress(OSError):
-                if wanted in Path(f"/proc/{entry}/environ").read_bytes().split(b"\0") and start_time(int(entry)):
+                if wanted in _of_process(int(entry), "environ").split(b"\0") and start_time(int(entry)):
                     found.append(int(entry))
     return sorted(found)

@@ -17,10 +17,10 @@ from typing import Final, TypeAlias
 
 import aiomqtt
 from google.protobuf.message import DecodeError
-from structlog.typing import FilteringBoundLogger
 
 from hvcluster.v1 import heartbeat_pb2, node_pb2, node_pb2_grpc
 from runtime.process import logs, loop, parent, ports, ready
+from runtime.process.logs import Logger
 from runtime.rpc import channels
 
 from .relay import Heard, Port, Routes, split_address
@@ -62,7 +62,7 @@ def place(text: str) -> Place:
 class Switch:
     """Ports, routes and the tasks that keep the routes current."""
 
-    def __init__(self, cluster_id: str, vms: Sequence[Place], log: FilteringBoundLogger) -> None:
+    def __init__(self, cluster_id: str, vms: Sequence[Place], log: Logger) -> None:
         self._cluster_id = cluster_id
         self._places = vms
         self._log = log

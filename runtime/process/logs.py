@@ -1,21 +1,39 @@
 """Structured logs: one JSON object per line, to a file or to standard error.
 
-Only this module configures structlog. Log lines are for people; tests, metrics and the cluster log read facts instead.
+Only this module imports structlog. Log lines are for people; tests, metrics and the cluster log read facts instead.
 Every line carries `process`, `cluster` and `node` (where bound), wall time (`time`, UTC) and the monotonic clock
 (`mono_s`), which all processes of one machine share and no clock adjustment touches.
 """
 
 import collections
+import contextlib
 import datetime
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Literal, TextIO
+from typing import Literal, TextIO, TypeAlias
 
-import structlog
-from structlog.contextvars import bind_contextvars
-from structlog.typing import EventDict, FilteringBoundLogger, WrappedLogger
 
+@contextlib.contextmanager
+def _without(package: str) -> Iterator[None]:
+    """Whatever is imported meanwhile does not find this package, unless it is loaded already."""
+    if package in sys.modules:
+        yield
+        return
+    sys.modules[package] = None  # type: ignore[assignment]
+    try:
+        yield
+    finally:
+        del sys.modules[package]
+
+
+with _without("rich"):  # structlog would load it for colours that nobody prints, in a tenth of a node's start
+    import structlog
+    from structlog.contextvars import bind_contextvars
+    from structlog.typing import EventDict, FilteringBoundLogger, WrappedLogger
+
+Logger: TypeAlias = FilteringBoundLogger
 Level = Literal["debug", "info", "warning", "error"]
 LEVELS: tuple[Level, ...] = ("debug", "info", "warning", "error")
 _LEVEL_NUMBERS: dict[Level, int] = {"debug": 10, "info": 20, "warning": 30, "error": 40}
@@ -28,7 +46,7 @@ def configure(
     node: str | None = None,
     file: Path | None = None,
     level: Level = "info",
-) -> FilteringBoundLogger:
+) -> Logger:
     """Set up logging for this process and return its logger. `file` is appended to (None: standard error).
 
     Lines are written whole and at once, so that a SIGKILL loses none that was logged. Raises `OSError` where
@@ -53,9 +71,9 @@ def configure(
     return get()
 
 
-def get() -> FilteringBoundLogger:
+def get() -> Logger:
     """The logger of this process; before `configure`, structlog's own console default."""
-    logger: FilteringBoundLogger = structlog.get_logger()
+    logger: Logger = structlog.get_logger()
     return logger
 
 
@@ -75,7 +93,7 @@ class OncePerSender:
 
     OTHERS = "(others)"
 
-    def __init__(self, logger: FilteringBoundLogger, max_senders: int = 256) -> None:
+    def __init__(self, logger: Logger, max_senders: int = 256) -> None:
         self._logger = logger
         self._max_senders = max_senders
         self._counts: collections.Counter[tuple[str, str]] = collections.Counter()

@@ -20,7 +20,7 @@ from orchestrator.errors import Exit, Failure
 from orchestrator.lab import lab_file
 from orchestrator.launch import compose_project
 from orchestrator.scenario.run import run
-from tests.conftest import WHOLE
+from tests.conftest import WHOLE, sample
 from tests.docker import engine
 
 OWN = (
@@ -28,7 +28,7 @@ OWN = (
     "array-power-lost",  # an array with a cache, killed
     "slow-network",  # through each node's chaos service
 )
-"""What no other test does to containers."""
+"""What no other test does to containers; one of them in each run."""
 SHARED = (
     "node-killed",  # docker kill
     "late-write-refused",  # docker pause
@@ -36,7 +36,7 @@ SHARED = (
     "orchestrator-killed",  # the project's onlooker
 )
 """What `test_compose_project` does to containers as well."""
-STORIES = (*OWN, *(SHARED if WHOLE else ()))
+STORIES = (*sample(OWN, 1), *(SHARED if WHOLE else ()))
 AT_ONCE = 1
 """An engine that removes two projects at once often keeps a network of one."""
 

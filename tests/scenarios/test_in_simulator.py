@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
+from functools import cache
 from pathlib import Path
 
 import pytest
 
 from model.scenario.read_file import parse
 from model.scenario.scenario import Scenario, ScenarioError
-from sim.scenario.run import run
+from sim.scenario.run import Outcome, run
 from tests.conftest import amount
 
 SCENARIOS = sorted((Path(__file__).parents[2] / "scenarios").glob("*.toml"))
@@ -18,6 +19,12 @@ SCENARIOS = sorted((Path(__file__).parents[2] / "scenarios").glob("*.toml"))
 def read(path: Path) -> Scenario:
     """One scenario file."""
     return parse(path.stem, path.read_text(encoding="utf-8"))
+
+
+@cache
+def played(path: Path) -> Outcome:
+    """A story in the simulator; it is played once for all tests that read its facts."""
+    return run(read(path))
 
 
 def test_every_story_is_listed_and_says_why() -> None:
@@ -34,7 +41,7 @@ def test_every_story_is_listed_and_says_why() -> None:
 @pytest.mark.parametrize("seed", range(1, 1 + amount(1, 10)))
 def test_a_scenario_ends_as_it_says(path: Path, seed: int) -> None:
     """Failure table and oracle: each fault has the result its story expects, whatever the seed of the wires."""
-    outcome = run(read(path), seed)
+    outcome = played(path) if seed == 1 else run(read(path), seed)
     assert outcome.problem == ""
 
 

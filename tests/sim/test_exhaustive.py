@@ -32,7 +32,7 @@ def _search(bound: Bound, *, states: int = 0, depth: int = 0) -> Report:
 
 
 @pytest.mark.parametrize(
-    "name", ["witness-crash", "nodes-loss", "nodes-crash", *(("nodes-frozen", "votes-nodes") if WHOLE else ())]
+    "name", ["witness-crash", "nodes-loss", *(("nodes-crash", "nodes-frozen", "votes-nodes") if WHOLE else ())]
 )
 def test_every_order_of_events_within_the_bound_keeps_the_invariants(name: str) -> None:
     """Issue 3, a model: exhaustive breadth-first exploration of the real cores: 2 nodes and a witness, 3 nodes."""
@@ -45,7 +45,7 @@ def test_every_order_of_events_within_the_bound_keeps_the_invariants(name: str) 
         assert 0 < report.refused < report.ends, "the late write comes too late in some histories, in time in others"
 
 
-@pytest.mark.parametrize("name", ["witness-frozen", "nodes-frozen", "votes-nodes"])
+@pytest.mark.parametrize("name", ["nodes-crash", "witness-frozen", "nodes-frozen", "votes-nodes"])
 def test_larger_bounds_hold_as_far_as_they_are_searched(name: str) -> None:
     """Issue 3, a model: a frozen owner wakes anywhere in the takeover; votes change. `hvc sim exhaust` goes on."""
     report = _search(BY_NAME[name], states=amount(150, 500))

@@ -9,13 +9,12 @@ from typing import Final
 import pytest
 
 from model.scenario.faults import Fault, FaultWord
-from model.scenario.read_file import parse
 from orchestrator.explain.cause import Cause, Sure
 from orchestrator.explain.logs.case import read_lines
 from orchestrator.explain.together import incidents
 from orchestrator.observe import logs
 from orchestrator.observe.records import Recorded
-from sim.scenario.run import run
+from tests.scenarios.test_in_simulator import played, read
 
 SCENARIOS = Path(__file__).parents[3] / "scenarios"
 BEGAN_US: Final = 1_700_000_000_000_000
@@ -45,8 +44,8 @@ NO_TRACE: Final = frozenset({"flapping-cable", "leader-cannot-call", "witness-di
 @cache
 def told(name: str) -> tuple[tuple[Fault, ...], tuple[Cause, ...]]:
     """What was done in a story, and what the logs of its nodes are said to mean."""
-    scenario = parse(name, (SCENARIOS / f"{name}.toml").read_text(encoding="utf-8"))
-    outcome, definition = run(scenario, 1), scenario.definition
+    path = SCENARIOS / f"{name}.toml"
+    outcome, definition = played(path), read(path).definition
     facts = [
         Recorded(
             fact.node,
@@ -76,7 +75,7 @@ def fits(fault: Fault, cause: Cause) -> bool:
 
 def has_a_cause(path: Path) -> bool:
     """Whether something is done in a story that has a name here. Those of guest clusters have two clusters' logs."""
-    scenario = parse(path.stem, path.read_text(encoding="utf-8"))
+    scenario = read(path)
     done = {step.fault.word for step in scenario.steps if step.fault is not None}
     return scenario.guests is None and bool(done & {*CAUSES})
 

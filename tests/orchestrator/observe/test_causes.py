@@ -14,8 +14,7 @@ from orchestrator.lab import lab_file
 from orchestrator.lab.lab_file import render
 from orchestrator.observe.causes import Account, Phase, Trigger, explain, sentence, told
 from orchestrator.observe.records import Recorded, named
-from sim.scenario.run import run
-from tests.scenarios.test_in_simulator import SCENARIOS, read
+from tests.scenarios.test_in_simulator import SCENARIOS, played, read
 
 DEFINITION = lab_file.parse(render("HVCLUSTER", "x")).definition("c0ffee")
 S = 1_000_000
@@ -75,7 +74,7 @@ def kinds(found: Account) -> list[tuple[str, Phase]]:
 def test_every_change_of_owner_of_every_story_is_explained(path: Path) -> None:
     """Reasons: whatever moved a group in a story, the facts say what it was, and nobody has to guess."""
     scenario = read(path)
-    facts = recorded(run(scenario).facts)
+    facts = recorded(played(path).facts)
     accounts = [
         explain(facts, scenario.definition, str(fact.about["group"]), fact.number("generation"))
         for fact in facts
@@ -100,7 +99,7 @@ def test_every_change_of_owner_of_every_story_is_explained(path: Path) -> None:
 def test_the_chain_of_a_story_is_complete(story: str, trigger: Trigger, wanted: set[str]) -> None:
     """From the first cause over decision and disk to the VM: each link that the story has is told."""
     scenario = read(FILES[story])
-    facts = recorded(run(scenario).facts)
+    facts = recorded(played(FILES[story]).facts)
     moved = next(f for f in facts if f.kind == "GROUP_ASSIGNED" and f.number("generation") == 2)
     found = explain(facts, scenario.definition, str(moved.about["group"]), 2)
     assert found is not None
