@@ -11,7 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, make_dataclass
-from typing import TypeVar, dataclass_transform
+from enum import Enum
+from operator import attrgetter
+from typing import Any, TypeVar, cast, dataclass_transform
 
 T = TypeVar("T")
 
@@ -19,7 +21,19 @@ T = TypeVar("T")
 @dataclass_transform(frozen_default=True)
 def value(kind: type[T]) -> type[T]:
     """Class decorator: a slotted dataclass that can be a key of a dict. For the type checker it is frozen."""
-    return dataclass(slots=True, unsafe_hash=True)(kind)
+    made: Any = dataclass(slots=True, eq=False, repr=False)(kind)
+    names: tuple[str, ...] = made.__match_args__
+    key = attrgetter(*names) if names else lambda _: ()
+
+    # `dataclass` would compile these three for each class, which is a tenth of the start of a node.
+    def equal(self: T, other: object) -> object:
+        return key(self) == key(other) if other.__class__ is made else NotImplemented
+
+    def shown(self: T) -> str:
+        return f"{made.__qualname__}({', '.join(f'{name}={getattr(self, name)!r}' for name in names)})"
+
+    made.__eq__, made.__repr__, made.__hash__ = equal, shown, lambda self: hash(key(self))
+    return cast("type[T]", made)
 
 
 def has_fields(kind: type, types: Mapping[str, str], defaults: Mapping[str, object]) -> None:
@@ -31,3 +45,9 @@ def has_fields(kind: type, types: Mapping[str, str], defaults: Mapping[str, obje
     described = make_dataclass(kind.__name__, fields)
     kind.__dataclass_fields__ = described.__dataclass_fields__  # type: ignore[attr-defined]
     kind.__annotations__ = dict(types)
+
+
+def has_quick_names(kind: type[Enum]) -> None:
+    """Let the members of an enum tell their names and their hashes without the functions in Python that `Enum` has."""
+    type.__setattr__(kind, "name", property(attrgetter("_name_")))
+    type.__setattr__(kind, "__hash__", object.__hash__)

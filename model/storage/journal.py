@@ -49,6 +49,7 @@ _BODY: Final = struct.Struct(">8s8sBBHHIQIQ458s")
 _CHECKSUM: Final = struct.Struct(">Q")
 _CHECKED: Final = _BODY.size
 _ZERO: Final = bytes(BLOCK_BYTES)
+_NOTHING_HASHED: Final = hashlib.blake2b(digest_size=8)
 
 assert _CHECKED + _CHECKSUM.size == BLOCK_BYTES
 assert _HEADER.size + MAX_PAYLOAD_BYTES <= _CHECKED
@@ -116,6 +117,13 @@ def digest(vm: str) -> bytes:
     return hashlib.blake2b(vm.encode(), digest_size=8, person=b"hvcluster-vm").digest()
 
 
+def _mark(body: bytes) -> bytes:
+    """The 8 bytes that end a record. A hash is copied sooner than it is made."""
+    hashed = _NOTHING_HASHED.copy()
+    hashed.update(body)
+    return hashed.digest()
+
+
 def genesis(vm: str) -> Tail:
     """The empty journal of a VM. Its checksum is the VM's own, so that no record of another VM can follow."""
     name = digest(vm)
@@ -169,7 +177,7 @@ def encode(
     vm, damage = tail.vm, int(tail.damage | damage)
     flags = damage | ANEW if anew else damage
     body = _BODY.pack(MAGIC, vm, kind, flags, node, length, generation, sequence, boots, tail.checksum, payload)
-    mark = hashlib.blake2b(body, digest_size=8).digest()
+    mark = _mark(body)
     number = int.from_bytes(mark, "big")
     return body + mark, Tail(vm, sequence, generation, node, boots, number, kind is Kind.SAVED, damage)
 
@@ -180,7 +188,7 @@ def decode(block: bytes) -> Record | None:
     if len(block) != BLOCK_BYTES or not block.startswith(MAGIC):
         return None
     checked = block[:_CHECKED]
-    if hashlib.blake2b(checked, digest_size=8).digest() != block[_CHECKED:]:
+    if _mark(checked) != block[_CHECKED:]:
         return None
     _, vm, kind, flags, node, length, generation, sequence, boots, previous = _HEADER.unpack_from(block)
     end = _HEADER.size + length

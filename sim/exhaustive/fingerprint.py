@@ -107,12 +107,12 @@ def pending(world: Lab) -> Plain:
     """What is set or on its way: timers with their times, deliveries with their places on their wires."""
     places: Counter[object] = Counter()
     calls = []
-    for entry in sorted(world._heap, key=lambda entry: entry[1]):
+    for entry in sorted(world._heap, key=lambda entry: entry.order):
         wire = wire_of(entry)
         places[wire] += 1
         memo: dict[int, int] = {}
-        run, arguments = plain(entry[2], memo), tuple(plain(argument, memo) for argument in entry[3])
-        calls.append((entry[0] if is_timer(entry) else 0, places[wire], run, arguments))
+        run, arguments = plain(entry.run, memo), tuple(plain(argument, memo) for argument in entry.arguments)
+        calls.append((entry.at if is_timer(entry) else 0, places[wire], run, arguments))
     return _unordered(calls)
 
 

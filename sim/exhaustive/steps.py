@@ -9,22 +9,21 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass, replace
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from model.cluster.vocabulary import NOBODY, Instant, NodeId
 from node.core.interface import effects as ef
 from sim.judge.lab import Lab
 from sim.world.array import Link
 from sim.world.machine import Machine
-from sim.world.vm import SimGuest
 
 # ----------------------------------------------------------------------------------------------------------------------
 # Sorts what is pending in a world: timers, deliveries on wires that keep order, and what can have no effect any more.
 #
 # Two tables name everything that the simulator schedules. A name that is in neither is an error, so that a new kind of
 # event cannot pass for something that it is not.
-
-Entry: TypeAlias = tuple[int, int, Callable[..., None], tuple[Any, ...]]
+from sim.world.simulation import Due
+from sim.world.vm import SimGuest
 
 TIMERS: Final = frozenset({"_due", "_watch", "connect", "_append", "_let_go"})
 DELIVERIES: Final = frozenset(
@@ -41,16 +40,16 @@ _LINK_WORDS: Final = {
 }
 
 
-def is_timer(entry: Entry) -> bool:
+def is_timer(entry: Due) -> bool:
     """Whether it waits for its time; all else may arrive at once."""
-    name = entry[2].__name__
-    assert name in TIMERS or name in DELIVERIES, f"is {entry[2].__qualname__} a timer, or does it arrive?"
+    name = entry.run.__name__
+    assert name in TIMERS or name in DELIVERIES, f"is {entry.run.__qualname__} a timer, or does it arrive?"
     return name in TIMERS
 
 
-def wire_of(entry: Entry) -> Hashable:
+def wire_of(entry: Due) -> Hashable:
     """The wire of a delivery, which keeps order: one way of a path, a bus for one sender, one way between two nodes."""
-    run, arguments = entry[2], entry[3]
+    run, arguments = entry.run, entry.arguments
     name, owner = run.__name__, _owner(run)
     if isinstance(owner, Link):
         aborts = name == "_arrives" and arguments[1] is None  # the end of a session may overtake what it has sent
@@ -59,16 +58,16 @@ def wire_of(entry: Entry) -> Hashable:
         return "bus", arguments[0], arguments[1]
     if name == "_received":
         return "peer", arguments[0], arguments[1]
-    return entry[1]
+    return entry.order
 
 
 def _owner(run: Callable[..., None]) -> object:
     return getattr(run, "__self__", None)
 
 
-def idle(world: Lab, entry: Entry) -> bool:
+def idle(world: Lab, entry: Due) -> bool:
     """Whether it can have no effect any more, whatever happens before it."""
-    run, arguments = entry[2], entry[3]
+    run, arguments = entry.run, entry.arguments
     name, owner = run.__name__, _owner(run)
     if name == "_due" and isinstance(owner, Machine):
         life, timer, at = arguments
@@ -86,9 +85,9 @@ def idle(world: Lab, entry: Entry) -> bool:
     return False
 
 
-def touched(world: Lab, entry: Entry) -> frozenset[object]:
+def touched(world: Lab, entry: Due) -> frozenset[object]:
     """Whose state it may change: node ids, "array". Everything else is looked at anew after every step."""
-    run, arguments = entry[2], entry[3]
+    run, arguments = entry.run, entry.arguments
     name, owner = run.__name__, _owner(run)
     if isinstance(owner, Machine):
         return frozenset({owner.node})
@@ -101,9 +100,9 @@ def touched(world: Lab, entry: Entry) -> frozenset[object]:
     return frozenset({*world.machines, "array"})
 
 
-def describe(entry: Entry) -> str:
+def describe(entry: Due) -> str:
     """One line for people."""
-    run, arguments = entry[2], entry[3]
+    run, arguments = entry.run, entry.arguments
     name, owner = run.__name__, _owner(run)
     if isinstance(owner, Link):
         what = _LINK_WORDS.get(name, name)
@@ -184,7 +183,7 @@ def options(world: Lab, faults: Faults, until: int) -> Iterator[Choice]:
         if faults.thaws and machine.frozen:
             yield Choice("thaw", node=node)
     fronts: set[Any] = set()
-    timers: list[Entry] = []
+    timers: list[Due] = []
     for entry in world._heap:
         if is_timer(entry):
             timers.append(entry)
@@ -193,14 +192,14 @@ def options(world: Lab, faults: Faults, until: int) -> Iterator[Choice]:
         if wire is not None and wire in fronts:
             continue
         fronts.add(wire)
-        yield Choice("run", entry[1])
-        if faults.losses and entry[2].__name__ in ("_received", "_heard"):
-            yield Choice("lose", entry[1])
+        yield Choice("run", entry.order)
+        if faults.losses and entry.run.__name__ in ("_received", "_heard"):
+            yield Choice("lose", entry.order)
     if not fronts:
-        earliest = min((entry[0] for entry in timers), default=until + 1)
+        earliest = min((entry.at for entry in timers), default=until + 1)
         if earliest > until:
             return
-        yield from (Choice("run", entry[1]) for entry in timers if entry[0] == earliest)
+        yield from (Choice("run", entry.order) for entry in timers if entry.at == earliest)
         if faults.starts:
             yield from (Choice("start", node=node) for node, m in world.machines.items() if not m.alive)
     if faults.crashes:
@@ -234,10 +233,10 @@ def _perform(world: Lab, choice: Choice) -> None:
         if choice.what == "lose":
             return
         if is_timer(entry):
-            world.now = Instant(max(entry[0], world.now))
+            world.now = Instant(max(entry.at, world.now))
         if choice.node:
             world.machines[choice.node].crash_in = choice.effects + 1
-        entry[2](*entry[3])
+        entry.run(*entry.arguments)
         if choice.node:
             world.machines[choice.node].crash_in = None
         return
@@ -257,8 +256,8 @@ def changes(world: Lab, choice: Choice) -> frozenset[object]:
     return frozenset() if choice.what == "lose" else frozenset({choice.node})
 
 
-def _entry(world: Lab, choice: Choice) -> Entry:
-    return next(entry for entry in world._heap if entry[1] == choice.entry)
+def _entry(world: Lab, choice: Choice) -> Due:
+    return next(entry for entry in world._heap if entry.order == choice.entry)
 
 
 def _watch(machine: Any, done: list[bool]) -> None:
@@ -281,8 +280,8 @@ def tidy(world: Lab) -> None:
     world._heap = sorted((entry for entry in world._heap if not idle(world, entry)), key=_order)
 
 
-def _order(entry: Entry) -> int:
-    return entry[1]
+def _order(entry: Due) -> int:
+    return entry.order
 
 
 def quiet(world: Lab) -> bool:

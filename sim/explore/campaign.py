@@ -10,12 +10,12 @@ import contextlib
 import json
 import os
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from concurrent.futures.process import BrokenProcessPool
 from dataclasses import asdict, dataclass, field, fields, replace
-from itertools import chain
+from itertools import chain, pairwise
 from multiprocessing import get_context
 from pathlib import Path
 from typing import IO, Any, Final, Protocol
@@ -100,14 +100,11 @@ def coverage_of(schedule: Iterable[ScheduledFault], facts: Iterable[Fact]) -> Co
         recent = [old for old in recent if scheduled.at_us - old.at_us <= PAIR_US]
         coverage.pairs.update({f"{old.fault.word.name} then {word.name}" for old in recent})
         recent.append(scheduled)
-    last: dict[object, str] = {}
+    kinds: defaultdict[object, list[str]] = defaultdict(list)  # of each VM and of each node
     for fact in facts:
-        name = fact.kind.name
-        coverage.facts[name] += 1
-        about = fact.get("group") or f"node {fact.node}"
-        if about in last:
-            coverage.transitions[f"{last[about]} then {name}"] += 1
-        last[about] = name
+        kinds[fact.get("group") or fact.node].append(fact.kind.name)
+    coverage.facts.update(chain.from_iterable(kinds.values()))
+    coverage.transitions.update(map(" then ".join, chain.from_iterable(map(pairwise, kinds.values()))))
     return coverage
 
 
@@ -186,6 +183,10 @@ class Done:
     events: int
     healed_s: float
     coverage: dict[str, dict[str, int]]
+
+    def line(self) -> str:
+        """Its line in a journal."""
+        return json.dumps({each.name: getattr(self, each.name) for each in fields(self)}) + "\n"
 
 
 @dataclass(slots=True)
@@ -307,7 +308,7 @@ class Journal:
         with beside.open("w") as file:
             file.write(json.dumps(asked) + "\n")
             for done in () if first is None else chain((first,), known):
-                file.write(json.dumps(asdict(done)) + "\n")
+                file.write(done.line())
                 yield done
         os.replace(beside, self._path)
         self._file = self._path.open("a")
@@ -326,7 +327,7 @@ class Journal:
     def add(self, done: Done) -> None:
         """One seed is done."""
         if self._file is not None:
-            self._file.write(json.dumps(asdict(done)) + "\n")
+            self._file.write(done.line())
             self._file.flush()
 
     def close(self) -> None:

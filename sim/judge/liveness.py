@@ -61,7 +61,7 @@ def reaches_witness(world: Lab, machine: Machine) -> bool:
     """Whether nothing is between a node and the witness, and that answers."""
     if world.definition.file_witness is not None:
         share = world.share
-        return share.well and machine.node not in share.cut_out | share.cut_in
+        return share.well and machine.node not in share.cut_out and machine.node not in share.cut_in
     array, paths = world.array, machine.links.values()
     return array.alive and not array.slow_us and all(path.works and not path.held for path in paths)
 
@@ -242,8 +242,9 @@ class Majority:
                 (),
             )  # an administrator forced quorum, and not everybody follows that side yet
         outside = {m.id for one in well for m in one.core.replica.database.members.values() if m.outside}
-        users = frozenset(m.node for m in well if m.node not in outside and reaches_witness(self._world, m))
-        lives = [(m.life, m.alive, m.frozen, reaches_witness(self._world, m)) for m in self._world.machines.values()]
+        reaching = [m.node for m in self._world.machines.values() if reaches_witness(self._world, m)]
+        users = frozenset([m.node for m in well if m.node not in outside and m.node in reaching])
+        lives = [(m.life, m.alive, m.frozen, m.node in reaching) for m in self._world.machines.values()]
         cuts = frozenset(network.bus_cut), frozenset(network.peer_cut)
         return frozenset(machine.node for machine in well), users, (*lives, *cuts)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from heapq import heappop, heappush
-from typing import Any
+from typing import Any, NamedTuple
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S, Instant
@@ -20,6 +20,15 @@ from .interface import Broken, Watcher
 LUN_BLOCKS = 2048  # 1 MiB: room for some two thousand journal records, more than a run of ten minutes writes
 WITNESS_BLOCKS = 32_768
 STORM = 5_000  # events of one node within one second; the busiest labs have some hundred
+
+
+class Due(NamedTuple):
+    """A call that is to be made at an instant. `order` counts all that were ever due, so no two are equal in both."""
+
+    at: int
+    order: int
+    run: Callable[..., None]
+    arguments: tuple[Any, ...]
 
 
 class Simulation:
@@ -33,7 +42,7 @@ class Simulation:
         self.now = Instant(0)
         self.events = 0
         self.random = random.Random(seed)
-        self._heap: list[tuple[int, int, Callable[..., None], tuple[Any, ...]]] = []
+        self._heap: list[Due] = []
         self._order = 0
         self.facts: list[Fact] = []
         self.watcher = Watcher()
@@ -45,25 +54,26 @@ class Simulation:
     def at(self, when: int, run: Callable[..., None], *arguments: Any) -> None:
         """Run something at an instant, not before now."""
         self._order += 1
-        heappush(self._heap, (when, self._order, run, arguments))
+        heappush(self._heap, Due(when, self._order, run, arguments))
 
     def after(self, delay: int, run: Callable[..., None], *arguments: Any) -> None:
         self._order += 1
-        heappush(self._heap, (self.now + delay, self._order, run, arguments))
+        heappush(self._heap, Due(self.now + delay, self._order, run, arguments))
 
     def run_until(self, when: int) -> None:
         """Let time pass; raises `Broken` when it cannot, because the nodes answer each other without an end."""
         heap = self._heap
         second, limit = 0, 0
-        while heap and heap[0][0] <= when:
-            at, _, run, arguments = heappop(heap)
+        while heap and heap[0].at <= when:
+            due = heappop(heap)
+            at = due.at
             self.now = Instant(at)
             self.events += 1
             if at >= second:
                 second, limit = at + US_PER_S, self.events + STORM * len(self.definition.nodes)
             elif self.events > limit:
                 raise self.broken(f"a storm: more than {STORM} events a node within a second")
-            run(*arguments)
+            due.run(*due.arguments)
         self.now = Instant(when)
 
     def run_for(self, us: int) -> None:

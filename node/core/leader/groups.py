@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from typing import Final
 
 from model.cluster.definition import ClusterDefinition
+from model.cluster.policy import Priority
 from model.cluster.properties import Timing, knows_priorities
 from model.cluster.vocabulary import (
     NOBODY,
@@ -179,7 +181,7 @@ class GroupPlanner:
         self._order.look(now, database)
         groups = database.in_question(nodes.groups)
         self.failbacks.look(now, nodes.groups, groups)
-        for group in sorted(groups, key=_by_priority) if groups else groups:
+        for group in _by_priority(groups):
             planned = group.desired and not self.unmonitored(now, group)
             command = self._group(now, database, group, down) if planned else None
             if command is not None:
@@ -396,9 +398,12 @@ class GroupPlanner:
         return said if group.news(said) and database.is_member(sender, incarnation) else None
 
 
-def _by_priority(group: Group) -> tuple[int, str]:
-    """High before Medium before Low, then by name."""
-    return -group.definition.policy.priority, group.name
+_HIGHEST_FIRST: Final = tuple(sorted(Priority, reverse=True))
+
+
+def _by_priority(groups: list[Group]) -> list[Group]:
+    """High before Medium before Low; equal ones stay in their order."""
+    return [group for level in _HIGHEST_FIRST for group in groups if group.definition.policy.priority is level]
 
 
 def end_of_drain(database: Database, member: Member, planned: Sequence[Command], plan: Arrangement) -> list[Command]:
