@@ -27,10 +27,10 @@ def value(kind: type[T]) -> type[T]:
 
     # `dataclass` would compile these three for each class, which is a tenth of the start of a node.
     def equal(self: T, other: object) -> object:
-        return key(self) == key(other) if other.__class__ is made else NotImplemented
+        return key(self) == key(other) if other.__class__ is self.__class__ else NotImplemented
 
     def shown(self: T) -> str:
-        return f"{made.__qualname__}({', '.join(f'{name}={getattr(self, name)!r}' for name in names)})"
+        return f"{type(self).__qualname__}({', '.join(f'{name}={getattr(self, name)!r}' for name in names)})"
 
     made.__eq__, made.__repr__, made.__hash__ = equal, shown, lambda self: hash(key(self))
     return cast("type[T]", made)

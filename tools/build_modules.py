@@ -22,8 +22,8 @@ from setuptools.command.build_ext import build_ext
 
 MYPY = ["--explicit-package-bases", "--namespace-packages", "--ignore-missing-imports"]
 ALWAYS = ["-fvisibility=hidden", "-fno-plt", "-fno-stack-protector"]
-COUNTING = ["-fprofile-generate", "-fno-profile-values"]
-BY_COUNTS = ["-fprofile-use", "-fno-profile-values", "-fprofile-correction", "-Wno-missing-profile", "-flto=auto"]
+COUNTING = ["-fprofile-generate"]
+BY_COUNTS = ["-fprofile-use", "-fprofile-correction", "-Wno-missing-profile", "-flto=auto"]
 
 TRASHCAN = re.compile(r"^ *CPy_TRASHCAN_(BEGIN|END)\(.*\n", re.MULTILINE)
 """What lets objects be freed that are nested thousands deep, at three calls for each object. Ours are not."""

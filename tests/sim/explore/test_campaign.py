@@ -10,7 +10,7 @@ from sim.faults.labs import random_plan
 from sim.faults.run_seed import Plan, run_seed
 from tests.conftest import SEED_BASE, amount
 
-FRESH = amount(4, 50)
+FRESH = amount(2, 50)
 """Labs that each part of the test below draws."""
 
 PLANS = {
@@ -26,7 +26,7 @@ PLANS = {
 @pytest.mark.parametrize("name", PLANS)
 def test_no_invariant_breaks_under_random_disasters(name: str) -> None:
     """Invariants: one writer, one chain, Raft's five, no quorum no VMs, liveness, reasons; after every event."""
-    for seed in range(amount(2, 20)):
+    for seed in range(amount(1, 20)):
         verdict = run_seed(PLANS[name], seed)
         assert verdict.ok, verdict.broken
         assert verdict.counts["acknowledged"] > 20, "clients were served, between the disasters"

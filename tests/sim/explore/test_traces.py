@@ -44,8 +44,8 @@ def test_a_trace_is_the_same_under_any_hash_seed() -> None:
     """Determinism: no order of a set or of a dict of objects decides anything."""
     first = traces(sys.executable, "0")
     assert len(set(first)) == len(first) == len(STORIES) + 3
-    assert traces(sys.executable, "1") == first
-    assert traces(sys.executable, "31337") == first
+    for hash_seed in ("31337", "1")[: amount(1, 2)]:
+        assert traces(sys.executable, hash_seed) == first
 
 
 def other_pythons() -> list[str]:

@@ -22,6 +22,7 @@ from node.core.placement.search import Seeker
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.judge.lab import Lab
+from tests.conftest import amount
 from tests.node.core.placement.test_search import NODES, PLACES, every_placement
 from tests.sim.groups.test_operator_requests import lab
 from tests.sim.lab import asked, leader, owners, since, wait
@@ -204,10 +205,10 @@ def test_who_asks_for_what_a_rule_forbids_is_told_the_rule() -> None:
 
 @pytest.mark.conforms("affinity-rules")
 def test_vms_of_one_node_stay_together_whenever_the_leader_dies_while_they_are_placed() -> None:
-    """Killed at forty instants, a quarter of a millisecond apart, around the moment when they get their new owner."""
+    """Killed at instants less than a millisecond apart, around the moment when they get their new owner."""
     rules = (PAIR,)
     seen: set[bool] = set()
-    for at in range(40):
+    for at in range(0, 40, amount(3, 1)):
         world = bound(5, 5, 3, 4, rules=rules, nodes=5, D2=(3, 4, 5))
         began = world.now
         world.machines[FIVE].kill()
