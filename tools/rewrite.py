@@ -31,6 +31,33 @@ from model.values import has_fields, has_quick_names
 """
 """What a module imports so that it can be written out."""
 
+HEAP = """\
+def heappush(heap: list[{kind}], item: {kind}) -> None:
+    heap.append(item)
+    _rise(heap, len(heap) - 1, item)
+
+def heappop(heap: list[{kind}]) -> {kind}:
+    least, item = heap[0], heap.pop()
+    at, child, end = 0, 1, len(heap)
+    if end:
+        while child < end:
+            if child + 1 < end and heap[child + 1].__lt__(heap[child]):
+                child += 1
+            heap[at] = heap[child]
+            at, child = child, 2 * child + 1
+        _rise(heap, at, item)
+    return least
+
+def _rise(heap: list[{kind}], at: int, item: {kind}) -> None:
+    while at and item.__lt__(heap[(at - 1) >> 1]):
+        heap[at] = heap[(at - 1) >> 1]
+        at = (at - 1) >> 1
+    heap[at] = item
+"""
+"""In place of `heapq`, which would ask Python how to compare, for every two entries."""
+HEAPS = {"sim.world.simulation": "Due"}
+"""The modules that get it, and what is in their heaps."""
+
 
 class Plainer(ast.NodeTransformer):
     """All rewrites of one module."""
@@ -238,6 +265,9 @@ def plain_text(module: str, text: str) -> str:
     """A module as mypyc gets it."""
     plainer = Plainer(module)
     tree = plainer.visit(ast.parse(text))
+    if module in HEAPS:
+        tree.body = [line for line in tree.body if not ast.unparse(line).startswith("from heapq ")]
+        tree.body += ast.parse(HEAP.format(kind=HEAPS[module])).body
     at = next(at for at, line in enumerate(tree.body) if isinstance(line, ast.ImportFrom)) + 1
     tree.body[at:at] = ast.parse(NEEDED + "\n".join(plainer.borrowed.values())).body
     return ast.unparse(ast.fix_missing_locations(tree))

@@ -320,6 +320,8 @@ class TailSearch:
         if self._count == 1 and self._blocks > 1:
             self._probed(self._is_record(data))
             return None
+        if self._from == FIRST_SEQUENCE and data.startswith(_ZERO) and is_blank(data):
+            return Found(self._empty)
         blocks = [data[at : at + BLOCK_BYTES] for at in range(0, len(data), BLOCK_BYTES)]
         if self._from > FIRST_SEQUENCE:
             return self._last_chunk(blocks)

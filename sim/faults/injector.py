@@ -171,7 +171,7 @@ class Checkpoints:
             return
         kept = self._kept[vm]
         disk = kept.disk[:-BLOCK_BYTES] + restored(kept.disk[-BLOCK_BYTES:])
-        self._world.array.media[lun][where] = disk
+        self._world.array.put(lun, where, disk)
         self._world.judge.restored(vm, kept.records)
         self._ask(vm, True, None, MOST)
 

@@ -234,13 +234,9 @@ class Majority:
         if network.loss or network.slowness != 1.0 or not any(network.buses.values()):
             return frozenset(), frozenset(), ()
         well = [machine for machine in self._world.machines.values() if self._is_well(machine)]
-        epoch = max((epoch_of(machine.saved.term) for machine in well), default=0)
+        epoch = epoch_of(well[0].saved.term) if well else 0
         if any(epoch_of(machine.saved.term) != epoch for machine in self._world.machines.values()):
-            return (
-                frozenset(),
-                frozenset(),
-                (),
-            )  # an administrator forced quorum, and not everybody follows that side yet
+            return frozenset(), frozenset(), ()  # quorum was forced, and not everybody follows that side yet
         outside = {m.id for one in well for m in one.core.replica.database.members.values() if m.outside}
         reaching = [m.node for m in self._world.machines.values() if reaches_witness(self._world, m)]
         users = frozenset([m.node for m in well if m.node not in outside and m.node in reaching])

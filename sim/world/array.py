@@ -41,6 +41,8 @@ class SimArray:
         self.slow_us = 0
         self.crash_in: int | None = None
         self._sessions = 0
+        self._blank: set[LunId] = set()
+        """LUNs that were never written. To read their media would make the kernel map each page."""
         self._cache: dict[tuple[LunId, int], bytes] = {}
         """What blocks held before writes that nobody has asked to be flushed: power loss may bring it back."""
         self._performs: dict[type, Callable[[Any], None]] = {
@@ -123,6 +125,11 @@ class SimArray:
         self.receive(self._sessions, [(0, lun, each) for each in (TestUnitReady(), TestUnitReady(), *commands)])
         self.feed(array_io.Logout(self._sessions))
 
+    def put(self, lun: LunId, where: slice, data: bytes) -> None:
+        """An operator copies bytes onto a medium, past all reservations."""
+        self._blank.discard(lun)
+        self.media[lun][where] = data
+
     def feed(self, event: array_io.Event) -> None:
         for effect in self.core.handle(self._world.now, event):
             if not self.alive:
@@ -146,6 +153,7 @@ class SimArray:
     def _write(self, effect: array_io.WriteBlocks) -> None:
         at = effect.lba * BLOCK_BYTES
         medium = self.media[effect.lun]
+        self._blank.discard(effect.lun)
         self._world.watcher.written(effect.lun, effect.lba, effect.data, medium)
         if self._cache or not effect.durable:
             self._remember(effect, medium)
@@ -171,12 +179,13 @@ class SimArray:
             del self._cache[key]
 
     def _read(self, effect: array_io.ReadBlocks) -> None:
-        at = effect.lba * BLOCK_BYTES
-        data = bytes(self.media[effect.lun][at : at + effect.blocks * BLOCK_BYTES])
+        at, size = effect.lba * BLOCK_BYTES, effect.blocks * BLOCK_BYTES
+        data = bytes(size) if effect.lun in self._blank else bytes(self.media[effect.lun][at : at + size])
         self.feed(array_io.BlocksRead(effect.token, data))
 
     def _allocate(self, effect: array_io.AllocateBlocks) -> None:
         self.media[effect.lun] = mmap(-1, effect.blocks * BLOCK_BYTES, access=ACCESS_COPY)  # no memory until written
+        self._blank.add(effect.lun)
 
     def _end(self, effect: array_io.EndSession) -> None:
         self.links.pop(effect.session, None)

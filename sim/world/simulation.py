@@ -66,14 +66,14 @@ class Simulation:
         second, limit = 0, 0
         while heap and heap[0].at <= when:
             due = heappop(heap)
-            at = due.at
+            at, run = due.at, due.run
             self.now = Instant(at)
             self.events += 1
             if at >= second:
                 second, limit = at + US_PER_S, self.events + STORM * len(self.definition.nodes)
             elif self.events > limit:
                 raise self.broken(f"a storm: more than {STORM} events a node within a second")
-            due.run(*due.arguments)
+            run(*due.arguments)
         self.now = Instant(when)
 
     def run_for(self, us: int) -> None:

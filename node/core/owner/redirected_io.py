@@ -140,10 +140,13 @@ class Redirection:
         member = database.members.get(self._me)
         if member is None or not self._node_status.lives_on(member):
             return NOBODY
+        direct = self._direct()
+        if direct and self._settled():
+            return NOBODY
         able = self._able(database)
         kept = self._carrier if self._carrier in able else NOBODY
-        if self._direct():
-            return NOBODY if self._settled() else kept
+        if direct:
+            return kept
         if now < self._waits_until or not able:
             return NOBODY
         if kept == NOBODY:

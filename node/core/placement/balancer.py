@@ -153,10 +153,10 @@ def coordinators(database: Database, able: Iterable[NodeId], balances: bool) -> 
             planned.append(_assign(volume, owner, _why(volume)))
     if planned or not balances or not counts:
         return planned
+    if max(counts.values()) - min(counts.values()) < 2:
+        return []
     fullest = max(counts, key=lambda node: (counts[node], -node))
     owner = _least(counts)
-    if counts[fullest] - counts[owner] < 2:
-        return []
     movable = [v for v in database.volumes.values() if v.coordinator == fullest and not v.chosen]
     reason = f"node {fullest} coordinates {counts[fullest]} volumes, node {owner} fewer"
     return [_assign(movable[0], owner, reason)] if movable else []
