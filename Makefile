@@ -183,7 +183,7 @@ mutants: setup ## Put deliberate faults into the protocol; the simulator must fi
 	@$(BIN)/python -m bench.mutants $(ARGS)
 
 .PHONY: compiled
-compiled: setup-dev ## Compile the simulator and the cores: simulates two to three times faster (needs a C compiler)
+compiled: setup-dev ## Compile the simulator and the cores: simulates four times faster (needs a C compiler; ARGS=--quick)
 	@$(BIN)/python tools/compile.py $(ARGS)
 
 .PHONY: docker-build
