@@ -127,6 +127,18 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> OneAtAT
     return OneAtATime(config, log)
 
 
+class Folder(pytest.Package):
+    """A folder of tests without an `__init__.py` whose fixtures of the scope "package" end with its tests."""
+
+    def setup(self) -> None:
+        """There is nothing to import."""
+
+
+def pytest_collect_directory(path: Path, parent: pytest.Collector) -> Folder | None:
+    """The lab that the console's tests share would take a tenth of a core from all that come after them."""
+    return Folder.from_parent(parent, path=path) if path == Path(__file__).with_name("console") else None
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """The same order on every worker, and the longest first."""
     items.sort(key=lambda item: _turn(item.nodeid))

@@ -29,6 +29,8 @@ BUSY_S: Final = 4.0
 """On a machine with much else to do, every node may be late at once."""
 LOOK_S: Final = 0.05
 """Seconds between two looks while waiting."""
+SELDOM_S: Final = 0.2
+"""Who has waited for long looks less often, but this often: each look takes time from the lab that is waited for."""
 ROUTE_S: Final = 0.0005
 """Or so long for each pair of nodes, which tell of their routes to each other: looking must not keep a lab busy."""
 MOST_ROWS: Final = 500
@@ -151,7 +153,8 @@ class Observer:
                 raise Failure(
                     Exit.TIMEOUT, f"{what} was not reached within {deadline_s:g} s ({missing})", "see `hvc log`"
                 )
-            await asyncio.sleep(max(LOOK_S, ROUTE_S * len(snapshot.answers) ** 2))
+            patience_s = min((loop.time() - end + deadline_s) / 10, SELDOM_S)
+            await asyncio.sleep(max(LOOK_S, patience_s, ROUTE_S * len(snapshot.answers) ** 2))
 
     async def until_healthy(self, deadline_s: float, shown: Callable[[Snapshot], None] | None = None) -> Snapshot:
         """Wait until every node is UP and every VM is Online."""

@@ -68,7 +68,7 @@ def address_of(process: subprocess.Popen[str]) -> str:
     return found[0]
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Console]:
     """A lab of three hosts and one VM, with its console."""
     folder: Path = tmp_path_factory.mktemp("console")

@@ -97,7 +97,7 @@ async def lab(project: None) -> AsyncIterator[Lab]:
     driver = Compose(PROJECT)
     async with Observer(driver) as observer:
         await observer.until_healthy(WAIT_S)
-        async with Probe((await driver.addresses()).vms) as probe:
+        async with Probe((await driver.addresses()).vms, interval_s=0.05) as probe:
             made = Lab(driver, observer, probe)
             await made.served()
             yield made
