@@ -59,6 +59,13 @@ def runs(pid: str) -> bool:
         return False
 
 
+async def until_it_runs(pid: str) -> None:
+    """Nor has a process any memory in the middle of its `exec`. Raises TimeoutError if it does not run soon."""
+    async with asyncio.timeout(10):
+        while not runs(pid):  # noqa: ASYNC110  nothing tells of it
+            await asyncio.sleep(0.01)
+
+
 def entry(index: int) -> Entry:
     return Entry(index, 1, NodeDown(NodeId(2), Incarnation(index), "no heartbeat"))
 
@@ -194,7 +201,7 @@ async def test_a_program_lives_as_long_as_its_vm(tmp_path: Path) -> None:
         vm, generation, disk, child = log.read_text().split()
         assert (vm, generation) == ("G1", "1")
         assert (await get(f"{disk}/"))[0] == 200
-        assert runs(child)
+        await until_it_runs(child)
         assert node.host.break_vm("G1", "crash")
         assert [stop[2] for stop in node.stopped] == ["crashed"]
         assert not runs(child)
@@ -231,7 +238,7 @@ async def test_a_program_goes_along_in_a_live_migration(tmp_path: Path) -> None:
             assert await ports.get() == 4711
             assert await generation_of(disk) == 2
             assert log.read_text().split()[3:] == [child], "it was not started anew"
-            assert runs(child)
+            await until_it_runs(child)
             second.end()
         assert not runs(child)
         assert ends.empty()
