@@ -153,8 +153,8 @@ class Observer:
                 raise Failure(
                     Exit.TIMEOUT, f"{what} was not reached within {deadline_s:g} s ({missing})", "see `hvc log`"
                 )
-            patience_s = min((loop.time() - end + deadline_s) / 10, SELDOM_S)
-            await asyncio.sleep(max(LOOK_S, patience_s, ROUTE_S * len(snapshot.answers) ** 2))
+            waited_s = deadline_s - (end - loop.time())
+            await asyncio.sleep(max(LOOK_S, min(waited_s / 10, SELDOM_S), ROUTE_S * len(snapshot.answers) ** 2))
 
     async def until_healthy(self, deadline_s: float, shown: Callable[[Snapshot], None] | None = None) -> Snapshot:
         """Wait until every node is UP and every VM is Online."""

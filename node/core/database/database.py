@@ -61,8 +61,6 @@ __all__ = ["Database", "Group", "Image", "Member", "Volume"]
 
 _FOUNDED: dict[bytes, Image] = {}
 """The database of the cluster that was founded last: a new node need not read what it has just written."""
-_WRITTEN: list[tuple[Image, bytes]] = []
-"""What was encoded last: the nodes of a simulated lab often take the same snapshot, one after the other."""
 
 
 @lru_cache(maxsize=2)
@@ -180,10 +178,7 @@ class Database:
 
     def encode(self) -> bytes:
         """Canonical bytes of all of it."""
-        image = self.image()
-        if not _WRITTEN or _WRITTEN[0][0] != image:
-            _WRITTEN[:] = [(image, dump(image))]
-        return _WRITTEN[0][1]
+        return dump(self.image())
 
     def image(self) -> Image:
         """All of it as a value."""
