@@ -5,7 +5,7 @@ from __future__ import annotations
 import html
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from nicegui import ui
 
@@ -115,12 +115,37 @@ STEPS: Final = 60
 """Facts of an account that are shown; `hvc why` tells all."""
 
 
+class Answers:
+    """What came of the buttons that were pressed, a line for each. A line stays until a button is pressed while no
+    action is under way, so a slow action does not hide the refusal of a later one.
+    """
+
+    def __init__(self) -> None:
+        self._lines: list[tuple[Literal["wait", "good", "bad"], str]] = []
+
+    def expect(self, label: str) -> int:
+        """A button was pressed. Returns the number of its line."""
+        if all(look != "wait" for look, _ in self._lines):
+            self._lines.clear()
+        self._lines.append(("wait", f"{label} ..."))
+        return len(self._lines) - 1
+
+    def give(self, line: int, look: Literal["good", "bad"], text: str) -> None:
+        """The action of that line has ended."""
+        self._lines[line] = look, text
+
+    def html(self) -> str:
+        """A paragraph for each line."""
+        return "".join(f"<p class='{look}'>{html.escape(text)}</p>" for look, text in self._lines)
+
+
 class Panel:
     """The panel of one thing. Built once, so that a button that has the focus keeps it; then brought up to date."""
 
     def __init__(self, lab: Lab, kind: str, name: str) -> None:
         self._lab, self._kind, self._name = lab, kind, name
         self._shown: object = None
+        self._answers = Answers()
         ui.html(f"<h2>{html.escape(title(kind, name))}</h2>", sanitize=False)
         self._what = ui.html(sanitize=False)
         self._done = ui.html(sanitize=False).props('role="status"')
@@ -151,14 +176,15 @@ class Panel:
     async def _do(self, offer: Offer) -> None:
         """Do what a button says, and say what came of it."""
         action = ACTIONS[offer.action]
-        self._done.set_content(f"<p class='wait'>{html.escape(offer.label)} ...</p>")
+        line = self._answers.expect(offer.label)
+        self._done.set_content(self._answers.html())
         try:
             done = await self._lab.do(action, action.model.model_validate(dict(offer.body)))
         except Failure as failure:
-            text = f"{failure.text}; {failure.remedy}" if failure.remedy else failure.text
-            self._done.set_content(f"<p class='bad'>{html.escape(text)}</p>")
+            self._answers.give(line, "bad", f"{failure.text}; {failure.remedy}" if failure.remedy else failure.text)
         else:
-            self._done.set_content(f"<p class='good'>{html.escape(done.line())}</p>")
+            self._answers.give(line, "good", done.line())
+        self._done.set_content(self._answers.html())
 
     def _because(self) -> str:
         if self._kind == "group":

@@ -195,6 +195,14 @@ def test_the_quorum_calculator_is_saved_as_one_page(console: Console, page: Page
     expect(page.get_by_role("heading", name=situation.verdict())).to_be_visible()
 
 
+def press(page: Page, label: str, answer: str) -> None:
+    """Click a button, and wait until the page says that its action has ended so. A healthy lab is no sign of that: it
+    is healthy as well before the console has heard of the click.
+    """
+    page.get_by_role("button", name=label, exact=True).click()
+    expect(page.locator(".side").get_by_role("status")).to_contain_text(answer)
+
+
 def test_every_button_of_a_host_and_of_a_vm_takes_effect(console: Console, page: Page) -> None:
     """What must hold, 1: most can be clicked only once the one before has changed what is drawn. A host that was cut
     off from all others can be healed, though nobody on its side knows of the cut any more.
@@ -204,20 +212,25 @@ def test_every_button_of_a_host_and_of_a_vm_takes_effect(console: Console, page:
     vm = page.get_by_role("button", name=re.compile("^D1"))
     idle = page.locator(".host").filter(has_not=vm).first
     idle.locator(".host-name").click()
-    for label in (
-        "Freeze", "Thaw", "Cut heartbeat network A", "Heal all wires", "Cut from all nodes", "Heal all wires",
-        "Cut from the array", "Heal all wires", "Drain", "Resume", "Stop politely", "Start",
-    ):  # fmt: skip
-        page.get_by_role("button", name=label, exact=True).click()
+    press(page, "Freeze", "frozen")
+    press(page, "Thaw", "thawed")
+    for label in ("Cut heartbeat network A", "Cut from all nodes", "Cut from the array"):
+        press(page, label, "cut from")
+        press(page, "Heal all wires", "healed")
+    console.healthy()
+    press(page, "Drain", "is drained and paused")
+    press(page, "Resume", "is resumed")
+    press(page, "Stop politely", "stopped")
+    press(page, "Start", "started")
     console.healthy()
     vm.click()
-    for label in ("Take offline", "Bring online"):
-        page.get_by_role("button", name=label, exact=True).click()
-    console.healthy()
+    press(page, "Take offline", "is offline")
+    press(page, "Bring online", "D1 is online")
+    here = page.get_by_text(re.compile(r"^D1 is online on HyperV-\d, generation \d+\.$"))
+    expect(here).to_be_visible()
     owner = page.locator(".host").filter(has=vm).locator(".thing").first.inner_text()
     target = next(name for name in ("HyperV-1", "HyperV-2") if name != owner)
-    page.get_by_role("button", name=f"To {target}", exact=True).click()
-    here = page.get_by_text(re.compile(r"^D1 is online on HyperV-\d, generation \d+\.$"))
+    press(page, f"To {target}", f"D1 is online on {target}")
     expect(here).to_contain_text(target)
     for label in ("Crash its application", "Crash it", "Hang it"):
         before = here.inner_text()
