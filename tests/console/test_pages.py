@@ -200,7 +200,9 @@ def press(page: Page, label: str, answer: str) -> None:
     is healthy as well before the console has heard of the click.
     """
     page.get_by_role("button", name=label, exact=True).click()
-    expect(page.locator(".side").get_by_role("status")).to_contain_text(answer)
+    said = page.locator(".side").get_by_role("status")
+    expect(said).to_contain_text(answer)
+    expect(said.locator("p")).to_have_class("good")
 
 
 def test_every_button_of_a_host_and_of_a_vm_takes_effect(console: Console, page: Page) -> None:
