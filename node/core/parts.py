@@ -169,8 +169,8 @@ class Parts:
         return self.quorum.lease_stands(now)
 
     def may_stand(self) -> bool:
-        """A node that is being stopped leaves it to others, if there are any who can win. One with prevented quorum
-        joins first.
+        """A node that is being stopped or shut down leaves it to others, if there are any who stay and can win. One
+        with prevented quorum joins first.
 
         One that was evicted stands only while it has a vote, or may still have one: the others may need its log. Where
         only the disk votes, they do not.
@@ -179,8 +179,7 @@ class Parts:
         may_vote = bool(log.configuration.voters) and log.configuration_at(state.commit).has(self.me, state.store)
         if not state.votes and not may_vote and self.is_evicted():
             return False
-        leaves = self.leaving.asked and (self.leaving.host or self.leaving.successors())
-        if leaves and not self.election.log_is_needed:
+        if self.leaving.asked and self.leaving.successors() and not self.election.log_is_needed:
             return False
         return self.may_vote()
 

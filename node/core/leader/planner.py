@@ -255,9 +255,9 @@ class Planner:
             and (m.id == self._me or not self._drained_and_leaving(database, m))
         )
         ready = tuple(voter for voter in entitled if self._is_ready(now, voter))
-        # A witness that can be used again before its vote was taken away keeps it.
-        votes_again = self._state.log.configuration.witness and witness is not None and witness.usable(now)
-        usable = witness is not None and (steady.counted_on is True or votes_again)
+        if self._state.log.configuration.witness and witness is not None and witness.usable(now):
+            steady.keeps_its_vote()
+        usable = witness is not None and steady.counted_on is True
         coming = witness is not None and steady.counted_on is None
         lower_priority = self._lower_priority(entitled)
         tie = is_tie(len(entitled), dynamic_witness=properties.dynamic_witness, witness=witness is not None)

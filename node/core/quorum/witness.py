@@ -62,6 +62,10 @@ class Steadiness:
         """We lead a new term."""
         self.counted_on = self._otherwise_since = None
 
+    def keeps_its_vote(self) -> None:
+        """It can be used again before its vote was taken away: the next slow answer is no failure either."""
+        self.counted_on, self._otherwise_since = True, None
+
     def look(self, now: Instant, usable: bool, coming: bool) -> bool:
         """See how the witness is now; one that is being won or written for the first time has not failed yet.
 

@@ -249,6 +249,8 @@ def test_labs_and_schedules_are_drawn_from_the_seed_alone() -> None:
             1.5,
             "a candidate looked whether the witness was still its own while a write there was not answered",
         ),
+        (6_808, 3.0, "both voters were shut down while nobody led, and neither stood"),
+        (9_179, 3.0, "a witness that came back before its vote was taken lost it for the next slow answer"),
         (5_000_314, 3.0, "a frozen carrier passed a registration on when its node was back under a newer key"),
         (5_035_303, 3.0, "events within events of a machine that froze were finished in the wrong order"),
         (5_039_908, 3.0, "a path that was lost while a node brought its new key to a volume kept the old one"),

@@ -118,3 +118,17 @@ def test_a_host_without_quorum_shuts_down_all_the_same() -> None:
     world.machines[ONE].start()
     wait(world, 60)
     assert world.judge.problems() == []
+
+
+def test_hosts_that_shut_down_elect_a_leader_where_no_other_voter_stays() -> None:
+    """Neither leaves it to the other: without a leader they would lose quorum, though they have a majority."""
+    world = lab()
+    leader(world).kill()
+    wait(world, 1)
+    begun, left = world.now, [machine for machine in world.machines.values() if machine.alive]
+    for machine in left:
+        shut_down(world, machine.node)
+    wait(world, 120)
+    assert since(world, begun, FactKind.LEADER_ELECTED)
+    assert not since(world, begun, FactKind.QUORUM_LOST)
+    assert all(machine.exited for machine in left)
