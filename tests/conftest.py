@@ -28,8 +28,6 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 """A shell lets what it runs in the background ignore Ctrl-C, and so would every program that a test starts."""
 
 os.environ["HVC_PRELOADED"] = "no"  # labs of tests leave no process behind, not even for two seconds
-os.environ["SSL_CERT_FILE"] = os.devnull
-"""No test speaks TLS, but importing aiohttp reads all certificates of the machine twice, in hundreds of processes."""
 
 SEED_BASE = "HVC_SEED_BASE"
 WHOLE = os.environ.get("HVC_TESTS") == "all"
