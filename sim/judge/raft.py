@@ -91,7 +91,7 @@ class Consensus:
         self._joined_by: dict[tuple[NodeId, int], tuple[int, int]] = {}  # a life: the entry that took it in
         self._applied: dict[tuple[NodeId, int], int] = {}
         self._prevented_lives: set[tuple[NodeId, int]] = set()
-        self._handed_over: set[tuple[NodeId, int]] = set()  # to whom, for which term
+        self._handed_over: dict[tuple[NodeId, int], int] = {}  # to whom and for which term: since when
         self.pre_votes = PreVotes(world, broken)
 
     # what is saved and said
@@ -154,7 +154,7 @@ class Consensus:
                     f"node {machine.node} obeyed node {send.to} in term {message.term}, which node {leader} leads"
                 )
         elif isinstance(message, TimeoutNow):
-            self._handed_over.add((send.to, message.term + 1))
+            self._handed_over.setdefault((send.to, message.term + 1), self._world.now)
         elif isinstance(message, RequestVote):
             if message.transfer and (machine.node, message.term) not in self._handed_over:
                 raise self._broken(f"node {machine.node} says that the leader asked it to stand in term {message.term}")
@@ -172,9 +172,16 @@ class Consensus:
             self.pre_votes.abstained(machine, send.to, message.term)
 
     def changes_hands(self) -> bool:
-        """Whether a node stands for election because the leader asked it to take over."""
-        standing = (m for m in self._world.machines.values() if m.alive and m.core.state.role is Role.CANDIDATE)
-        return any((machine.node, machine.core.state.term) in self._handed_over for machine in standing)
+        """Whether a node stands for election because the leader asked it to take over, or did so a moment ago.
+
+        It loses where the leader has taken in another entry meanwhile; then that one stands, within two heartbeats.
+        """
+        for machine in (each for each in self._world.machines.values() if each.alive):
+            since = self._handed_over.get((machine.node, machine.core.state.term))
+            stands = machine.core.state.role is Role.CANDIDATE
+            if since is not None and (stands or self._world.now - since < 2 * machine.timing.delay):
+                return True
+        return False
 
     def spoke(self, machine: NodeProcess, term: int) -> None:
         """A node speaks in a term: its force epoch is on the disk by then."""

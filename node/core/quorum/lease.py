@@ -81,7 +81,7 @@ class Quorum:
         times: list[int] = []
         for voter in configuration.voters:
             if voter.node == state.me:
-                times.append(self._out.now)
+                times.append(self._out.now if voter.store == state.store else NEVER)
                 continue
             peer = self._beats.peers.get(voter.node)
             beat = peer.beat if peer is not None else None

@@ -85,14 +85,14 @@ class Replication:
     def answers_since(self, node: NodeId, store: StoreId, since: Instant) -> bool:
         """Whether this saved state of a node answered something that was sent at `since` or later."""
         if node == self.state.me:
-            return True
+            return store == self.state.store
         progress = self.progress.get(node)
         return progress is not None and progress.store == store and progress.answered_at >= since
 
     def match(self, node: NodeId, store: StoreId) -> int:
-        """Up to where this saved state of a node is known to hold our log."""
+        """Up to where this saved state of a node is known to hold our log; one that we have lost holds nothing."""
         if node == self.state.me:
-            return self.state.log.last_index
+            return self.state.log.last_index if store == self.state.store else 0
         progress = self.progress.get(node)
         return progress.match if progress is not None and progress.store == store else 0
 
@@ -167,12 +167,13 @@ class Replication:
         """Whether a quorum of nodes has answered something within that time, however late: its calls get through."""
         recent = now - limit_us
         return any(
-            sum(v.node == self.state.me or self._heard_since(v, recent) for v in configuration.voters)
-            >= configuration.quorum
+            sum(self._heard_since(voter, recent) for voter in configuration.voters) >= configuration.quorum
             for configuration in self.state.log.quorums
         )
 
     def _heard_since(self, voter: Voter, since: int) -> bool:
+        if voter.node == self.state.me:
+            return voter.store == self.state.store
         progress = self.progress.get(voter.node)
         return progress is not None and progress.store == voter.store and progress.heard_at > since
 

@@ -251,6 +251,8 @@ def test_labs_and_schedules_are_drawn_from_the_seed_alone() -> None:
         ),
         (6_808, 3.0, "both voters were shut down while nobody led, and neither stood"),
         (9_179, 3.0, "a witness that came back before its vote was taken lost it for the next slow answer"),
+        (124_505, 3.0, "a leader with a new disk counted itself for the vote of its lost one"),
+        (136_572, 3.0, "the judge took the moment after a hand-over that lost its election for a lab without a leader"),
         (5_000_314, 3.0, "a frozen carrier passed a registration on when its node was back under a newer key"),
         (5_035_303, 3.0, "events within events of a machine that froze were finished in the wrong order"),
         (5_039_908, 3.0, "a path that was lost while a node brought its new key to a volume kept the old one"),
