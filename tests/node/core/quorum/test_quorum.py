@@ -32,6 +32,17 @@ def test_a_lease_rests_on_echoes_of_a_majority() -> None:
     assert desk.core.quorum.lease_stands(desk.now)
 
 
+def test_a_leader_with_a_new_disk_is_no_part_of_the_majority_of_its_lease() -> None:
+    """A wiped node may be nominated and lead, but its vote went with its disk: two others must echo."""
+    desk, term = leader()
+    desk.core.state.store = StoreId(4711)
+    desk.fire("tick")
+    desk.echo(2, term=term, leader=1)
+    assert not desk.core.quorum.lease_stands(desk.now)
+    desk.echo(3, term=term, leader=1)
+    assert desk.core.quorum.lease_stands(desk.now)
+
+
 def test_a_lease_ends_by_the_clock_alone() -> None:
     """Counted from when the heartbeat was sent, not from when its echo came."""
     desk, term = leader()

@@ -122,6 +122,20 @@ def test_any_two_logs_become_one(ours: list[int], theirs: list[int], common: int
     assert leader.state.commit == leader.state.log.last_index
 
 
+def test_a_leader_with_a_new_disk_has_no_copy_for_the_vote_of_its_lost_one() -> None:
+    """A wiped node may be nominated and lead, but its vote went with its disk: two others must hold an entry."""
+    votes = voters(1, 2, 3)
+    leader = Side(1, [], votes, 1).lead()
+    leader.state.store = StoreId(4711)
+    index = leader.replication.propose((Noop(),))
+    talk(leader, Side(2, [], votes, 1))
+    assert leader.state.commit < index
+    assert not leader.replication.answered_lately(NOW, TIMING.delay)
+    talk(leader, Side(3, [], votes, 1))
+    assert leader.state.commit == index
+    assert leader.replication.answered_lately(NOW, TIMING.delay)
+
+
 def test_an_entry_of_an_older_term_commits_only_through_one_of_the_leaders_own() -> None:
     """Figure 8: counting copies of older entries could commit what another leader overwrites (5.4.2)."""
     leader = Side(1, [2], voters(1, 2, 3), 3).lead()
