@@ -187,25 +187,27 @@ class Majority:
             return
         world.judge.counts["majorities seen"] = world.judge.counts.get("majorities seen", 0) + 1
         led = any(m.alive and m.core.state.leads and m.core.quorum.held for m in world.machines.values())
-        if not led and not world.judge.leadership_changes_hands() and not self._needs_evicted(sight):
+        if not led and not world.judge.leadership_changes_hands() and not self._needs_evicted(sight, votes):
             who = ", ".join(f"node {node}" for node in sorted(nodes)) + " and the witness" * bool(sight[1])
             raise world.broken(
                 f"nobody leads, although {who} have been well since {self._since / US_PER_S:.1f} s, "
                 f"have a majority of the votes last committed, {votes}, and the newest entry"
             )
 
-    def _needs_evicted(self, sight: _Sight) -> bool:
-        """Whether the witness is needed, and only evicted nodes reach it, which may not lead.
+    def _needs_evicted(self, sight: _Sight, votes: Configuration) -> bool:
+        """Whether only an evicted node could lead: no other reaches a witness that is needed, or has the newest entry.
 
         The newest log tells: nodes that have started anew and have no leader have applied their snapshots alone.
         """
         nodes, users, _ = sight
         logs = (self._world.machines[node].core.state.log for node in sorted(nodes))
         log = max(logs, key=lambda each: (each.last_term, each.last_index))
-        if log.snapshot is None or self._world.judge.votes_of(set(nodes), witness=False) is not None:
+        if log.snapshot is None:
             return False
         database, entries = log.snapshot.database, log.entries_from(log.snapshot_index + 1, log.length)
-        return all(evicted(node, database, entries) for node in users)
+        inside = {node for node in nodes if not evicted(node, database, entries)}
+        voting = {voter.node for voter in votes.voters if voter.node in nodes}
+        return self._world.judge.votes_of(inside | voting, witness=bool(inside & users)) is None
 
     def _quorum_lost(self, fact: Fact) -> None:
         """Nobody stops its VMs because others died, if whoever is left has a majority.
