@@ -33,28 +33,22 @@ from model.values import has_fields, has_quick_names
 
 HEAP = """\
 def heappush(heap: list[{kind}], item: {kind}) -> None:
-    heap.append(item)
-    _rise(heap, len(heap) - 1, item)
+    low, high = 0, len(heap)
+    while low < high:
+        middle = (low + high) >> 1
+        if item.__lt__(heap[middle]):
+            low = middle + 1
+        else:
+            high = middle
+    heap.insert(low, item)
 
 def heappop(heap: list[{kind}]) -> {kind}:
-    least, item = heap[0], heap.pop()
-    at, child, end = 0, 1, len(heap)
-    if end:
-        while child < end:
-            if child + 1 < end and heap[child + 1].__lt__(heap[child]):
-                child += 1
-            heap[at] = heap[child]
-            at, child = child, 2 * child + 1
-        _rise(heap, at, item)
-    return least
-
-def _rise(heap: list[{kind}], at: int, item: {kind}) -> None:
-    while at and item.__lt__(heap[(at - 1) >> 1]):
-        heap[at] = heap[(at - 1) >> 1]
-        at = (at - 1) >> 1
-    heap[at] = item
+    return heap.pop()
 """
-"""In place of `heapq`, which would ask Python how to compare, for every two entries."""
+"""In place of `heapq`, which would ask Python how to compare, for every two entries.
+
+The list is sorted, with the least entry last: most events are due soon, so few others make room for them.
+"""
 HEAPS = {"sim.world.simulation": "Due"}
 """The modules that get it, and what is in their heaps."""
 
@@ -264,7 +258,7 @@ class WrittenOut:
 def plain_text(module: str, text: str) -> str:
     """A module as mypyc gets it."""
     plainer = Plainer(module)
-    tree = plainer.visit(ast.parse(text))
+    tree = plainer.visit(ast.parse(text.replace("heap[0]", "heap[-1]") if module in HEAPS else text))
     if module in HEAPS:
         tree.body = [line for line in tree.body if not ast.unparse(line).startswith("from heapq ")]
         tree.body += ast.parse(HEAP.format(kind=HEAPS[module])).body

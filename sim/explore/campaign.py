@@ -1,7 +1,7 @@
 """Runs a campaign: many seeds on all cores, and one report that is the same whoever did the work.
 
-Hands out seeds and adds up verdicts. Each seed is in the journal as soon as it is done, so that an interrupted campaign
-goes on where it stopped. The seeds of a worker that dies are run again.
+Hands out seeds and adds up verdicts. Each seed is in the journal as soon as it is handed in, so that an interrupted
+campaign goes on where it stopped. The seeds of a worker that dies are run again.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import contextlib
 import json
 import os
 import time
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from concurrent.futures.process import BrokenProcessPool
@@ -150,7 +150,11 @@ def _few(names: list[str]) -> str:
 # The campaign.
 
 AHEAD: Final = 3
-"""Seeds handed out for each worker, so that none waits."""
+"""Batches of seeds handed out for each worker, so that none waits."""
+MOST_IN_A_BATCH: Final = 10
+"""Handing out and taking in a batch costs a millisecond of a core that the workers need; a short history takes 40."""
+FEWEST_BATCHES: Final = 100
+"""For each worker, unless they are single seeds: all end at about the same time, and progress is seen."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,6 +246,10 @@ class Workers(Protocol):
     def run(self, assignment: Assignment, seeds: Sequence[int]) -> Iterator[Done | str]: ...
 
 
+def _run_batch(task: Callable[[Assignment, int], Done], assignment: Assignment, seeds: list[int]) -> list[Done]:
+    return [task(assignment, seed) for seed in seeds]
+
+
 class Pool:
     """Processes of this machine. `task`: what runs a seed (a test may give one that dies)."""
 
@@ -268,24 +276,24 @@ class Pool:
         self, assignment: Assignment, seeds: list[int]
     ) -> Generator[Done | str, None, tuple[list[int], list[int]]]:
         """Run seeds until all are done or a worker dies; returns what was not begun, and what was lost."""
-        waiting = list(reversed(seeds))
-        running: dict[Future[Done], int] = {}
+        size = max(1, min(MOST_IN_A_BATCH, len(seeds) // (self._workers * FEWEST_BATCHES)))
+        waiting = deque(seeds[at : at + size] for at in range(0, len(seeds), size))
+        running: dict[Future[list[Done]], list[int]] = {}
         context = get_context("spawn")
         count = min(self._workers, len(seeds))
         with ProcessPoolExecutor(count, mp_context=context, initializer=tied, initargs=(os.getpid(),)) as pool:
             try:
                 while waiting or running:
                     while waiting and len(running) < self._workers * AHEAD:
-                        seed = waiting[-1]
-                        running[pool.submit(self._task, assignment, seed)] = seed
-                        waiting.pop()
+                        running[pool.submit(_run_batch, self._task, assignment, waiting[0])] = waiting[0]
+                        waiting.popleft()
                     ready, _ = wait(running, return_when=FIRST_COMPLETED)
                     for future in sorted(ready, key=running.__getitem__):  # what is ready is told in order of seeds
                         done = future.result()
                         del running[future]
-                        yield done
+                        yield from done
             except BrokenProcessPool:
-                return list(reversed(waiting)), sorted(running.values())
+                return list(chain.from_iterable(waiting)), sorted(chain.from_iterable(running.values()))
             except BaseException:
                 pool.shutdown(wait=False, cancel_futures=True)
                 raise

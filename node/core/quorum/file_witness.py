@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import lru_cache, partial
 from typing import TypeAlias
 
 from model.cluster.definition import FileWitnessKind
@@ -77,12 +77,7 @@ class TagRecord:
     @staticmethod
     def decode(data: bytes) -> TagRecord | None:
         """The record in a file, or None when it is not one."""
-        try:
-            record = load(TagRecord, data)
-        except Malformed:
-            return None
-        numbers = (record.owner.node, record.owner.incarnation, record.term, record.vote, *record.tag)
-        return record if min(numbers) >= 0 and record.tag_term <= record.term else None
+        return _decoded(data)
 
     @property
     def tag(self) -> Tag:
@@ -101,6 +96,16 @@ class TagRecord:
         """The same with a tag that is not lower."""
         term, index = max(self.tag, tag)
         return replace(self, tag_term=term, tag_index=index)
+
+
+@lru_cache(maxsize=8)  # its owner reads the file every few seconds, and mostly finds what it found before
+def _decoded(data: bytes) -> TagRecord | None:
+    try:
+        record = load(TagRecord, data)
+    except Malformed:
+        return None
+    numbers = (record.owner.node, record.owner.incarnation, record.term, record.vote, *record.tag)
+    return record if min(numbers) >= 0 and record.tag_term <= record.term else None
 
 
 ROUNDS = 8

@@ -18,6 +18,7 @@ from model.cluster.definition import FileWitnessKind
 from model.scenario.faults import FaultWord
 from sim.cli.explore import main
 from sim.explore.campaign import (
+    FEWEST_BATCHES,
     PAIR_LINES,
     PAIRED,
     Assignment,
@@ -49,13 +50,24 @@ def without_time(report: Report) -> list[Done]:
     return [replace(report.done[seed], cpu_s=0.0) for seed in sorted(report.done)]
 
 
-def dies(assignment: Assignment, seed: int) -> Done:
-    """A worker that dies of one seed, the first time it has it or always."""
+def die_of_seed_3(seed: int) -> None:
+    """End this worker, the first time that it has the seed or always."""
     mark = Path(os.environ["HVC_TEST_MARK"])
     if seed == 3 and (not mark.exists() or os.environ.get("HVC_TEST_ALWAYS")):
         mark.touch()
         os._exit(9)
+
+
+def dies(assignment: Assignment, seed: int) -> Done:
+    """A worker that dies of one seed."""
+    die_of_seed_3(seed)
     return run_one(assignment, seed)
+
+
+def dies_among_many(_: Assignment, seed: int) -> Done:
+    """The same without histories, for campaigns of so many seeds that they go in batches."""
+    die_of_seed_3(seed)
+    return Done(seed, "", 1.0, 0.0, 1, 0.0, {})
 
 
 def test_the_report_does_not_depend_on_the_number_of_workers() -> None:
@@ -83,6 +95,20 @@ def test_a_worker_that_dies_is_reported_with_its_seeds_and_they_are_run_again(
     whole = explore(ASSIGNMENT, Pool(1), None, quietly)
     others = [done for done in without_time(report) if done.seed != 3 or not always]
     assert others == [done for done in without_time(whole) if done.seed != 3 or not always]
+
+
+def test_a_seed_that_kills_its_worker_costs_no_other_seed_of_its_batch(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Batches of two seeds, and a last one that is short: each seed is handed in once, and only one is guilty."""
+    monkeypatch.setenv("HVC_TEST_MARK", str(tmp_path / "mark"))
+    monkeypatch.setenv("HVC_TEST_ALWAYS", "1")
+    seeds = range(1, 2 * FEWEST_BATCHES + 2)
+    news = list(Pool(1, dies_among_many).run(ASSIGNMENT, seeds))
+    done = [each for each in news if isinstance(each, Done)]
+    assert any("3, 4" in each for each in news if isinstance(each, str))
+    assert sorted(each.seed for each in done) == list(seeds)
+    assert [each.seed for each in done if each.broken] == [3]
 
 
 def test_an_interrupted_campaign_goes_on_where_it_stopped(tmp_path: Path) -> None:
@@ -253,6 +279,8 @@ def test_labs_and_schedules_are_drawn_from_the_seed_alone() -> None:
         (9_179, 3.0, "a witness that came back before its vote was taken lost it for the next slow answer"),
         (124_505, 3.0, "a leader with a new disk counted itself for the vote of its lost one"),
         (136_572, 3.0, "the judge took the moment after a hand-over that lost its election for a lab without a leader"),
+        (173_169, 3.0, "the judge expected a leader where only evicted nodes and a dead one had the newest entry"),
+        (195_084, 3.0, "the judge expected an array without APTPL to keep a node that had been frozen from a disk"),
         (5_000_314, 3.0, "a frozen carrier passed a registration on when its node was back under a newer key"),
         (5_035_303, 3.0, "events within events of a machine that froze were finished in the wrong order"),
         (5_039_908, 3.0, "a path that was lost while a node brought its new key to a volume kept the old one"),
