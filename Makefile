@@ -93,12 +93,11 @@ check: lint ## For every save: style, types, contracts, and the tests of cores a
 		tests/runtime/test_*.py $(PYTEST_ARGS)
 
 .PHONY: lint
-lint: setup-dev ## Check style, types, import contracts, and the size and order of the rooms
+lint: setup-dev ## Check style, types and import contracts
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check --quiet .
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo
-	$(BIN)/python -m tools.rooms --check
 
 .PHONY: format
 format: setup-dev ## Put all hand-written Python into the house style
@@ -116,10 +115,6 @@ client: setup-dev ## Write the calls and actions of client/ again, from the HTTP
 .PHONY: words
 words: setup-dev ## Write again what `hvc` answers at once: its overview, and how a command line is completed
 	$(BIN)/python -m tools.words
-
-.PHONY: rooms
-rooms: setup-dev ## Write the picture of rooms in ARCHITECTURE.md again: what lives where, and who imports whom
-	$(BIN)/python -m tools.rooms
 
 .PHONY: cmdlets
 cmdlets: setup-dev ## Write the table of docs/cmdlets.md again: what each cmdlet takes and returns
