@@ -112,10 +112,6 @@ proto: setup-dev ## Write the generated code again from protos/hvcluster/v1/*.pr
 client: setup-dev ## Write the calls and actions of client/ again, from the HTTP API
 	$(BIN)/python -m tools.client
 
-.PHONY: words
-words: setup-dev ## Write again what `hvc` answers at once: its overview, and how a command line is completed
-	$(BIN)/python -m tools.words
-
 .PHONY: cmdlets
 cmdlets: setup-dev ## Write the table of docs/cmdlets.md again: what each cmdlet takes and returns
 	$(BIN)/python tools/cmdlets.py

@@ -27,8 +27,6 @@ settings.load_profile("house")
 signal.signal(signal.SIGINT, signal.default_int_handler)
 """A shell lets what it runs in the background ignore Ctrl-C, and so would every program that a test starts."""
 
-os.environ["HVC_PRELOADED"] = "no"  # labs of tests leave no process behind, not even for two seconds
-
 SEED_BASE = "HVC_SEED_BASE"
 WHOLE = os.environ.get("HVC_TESTS") == "all"
 """Whether to spare no time (`make test-all`): every story on real processes, more histories, larger searches."""

@@ -34,7 +34,7 @@ fi
 
 # The mark holds what the environment was made from. The tree's path is in it because an environment cannot be
 # moved: its scripts and the editable install name the place where they were made.
-made_from() { printf '%s' "$(cat "$1" pyproject.toml orchestrator/entry/hvc | cksum) $PWD"; }
+made_from() { printf '%s' "$(cat "$1" pyproject.toml | cksum) $PWD"; }
 want=$(made_from "$lock")
 holds() { [ -f ".venv/.ready-$1" ] && [ "$(cat ".venv/.ready-$1")" = "$2" ]; }
 if [ -x .venv/bin/python ] && holds "$kind" "$want"; then

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from orchestrator.cli.terminal import complete
 from orchestrator.cli.terminal.options import Choice, lab_options
 from orchestrator.cli.terminal.output import FORMS, render
 from orchestrator.errors import Exit, Failure, find
@@ -39,7 +40,7 @@ def tell(percent: int) -> None:
 
 
 @vhd.command("export")
-@click.argument("vm")
+@click.argument("vm", shell_complete=complete.groups)
 @click.argument("file", type=FILE)
 @lab_options
 def export(vm: str, file: Path, choice: Choice) -> None:
@@ -63,7 +64,7 @@ def export(vm: str, file: Path, choice: Choice) -> None:
 
 
 @vhd.command("import")
-@click.argument("vm")
+@click.argument("vm", shell_complete=complete.groups)
 @click.argument("file", type=FILE)
 @lab_options
 def load(vm: str, file: Path, choice: Choice) -> None:
@@ -161,7 +162,7 @@ def checkpoint() -> None:
 
 
 @checkpoint.command("vm")
-@click.argument("vm")
+@click.argument("vm", shell_complete=complete.groups)
 @click.argument("file", type=FILE, required=False)
 @click.option("--force", is_flag=True, help="Replace a file that is there already.")
 @click.option("--json", "as_json", is_flag=True, help="For scripts.")
@@ -196,7 +197,7 @@ def checkpoint_vm(vm: str, file: Path | None, force: bool, as_json: bool, choice
 
 
 @click.command("restore-vm")
-@click.argument("vm")
+@click.argument("vm", shell_complete=complete.groups)
 @click.argument("file", type=FILE)
 @click.option("--json", "as_json", is_flag=True, help="For scripts.")
 @lab_options

@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from orchestrator.cli.terminal import complete
 from orchestrator.cli.terminal.options import SECONDS, WAIT, Choice, lab_options, operate, progress
 from orchestrator.errors import Exit, Failure
 
@@ -36,8 +37,15 @@ _KIND = click.option(
 
 
 @click.command()
-@click.argument("vm")
-@click.option("--to", "--node", "target", metavar="NODE", help="Where to; the best node if left out.")
+@click.argument("vm", shell_complete=complete.groups)
+@click.option(
+    "--to",
+    "--node",
+    "target",
+    metavar="NODE",
+    shell_complete=complete.nodes,
+    help="Where to; the best node if left out.",
+)
 @click.option(
     "--type",
     "how",
@@ -73,7 +81,14 @@ def move(
 
 @click.command("move-csv")
 @click.argument("volume")
-@click.option("--to", "--node", "target", metavar="NODE", help="Which node is to coordinate it; the best if left out.")
+@click.option(
+    "--to",
+    "--node",
+    "target",
+    metavar="NODE",
+    shell_complete=complete.nodes,
+    help="Which node is to coordinate it; the best if left out.",
+)
 @lab_options
 def move_csv(volume: str, target: str | None, choice: Choice) -> None:
     """Let another node coordinate a shared volume; its VMs notice nothing.
@@ -87,7 +102,7 @@ def move_csv(volume: str, target: str | None, choice: Choice) -> None:
 
 
 @click.command("cancel-move")
-@click.argument("vm")
+@click.argument("vm", shell_complete=complete.groups)
 @lab_options
 def cancel_move(vm: str, choice: Choice) -> None:
     """End a live migration that is under way or queued; the VM stays where it is."""
@@ -97,7 +112,7 @@ def cancel_move(vm: str, choice: Choice) -> None:
 
 
 @click.command()
-@click.argument("vm")
+@click.argument("vm", shell_complete=complete.groups)
 @_KIND
 @WAIT
 @lab_options
@@ -112,7 +127,7 @@ def online(vm: str, kind: Any, wait_s: float | None, choice: Choice) -> None:
 
 
 @click.command()
-@click.argument("vm")
+@click.argument("vm", shell_complete=complete.groups)
 @_KIND
 @WAIT
 @lab_options
@@ -127,10 +142,17 @@ def offline(vm: str, kind: Any, wait_s: float | None, choice: Choice) -> None:
 
 
 @click.command()
-@click.argument("node")
+@click.argument("node", shell_complete=complete.nodes)
 @click.option("--drain", is_flag=True, help="Move away the VMs it has.")
 @click.option("--force", is_flag=True, help="With --drain: turn off what no other node can take.")
-@click.option("--to", "--target", "target", metavar="NODE", help="With --drain: who gets whatever it can take.")
+@click.option(
+    "--to",
+    "--target",
+    "target",
+    metavar="NODE",
+    shell_complete=complete.nodes,
+    help="With --drain: who gets whatever it can take.",
+)
 @WAIT
 @lab_options
 def pause(node: str, drain: bool, force: bool, target: str | None, wait_s: float | None, choice: Choice) -> None:
@@ -148,7 +170,7 @@ def pause(node: str, drain: bool, force: bool, target: str | None, wait_s: float
 
 
 @click.command()
-@click.argument("node")
+@click.argument("node", shell_complete=complete.nodes)
 @click.option(
     "--failback",
     type=click.Choice(["none", "immediate", "policy"]),

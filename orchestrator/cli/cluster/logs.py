@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from orchestrator.cli.terminal import complete
 from orchestrator.cli.terminal.options import SECONDS, Choice, lab_options
 from orchestrator.errors import Exit, Failure
 
@@ -58,7 +59,9 @@ def now_us() -> int:
 
 
 @click.command()
-@click.option("-n", "--node", "nodes", multiple=True, metavar="NODE", help="Only these nodes.")
+@click.option(
+    "-n", "--node", "nodes", multiple=True, metavar="NODE", shell_complete=complete.nodes, help="Only these nodes."
+)
 @click.option("--time-span", type=SECONDS, metavar="MINUTES", help="Only the last so many minutes.")
 @click.option("--use-local-time", is_flag=True, help="The machine's own time zone instead of GMT.")
 @click.option("--destination", type=click.Path(path_type=Path), metavar="DIR", help="One NODE_cluster.log per node.")
@@ -118,7 +121,9 @@ def _write(logs: dict[str, list[str]], folder: Path) -> None:
 
 
 @click.command()
-@click.option("-n", "--node", "nodes", multiple=True, metavar="NODE", help="Only these nodes.")
+@click.option(
+    "-n", "--node", "nodes", multiple=True, metavar="NODE", shell_complete=complete.nodes, help="Only these nodes."
+)
 @click.option("--id", "ids", multiple=True, type=int, help="Only these event ids.")
 @click.option("--since", metavar="WHEN", help="30s, 90 (minutes), 2h, 1d ago, or a time as the log shows it (GMT).")
 @click.option("--channel", type=click.Choice(["System", "Operational"], case_sensitive=False), help="Only this one.")
@@ -177,7 +182,7 @@ def events(
 
 
 @click.command()
-@click.argument("group")
+@click.argument("group", shell_complete=complete.groups)
 @click.option("--generation", type=click.IntRange(min=1), help="An earlier assignment instead of the newest.")
 @click.option("--json", "as_json", is_flag=True, help="For scripts; keys are added, never renamed.")
 @lab_options

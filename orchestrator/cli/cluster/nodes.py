@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import click
 
+from orchestrator.cli.terminal import complete
 from orchestrator.cli.terminal.options import Choice, lab_options, operate
 
 
@@ -85,7 +86,12 @@ def clear_node(name: str, force: bool, choice: Choice) -> None:
 
 @clear.command("diskreservation")
 @click.argument("disks", nargs=-1, required=True, metavar="DISK...")
-@click.option("--node", metavar="NODE", help="Which node does it; its owner if left out, or the leader.")
+@click.option(
+    "--node",
+    metavar="NODE",
+    shell_complete=complete.nodes,
+    help="Which node does it; its owner if left out, or the leader.",
+)
 @lab_options
 def clear_diskreservation(disks: tuple[str, ...], node: str | None, choice: Choice) -> None:
     """Remove from a disk what hosts outside the cluster have registered there: their keys and their reservation.

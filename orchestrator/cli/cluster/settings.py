@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from orchestrator.cli.terminal import complete
 from orchestrator.cli.terminal.options import Choice, lab_options, operate
 from orchestrator.errors import Exit, Failure
 
@@ -32,7 +33,7 @@ def set_() -> None:
 
 
 @set_.command("group")
-@click.argument("vm")
+@click.argument("vm", shell_complete=complete.groups)
 @click.argument("settings", nargs=-1, required=True, metavar="KEY=VALUE...")
 @lab_options
 def group(vm: str, settings: tuple[str, ...], choice: Choice) -> None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from orchestrator.cli.terminal import complete
 from orchestrator.cli.terminal.options import SECONDS, Choice, lab_options
 from orchestrator.errors import Exit
 
@@ -89,7 +90,9 @@ def watch(choice: Choice) -> None:
 
 @click.command()
 @click.option("-f", "--follow", is_flag=True, help="Then go on with what happens.")
-@click.option("-n", "--node", "nodes", multiple=True, metavar="NODE", help="Only these nodes.")
+@click.option(
+    "-n", "--node", "nodes", multiple=True, metavar="NODE", shell_complete=complete.nodes, help="Only these nodes."
+)
 @click.option("-k", "--kind", "kinds", multiple=True, metavar="KIND", help="Only these facts, e.g. GROUP_ASSIGNED.")
 @click.option("--json", "as_json", is_flag=True, help="One JSON object per line.")
 @lab_options

@@ -9,6 +9,7 @@ import asyncio
 
 import click
 
+from orchestrator.cli.terminal import complete
 from orchestrator.cli.terminal.options import Choice, lab_options, operate, say
 from orchestrator.driver.driver import How, Way
 from orchestrator.errors import Exit, Failure
@@ -18,7 +19,7 @@ _NAMES = "NAME is a node (HyperV-1, or its number), san, witness, bus-A, bus-B o
 
 
 @click.command(epilog=_NAMES)
-@click.argument("name")
+@click.argument("name", shell_complete=complete.processes)
 @lab_options
 def kill(name: str, choice: Choice) -> None:
     """Kill a process at once, as a power cut would (SIGKILL).
@@ -31,7 +32,7 @@ def kill(name: str, choice: Choice) -> None:
 
 
 @click.command(epilog=_NAMES)
-@click.argument("name")
+@click.argument("name", shell_complete=complete.processes)
 @click.option("--rejoin-empty", is_flag=True, help="A node whose saved state is damaged joins without it.")
 @click.option("--force-quorum", "-fq", is_flag=True, help="A node forms the cluster by itself, whatever the votes say.")
 @click.option("--prevent-quorum", "-pq", is_flag=True, help="A node only joins a cluster, and never forms one.")
@@ -74,7 +75,7 @@ def start(
 
 
 @click.command(epilog=_NAMES)
-@click.argument("name")
+@click.argument("name", shell_complete=complete.processes)
 @lab_options
 def freeze(name: str, choice: Choice) -> None:
     """Freeze a process in its tracks, as a stalled machine would be (SIGSTOP)."""
@@ -82,7 +83,7 @@ def freeze(name: str, choice: Choice) -> None:
 
 
 @click.command(epilog=_NAMES)
-@click.argument("name")
+@click.argument("name", shell_complete=complete.processes)
 @lab_options
 def thaw(name: str, choice: Choice) -> None:
     """Let a frozen process go on (SIGCONT)."""
@@ -95,7 +96,7 @@ def break_() -> None:
 
 
 @break_.command("vm")
-@click.argument("vm")
+@click.argument("vm", shell_complete=complete.groups)
 @click.option("--crash", "how", flag_value="crash", default="crash", help="Its worker process dies (the default).")
 @click.option("--hang", "how", flag_value="hang", help="Its guest hangs and gives no heartbeat.")
 @click.option("--application", "how", flag_value="application", help="What it serves its clients with crashes.")
@@ -122,7 +123,7 @@ def break_vm(vm: str, how: str, service: str | None, choice: Choice) -> None:
 
 
 @click.command()
-@click.argument("node")
+@click.argument("node", shell_complete=complete.nodes)
 @lab_options
 def stop(node: str, choice: Choice) -> None:
     """Stop a node politely: its VMs move to other nodes first."""
@@ -130,7 +131,7 @@ def stop(node: str, choice: Choice) -> None:
 
 
 @click.command()
-@click.argument("node")
+@click.argument("node", shell_complete=complete.nodes)
 @lab_options
 def shutdown(node: str, choice: Choice) -> None:
     """Shut a host down: its VMs are migrated first or, without drain_on_shutdown, saved; then its process ends.
@@ -141,7 +142,7 @@ def shutdown(node: str, choice: Choice) -> None:
 
 
 @click.command()
-@click.argument("node")
+@click.argument("node", shell_complete=complete.nodes)
 @lab_options
 def wipe(node: str, choice: Choice) -> None:
     """Empty the disk of a dead node: its saved state is gone, it will join as a new one."""
@@ -152,7 +153,7 @@ _WIRES = "WIRE is bus, bus:A, peers, peers:NODE, array, array:PATH, network, net
 
 
 @click.command(epilog=_WIRES)
-@click.argument("node")
+@click.argument("node", shell_complete=complete.nodes)
 @click.argument("wires", nargs=-1, required=True, metavar="WIRE...")
 @click.option("--way", type=click.Choice([way.value for way in Way]), default="both", show_default=True)
 @lab_options
@@ -169,7 +170,7 @@ def cut(node: str, wires: tuple[str, ...], way: str, choice: Choice) -> None:
 
 
 @click.command(epilog=_WIRES)
-@click.argument("node")
+@click.argument("node", shell_complete=complete.nodes)
 @click.argument("wires", nargs=-1, metavar="[WIRE...]")
 @lab_options
 def heal(node: str, wires: tuple[str, ...], choice: Choice) -> None:

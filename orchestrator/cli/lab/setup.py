@@ -127,8 +127,8 @@ def up(
 
 async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, *, console: bool) -> int:
     """Start a lab, tell about it, and stay if it is tied to this process; returns the exit status. Raises Failure."""
-    from orchestrator.driver.state import LabDir, state_home
-    from orchestrator.launch import launcher, preloaded
+    from orchestrator.driver.state import LabDir
+    from orchestrator.launch import launcher
     from orchestrator.operate.guest_lab import GuestLab
     from runtime.process import loop
 
@@ -155,8 +155,6 @@ async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, 
                 error.status, error.text, "the lab stays up: see `hvc status`, `hvc log`; end it: `hvc down`"
             ) from None
         _announce(lab, snapshot, driver)
-        if not start.tied and directory.path.parent == state_home():
-            preloaded.start()
         if console:
             click.echo(f"See it in the browser: {await asyncio.to_thread(beside, directory, tied=start.tied)}")
         return True

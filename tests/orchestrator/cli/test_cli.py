@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -17,7 +16,6 @@ import pytest
 from orchestrator.driver.state import RECORD, marked
 from orchestrator.errors import Exit
 from orchestrator.lab.lab_file import render
-from tests.orchestrator import loaded_hvc
 
 PATIENCE_S = 60.0
 """For what takes moments: the machine may be busy."""
@@ -41,22 +39,19 @@ def until_gone(folder: Path) -> None:
 
 
 class Hvc:
-    """The command in a directory of its own. `anew`: Python is started for each call, as for a person."""
+    """Runs the installed `hvc` with its own working directory and state."""
 
-    def __init__(self, folder: Path, *, anew: bool = False) -> None:
+    def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.environment = {**os.environ, "XDG_STATE_HOME": str(folder / "state"), "NO_COLOR": "1"}
         for name in ("HVC_LAB", "HVC_STATE", "HVC_COMPOSE", "HVC_INSIDE"):
             self.environment.pop(name, None)
-        self._anew = anew
         self._last: tuple[str, ...] = ()
 
     def __call__(self, *arguments: str, timeout: float = 120) -> subprocess.CompletedProcess[str]:
         if arguments == self._last:  # a test that asks until something holds would take a whole core from its lab
             time.sleep(0.15)
         self._last = arguments
-        if not self._anew:
-            return loaded_hvc.called(arguments, self.folder, self.environment, timeout)
         return subprocess.run(
             [Path(sys.executable).with_name("hvc"), *arguments],
             cwd=self.folder,
@@ -85,20 +80,7 @@ class Hvc:
 @pytest.fixture
 def hvc(tmp_path: Path) -> Hvc:
     """The command in an empty directory."""
-    return Hvc(tmp_path, anew=True)
-
-
-def test_the_command_starts_wherever_its_environment_lies(tmp_path: Path) -> None:
-    """In a folder with a space, with a long path, and by way of a link."""
-    place = tmp_path / "my own folder" / ("long" * 40) / "bin"
-    place.mkdir(parents=True)
-    shutil.copy(Path(sys.executable).with_name("hvc"), place)
-    (place / "python").write_text(f'#!/bin/sh\nexec "{sys.executable}" "$@"\n')
-    (place / "python").chmod(0o755)
-    (tmp_path / "hvc").symlink_to(place / "hvc")
-    for command in (place / "hvc", tmp_path / "hvc"):
-        done = subprocess.run([command, "--help"], capture_output=True, text=True, check=True)
-        assert done.stdout.startswith("Usage: hvc")
+    return Hvc(tmp_path)
 
 
 def test_processes_that_a_command_spawns_are_not_the_command_again(hvc: Hvc) -> None:

@@ -1,0 +1,42 @@
+"""Shell completion of the names in this machine's labs: callbacks for click's `shell_complete`."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING
+
+import click
+
+from orchestrator.errors import Failure
+
+if TYPE_CHECKING:
+    from model.cluster.definition import ClusterDefinition
+
+
+def nodes(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Return the node names that start with `incomplete`."""
+    return _matching((node.name for cluster in _clusters() for node in cluster.nodes), incomplete)
+
+
+def groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Return the VM and role names that start with `incomplete`."""
+    return _matching((group.name for cluster in _clusters() for group in cluster.groups), incomplete)
+
+
+def processes(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Return the names of nodes and other lab processes that start with `incomplete`."""
+    return nodes(ctx, param, incomplete) + _matching(("san", "witness", "switch", "bus-A", "bus-B"), incomplete)
+
+
+def _clusters() -> Iterator[ClusterDefinition]:
+    from orchestrator.driver import state
+
+    for directory in state.labs(state.state_home()):
+        with contextlib.suppress(Failure):  # the command itself reports an unreadable lab
+            if cluster := state.cluster(directory):
+                yield cluster
+
+
+def _matching(names: Iterable[str], prefix: str) -> list[str]:
+    return [name for name in dict.fromkeys(names) if name.lower().startswith(prefix.lower())]

@@ -1,1 +1,0 @@
-"""Where `hvc` starts: what needs no command to be loaded is answered here. No command lives here."""
