@@ -157,6 +157,7 @@ def of_look(snapshot: Snapshot) -> Iterator[Metric]:
     """What one look at the lab shows."""
     cluster = snapshot.definition.name
     best = snapshot.best
+    yield _one("healthy", "1 while `hvc status --check` finds no problem.", cluster, int(not snapshot.unhealthy()))
     yield _one("quorum_held", "1 while a node knows of a leader that holds quorum.", cluster, int(snapshot.quorum))
     if best is not None:
         yield _one("votes", "Votes that count now.", cluster, best.quorum_row.votes)

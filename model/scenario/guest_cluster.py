@@ -106,4 +106,5 @@ def together(hosts: Observation, guests: Observation) -> Observation:
         {**hosts.running, **guests.running},
         hosts.refused | guests.refused,
         hosts.unserved | guests.unserved,
+        None if hosts.problems is None or guests.problems is None else hosts.problems + guests.problems,
     )

@@ -34,8 +34,8 @@ class Expectation:
     generation of the last `remember`. `moved`: VMs online under a newer generation on another node; `restarted`: on the
     same one. `down`: VMs that run nowhere, be they offline or failed, or for want of quorum. `served`: VMs that run and
     serve their clients; `unserved`: VMs that run and do not. `not_on`: where VMs may not be. `node`/`state`: a node's
-    state in the database. `refused`: nodes from which the array has refused a write. `healthy`: every node is UP and
-    every VM online on exactly one of them.
+    state in the database. `refused`: nodes from which the array has refused a write. `healthy`: the lab has no
+    problem, as `model.cluster.health` defines it.
     """
 
     within_s: float
@@ -111,18 +111,18 @@ class Observation:
     refused: frozenset[str] = frozenset()
     unserved: frozenset[str] = frozenset()
     """VMs of which a client that writes has just had no answer, or a wrong one."""
+    problems: tuple[str, ...] | None = None
+    """The result of `model.cluster.health.problems`; None if health was not checked."""
 
 
 def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> str:
     """Why an observation does not meet an expectation; empty when it does."""
     wanted = (expect.online, expect.stayed, expect.moved, expect.restarted, expect.served, expect.unserved)
-    if (any(wanted) or expect.healthy) and not seen.nodes:
+    if expect.healthy and seen.problems != ():
+        return "; ".join(seen.problems or ["health was not checked"])
+    if any(wanted) and not seen.nodes:
         return "no node leads"
-    if expect.healthy:
-        down = [f"{name} is {state}" for name, state in seen.nodes.items() if state != "UP"]
-        if down:
-            return "; ".join(down)
-    for name in _names(("all",) if expect.healthy else expect.online, seen):
+    for name in _names(expect.online, seen):
         group = seen.groups.get(name)
         running = seen.running.get(name, ())
         if group is None or group.state != "ONLINE" or running != (group.owner,):

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import TracebackType
 from typing import Final
 
@@ -21,6 +21,7 @@ from orchestrator.driver.state import Life
 from orchestrator.errors import Exit, Failure
 from runtime.rpc import channels
 
+from .client_check import client_errors
 from .snapshot import Snapshot
 
 ASK_S: Final = 1.0
@@ -90,7 +91,20 @@ class Observer:
         return san_pb2_grpc.SanAdminStub(self._channel(address))
 
     async def look(self) -> Snapshot:
-        """One look at everything. Where no node that runs has answered in time, all are asked once more, for longer."""
+        """Return a complete snapshot: that of `poll`, and the result of a client's request to each running group."""
+        return await self._with_clients(await self.poll())
+
+    async def _with_clients(self, snapshot: Snapshot) -> Snapshot:
+        running = sorted({name for node in snapshot.answers for name in snapshot.running(node)})
+        if not running:
+            return snapshot
+        return replace(snapshot, client_errors=await client_errors(await self.driver.addresses(), running))
+
+    async def poll(self) -> Snapshot:
+        """Query the nodes and the array. If no running node replies in time, query all again with a longer timeout.
+
+        No VM is contacted, so use `look` to decide whether the lab is healthy.
+        """
         members = await self.driver.members()
         addresses = await self.driver.addresses()
         running = {m.node for m in members if m.life is Life.RUNNING and m.node}
@@ -138,12 +152,19 @@ class Observer:
         what: str,
         deadline_s: float,
         shown: Callable[[Snapshot], None] | None = None,
+        *,
+        clients: bool = False,
     ) -> Snapshot:
-        """Look until `wanted` holds. Raises Failure TIMEOUT, saying what is missing."""
+        """Poll until `wanted` is true, and return that snapshot. Raises Failure TIMEOUT with the lab's problems.
+
+        With `clients`, a snapshot is accepted only if `wanted` is still true after the client check of `look`.
+        """
         loop = asyncio.get_running_loop()
         end = loop.time() + deadline_s
         while True:
-            snapshot = await self.look()
+            snapshot = await self.poll()
+            if clients and wanted(snapshot):
+                snapshot = await self._with_clients(snapshot)
             if shown is not None:
                 shown(snapshot)
             if wanted(snapshot):
@@ -157,8 +178,8 @@ class Observer:
             await asyncio.sleep(max(LOOK_S, min(waited_s / 10, SELDOM_S), ROUTE_S * len(snapshot.answers) ** 2))
 
     async def until_healthy(self, deadline_s: float, shown: Callable[[Snapshot], None] | None = None) -> Snapshot:
-        """Wait until every node is UP and every VM is Online."""
-        return await self.until(lambda snapshot: not snapshot.unhealthy(), "a healthy lab", deadline_s, shown)
+        """Wait until the lab is healthy, as `model.cluster.health` defines it. Raises Failure TIMEOUT."""
+        return await self.until(lambda now: not now.unhealthy(), "a healthy lab", deadline_s, shown, clients=True)
 
     async def until_online_after(self, vm: str, generation: int, deadline_s: float) -> Snapshot:
         """Wait until a newer generation of a VM is Online."""
@@ -203,7 +224,7 @@ class Observer:
     async def _whom(self, at: NodeId | None) -> NodeId:
         if at is not None:
             return at
-        snapshot = await self.look()
+        snapshot = await self.poll()
         best = snapshot.best
         if best is None:
             raise Failure(Exit.UNREACHABLE, "no node answers", "start one with `hvc start NODE`")

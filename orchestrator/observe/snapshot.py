@@ -9,23 +9,15 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from enum import Enum
 
 from hvcluster.v1 import node_pb2, san_pb2
+from model.cluster import health
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId, PathName, ReservationKey
 from orchestrator.driver.driver import Member
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.state import Life
 from orchestrator.lab.lab import BUS_NAMES
 from runtime.iscsi.isid import path_of_port
-
-
-class Health(Enum):
-    """How a lab is, the best first: `hvc status --check` ends with its place in this order."""
-
-    HEALTHY = "healthy"
-    DEGRADED = "degraded"
-    DOWN = "down"
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,12 +39,16 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """One look at a lab. `luns` is None when the array did not answer."""
+    """A lab at one moment.
+
+    `luns` is None if the array did not reply. `client_errors`: the groups that failed a client's request, by name.
+    """
 
     definition: ClusterDefinition
     members: tuple[Member, ...]
     answers: Mapping[NodeId, node_pb2.StatusReply] = field(default_factory=dict)
     luns: tuple[san_pb2.LunRow, ...] | None = None
+    client_errors: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def best(self) -> node_pb2.StatusReply | None:
@@ -121,45 +117,41 @@ class Snapshot:
         """Nodes that do not belong to the cluster, by their ids."""
         return {row.id for row in self.best.nodes if row.outside} if self.best is not None else set()
 
-    @property
-    def health(self) -> Health:
-        """How the whole lab is."""
-        if self.best is None or not self.best.quorum:
-            return Health.DOWN
-        return Health.DEGRADED if self.unhealthy() else Health.HEALTHY
+    def running(self, node: NodeId) -> frozenset[str]:
+        """Return the groups that a node reports as running on it."""
+        return frozenset(vm.group for vm in self.answers[node].vms if vm.phase == "RUNNING")
+
+    def lab_state(self) -> health.LabState:
+        """Return the input of the health check."""
+        best = self.best
+        return health.LabState(
+            self.definition,
+            view=None if best is None else self._cluster_view(best),
+            reports={
+                self.node_name(node): health.NodeReport(answer.service, self.running(node))
+                for node, answer in sorted(self.answers.items())
+            },
+            stopped={m.name: m.life.value for m in self.members if m.life is not Life.RUNNING},
+            array_replies=self.luns is not None,
+            client_errors=self.client_errors,
+        )
+
+    def _cluster_view(self, best: node_pb2.StatusReply) -> health.ClusterView:
+        return health.ClusterView(
+            best.quorum,
+            tuple(health.NodeRecord(n.name, n.state, n.weight, n.dynamic_weight, n.outside) for n in best.nodes),
+            tuple(health.GroupRecord(g.name, g.state, self.node_name(g.owner), g.desired_online) for g in best.groups),
+            forced=best.quorum_row.forced,
+            disk_only=best.quorum_row.mode == "DiskOnly",
+        )
+
+    def verdict(self) -> health.Health:
+        """Return whether the lab is healthy, degraded or down."""
+        return health.verdict(self.lab_state())
 
     def unhealthy(self) -> list[str]:
-        """What is missing before every node is UP and every VM that should run is Online; empty: healthy."""
-        best, outside = self.best, self.outside()
-        needed = [m for m in self.members if m.role is not Role.NODE or m.node not in outside]
-        missing = [f"{m.name} is {m.life.value}" for m in needed if m.life is not Life.RUNNING]
-        if best is None:
-            return [*missing, "no node answers"]
-        if not best.quorum:
-            missing.append("no quorum")
-        silent = [m.name for m in needed if m.role is Role.NODE and m.node not in self.answers]
-        missing += [f"{name} does not answer" for name in silent]
-        missing += [f"{r.name} is {r.state.lower()}" for r in best.nodes if r.state != "UP" and r.id not in outside]
-        missing += [
-            f"{self.definition.node_name(number)} is {answer.service.lower()}"
-            for number, answer in sorted(self.answers.items())
-            if answer.service != "UP" and number not in outside
-        ]
-        known = {row.name for row in best.groups}
-        roles = {group.name for group in self.definition.groups if group.resources}
-        missing += [
-            f"{_kind(group.name, roles)} {group.name} is not known yet"
-            for group in self.definition.groups
-            if group.name not in known
-        ]
-        missing += [
-            f"{_kind(row.name, roles)} {row.name} is {row.state.lower()}"
-            for row in best.groups
-            if row.desired_online and row.state != "ONLINE"
-        ]
-        if self.luns is None:
-            missing.append("the array does not answer")
-        return missing
+        """Return the reasons why the lab is not healthy; an empty list if it is."""
+        return [problem.text for problem in health.problems(self.lab_state())]
 
 
 def _retry_s(row: node_pb2.GroupRow | node_pb2.ResourceRow) -> float | None:
@@ -167,7 +159,8 @@ def _retry_s(row: node_pb2.GroupRow | node_pb2.ResourceRow) -> float | None:
 
 
 def _weight(answer: node_pb2.StatusReply) -> tuple[bool, int, bool, int]:
-    return answer.quorum, answer.term, answer.leader == answer.node, answer.commit
+    leads = answer.leader == answer.node
+    return health.view_rank(quorum=answer.quorum, term=answer.term, leads=leads, commit=answer.commit)
 
 
 def key_text(key: int, shared: bool = False) -> str:
@@ -183,7 +176,3 @@ def key_text(key: int, shared: bool = False) -> str:
 def port_text(nexus: san_pb2.ScsiNexus) -> str:
     """An initiator port as people read it: the path's name, where the array knows it by an ISID that spells that."""
     return path_of_port(PathName(nexus.port))
-
-
-def _kind(name: str, roles: set[str]) -> str:
-    return "group" if name in roles else "VM"

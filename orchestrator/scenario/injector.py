@@ -220,12 +220,12 @@ class Orchestrator(Protocol):
 
 async def look(observer: Observer) -> Snapshot:
     """A snapshot with every running node in it, as far as a few looks can give one: silence is no answer."""
-    snapshot = await observer.look()
+    snapshot = await observer.poll()
     for _ in range(LOOKS):
         alive = {m.node for m in snapshot.members if m.node and m.life is Life.RUNNING}
         if alive <= snapshot.answers.keys():
             break
-        snapshot = await observer.look()
+        snapshot = await observer.poll()
     return snapshot
 
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from model.cluster import health
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import US_PER_S
 from model.history.invariants import (
@@ -64,20 +65,21 @@ class Level:
     async def see(self, expect: Expectation | None = None) -> Observation:
         """One look. VMs are sent a client's record, and the array's journal is read, only where `expect` needs it."""
         asked = () if expect is None else (*expect.served, *expect.unserved)
-        snapshot = await look(self.observer)
+        health_needed = expect is not None and expect.healthy
+        snapshot = await (self.observer.look() if health_needed else look(self.observer))
         best = snapshot.best
         rows = best.groups if best is not None else ()
         running: dict[str, list[str]] = {}
-        for number, answer in sorted(snapshot.answers.items()):
-            for vm in answer.vms:
-                if vm.phase == "RUNNING":
-                    running.setdefault(vm.group, []).append(snapshot.node_name(number))
+        for number in sorted(snapshot.answers):
+            for name in snapshot.running(number):
+                running.setdefault(name, []).append(snapshot.node_name(number))
         return Observation(
             groups={g.name: GroupSeen(g.state, snapshot.node_name(g.owner), g.generation) for g in rows},
             nodes={n.name: n.state for n in best.nodes} if best is not None and best.quorum else {},
             running={vm: tuple(names) for vm, names in running.items()},
             refused=await self._refused(snapshot) if expect is not None and expect.refused else frozenset(),
             unserved=await unserved((await self.driver.addresses()).vms, asked) if asked else frozenset(),
+            problems=tuple(snapshot.unhealthy()) if health_needed else None,
         )
 
     async def _refused(self, snapshot: Snapshot) -> frozenset[str]:
@@ -320,20 +322,20 @@ class ScenarioRunner:
 
     async def lights_on(self) -> str:
         """Liveness: where the story left something broken, all is well again once it is mended."""
-        if not [missing for level in self._levels for missing in self._missing(await look(level.observer))]:
+        if not [missing for level in self._levels for missing in self._missing(await level.observer.look())]:
             return ""
         self._progress("the story is over: mend everything, and read what the disks say")
         await self._inject(Fault(FaultWord.MEND))
         for level in self._levels:
             try:
-                await level.observer.until(lambda snapshot: not self._missing(snapshot), "a healthy lab", HEALTHY_S)
+                await level.observer.until(lambda now: not self._missing(now), "a healthy lab", HEALTHY_S, clients=True)
             except Failure as error:
                 return f"after everything was mended: {error.text}"
         return ""
 
     def _missing(self, snapshot: Snapshot) -> list[str]:
         """What is not well, except guest nodes whose disks the story has spoiled: nobody restores those."""
-        return [missing for missing in snapshot.unhealthy() if not self._spoiled & set(missing.split())]
+        return [found.text for found in health.problems(snapshot.lab_state()) if found.subject not in self._spoiled]
 
     async def explain(self) -> None:
         """The last decisions, for whoever wants to know why a story went another way."""

@@ -186,6 +186,8 @@ class FaultInjector:
     def __init__(self, world: Lab) -> None:
         self._world = world
         self._tickets = 0
+        self._stops: dict[NodeId, tuple[Machine, int, int]] = {}
+        """For each node's last stop request: the node that received it, that node's `life`, and the ticket."""
         self._checkpoints = Checkpoints(world, self.leader, self.ask)
         self.other_side: tuple[str, ...] = ()
         """Names of the nodes that the last partition did not name."""
@@ -288,7 +290,7 @@ class FaultInjector:
                     machine.kill()
             case FaultWord.START_ALL:
                 for machine in world.machines.values():
-                    machine.start()
+                    self._start(machine, Start.NORMAL)
             case FaultWord.MEND:
                 self._mend()
             case FaultWord.ORCHESTRATOR_KILL:
@@ -319,9 +321,9 @@ class FaultInjector:
                     raise NoSuchTarget(f"{machine.name} runs; a running node's disk is not wiped")
                 machine.wipe()
             case FaultWord.STOP:
-                self.ask(machine if not fault.via else self.machine(fault.via), ev.StopNode(machine.node))
+                self._stop(machine, self.machine(fault.via) if fault.via else machine, shutdown=False)
             case FaultWord.SHUTDOWN:
-                self.ask(machine, ev.StopNode(machine.node, shutdown=True))
+                self._stop(machine, machine, shutdown=True)
             case FaultWord.DRIFT:
                 machine.drift(fault.amount)
             case FaultWord.CUT_BUSES:
@@ -358,20 +360,37 @@ class FaultInjector:
     def _start(self, machine: Machine, how: Start) -> None:
         if machine.alive:
             machine.crash_in = None
-            self._start_when_down(machine)
-            return  # it runs
+            if self.is_stopping(machine):
+                self._start_after_stop(machine, how)
+            return
         why = refusal(machine.node, machine.saved) if how is Start.FORCED else None
         if why is not None:
             raise NoSuchTarget(f"{machine.name} cannot be forced: {why}")
         machine.crash_in = None
         machine.start(how)
 
-    def _start_when_down(self, machine: Machine) -> None:
-        """A host that shuts down is switched on again once it is off."""
-        if machine.alive and machine.core.leaving.host:
-            self._world.after(US_PER_S, self._start_when_down, machine)
-        elif machine.exited:
-            machine.start()
+    def _start_after_stop(self, machine: Machine, how: Start) -> None:
+        """Start a node once its stop has finished. If the stop is refused, or a fault kills the node, do nothing."""
+        if self.is_stopping(machine):
+            self._world.after(US_PER_S, self._start_after_stop, machine, how)
+        elif machine.exited and (how is not Start.FORCED or refusal(machine.node, machine.saved) is None):
+            machine.start(how)
+
+    def is_stopping(self, machine: Machine) -> bool:
+        """Return True if a node runs, and a request to stop it or to shut it down has not finished."""
+        if not machine.alive:
+            return False
+        if machine.core.leaving.asked:
+            return True
+        if machine.node not in self._stops:
+            return False
+        via, life, ticket = self._stops[machine.node]
+        return via.life == life and ticket not in via.replies
+
+    def _stop(self, machine: Machine, via: Machine, *, shutdown: bool) -> None:
+        self.ask(via, ev.StopNode(machine.node, shutdown=shutdown))
+        if via.alive:
+            self._stops[machine.node] = (via, via.life, self._tickets)
 
     def ask(self, machine: Machine, request: ev.Request) -> None:
         """An operator asks a node for something."""

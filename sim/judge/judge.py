@@ -259,7 +259,10 @@ class Judge(Watcher):
         return not memory or memory - used >= group.definition.memory_mb
 
     def problems(self) -> list[str]:
-        """Why the lab is not healthy: groups that may run and are not online on exactly one node that may own them."""
+        """Check liveness: return what the cluster could have recovered by itself and has not.
+
+        This excuses dead nodes, failed groups and a quorum that is lost for good. Health is `model.cluster.health`.
+        """
         found: list[str] = []
         running: dict[str, list[NodeId]] = {}
         for machine in self._world.machines.values():

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from model.cluster import health
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.vocabulary import US_PER_S, NodeState
 from model.history.facts import Fact
@@ -20,6 +21,8 @@ from sim.judge.liveness import Joining, Keeping, Majority
 from sim.nested.run_seed import OF_THE_ARRAY
 from sim.nested.world import NestedLab
 
+from .health import lab_state
+
 HEALTHY_WITHIN_S = 60
 
 
@@ -29,6 +32,10 @@ class Level:
     def __init__(self, world: Lab) -> None:
         self.world = world
         self.injector = FaultInjector(world)
+
+    def problems(self) -> list[str]:
+        """Return the reasons why this cluster is not healthy."""
+        return [problem.text for problem in health.problems(lab_state(self.world))]
 
     def look(self) -> Observation:
         """What is seen of it now."""
@@ -87,8 +94,8 @@ class OneCluster:
         self._level.world.run_until(when)
 
     def problems(self) -> list[str]:
-        """Why not all is well."""
-        return self._level.world.judge.problems()
+        """Return why the lab is not healthy or, if it is, what the liveness checker still finds."""
+        return self._level.problems() or self._level.world.judge.problems()
 
     def inject(self, fault: Fault) -> Fault:
         """Make one fault; returns it with the name of whom it hit. Raises NoSuchTarget."""
@@ -146,8 +153,8 @@ class TwoClusters:
         self._nested.run_until(when)
 
     def problems(self) -> list[str]:
-        """Why not all is well."""
-        return self._nested.problems()
+        """Return why either cluster is not healthy or, if both are, what the liveness checker still finds."""
+        return self._hosts.problems() + self._guests.problems() or self._nested.problems()
 
     def inject(self, asked: Fault) -> Fault:
         """Make one fault; returns it as it was asked for. Raises NoSuchTarget."""

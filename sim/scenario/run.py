@@ -106,13 +106,10 @@ class Stage:
             raise ScenarioFailed(f"step {number} {what}: {why}")
 
     def _unmet(self, expect: Expectation) -> str:
-        """What is missing; whether the lab is healthy is the judge's to say here."""
+        seen = self._lab.look()
         if expect.healthy:
-            problems = self._lab.problems()
-            if problems:
-                return "; ".join(problems)
-            expect = replace(expect, healthy=False)
-        return unmet(expect, self._lab.look(), self._remembered)
+            seen = replace(seen, problems=tuple(self._lab.problems()))
+        return unmet(expect, seen, self._remembered)
 
 
 def run(scenario: Scenario, seed: int = 1) -> Outcome:

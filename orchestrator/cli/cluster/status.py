@@ -39,9 +39,9 @@ def status(as_json: bool, wait: float | None, check: bool, choice: Choice) -> in
     """
 
     async def work(driver: Driver) -> int:
+        from model.cluster.health import Health
         from orchestrator.observe import json_views
         from orchestrator.observe.observer import Observer
-        from orchestrator.observe.snapshot import Health
 
         async with Observer(driver) as observer:
             snapshot = await observer.look() if wait is None else await observer.until_healthy(wait)
@@ -50,7 +50,7 @@ def status(as_json: bool, wait: float | None, check: bool, choice: Choice) -> in
             click.echo(json.dumps(json_views.as_json(snapshot, addresses), indent=2))
         elif check:
             missing = "; ".join(snapshot.unhealthy())
-            click.echo(f"{driver.definition.name} is {snapshot.health.value}{missing and f': {missing}'}")
+            click.echo(f"{driver.definition.name} is {snapshot.verdict().value}{missing and f': {missing}'}")
         else:
             from rich.console import Console
 
@@ -59,7 +59,7 @@ def status(as_json: bool, wait: float | None, check: bool, choice: Choice) -> in
             console = Console(highlight=False)
             console.print(tables.status(snapshot, addresses, console.width))
         if check:
-            return [*Health].index(snapshot.health)
+            return [*Health].index(snapshot.verdict())
         return Exit.OK if snapshot.answers else Exit.UNREACHABLE
 
     return asyncio.run(work(choice.driver()))

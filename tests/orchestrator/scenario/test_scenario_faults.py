@@ -74,7 +74,7 @@ class Still:
     async def degrade(self, name: str, quality: Quality) -> None:
         self.quality[name] = quality
 
-    async def look(self) -> Snapshot:
+    async def poll(self) -> Snapshot:
         answers = {
             node.id: node_pb2.StatusReply(
                 node=node.id, leader=1, quorum=True, quorum_row=node_pb2.QuorumRow(witness_held_here=node.id == 2)

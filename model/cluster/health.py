@@ -1,0 +1,173 @@
+"""The one definition of a healthy lab.
+
+`problems` is used by scenarios (simulator, processes and containers), `hvc up`, `hvc status`, the API, the metrics and
+the console. Each back end only fills in a `LabState`. To add a condition, add a field here and a line to a check below.
+
+A lab is healthy when:
+
+- every process runs, and the array replies;
+- the cluster has quorum, and that quorum is not forced;
+- every node of the cluster is Up, in the database and by its own report, and has the vote it is entitled to;
+- every group that should be online is Online, runs on its owner and nowhere else, and serves a client.
+
+Evicted nodes, and groups that an operator took offline, are not required. State names are those of `vocabulary`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import Enum
+
+from .definition import ClusterDefinition
+
+
+class Health(Enum):
+    """The verdict, best first. `hvc status --check` exits with its position in this order."""
+
+    HEALTHY = "healthy"
+    DEGRADED = "degraded"
+    DOWN = "down"
+
+
+@dataclass(frozen=True, slots=True)
+class HealthProblem:
+    """One reason why a lab is not healthy. `subject`: the process, node or group; empty for the whole cluster."""
+
+    subject: str
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class NodeRecord:
+    """A node in the cluster database. `state`: a `NodeState` name; `weight`: NodeWeight; `votes`: DynamicWeight."""
+
+    name: str
+    state: str
+    weight: int = 1
+    votes: int = 1
+    evicted: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class GroupRecord:
+    """A group in the cluster database. `state`: a `GroupState` name; `owner`: a node name."""
+
+    name: str
+    state: str
+    owner: str
+    desired_online: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterView:
+    """The cluster as seen by the node with the highest `view_rank`. `disk_only`: only the disk witness votes."""
+
+    quorum: bool
+    nodes: tuple[NodeRecord, ...]
+    groups: tuple[GroupRecord, ...]
+    forced: bool = False
+    disk_only: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class NodeReport:
+    """What a node reports about itself. `service`: a `ServiceState` name; `running`: the groups that run on it."""
+
+    service: str
+    running: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class LabState:
+    """Everything that health depends on, at one moment. All mappings are keyed by name.
+
+    `view`: None if no node replied. `reports`: only the nodes that replied. `stopped`: the processes that do not run,
+    each with its state ("dead", "frozen"). `client_errors`: the groups that failed a client's request, with the error.
+    """
+
+    definition: ClusterDefinition
+    view: ClusterView | None
+    reports: Mapping[str, NodeReport]
+    stopped: Mapping[str, str] = field(default_factory=dict)
+    array_replies: bool = True
+    client_errors: Mapping[str, str] = field(default_factory=dict)
+
+
+def view_rank(*, quorum: bool, term: int, leads: bool, commit: int) -> tuple[bool, int, bool, int]:
+    """Return the sort key of a node's view: quorum first, then the newest term, the leader, the newest database."""
+    return quorum, term, leads, commit
+
+
+def verdict(lab: LabState) -> Health:
+    """Return DOWN without quorum, DEGRADED if there is any other problem, and HEALTHY otherwise."""
+    if lab.view is None or not lab.view.quorum:
+        return Health.DOWN
+    return Health.DEGRADED if problems(lab) else Health.HEALTHY
+
+
+def problems(lab: LabState) -> list[HealthProblem]:
+    """Return every reason why the lab is not healthy, causes before effects. An empty list means healthy."""
+    view = lab.view
+    evicted = {node.name for node in view.nodes if node.evicted} if view is not None else set()
+    found = [HealthProblem(name, f"{name} is {state}") for name, state in lab.stopped.items() if name not in evicted]
+    if view is None:
+        return [*found, HealthProblem("", "no node answers")]
+    if not view.quorum:
+        found.append(HealthProblem("", "no quorum"))
+    # Votes are still being adjusted while a node is missing; that is no separate problem.
+    found += list(_node_problems(lab, view, evicted)) or _vote_problems(view)
+    found += _group_problems(lab, view)
+    if not lab.array_replies:
+        found.append(HealthProblem("san", "the array does not answer"))
+    return found
+
+
+def _node_problems(lab: LabState, view: ClusterView, evicted: set[str]) -> Iterator[HealthProblem]:
+    names = [node.name for node in lab.definition.nodes if node.name not in evicted]
+    for name in names:
+        if name not in lab.reports:
+            yield HealthProblem(name, f"{name} does not answer")
+    for node in view.nodes:
+        if node.state != "UP" and not node.evicted:
+            yield HealthProblem(node.name, f"{node.name} is {node.state.lower()}")
+    for name in names:
+        if name in lab.reports and lab.reports[name].service != "UP":
+            yield HealthProblem(name, f"{name} is {lab.reports[name].service.lower()}")
+
+
+def _vote_problems(view: ClusterView) -> Iterator[HealthProblem]:
+    """A node is Up before dynamic quorum returns its vote. Until then, the cluster may not survive the next failure."""
+    if view.forced:
+        yield HealthProblem("", "quorum is still forced")
+    entitled = [node for node in view.nodes if node.weight and not node.evicted]
+    waiting = [node.name for node in entitled if not node.votes]
+    tie_breakers = 1 if len(entitled) % 2 == 0 else 0
+    if len(waiting) > tie_breakers and not view.disk_only:
+        yield from (HealthProblem(name, f"{name} has no vote yet") for name in waiting)
+
+
+def _group_problems(lab: LabState, view: ClusterView) -> Iterator[HealthProblem]:
+    records = {group.name: group for group in view.groups}
+    hosts: dict[str, list[str]] = {}
+    for node, report in lab.reports.items():
+        for name in report.running:
+            hosts.setdefault(name, []).append(node)
+    for group in lab.definition.groups:
+        name = group.name
+        if text := _group_problem(records.get(name), hosts.get(name, []), lab.client_errors.get(name)):
+            yield HealthProblem(name, f"{'group' if group.resources else 'VM'} {name} {text}")
+
+
+def _group_problem(group: GroupRecord | None, hosts: list[str], client_error: str | None) -> str:
+    if group is None:
+        return "is not known yet"
+    if not group.desired_online:
+        return ""
+    if group.state != "ONLINE":
+        return f"is {group.state.lower()}"
+    if group.owner not in hosts:
+        return f"is not running on its owner {group.owner}"
+    if others := [host for host in hosts if host != group.owner]:
+        return f"also runs on {', '.join(others)}"
+    return "" if client_error is None else f"does not serve clients: {client_error}"

@@ -1,0 +1,55 @@
+"""Describes a simulated lab to `model.cluster.health`, from the same views that real nodes report."""
+
+from __future__ import annotations
+
+from model.cluster import health
+from node.core.interface.view import View
+from node.core.status import view_of
+from sim.judge.lab import Lab
+from sim.world.machine import Machine
+
+
+def lab_state(world: Lab) -> health.LabState:
+    """Return the state of one simulated cluster. Dead and frozen nodes report nothing."""
+    machines = world.machines.values()
+    running = [machine for machine in machines if machine.alive and not machine.frozen]
+    views = {machine: view_of(machine.core, machine.clock(), brief=True) for machine in running}
+    best = max(running, key=lambda machine: _rank(machine, views[machine]), default=None)
+    reports = {
+        machine.name: health.NodeReport(
+            view.service.name, frozenset(run.group for run in view.runs if run.phase == "RUNNING")
+        )
+        for machine, view in views.items()
+    }
+    services = {f"bus-{name}": alive for name, alive in world.network.buses.items()} | {"san": world.array.alive}
+    if world.definition.file_witness is not None:
+        services["witness"] = world.share.alive
+    stopped = {name: "dead" for name, alive in services.items() if not alive}
+    stopped |= {machine.name: "frozen" if machine.alive else "dead" for machine in machines if machine not in running}
+    errors = {name: error for host in running for name in host.guests if (error := _client_error(world, host, name))}
+    view = None if best is None else _cluster_view(world, view_of(best.core, best.clock()))
+    return health.LabState(world.definition, view, reports, stopped, world.array.alive, errors)
+
+
+def _rank(machine: Machine, view: View) -> tuple[bool, int, bool, int]:
+    return health.view_rank(quorum=view.quorum, term=view.term, leads=view.leader == machine.node, commit=view.commit)
+
+
+def _cluster_view(world: Lab, view: View) -> health.ClusterView:
+    name_of = world.definition.node_name
+    return health.ClusterView(
+        view.quorum,
+        tuple(health.NodeRecord(n.name, n.state.name, n.weight, n.dynamic_weight, n.outside) for n in view.nodes),
+        tuple(health.GroupRecord(g.name, g.state.name, name_of(g.owner), g.desired_online) for g in view.groups),
+        forced=view.forced,
+        disk_only=view.disk_only,
+    )
+
+
+def _client_error(world: Lab, host: Machine, name: str) -> str:
+    vm = host.guests[name]
+    if world.clients.serving.get(name) != (vm.generation, host.node):
+        return "its address is not announced"
+    if not host.cables.carries(name):
+        return f"its network is disconnected on {host.name}"
+    return "" if vm.injected.serves else "its guest fails requests"
