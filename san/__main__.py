@@ -11,7 +11,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
-import resource
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -28,14 +27,13 @@ from runtime.process import logs, loop, parent, ports, ready
 from runtime.rpc import servers
 
 from .core.interface import AdminError, AdminEvent, CreateLun, ResizeLun, Unmask
-from .iscsi.portal import MAX_CONNECTIONS, MAX_PORTALS, Portals, address_text
+from .iscsi.portal import MAX_PORTALS, Portals, address_text
 from .services import CHAOS_SERVICES, GRPC, SERVICES, Admin, Chaos, Paths, numbers
 from .target.backing_store import Media, MediaError
 from .target.command_journal import Journal
 from .target.driver import Target
 
 TARGET_NAME: Final = "iqn.2026-01.lab.hvcluster:array"
-SPARE_FILES: Final = 1_024  # blocks of 256 LUNs, paths of 64 nodes, and what a process has anyway
 EXIT_USAGE: Final = 2
 EXIT_BUSY_PORT: Final = 3
 EXIT_MEDIUM: Final = 4
@@ -175,16 +173,6 @@ def _secrets(file: Path | None) -> Secrets | None:
         raise SetupError(f"--chap {error}") from None
 
 
-def _open_files(connections: int) -> None:
-    """Let this process have a file for each connection: most machines give it 1,024 until it asks for more."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = connections + SPARE_FILES
-    if soft != resource.RLIM_INFINITY and soft < wanted:
-        resource.setrlimit(
-            resource.RLIMIT_NOFILE, (wanted if hard == resource.RLIM_INFINITY else min(wanted, hard), hard)
-        )
-
-
 async def _serve(options: argparse.Namespace, media: Media, journal: Journal) -> None:
     log = logs.get()
     stop = loop.install()
@@ -221,8 +209,6 @@ async def _serve(options: argparse.Namespace, media: Media, journal: Journal) ->
             bound["grpc" if index == 0 else f"grpc{index + 1}"] = served.port
             doors.append(san_pb2.SanPortal(transport=GRPC, address=address_text(options.bind, served.port)))
         stack.push_async_callback(portals.close, "the array stops")
-        if options.iscsi_port:
-            _open_files(MAX_CONNECTIONS)
         for index, port in enumerate(options.iscsi_port):
             bound["iscsi" if index == 0 else f"iscsi{index + 1}"] = await portals.serve(options.bind, port)
         if options.metrics_port is not None:

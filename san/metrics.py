@@ -10,11 +10,12 @@ from typing import Final
 
 from aiohttp import web
 
-from runtime.process import ports
+from runtime.process import http_server
 
 from .target.counters import Counters
 
 TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
+MAX_CONNECTIONS: Final = 32
 Labels = Mapping[str, str]
 Source = Callable[[], Iterable[tuple[str, Labels, Counters]]]
 """What there is to tell: "lun" or "session", the labels that name it, its numbers."""
@@ -81,11 +82,4 @@ async def serve(source: Source, host: str, port: int) -> tuple[int, Callable[[],
 
     application = web.Application()
     application.router.add_get("/metrics", answer)
-    runner = web.AppRunner(application, access_log=None)
-    await runner.setup()
-    try:
-        await web.TCPSite(runner, host, port).start()
-    except OSError as error:
-        await runner.cleanup()
-        raise (ports.busy(host, port) if ports.is_busy(error) else error) from None
-    return int(runner.addresses[0][1]), runner.cleanup
+    return await http_server.serve(application, host, port, MAX_CONNECTIONS)

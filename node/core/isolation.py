@@ -43,6 +43,7 @@ class Isolation:
         if self.since is not None and self._quorum.evidence > self.since:
             self.since = None
             self._groups.isolated = False
+            self._stopped &= {(run.group, run.generation) for run in self._groups.runs.values()}
 
     def _left_us(self, now: Instant, since: Instant, run: Run) -> int:
         group = self._database().groups.get(run.group)

@@ -17,6 +17,7 @@ Then it closes the connection, so that the client comes by the VM's own address 
 from __future__ import annotations
 
 import asyncio
+import functools
 import socket
 from collections.abc import Callable
 from typing import Final, TypeAlias
@@ -27,6 +28,8 @@ from aiohttp import web
 from model.storage.journal import FIRST_SEQUENCE, MAX_PAYLOAD_BYTES, Kind, Record
 from node.core.guest.disk import MAX_FETCH
 from node.core.guest.interface import Acknowledge, Fetched, Refuse
+from runtime.process.connections import ConnectionLimit, raise_open_file_limit
+from runtime.process.http_server import HttpConnection
 
 WAIT_S: Final = 10.0
 """How long a request is held for the new address: longer than any hand-over that ends well."""
@@ -94,11 +97,10 @@ def _last_answer(status: int, body: bytes) -> web.Response:
 
 
 MAX_CONNECTIONS: Final = 256
-"""Connections of one VM; one more is dropped at once. 64 VMs on a node then stay below 20,000 open files."""
+"""Per VM. All VMs of a node together get at most half of its file descriptors."""
 
 BACKLOG: Final = 128  # connections the kernel holds while the loop is busy with a failover
 BODY_TIMEOUT_S: Final = 10.0  # a client that takes longer to send 400 bytes is stuck
-KEEPALIVE_S: Final = 75.0  # idle connections end then, as with common web servers
 GRACE_S: Final = 1.0  # the last answers of a VM that stopped by itself may take this long to leave
 
 Answer: TypeAlias = Acknowledge | Fetched | Refuse
@@ -305,7 +307,7 @@ async def _body(request: web.BaseRequest) -> bytes:
     return bytes(body)
 
 
-class _Connection(web.RequestHandler):
+class _Connection(HttpConnection):
     """A client's connection, whose protocol errors are JSON too and of interest to nobody else."""
 
     def handle_error(
@@ -322,6 +324,12 @@ class _Connection(web.RequestHandler):
         return super().handle_error(request, status, exc, message)
 
 
+@functools.cache
+def _connection_limit() -> ConnectionLimit:
+    """Return the limit that all VMs of this process share, as they share its file descriptors."""
+    return ConnectionLimit(raise_open_file_limit() // 2, MAX_CONNECTIONS)
+
+
 class _Server(web.Server):
     """The library's low-level server with a limit on connections and without an access log."""
 
@@ -329,15 +337,9 @@ class _Server(web.Server):
     """Whether connections that the kernel had already taken are dropped."""
 
     def __call__(self) -> web.RequestHandler:
-        return _Connection(
-            self,
-            loop=asyncio.get_running_loop(),
-            access_log=None,  # type: ignore[arg-type]  # the library tests it for truth
-            keepalive_timeout=KEEPALIVE_S,
-            lingering_time=0.0,
-        )
+        return _Connection(self, _connection_limit(), lingering_time=0.0)
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
         super().connection_made(handler, transport)
-        if self.closed or len(self.connections) > MAX_CONNECTIONS:
+        if self.closed:
             transport.abort()

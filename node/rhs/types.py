@@ -14,6 +14,7 @@ import signal
 import socket
 import subprocess
 import threading
+import time
 from collections.abc import Mapping
 from pathlib import Path
 from types import ModuleType
@@ -23,6 +24,7 @@ STOP_S: Final = 20.0
 """An application that does not end within this after SIGTERM is killed: well below PendingTimeout."""
 CONNECT_S: Final = 2.0
 """To a listening address of this machine."""
+ACCEPT_RETRY_S: Final = 0.1
 BACKLOG: Final = 16
 
 
@@ -88,12 +90,13 @@ class IpAddress:
         except OSError:
             return False
 
-    @staticmethod
-    def _take(listener: socket.socket) -> None:
+    def _take(self, listener: socket.socket) -> None:
         """Take connections and end them: nothing serves here, and a queue that is full would take none."""
-        with contextlib.suppress(OSError):  # it was closed
-            while True:
+        while self._listener is listener:
+            try:
                 listener.accept()[0].close()
+            except OSError:  # out of file descriptors, an aborted connection, or the resource went offline
+                time.sleep(ACCEPT_RETRY_S)
 
 
 class NetworkName:

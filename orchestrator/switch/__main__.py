@@ -12,6 +12,7 @@ import sys
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeAlias
 
@@ -23,7 +24,7 @@ from runtime.process import logs, loop, parent, ports, ready
 from runtime.process.logs import Logger
 from runtime.rpc import channels
 
-from .relay import Heard, Port, Routes, split_address
+from .relay import Heard, Port, Routes, connection_limit, split_address
 
 BUSY_EXIT_STATUS: Final = 3
 RECONNECT_S: Final = 0.25
@@ -62,13 +63,14 @@ def place(text: str) -> Place:
 class Switch:
     """Ports, routes and the tasks that keep the routes current."""
 
-    def __init__(self, cluster_id: str, vms: Sequence[Place], log: Logger) -> None:
+    def __init__(self, cluster_id: str, vms: Sequence[Place], node_count: int, log: Logger) -> None:
         self._cluster_id = cluster_id
         self._places = vms
         self._log = log
         self._bad = logs.OncePerSender(log)
         self.routes = Routes(vm.name for vm in vms)
-        self._ports = {vm.name: Port(lambda name=vm.name: self.routes.owner(name), self._ask_soon) for vm in vms}  # type: ignore[misc]
+        limit = connection_limit(len(vms), node_count)
+        self._ports = {vm.name: Port(partial(self.routes.owner, vm.name), self._ask_soon, limit) for vm in vms}
         self._silent: set[str] = set()
         self._ask = asyncio.Event()
 
@@ -206,7 +208,7 @@ def _arguments(arguments: Sequence[str] | None) -> argparse.Namespace:
 async def _serve(options: argparse.Namespace) -> int:
     log = logs.configure("switch", cluster=options.cluster_id, file=options.log)
     stop = loop.install()
-    switch = Switch(options.cluster_id, options.port, log)
+    switch = Switch(options.cluster_id, options.port, len(options.node), log)
     try:
         found = await switch.listen()
     except OSError as error:

@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import struct
+import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final, cast
+
+from runtime.process.connections import ConnectionLimit, enable_keepalive, raise_open_file_limit, reset
 
 # ----------------------------------------------------------------------------------------------------------------------
 # Remembers who serves each VM, as far as the switch has heard.
@@ -89,29 +91,31 @@ BUFFER_BYTES: Final = 256 * 1024
 CONNECT_S: Final = 1.0
 """An owner on the cluster's own network answers at once or not at all."""
 MAX_CONNECTIONS: Final = 4096
-"""Per VM: a client that leaks connections must not take the descriptors of the other VMs."""
+"""Per VM."""
+SPARE_FILES: Final = 128
+"""File descriptors that clients cannot take: for the buses, the log and the event loop."""
+LINGER_S: Final = 5.0
+"""After the owner has closed its side, a silent client is disconnected after this time (nginx's lingering_timeout)."""
+REPLY_S: Final = 120.0
+"""After the client has closed its side, a silent owner has this long. A VM waits up to 60 s for its disk."""
 
-_LINGER_RESET = struct.pack("ii", 1, 0)
 
-
-def reset(transport: asyncio.BaseTransport) -> None:
-    """Close with RST: the other side learns at once that this connection is over, not merely finished."""
-    sock = transport.get_extra_info("socket")
-    if sock is not None:
-        with contextlib.suppress(OSError):
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
-    cast("asyncio.Transport", transport).abort()
+def connection_limit(ports: int, nodes: int) -> ConnectionLimit:
+    """Return the limit that all ports of a switch share. A relayed connection takes two file descriptors."""
+    free = raise_open_file_limit() - SPARE_FILES - ports - nodes
+    return ConnectionLimit(max(8, free // 2), MAX_CONNECTIONS)
 
 
 class _Half(asyncio.Protocol):
     """One side of a relayed connection; writes what it reads to the other side."""
 
-    def __init__(self) -> None:
+    def __init__(self, link: _Link) -> None:
+        self._link = link
         self.transport: asyncio.Transport | None = None
         self.peer: _Half | None = None
-        self.lost: Callable[[], None] | None = None
+        self.ended = False
+        """True once this side has sent its FIN."""
         self._early = bytearray()
-        self._early_end = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
@@ -122,6 +126,7 @@ class _Half(asyncio.Protocol):
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def data_received(self, data: bytes) -> None:
+        self._link.touch()
         if self.peer is not None and self.peer.transport is not None:
             self.peer.transport.write(data)
             return
@@ -130,14 +135,12 @@ class _Half(asyncio.Protocol):
             self.transport.pause_reading()
 
     def eof_received(self) -> bool:
-        """Half-close: pass it on and stay open for the other direction."""
-        if self.peer is None:
-            self._early_end = True
-            return True
-        if self.peer.transport is None or self.peer.transport.is_closing():
-            return False
-        with contextlib.suppress(OSError):
-            self.peer.transport.write_eof()
+        """Forward a half-close and stay open for the other direction."""
+        self.ended = True
+        if self.peer is not None and self.peer.transport is not None and not self.peer.transport.is_closing():
+            with contextlib.suppress(OSError):
+                self.peer.transport.write_eof()
+        self._link.check_ends()
         return True
 
     def join(self, peer: _Half) -> None:
@@ -149,7 +152,7 @@ class _Half(asyncio.Protocol):
             if half._early:
                 other.write(bytes(half._early))
                 half._early.clear()
-            if half._early_end:
+            if half.ended:
                 with contextlib.suppress(OSError):
                     other.write_eof()
         for transport in (self.transport, peer.transport):
@@ -174,21 +177,78 @@ class _Half(asyncio.Protocol):
                 peer.transport.close()
             else:
                 reset(peer.transport)
-        if self.lost is not None:
-            self.lost()
+        self.transport = None
+        self._link.check_lost()
+
+
+class _Link:
+    """A relayed connection. It counts towards the limit until both of its sockets are closed."""
+
+    busy = False  # the switch does not parse the bytes, so it cannot tell
+
+    def __init__(self, port: Port) -> None:
+        self._port = port
+        self.client = _Client(self, port)
+        self.far = _Half(self)
+        self._active_at = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+
+    def touch(self) -> None:
+        """Record that data has arrived from either side."""
+        self._active_at = time.monotonic()
+        self._port.limit.touch(self, self._port)
+
+    def check_ends(self) -> None:
+        """Close both sockets if both sides have sent their FIN. If only one has, start the timeout for the other."""
+        if self.client.peer is None:
+            return  # not connected to the owner yet
+        if self.client.ended and self.far.ended:
+            self._close()
+        elif (self.client.ended or self.far.ended) and self._timer is None:
+            self._active_at = time.monotonic()
+            self._check_timeout()
+
+    def check_lost(self) -> None:
+        """Release the slot if both sockets are closed."""
+        if not self._transports():
+            if self._timer is not None:
+                self._timer.cancel()
+            self._port.release(self)
+
+    def evict(self) -> None:
+        """Reset both sockets."""
+        for transport in self._transports():
+            reset(transport)
+
+    def _close(self) -> None:
+        for transport in self._transports():
+            transport.close()  # buffered data is sent first
+
+    def _check_timeout(self) -> None:
+        left_s = self._active_at + (LINGER_S if self.far.ended else REPLY_S) - time.monotonic()
+        if left_s > 0:
+            self._timer = asyncio.get_running_loop().call_later(left_s, self._check_timeout)
+        elif self.far.ended:
+            self._close()
+        else:
+            self.evict()
+
+    def _transports(self) -> list[asyncio.Transport]:
+        return [half.transport for half in (self.client, self.far) if half.transport is not None]
 
 
 class Port:
     """The listener of one VM, and the connections that go through it.
 
     `owner` answers where to forward now; `failed` is told when an owner cannot be reached, which is how the switch
-    learns early that it should ask around.
+    learns early that it should ask around. `limit` is shared by all ports of the switch.
     """
 
-    def __init__(self, owner: Callable[[], Owner | None], failed: Callable[[], None]) -> None:
+    def __init__(self, owner: Callable[[], Owner | None], failed: Callable[[], None], limit: ConnectionLimit) -> None:
+        self.limit = limit
         self._owner = owner
         self._failed = failed
-        self._open: dict[_Half, Owner] = {}
+        self._open: dict[_Link, Owner] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._server: asyncio.Server | None = None
 
@@ -200,53 +260,48 @@ class Port:
     async def listen(self, host: str, port: int) -> int:
         """Start listening; returns the port really used. Raises OSError."""
         loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(lambda: _Client(self), host, port, backlog=512)
+        self._server = await loop.create_server(lambda: _Link(self).client, host, port, backlog=512)
+        enable_keepalive(self._server)
         address = self._server.sockets[0].getsockname()
         return int(address[1])
 
-    def accept(self, client: _Half) -> None:
+    def accept(self, link: _Link) -> None:
         """A client connected: forward it, or refuse it quickly."""
         owner = self._owner()
-        assert client.transport is not None
-        if owner is None or len(self._open) >= MAX_CONNECTIONS:
-            reset(client.transport)
+        if owner is None or not self.limit.admit(link, self):
+            link.evict()
             self._failed()
             return
-        self._open[client] = owner
-        client.lost = lambda: self._forget(client)
-        task = asyncio.get_running_loop().create_task(self._connect(client, owner), name="connect to the owner")
+        self._open[link] = owner
+        task = asyncio.get_running_loop().create_task(self._connect(link, owner), name="connect to the owner")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _connect(self, client: _Half, owner: Owner) -> None:
-        loop = asyncio.get_running_loop()
-        far = _Half()
-        assert client.transport is not None
+    async def _connect(self, link: _Link, owner: Owner) -> None:
         try:
             async with asyncio.timeout(CONNECT_S):
-                await loop.create_connection(lambda: far, owner.host, owner.port)
+                await asyncio.get_running_loop().create_connection(lambda: link.far, owner.host, owner.port)
         except OSError:  # a TimeoutError is one
-            reset(client.transport)
+            link.evict()
             self._failed()
             return
-        assert far.transport is not None
-        if client not in self._open or client.transport.is_closing():
-            reset(far.transport)
+        if any(half.transport is None or half.transport.is_closing() for half in (link.client, link.far)):
+            link.evict()
             return
-        client.join(far)
+        link.client.join(link.far)
+        link.check_ends()
 
-    def _forget(self, client: _Half) -> None:
-        self._open.pop(client, None)
+    def release(self, link: _Link) -> None:
+        """Stop counting a connection."""
+        self._open.pop(link, None)
+        self.limit.release(link, self)
 
     def drop_older(self, generation: int) -> int:
         """Reset every connection to an owner of an older generation; returns how many."""
-        old = [client for client, owner in self._open.items() if owner.generation < generation]
-        for client in old:
-            self._open.pop(client, None)
-            if client.peer is not None and client.peer.transport is not None:
-                reset(client.peer.transport)
-            if client.transport is not None:
-                reset(client.transport)
+        old = [link for link, owner in self._open.items() if owner.generation < generation]
+        for link in old:
+            self.release(link)
+            link.evict()
         return len(old)
 
     async def close(self) -> None:
@@ -262,10 +317,10 @@ class Port:
 class _Client(_Half):
     """The client's side of a relayed connection."""
 
-    def __init__(self, port: Port) -> None:
-        super().__init__()
+    def __init__(self, link: _Link, port: Port) -> None:
+        super().__init__(link)
         self._port = port
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self._port.accept(self)
+        self._port.accept(self._link)

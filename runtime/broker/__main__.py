@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import cast
 
 from runtime.process import logs, loop, parent, ports, ready
+from runtime.process.connections import ConnectionLimit, enable_keepalive, raise_open_file_limit
 
 from . import codec
 from .core import Broker, Session
@@ -39,7 +40,8 @@ Note = Callable[[str, str], None]
 class Connection(asyncio.Protocol):
     """One client connection; the core's `Link`."""
 
-    def __init__(self, broker: Broker, connections: set[Connection], note: Note) -> None:
+    def __init__(self, broker: Broker, connections: set[Connection], limit: ConnectionLimit, note: Note) -> None:
+        self._limit = limit
         self._broker = broker
         self._connections = connections
         self._note = note
@@ -53,6 +55,16 @@ class Connection(asyncio.Protocol):
         self._slow = False
         self._ended = False
 
+    @property
+    def busy(self) -> bool:
+        """True once the client has sent CONNECT. Other connections may be closed to make room."""
+        return self._session is not None
+
+    def evict(self) -> None:
+        """Close the connection immediately."""
+        self._ended = True
+        self._transport.abort()
+
     # --- asyncio.Protocol
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -61,6 +73,8 @@ class Connection(asyncio.Protocol):
         self._connections.add(self)
         self._heard_at = self._loop.time()
         self._timer = self._loop.call_later(self._patience_s, self._check_silence)
+        if not self._limit.admit(self):
+            self.evict()
 
     def data_received(self, data: bytes) -> None:
         if self._ended:
@@ -86,6 +100,7 @@ class Connection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._ended = True
         self._connections.discard(self)
+        self._limit.release(self)
         if self._timer is not None:
             self._timer.cancel()
         if self._session is not None:
@@ -165,10 +180,12 @@ class Server:
         """Listen on `address:port` (0: any free port). Raises `OSError` where the address cannot be had."""
         broker = Broker(note)
         connections: set[Connection] = set()
+        limit = ConnectionLimit(raise_open_file_limit() * 3 // 4)
         loop = asyncio.get_running_loop()
         server = await loop.create_server(
-            lambda: Connection(broker, connections, note), address, port, backlog=LISTEN_BACKLOG
+            lambda: Connection(broker, connections, limit, note), address, port, backlog=LISTEN_BACKLOG
         )
+        enable_keepalive(server)
         return cls(broker, server, connections)
 
     @property

@@ -20,6 +20,7 @@ _SERVER_OPTIONS: list[tuple[str, int]] = [
     ("grpc.so_reuseport", 0),  # two servers on one port would share its calls: the second is to hear that it is busy
     ("grpc.http2.min_ping_interval_without_data_ms", KEEPALIVE_MS // 2),
     ("grpc.http2.min_recv_ping_interval_without_data_ms", KEEPALIVE_MS // 2),
+    ("grpc.server_handshake_timeout_ms", KEEPALIVE_MS),  # by default a silent connection is kept for two minutes
     ("grpc.max_concurrent_streams", MAX_CONCURRENT_STREAMS),
 ]
 

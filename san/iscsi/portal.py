@@ -21,6 +21,7 @@ from model.cluster.vocabulary import LunId
 from model.storage.scsi import Ask, DeviceCommand, Nexus, Result, Topic, Unit
 from runtime.iscsi.chap import Secrets
 from runtime.process import ports
+from runtime.process.connections import ConnectionLimit, enable_keepalive, raise_open_file_limit
 from runtime.process.logs import OncePerSender
 from san.scsi.device_server import NOWHERE, DeviceServer
 from san.scsi.operations import port_of
@@ -63,6 +64,7 @@ class IscsiTarget:
 LOGIN_S: Final = 15.0
 """A connection that has not logged in by then is closed."""
 MAX_CONNECTIONS: Final = 4_096
+"""And at most half of the file descriptors: the array needs the others for its LUNs and its journal."""
 _NAMES: Final = ("iqn.", "eui.", "naa.")
 """What names of initiators begin with (RFC 7143 4.2.7)."""
 CLOSE_S: Final = 5.0
@@ -138,6 +140,7 @@ class Portals:
         self.is_thin = is_thin
         self.report = report
         self.lines: set[Line] = set()
+        self.limit = ConnectionLimit(min(MAX_CONNECTIONS, raise_open_file_limit() // 2))
         self.targets = {name: IscsiTarget(name)}
         for place, (each, luns) in enumerate((more or {}).items(), 1):
             self.targets[each] = IscsiTarget(each, luns, place)
@@ -155,6 +158,7 @@ class Portals:
             server = await loop.create_server(lambda: Line(self, group), host, port, backlog=1_024)
         except OSError as error:
             raise (ports.busy(host, port) if ports.is_busy(error) else error) from None
+        enable_keepalive(server)
         bound = int(server.sockets[0].getsockname()[1])
         self._bound.append((address_text(advertise or host, bound), group))
         self._servers.append(server)
@@ -259,15 +263,24 @@ class Line(asyncio.Protocol):
         if sock is not None:
             self._file = sock.fileno()
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         host, port = (transport.get_extra_info("peername") or ("", 0))[:2]
         self.peer = address_text(host, port)
         self._transport.set_write_buffer_limits(high=MAX_UNSENT)
-        if len(self._portals.lines) >= MAX_CONNECTIONS:
+        if not self._portals.limit.admit(self):
             self._transport.abort()
             return
         self._portals.lines.add(self)
         self._deadline = asyncio.get_running_loop().call_later(LOGIN_S, self._late)
+
+    @property
+    def busy(self) -> bool:
+        """True for a normal session. Discovery sessions and unfinished logins may be closed to make room."""
+        return isinstance(self.connection.session, Session)
+
+    def evict(self) -> None:
+        """Close the connection immediately."""
+        if self._transport is not None:
+            self._transport.abort()
 
     def _late(self) -> None:
         self._deadline = None
@@ -339,6 +352,7 @@ class Line(asyncio.Protocol):
         if self._deadline is not None:
             self._deadline.cancel()
         self._portals.lines.discard(self)
+        self._portals.limit.release(self)
         session = self.connection.session
         if isinstance(session, Session):
             self._portals.ended(session)

@@ -201,7 +201,11 @@ class Journal:
         """Wait for the next flush that writes something."""
         waiter = asyncio.get_running_loop().create_future()
         self._waiting.append(waiter)
-        await waiter
+        try:
+            await waiter
+        finally:
+            if waiter in self._waiting:  # the reader left while the array was idle
+                self._waiting.remove(waiter)
 
     def read(self, sequence: int, limit: int) -> list[san_pb2.SanJournalRow]:
         """At most `limit` rows from a sequence number on; from the oldest kept row if that one is gone."""

@@ -38,7 +38,7 @@ from model.storage.witness_file import (
     WriteFile,
     carried_out,
 )
-from runtime.process import logs, loop, parent, ports, ready
+from runtime.process import http_server, logs, loop, parent, ports, ready
 from runtime.rpc import servers
 from runtime.witness import blob_account, witness_file
 from runtime.witness.blob_account import BlobAccount
@@ -273,17 +273,10 @@ async def _serve_share(options: argparse.Namespace, share: Share, fail: Failed) 
 
 async def _serve_blobs(options: argparse.Namespace, share: Share, fail: Failed) -> End:
     account = None if options.account is None else blob_account.load(options.account)
-    runner = web.AppRunner(blobs(share, fail, account), access_log=None)
-    await runner.setup()
-    try:
-        await web.TCPSite(runner, options.bind, options.port).start()
-    except OSError as error:
-        await runner.cleanup()
-        raise (ports.busy(options.bind, options.port) if ports.is_busy(error) else error) from None
-    port = int(runner.addresses[0][1])
+    port, stop = await http_server.serve(blobs(share, fail, account), options.bind, options.port)
     ready.announce(options.ready_fd, options.ready_file, {"http": port})
     logs.get().info("blob container serves", port=port)
-    return runner.cleanup
+    return stop
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

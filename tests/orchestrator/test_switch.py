@@ -7,13 +7,16 @@ import contextlib
 import itertools
 import socket
 import threading
+from collections.abc import AsyncIterator
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from orchestrator.switch import relay
 from orchestrator.switch.relay import Heard, Owner, Port, Routes, split_address
 from runtime.process import loop
+from runtime.process.connections import ConnectionLimit
 
 
 async def echo(prefix: bytes) -> tuple[asyncio.Server, str]:
@@ -32,10 +35,10 @@ async def echo(prefix: bytes) -> tuple[asyncio.Server, str]:
 class Bench:
     """A port over routes, as the switch wires them."""
 
-    def __init__(self) -> None:
+    def __init__(self, limit: int = 64) -> None:
         self.routes = Routes(["D1"])
         self.failures = 0
-        self.port = Port(lambda: self.routes.owner("D1"), self.fail)
+        self.port = Port(lambda: self.routes.owner("D1"), self.fail, ConnectionLimit(limit))
         self.number = 0
 
     def fail(self) -> None:
@@ -186,3 +189,89 @@ def test_what_is_no_address_changes_no_route(text: str) -> None:
     assert routes.owner("D1") is None
     assert routes.hear("D1", 1, 1, "[::1]:80") is Heard.NEW
     assert routes.owner("D1") == Owner(1, 1, "::1", 80)
+
+
+@contextlib.asynccontextmanager
+async def relaying(server: asyncio.Server, limit: int = 64) -> AsyncIterator[Bench]:
+    """Yield a port that forwards to `server`, and close both afterwards."""
+    bench = Bench(limit)
+    await bench.start()
+    bench.hear(1, f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+    try:
+        async with asyncio.timeout(20):
+            yield bench
+    finally:
+        await bench.port.close()
+        server.close()
+
+
+async def until_no_connections(bench: Bench) -> None:
+    """Wait until the port has closed both sockets of every connection."""
+    while bench.port.connections:  # noqa: ASYNC110 - the port has no event for this
+        await asyncio.sleep(0.01)
+
+
+@pytest.mark.parametrize("loop_name", ["asyncio", "uvloop"])
+def test_connection_is_released_when_both_sides_have_closed(
+    loop_name: loop.Loop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The switch closes both sockets of a finished connection without waiting for a timeout."""
+    monkeypatch.setattr(relay, "LINGER_S", 3600.0)
+
+    async def run() -> None:
+        async with relaying((await echo(b""))[0]) as bench:
+            for _ in range(20):
+                assert await bench.ask(b"hello") == b"hello"
+            await until_no_connections(bench)
+
+    loop.run(run(), loop_name)
+
+
+async def test_client_that_never_closes_is_released_after_the_owner_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The client gets the whole reply, although it reads only after the switch has given up on it."""
+    monkeypatch.setattr(relay, "LINGER_S", 0.05)
+
+    def greet(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"goodbye")
+        writer.close()
+
+    async with relaying(await asyncio.start_server(greet, "127.0.0.1", 0)) as bench:
+        reader, writer = await asyncio.open_connection("127.0.0.1", bench.number)
+        assert await reader.readexactly(4) == b"good"
+        await until_no_connections(bench)
+        assert await reader.read() == b"bye"
+        writer.close()
+
+
+async def test_half_closed_client_is_reset_when_the_owner_stays_silent(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An owner that neither replies nor closes does not hold a slot forever."""
+    monkeypatch.setattr(relay, "REPLY_S", 0.05)
+    writers: list[asyncio.StreamWriter] = []
+    async with relaying(await asyncio.start_server(lambda _, writer: writers.append(writer), "127.0.0.1", 0)) as bench:
+        with pytest.raises(ConnectionResetError):
+            await bench.ask(b"hello")
+        await until_no_connections(bench)
+    for writer in writers:
+        writer.close()
+
+
+async def test_idle_clients_do_not_lock_out_a_new_client() -> None:
+    """A full port resets its least recently used connection."""
+    writers: list[asyncio.StreamWriter] = []
+
+    def greet(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writers.append(writer)
+        writer.write(b"hello")
+
+    async with relaying(await asyncio.start_server(greet, "127.0.0.1", 0), limit=2) as bench:
+        readers = []
+        for _ in range(3):
+            reader, writer = await asyncio.open_connection("127.0.0.1", bench.number)
+            writers.append(writer)
+            readers.append(reader)
+            assert await reader.readexactly(5) == b"hello"
+        with pytest.raises(ConnectionResetError):
+            await readers[0].read()
+        assert bench.port.connections == 2
+    for writer in writers:
+        writer.close()

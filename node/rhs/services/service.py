@@ -66,7 +66,7 @@ class Service(ABC):
             self._store = Store(LunFiles(self._lun), self.SCHEMA)
             server = wsgi.Server(
                 self._at, _guarded(self.app(self._store), self._lun), THREADS, "hvcluster", timeout=IDLE_S,
-                request_queue_size=BACKLOG, shutdown_timeout=1,
+                request_queue_size=BACKLOG, accepted_queue_size=BACKLOG, shutdown_timeout=1,
             )  # fmt: skip
             server.max_request_body_size = MAX_BODY
             server.prepare()
