@@ -124,21 +124,17 @@ conformance: setup-dev ## Write docs/conformance.md again: which test shows what
 lock: ## Pin the dependencies again: make lock ARGS=--upgrade
 	tools/lock.sh $(ARGS)
 
-.PHONY: bench-failover bench-guest bench-migration bench-restore bench-sim bench-idle bench-iscsi bench-scale bench-limit bench-growth bench-explain bench-console bench-watched
+.PHONY: bench-failover bench-guest bench-migration bench-sim bench-idle bench-iscsi bench-scale bench-limit bench-explain bench-console
 bench-migration: setup ## Measure how long the clients of a VM wait while it is live-migrated
 	@$(BIN)/python -m bench.migration $(ARGS)
 
 bench-failover: setup ## Measure the time from a node's death to its last VM online elsewhere
 	@$(BIN)/python -m bench.failover $(ARGS)
 
-bench-restore: setup ## Measure restoring a VM from its checkpoint beside building it anew
-	@$(BIN)/python -m bench.restore $(ARGS)
-
 bench-guest: setup ## Measure the time from a guest node's death to its role online in another one
 	@$(BIN)/python -m bench.guest $(ARGS)
 
-bench-sim: setup-dev ## Measure how much faster than real time the simulator is, compiled where that is possible
-	@$(BIN)/python tools/compile.py --if-possible
+bench-sim: setup ## Measure how much faster than real time the simulator is
 	@$(BIN)/python -m bench.sim $(ARGS)
 
 bench-idle: setup ## Measure what an idle node costs in CPU and memory
@@ -150,17 +146,11 @@ bench-scale: setup ## Measure a lab of 64 hosts and 1,000 VMs: until it is up, i
 bench-limit: setup ## Simulate 64 hosts and 8,000 VMs: one host dies, half of them die, a rack flaps for an hour
 	@$(BIN)/python -m bench.limit $(ARGS)
 
-bench-growth: setup-dev ## Count what is sent and kept, from 3 to 64 hosts and from 10 to 8,000 VMs, and draw it
-	@$(BIN)/python -m bench.growth $(ARGS)
-
 bench-explain: setup ## Measure how fast 300 MB of cluster logs are explained, and in how much memory
 	@$(BIN)/python -m bench.explain $(ARGS)
 
 bench-console: setup-dev ## Measure the console's live page with 64 hosts and 1,000 VMs, in Chromium
 	@$(BIN)/python -m bench.console $(ARGS)
-
-bench-watched: setup-dev ## Measure failover with the console looking on, and without it, in turn
-	@$(BIN)/python -m bench.watched $(ARGS)
 
 bench-iscsi: setup ## Measure the array over iSCSI beside tgtd, under the same C programs
 	@$(BIN)/python -m bench.iscsi $(ARGS)
@@ -172,10 +162,6 @@ histories: setup ## One hash of 1,000 simulated histories: the same before and a
 .PHONY: mutants
 mutants: setup ## Put deliberate faults into the protocol; the simulator must find each of them
 	@$(BIN)/python -m bench.mutants $(ARGS)
-
-.PHONY: compiled
-compiled: setup-dev ## Compile the simulator and the cores: simulates four times faster (needs a C compiler; ARGS=--quick)
-	@$(BIN)/python tools/compile.py $(ARGS)
 
 .PHONY: docker-build
 docker-build: ## Build the image that all our processes run from

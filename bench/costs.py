@@ -1,4 +1,4 @@
-"""What one simulated lab sends and keeps, in messages and bytes of the wire: the figures of `growth`."""
+"""What one simulated lab sends and keeps, in messages and bytes of the wire."""
 
 from __future__ import annotations
 

@@ -11,7 +11,9 @@ import hashlib
 import json
 import sys
 
-from sim.explore import compiled
+from sim.explore.trace import digest, trace
+from sim.faults.labs import Plan, random_plan
+from sim.faults.run_seed import run_seed
 
 
 def main() -> int:
@@ -21,12 +23,6 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=1000, metavar="COUNT", help="how many from there on [1000]")
     parser.add_argument("--minutes", type=float, default=3.0, help="virtual minutes of faults in each [3]")
     asked = parser.parse_args()
-    print(f"simulator: {compiled.use()}", file=sys.stderr)
-
-    from sim.explore.trace import digest, trace
-    from sim.faults.labs import Plan, random_plan
-    from sim.faults.run_seed import run_seed
-
     whole = hashlib.sha256()
     facts = broken = 0
     for seed in range(asked.first, asked.first + asked.seeds):

@@ -1,4 +1,4 @@
-"""A simulated lab of many hosts and VMs on shared volumes, and what `limit` and `growth` do to it."""
+"""A simulated lab of many hosts and VMs on shared volumes, and the failures that `limit` injects."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ import argparse
 import json
 import sys
 
-from sim.explore import compiled
+from bench.large_lab import LargeLab
 
 STORIES = ("kill", "storm", "flap")
 
@@ -25,18 +25,13 @@ def main() -> int:
     parser.add_argument("--flap-minutes", type=int, default=60, help="virtual minutes for which the rack flaps [60]")
     parser.add_argument("--seed", type=int, default=1, help="[1]")
     asked = parser.parse_args()
-    runs = compiled.use()
-    print(f"simulator: {runs}", flush=True)
-
-    from bench.large_lab import LargeLab  # only now: what is loaded first is what runs
-
     lab = LargeLab(asked.nodes, asked.vms, asked.seed)
     stories = {"up": lab.up, "kill": lab.kill, "storm": lab.storm, "flap": lambda: lab.flap(asked.flap_minutes)}
     figures: dict[str, dict[str, float]] = {}
     for name in ("up", *asked.stories):
         figures[name] = lab.measured(stories[name])
         print(f"{name}: {', '.join(f'{key} {value:g}' for key, value in figures[name].items())}", flush=True)
-    print(json.dumps({"nodes": asked.nodes, "vms": asked.vms, "compiled": runs == "compiled", **figures}))
+    print(json.dumps({"nodes": asked.nodes, "vms": asked.vms, **figures}))
     return int(any(each["problems"] or each["quorum_lost"] for each in figures.values()))
 
 

@@ -10,12 +10,8 @@ import json
 import statistics
 import sys
 import time
-from typing import TYPE_CHECKING
 
-from sim.explore import compiled
-
-if TYPE_CHECKING:
-    from sim.faults.run_seed import Verdict
+from sim.faults.run_seed import Plan, Verdict, run_seed
 
 
 def main() -> int:
@@ -23,14 +19,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=20, help="how many seeds [20]")
     parser.add_argument("--first", type=int, default=0, help="the first seed [0]")
-    parser.add_argument("--interpreted", action="store_true", help="run the sources even where they are compiled")
     asked = parser.parse_args()
-    runs = "interpreted: as asked for" if asked.interpreted else compiled.use()
-
-    from sim.faults.run_seed import Plan, run_seed  # only now: what is loaded first is what runs
-
     plan = Plan()
-    print(f"simulator: {runs}")
     print(
         f"{asked.seeds} seeds of {plan.nodes} nodes and {plan.vms} VMs, {plan.minutes:g} virtual minutes of faults each"
     )
@@ -51,7 +41,6 @@ def main() -> int:
     broken = sum(not verdict.ok for verdict in verdicts)
     figures = {
         "seeds": len(verdicts),
-        "compiled": runs == "compiled",
         "broken": broken,
         "virtual_s_per_s": round(virtual / wall),
         "virtual_s_per_cpu_s": round(virtual / cpu),

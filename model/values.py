@@ -3,15 +3,12 @@
 Events, effects, messages and commands are such values, so most of the time of a simulated hour goes into making them. A
 frozen dataclass calls a function for each field that it sets, which makes it two to three times as slow to make. So
 `value` does not freeze its classes: only the type checker sees to it that nothing changes a value. Classes that are
-written as JSON, or copied with another field, are declared with `dataclass` itself. The compiled simulator
-(tools/compile.py) writes out both kinds as plain classes.
+written as JSON, or copied with another field, are declared with `dataclass` itself.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field, make_dataclass
-from enum import Enum
+from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any, TypeVar, cast, dataclass_transform
 
@@ -34,20 +31,3 @@ def value(kind: type[T]) -> type[T]:
 
     made.__eq__, made.__repr__, made.__hash__ = equal, shown, lambda self: hash(key(self))
     return cast("type[T]", made)
-
-
-def has_fields(kind: type, types: Mapping[str, str], defaults: Mapping[str, object]) -> None:
-    """Tell the standard library of the fields of a dataclass that was written out as a plain class."""
-    fields = [
-        (name, shown, field(default=defaults[name])) if name in defaults else (name, shown)
-        for name, shown in types.items()
-    ]
-    described = make_dataclass(kind.__name__, fields)
-    kind.__dataclass_fields__ = described.__dataclass_fields__  # type: ignore[attr-defined]
-    kind.__annotations__ = dict(types)
-
-
-def has_quick_names(kind: type[Enum]) -> None:
-    """Let the members of an enum tell their names and their hashes without the functions in Python that `Enum` has."""
-    type.__setattr__(kind, "name", property(attrgetter("_name_")))
-    type.__setattr__(kind, "__hash__", object.__hash__)

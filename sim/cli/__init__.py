@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterator
 from typing import Final, NoReturn
 
 from model.formats.diagnostics import near
-from sim.explore import compiled
 
 COMMANDS: Final = {
     "run": ("sim.cli.run", "scenario files, in virtual time"),
@@ -25,9 +24,6 @@ COMMANDS: Final = {
     "study": ("sim.cli.study", "availability over virtual years, by topology"),
     "compare": ("sim.cli.compare", "which cluster helps against what: host cluster, guest cluster, both"),
 }
-
-COMPILED: Final = ("explore",)
-"""Commands that run long enough for the compiled simulator to be worth it."""
 
 HELP: Final = """\
 usage: hvc sim COMMAND ...
@@ -56,8 +52,6 @@ def main(arguments: list[str] | None = None, show: Callable[..., None] | None = 
         hint = near(asked[0], COMMANDS) or f"one of {', '.join(COMMANDS)}"
         print(f"hvc sim: there is no command {asked[0]!r}; {hint}", file=sys.stderr)
         return 2
-    if asked[0] in COMPILED:
-        print(f"simulator: {compiled.use()}", file=sys.stderr)
     module = importlib.import_module(COMMANDS[asked[0]][0])
     with _quick_end():
         status = module.main(asked[1:], show) if asked[0] == "run" else module.main(asked[1:])

@@ -7,8 +7,10 @@ campaign goes on where it stopped. The seeds of a worker that dies are run again
 from __future__ import annotations
 
 import contextlib
+import gc
 import json
 import os
+import threading
 import time
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
@@ -29,7 +31,7 @@ from sim.faults.schedule import ScheduledFault
 from sim.nested.labs import random_nested
 from sim.nested.run_seed import run_nested
 
-from .compiled import judged, tied
+from .source_hash import source_hash
 
 # ----------------------------------------------------------------------------------------------------------------------
 # Counts what a campaign has exercised, and shows what it has never seen.
@@ -246,6 +248,18 @@ class Workers(Protocol):
     def run(self, assignment: Assignment, seeds: Sequence[int]) -> Iterator[Done | str]: ...
 
 
+def _exit_with_parent(parent: int) -> None:
+    """Make this worker exit soon after the campaign's process (pid `parent`) does."""
+    gc.freeze()  # imported modules live until exit, so the collector need not scan them
+
+    def watch() -> None:
+        while os.getppid() == parent:
+            time.sleep(0.5)
+        os._exit(1)
+
+    threading.Thread(target=watch, daemon=True).start()
+
+
 def _run_batch(task: Callable[[Assignment, int], Done], assignment: Assignment, seeds: list[int]) -> list[Done]:
     return [task(assignment, seed) for seed in seeds]
 
@@ -281,7 +295,9 @@ class Pool:
         running: dict[Future[list[Done]], list[int]] = {}
         context = get_context("spawn")
         count = min(self._workers, len(seeds))
-        with ProcessPoolExecutor(count, mp_context=context, initializer=tied, initargs=(os.getpid(),)) as pool:
+        with ProcessPoolExecutor(
+            count, mp_context=context, initializer=_exit_with_parent, initargs=(os.getpid(),)
+        ) as pool:
             try:
                 while waiting or running:
                     while waiting and len(running) < self._workers * AHEAD:
@@ -372,7 +388,7 @@ def _described(assignment: Assignment) -> dict[str, Any]:
     """What must be the same for seeds of two runs to belong to one campaign; how many were asked for may grow."""
     nested = {"nested": True} if assignment.nested else {}
     plan = asdict(assignment.plan)
-    return {"campaign": 1, "judged": judged(), "plan": plan, "random_lab": assignment.random_lab, **nested}
+    return {"campaign": 1, "judged": source_hash(), "plan": plan, "random_lab": assignment.random_lab, **nested}
 
 
 def _difference(found: dict[str, Any], asked: dict[str, Any]) -> str:

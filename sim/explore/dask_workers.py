@@ -17,10 +17,22 @@ from distributed import Client, Future, as_completed
 from distributed.scheduler import KilledWorker
 
 from .campaign import Assignment, Done, run_one
-from .compiled import OtherSources, judged, run_far
+from .source_hash import source_hash
 
 AHEAD: Final = 5_000
 """Seeds that the scheduler has at a time: seconds of work for a hundred cores, and little to remember."""
+
+
+class VersionMismatch(Exception):
+    """A worker has different sources than the process that started the campaign."""
+
+
+def _run_on_worker(task: bytes, seed: int, sources: str) -> Done:
+    """Run the pickled `task` for a seed. It is unpickled only after the versions are known to match."""
+    if source_hash(with_simulator=True) != sources:
+        raise VersionMismatch("has another version of hvcluster; install the one that the campaign is started from")
+    done: Done = pickle.loads(task)(seed)
+    return done
 
 
 class DaskCluster:
@@ -36,13 +48,15 @@ class DaskCluster:
             client = Client(self._address, timeout=self._timeout_s, set_as_default=False)
         except OSError as error:
             raise ValueError(f"no Dask scheduler answers at {self._address}: {error}") from None
-        task, sources = pickle.dumps(partial(run_one, assignment)), judged(simulator=True)
+        task, sources = pickle.dumps(partial(run_one, assignment)), source_hash(with_simulator=True)
         waiting = iter(seeds)
         running: dict[Future[Done], int] = {}
 
         def more(count: int) -> list[Future[Done]]:
             """Hand out the next seeds."""
-            new = {client.submit(run_far, task, seed, sources, pure=False): seed for seed in islice(waiting, count)}
+            new = {
+                client.submit(_run_on_worker, task, seed, sources, pure=False): seed for seed in islice(waiting, count)
+            }
             running.update(new)
             return list(new)
 
@@ -55,7 +69,7 @@ class DaskCluster:
                 ready.update(more(1))
                 try:
                     yield future.result()
-                except OtherSources as error:
+                except VersionMismatch as error:
                     raise ValueError(f"a worker of {self._address} {error}") from None
                 except CancelledError:
                     raise ValueError(f"the Dask scheduler at {self._address} is gone; start it, and go on") from None

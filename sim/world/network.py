@@ -7,7 +7,6 @@ direction; what is on its way when a wire is cut is lost.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import cast
 
 from model.cluster.vocabulary import NOBODY, Incarnation, NodeId, StoreId
 from node.core.interface import events as ev
@@ -26,7 +25,7 @@ class Network:
     """Buses and peer links of one lab."""
 
     def __init__(self, world: Simulation, machines: Mapping[NodeId, NodeProcess], buses: tuple[str, ...]) -> None:
-        self._machines = cast("dict[NodeId, NodeProcess]", machines)  # only read; compiled code is faster with a dict
+        self._machines = machines
         self._world = world
         self.buses = dict.fromkeys(buses, True)
         self.bus_cut: set[tuple[str, NodeId, str]] = set()  # bus, node, "in" | "out"

@@ -29,7 +29,7 @@ def unreadable() -> Iterator[None]:
         remedy = f"name the files in it: {error.filename}/*.toml"
         raise Failure(Exit.NOT_FOUND, f"{error.filename} is a directory and no scenario file", remedy) from None
     except ValueError as error:
-        from model.scenario.scenario import ScenarioError  # not before: the simulator may run on compiled modules
+        from model.scenario.scenario import ScenarioError
 
         if not isinstance(error, ScenarioError):
             raise

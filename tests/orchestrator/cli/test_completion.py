@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from click.shell_completion import BashComplete
 
+from model.formats import canonical_json
 from orchestrator.cli import cli
 from orchestrator.driver import state
 from orchestrator.lab.lab_file import parse, render
@@ -30,7 +31,7 @@ def test_completion_offers_names_from_labs(
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     good, broken = (state.LabDir(state.state_home() / name) for name in ("good", "broken"))
     good.make()
-    state.remember(parse(render("good", "lab.toml")), good)
+    good.definition.write_bytes(canonical_json.dump(parse(render("good", "lab.toml")).definition("id")))
     broken.make()
     broken.definition.write_text("{")
     *arguments, incomplete = line.split(" ")

@@ -159,7 +159,7 @@ def test_seeds_of_two_versions_are_not_one_campaign(tmp_path: Path, monkeypatch:
     explore(replace(ASSIGNMENT, count=1), Pool(1), Journal(file), quietly)
     explore(replace(ASSIGNMENT, count=1), Pool(1), Journal(file), quietly)
     before = file.read_text()
-    monkeypatch.setattr("sim.explore.campaign.judged", lambda: "another")
+    monkeypatch.setattr("sim.explore.campaign.source_hash", lambda: "another")
     with pytest.raises(ValueError, match="another version of the cluster's code"):
         explore(replace(ASSIGNMENT, count=1), Pool(1), Journal(file), quietly)
     assert file.read_text() == before

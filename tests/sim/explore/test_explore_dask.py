@@ -65,7 +65,7 @@ def test_a_worker_with_other_sources_is_no_help(address: str, monkeypatch: pytes
     """What it found would be said of cores that it never ran."""
     from sim.explore import dask_workers
 
-    monkeypatch.setattr(dask_workers, "judged", lambda **_: "newer")
+    monkeypatch.setattr(dask_workers, "source_hash", lambda **_: "newer")
     with pytest.raises(ValueError, match="has another version of hvcluster"):
         explore(ASSIGNMENT, dask_workers.DaskCluster(address), None, lambda *_: None)
 
