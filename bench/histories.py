@@ -1,7 +1,7 @@
-"""Prints one hash of all facts of many simulated histories: two builds that decide alike print the same.
+"""Print one hash of the decisions in many simulated histories.
 
-Run it before and after a change that is to leave behaviour alone. A line for each seed shows where two builds part; the
-last line is JSON.
+Run it before and after a change that should not alter behaviour. Message texts are left out of the hash. One line per
+seed shows where two builds diverge; the last line is JSON.
 """
 
 from __future__ import annotations
@@ -11,9 +11,20 @@ import hashlib
 import json
 import sys
 
-from sim.explore.trace import digest, trace
+from model.history.facts import Fact
+from sim.explore.trace import digest
 from sim.faults.labs import Plan, random_plan
 from sim.faults.run_seed import run_seed
+
+
+NAMES = ("group", "resource", "volume", "state")
+"""The string attributes of a fact that are names rather than message text."""
+
+
+def _decision(fact: Fact) -> str:
+    """Return the fact's time, node, kind, numbers and names."""
+    values = [value for key, value in fact.about if isinstance(value, int) or key in NAMES]
+    return f"{fact.at} {fact.node} {fact.kind.name} {values}"
 
 
 def main() -> int:
@@ -27,7 +38,7 @@ def main() -> int:
     facts = broken = 0
     for seed in range(asked.first, asked.first + asked.seeds):
         verdict = run_seed(random_plan(seed, Plan(minutes=asked.minutes)), seed, keep_facts=True)
-        line = f"seed {seed}: {verdict.events} events, {digest(trace(verdict.facts, verdict.broken))}"
+        line = f"seed {seed}: {verdict.events} events, {digest([_decision(fact) for fact in verdict.facts])}"
         print(line, flush=True)
         whole.update(line.encode())
         facts += len(verdict.facts)
