@@ -6,7 +6,7 @@
 within each round, so that a busy moment of the machine meets all of them; the medians are printed. Neither target
 flushes before it answers (the array runs with --no-power-loss-safe), so the path is measured and not the disk.
 
-`bare` is a target without checks (`bench/iscsi_bare.py`): the most that asyncio can do. `client` is the CPU time that
+`client` is the CPU time that
 the C program itself spends, measured on our array; no target can shorten it. The last line is JSON: for each cell
 `iops`, `cpu_us` of the target per command, `client_us`, and the ratios to tgtd, above 1 where our array is ahead.
 """
@@ -33,7 +33,7 @@ from bench.usage import cpu_seconds
 from runtime.process import parent, ports, ready
 
 BLOCKS: Final = 524_288  # 256 MiB
-OURS, TGTD, BARE = "ours", "tgtd", "bare"
+OURS, TGTD = "ours", "tgtd"
 NAME: Final = "iqn.2026-01.lab.hvcluster:bench"
 DEADLINE_S: Final = 60.0
 PACKAGES: Final = {"iscsi-perf": "libiscsi-bin", "qemu-img": "qemu-utils, qemu-block-extra", "tgtd": "tgt"}
@@ -88,7 +88,6 @@ async def target(kind: str, home: Path) -> AsyncIterator[tuple[int, str]]:
             *(f"--lun=1:{BLOCKS}", "--unmask=1:*", "--no-power-loss-safe", f"--log={log}", *parent.arguments()),
         ],
         TGTD: parent.tied(["tgtd", "-f", "-C", str(port % 32_768), "--iscsi", f"portal=127.0.0.1:{port}"]),
-        BARE: parent.tied([sys.executable, str(Path(__file__).with_name("iscsi_bare.py")), str(disk), str(port)]),
     }[kind]
     with log.open("ab") as output:
         process = await asyncio.create_subprocess_exec(*words, stdout=output, stderr=output)
@@ -159,8 +158,8 @@ async def compare(kinds: Sequence[str], cells: Sequence[Cell], rounds: int, seco
 def report(figures: Figures) -> dict[str, dict[str, float]]:
     """Print a table; returns the figures for the last line."""
     summary: dict[str, dict[str, float]] = {}
-    names = (TGTD, OURS, BARE)
-    print(f"{'':16}{'commands a second':>30}{'CPU us a command':>36}{'ahead of tgtd':>20}")
+    names = (TGTD, OURS)
+    print(f"{'':16}{'commands a second':>20}{'CPU us a command':>27}{'ahead of tgtd':>20}")
     heads = "".join(f"{name:>10}" for name in names) + "".join(f"{name:>9}" for name in (*names, "client"))
     print(f"{'':16}{heads}{'IOPS':>12}{'CPU':>8}")
     for cell, by in figures.items():
@@ -194,7 +193,7 @@ def main() -> int:
         print(f"{program} is not installed; on Debian: apt-get install {PACKAGES[program]}", file=sys.stderr)
     if set(missing) - {"tgtd"}:
         return 2
-    kinds = [kind for kind in (TGTD, OURS, BARE) if kind not in missing]
+    kinds = [kind for kind in (TGTD, OURS) if kind not in missing]
     print(json.dumps(report(asyncio.run(compare(kinds, cells, options.rounds, options.seconds)))))
     return 0
 
