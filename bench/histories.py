@@ -16,7 +16,6 @@ from sim.explore.trace import digest
 from sim.faults.labs import Plan, random_plan
 from sim.faults.run_seed import run_seed
 
-
 NAMES = ("group", "resource", "volume", "state")
 """The string attributes of a fact that are names rather than message text."""
 
