@@ -80,6 +80,10 @@ fuzz-iscsi: setup-dev ## Fuzz the array's iSCSI connections and CDBs for 10 minu
 	@$(BIN)/python -c 'import atheris' 2>/dev/null || $(BIN)/python -m pip install -qq --no-deps 'atheris>=3,<4'
 	@nice -n 19 $(BIN)/python -m tools.fuzz_iscsi $(ARGS)
 
+.PHONY: soak
+soak: setup-console ## Drive a lab with curl and wrk for 10 minutes while nodes flap; nothing may leak: ARGS=--help
+	@$(BIN)/python -m tools.soak $(ARGS)
+
 .PHONY: docker-test docker-chaos
 docker-test: setup-dev ## Run the tests that need a Docker engine
 	$(BIN)/python -m pytest tests/docker $(PYTEST_ARGS)

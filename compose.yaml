@@ -14,7 +14,12 @@
 # --alias hyperv-1 --alias hyperv-1.cluster hvcluster_cluster ... (`hvc heal --compose` does).
 name: hvcluster
 
+x-logging: &logging # by default the engine never rotates the output of a container
+  driver: json-file
+  options: {max-size: 16m, max-file: "2"}
+
 x-image: &image
+  logging: *logging
   image: ${HVC_IMAGE:-hvcluster:latest}
   pull_policy: never # `definition` builds it, once for all
   restart: "no"
@@ -25,6 +30,7 @@ x-image: &image
   security_opt: ["no-new-privileges:true"]
 
 x-bus: &bus
+  logging: *logging
   image: eclipse-mosquitto:2
   restart: "no"
   stop_grace_period: 2s
@@ -202,6 +208,7 @@ services:
   # The console's metrics over time, alerts and a dashboard: docker compose --profile watch up -d, then
   # http://localhost:9090/alerts and http://localhost:3000 (docs/metrics.md).
   prometheus:
+    logging: *logging
     image: prom/prometheus:v3.5.0
     profiles: [watch]
     restart: "no"
@@ -211,6 +218,7 @@ services:
     volumes: ["./compose/watch:/watch:ro"]
 
   grafana:
+    logging: *logging
     image: grafana/grafana:11.6.0
     profiles: [watch]
     restart: "no"

@@ -9,6 +9,7 @@
 name: hvcluster-campaign
 
 x-image: &image
+  logging: {driver: json-file, options: {max-size: 16m, max-file: "2"}}
   image: hvcluster-campaign:latest
   pull_policy: never
   restart: "no"

@@ -19,6 +19,7 @@
 version: "3.9"
 
 x-ours: &ours
+  logging: &logging {driver: json-file, options: {max-size: 16m, max-file: "2"}}
   image: ${HVC_IMAGE:-hvcluster:latest}
   stop_grace_period: 2s
   read_only: true
@@ -30,6 +31,7 @@ x-once: &once # what was killed stays dead, and its name leads to nobody
   endpoint_mode: dnsrr
 
 x-bus: &bus
+  logging: *logging
   image: eclipse-mosquitto:2
   stop_grace_period: 2s
   configs: [{source: mosquitto, target: /mosquitto/config/mosquitto.conf}]

@@ -16,13 +16,16 @@ from starlette.exceptions import HTTPException
 from starlette.middleware.trustedhost import TrustedHostMiddleware
 
 from orchestrator.errors import Failure
+from runtime.process.connections import raise_open_file_limit
 
 from .api import routes
 from .feed.watch import Watch
+from .http_protocol import limited_protocol
 from .metrics import route as metrics
 
 LOCAL: Final = ("localhost", "127.0.0.1", "[::1]")
 """By which names it may be reached: a page from elsewhere that points its own name here is refused."""
+MAX_CONNECTIONS: Final = 1_024
 DESCRIPTION: Final = """A failover cluster on this machine: look at it, break it, and read why it is as it is.
 
 Nouns are read with GET; every fault and every request of an operator is a POST. Errors are problems (RFC 9457) and say
@@ -78,7 +81,9 @@ class _Server(uvicorn.Server):
 async def serve(app: FastAPI, host: str, port: int, ready: Callable[[str], None]) -> None:
     """Serve until this is cancelled. `ready` is given the address as soon as it answers. Raises OSError: port taken."""
     with socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET) as bound:
-        server = _Server(uvicorn.Config(app, log_level="warning", access_log=False, timeout_graceful_shutdown=1))
+        http = limited_protocol(min(MAX_CONNECTIONS, raise_open_file_limit() // 2))
+        config = uvicorn.Config(app, http=http, log_level="warning", access_log=False, timeout_graceful_shutdown=1)
+        server = _Server(config)
         serving = asyncio.create_task(server.serve([bound]), name="server")
         starting = asyncio.create_task(server.serves.wait(), name="server started")
         try:

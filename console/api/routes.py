@@ -287,7 +287,7 @@ def _records(api: APIRouter, watch: Watch) -> None:
         found = [_fact(fact, lab) for fact in lab.reel.facts if wanted(fact)][-last:]
         if not follow:
             return found
-        return StreamingResponse(_stream(lab, found, len(lab.reel.facts), wanted), media_type="text/event-stream")
+        return StreamingResponse(_stream(lab, found, lab.reel.total, wanted), media_type="text/event-stream")
 
 
 async def _number(observer: Observer, name: str | None) -> NodeId:
@@ -325,7 +325,7 @@ async def _stream(
                 yield f": {int(time.time())}\n\n"
                 continue
             more.clear()
-            new, told = lab.reel.facts[told:], len(lab.reel.facts)
+            new, told = lab.reel.since(told), lab.reel.total
             for recorded in new:
                 if wanted(recorded):
                     yield _event(_fact(recorded, lab))

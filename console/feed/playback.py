@@ -20,6 +20,9 @@ from .scene import Scene, empty
 KEYFRAME: Final = 2_000
 """A copy of the scene is kept after so many facts, so that a jump back plays no more than these."""
 
+LIVE_FACTS: Final = 50_000
+"""The newest facts of a running lab that the console keeps: about 50 MB."""
+
 PAUSE_US: Final = 1_500_000
 """On an axis of time, no pause is longer: a lab may run for days between two events."""
 
@@ -272,9 +275,15 @@ _PLAYS: Final[dict[str, _Play]] = {
 
 
 class Reel:
-    """The facts of a cluster in order of time, and the scene after any of them."""
+    """The facts of a cluster in order of time, and the scene after any of them.
 
-    def __init__(self, definition: ClusterDefinition, facts: Sequence[Recorded] = ()) -> None:
+    With a `limit`, the oldest facts are dropped, KEYFRAME at a time, as long as at least `limit` remain. Positions
+    count from the oldest fact that is kept; `dropped` is the number before it.
+    """
+
+    def __init__(self, definition: ClusterDefinition, facts: Sequence[Recorded] = (), limit: int | None = None) -> None:
+        self._limit = limit
+        self.dropped = 0
         self.definition = definition
         self.facts: list[Recorded] = []
         self._last = Playback(definition)
@@ -288,12 +297,31 @@ class Reel:
         """Add facts that are newer than all others."""
         for fact in facts:
             self.facts.append(fact)
-            self._numbers[_identity(fact)] = len(self.facts)
+            self._numbers[_identity(fact)] = self.total
             gap = fact.wall_us - self.facts[-2].wall_us if len(self.facts) > 1 else 0
             self.elapsed.append((self.elapsed[-1] if self.elapsed else 0) + min(max(gap, 0), PAUSE_US))
             self._last.apply(fact)
             if len(self.facts) % KEYFRAME == 0:
                 self._keyframes.append(self._last.copy())
+                if self._limit is not None and len(self.facts) >= self._limit + KEYFRAME:
+                    self._drop_oldest()
+
+    def _drop_oldest(self) -> None:
+        for fact in self.facts[:KEYFRAME]:
+            self._numbers.pop(_identity(fact), None)
+        self.dropped += KEYFRAME
+        del self.facts[:KEYFRAME], self._keyframes[0]
+        start = self.elapsed[KEYFRAME]
+        self.elapsed = [us - start for us in self.elapsed[KEYFRAME:]]
+
+    @property
+    def total(self) -> int:
+        """The number of facts ever added, including dropped ones."""
+        return self.dropped + len(self.facts)
+
+    def since(self, total: int) -> list[Recorded]:
+        """Return the kept facts that were added after `self.total` had this value."""
+        return self.facts[max(0, total - self.dropped) :]
 
     def after(self, count: int) -> Scene:
         """The scene when the first `count` facts had been recorded."""
@@ -305,7 +333,7 @@ class Reel:
 
     def number(self, fact: Recorded) -> int:
         """How many facts had been recorded with this one; 0 for one that is not here."""
-        return self._numbers.get(_identity(fact), 0)
+        return max(0, self._numbers.get(_identity(fact), 0) - self.dropped)
 
 
 def _identity(fact: Recorded) -> tuple[int, int, int]:

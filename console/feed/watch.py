@@ -27,7 +27,7 @@ from orchestrator.operate.done import Done
 
 from .actions import Action
 from .clocks import CLIENT, PROCESS, Clocks
-from .playback import Playback, Reel
+from .playback import LIVE_FACTS, Playback, Reel
 from .scene import Scene, of_status
 
 TIMED_FAULTS: Final = ("kill", "freeze")
@@ -60,7 +60,7 @@ class Lab:
         self._reaching = reaching
         self.driver = observer.driver
         self.definition = observer.driver.definition
-        self.reel = Reel(self.definition)
+        self.reel = Reel(self.definition, limit=LIVE_FACTS)
         self.clocks = Clocks()
         self.snapshot: Snapshot | None = None
         self.status: json_models.Status | None = None
@@ -93,6 +93,7 @@ class Lab:
         known = await records.read(self.observer)
         self._take(list(known.facts))
         newest = {fact.node: fact for fact in known.facts}
+        del known  # or it would keep every old fact in memory for as long as the lab runs
         self._stale.set()
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(self._listen(node.id, newest.get(node.id))) for node in self.definition.nodes]

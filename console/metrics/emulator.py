@@ -79,10 +79,10 @@ class Tally:
         self._open: dict[str, int] = {}
         """Groups whose newest failover is not in the histograms yet, and when it was decided."""
 
-    def read(self, facts: Sequence[Recorded], now_us: int) -> None:
-        """Count what has been added to the facts since the last time."""
-        self._hear(facts[self._read :])
-        self._read = len(facts)
+    def read(self, facts: Sequence[Recorded], now_us: int, dropped: int = 0) -> None:
+        """Count the facts that are new since the last call. `dropped`: how many older facts precede `facts`."""
+        self._hear(facts[max(0, self._read - dropped) :])
+        self._read = dropped + len(facts)
         for group, decided_us in tuple(self._open.items()):
             clock = self._clocks.of(group)
             if now_us - decided_us > SETTLED_US or (clock is not None and PHASES[-1] in clock["parts"]):

@@ -53,7 +53,7 @@ class Exporter:
             self._counted = lab, Tally(lab.definition)
         tally, snapshot = self._counted[1], lab.snapshot
         conflicts = await lab.observer.conflicts()
-        tally.read(lab.reel.facts, time.time_ns() // 1000)
+        tally.read(lab.reel.facts, time.time_ns() // 1000, lab.reel.dropped)
         uses = {lun: lun_use(snapshot, lun) for lun in conflicts}
         return Scrape(snapshot, [*emulator.of_records(tally, snapshot.definition), *emulator.of_array(conflicts, uses)])
 

@@ -255,6 +255,8 @@ def _account(lab: Lab, group: str) -> str:
     """Why a group is where it is, as a sentence and as the chain behind it."""
     account = causes.explain([fact for fact in lab.reel.facts if fact.node], lab.definition, group)
     if account is None:
+        if lab.reel.dropped:
+            return "<h3>Why</h3><p>It was placed before the oldest fact that the console keeps.</p>"
         return "<h3>Why</h3><p>Nobody has recorded it yet.</p>"
     sentence = html.escape(causes.sentence(account, lab.definition))
     steps = "".join(

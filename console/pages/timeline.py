@@ -1,4 +1,4 @@
-"""The timeline: every fact since the lab began on one axis, and the cluster as it was after any of them."""
+"""The timeline: every fact that is kept on one axis, and the cluster as it was after any of them."""
 
 from __future__ import annotations
 
@@ -61,6 +61,7 @@ class Timeline:
     def __init__(self, source: Source[Shown]) -> None:
         self._lab: Shown | None = None
         self._at = 0
+        self._dropped = 0
         self._stays = False
         self._moments: list[int] = []
         self._group = ""
@@ -97,6 +98,8 @@ class Timeline:
             self._drawing.clear()
             with self._drawing:
                 self._topology = Topology(lab.reel.after(0), self._pick)
+        self._at = max(0, self._at - (lab.reel.dropped - self._dropped))  # stay on the same fact
+        self._dropped = lab.reel.dropped
         if not self._stays:
             self._at = len(lab.reel.facts)
         self._renew()
@@ -183,6 +186,8 @@ class Timeline:
         seen = [fact for fact in lab.reel.facts[: self._at] if fact.node]
         account = causes.explain(seen, lab.definition, group)
         if account is None:
+            if lab.reel.dropped:
+                return f"{group} was placed before the oldest fact that the console keeps.", []
             return f"Nobody had given {group} to a host yet.", []
         steps = []
         for step in account.steps[:MOST_STEPS]:

@@ -120,6 +120,7 @@ class WhatIf:
     def __init__(self, source: Source[Shown], at: int) -> None:
         self._shown: Shown | None = None
         self._asked = self._at = at
+        self._dropped = 0
         self._cards: list[Card] = []
         with ui.element("section").classes("panel whole").props('aria-label="A new branch"'):
             ui.html("<h2>What if?</h2>", sanitize=False)
@@ -167,6 +168,7 @@ class WhatIf:
         self._cards.clear()
         count = len(shown.reel.facts)
         self._at = min(self._asked, count) or what_if.beginning(shown)
+        self._dropped = shown.reel.dropped
         scene = shown.reel.after(self._at)
         hosts = [
             name for name, look in scene["nodes"].items() if look["process"] != "dead" and look["state"] != "Evicted"
@@ -209,8 +211,9 @@ class WhatIf:
     async def _played(self, cards: list[Card]) -> None:
         assert self._shown is not None, "there is something to branch off"
         changes = [card.choice.change(later=bool(self._later.value)) for card in cards]
+        at = max(0, self._at - (self._shown.reel.dropped - self._dropped))
         try:
-            found = await what_if.play(self._shown, self._at, changes)
+            found = await what_if.play(self._shown, at, changes)
         except Failure as failure:
             for card in cards:
                 card.fail(f"{failure.text}: {failure.remedy}")

@@ -7,6 +7,7 @@ follows a node through a restart misses nothing that was kept.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import time
@@ -17,13 +18,13 @@ from pathlib import Path
 from typing import Final
 
 from model.history.facts import Fact
+from runtime.process import log_rotation
 from runtime.process.logs import Logger
 
 FILE_NAME: Final = "facts.jsonl"
+"""At the size limit of logs it is renamed to `facts.jsonl.1`, so no line is lost, and a new file begins."""
 KEPT: Final = 100_000
 """Facts in memory: a day of a busy lab, about 50 MB at most."""
-MAX_FILE_BYTES: Final = 256 * 1024 * 1024
-"""Then the file becomes `facts.jsonl.1` and a new one begins: two of them bound the disk."""
 CALM_S: Final = 0.02
 CALM_TIMES: Final = 6
 """Who follows hears of a fact when none has come for so long, or after so many times at the latest."""
@@ -48,7 +49,8 @@ class FactLog:
         self._path = folder / FILE_NAME
         self._log = log
         self._ring: deque[Numbered] = deque(maxlen=kept)
-        self._next = last_sequence(self._path) + 1
+        self._next = (last_sequence(self._path) or last_sequence(log_rotation.previous(self._path))) + 1
+        self._max_bytes = log_rotation.max_bytes()
         self._file = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         self._bytes = _begin_a_line(self._file, self._path)
         self._more = asyncio.Event()
@@ -99,11 +101,12 @@ class FactLog:
         os.close(self._file)
 
     def _write(self, text: bytes) -> None:
-        if self._bytes + len(text) > MAX_FILE_BYTES:
-            os.replace(self._path, self._path.with_name(FILE_NAME + ".1"))
+        if self._bytes and self._bytes + len(text) > self._max_bytes:
+            with contextlib.suppress(FileNotFoundError):  # renamed before, when the new file could not be opened
+                os.replace(self._path, log_rotation.previous(self._path))
+            new = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
             os.close(self._file)
-            self._file = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
-            self._bytes = 0
+            self._file, self._bytes = new, 0
         self._bytes += os.write(self._file, text)
 
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from runtime.process import parent, ready
+from runtime.process import log_rotation, parent, ready
 from runtime.process.fork_server import Forked, ForkServer
 
 from .state import MARK, LabDir, Life, ProcessRecord, ProcessSpec, Role, life, marked, start_time
@@ -106,6 +106,7 @@ def spawn(
     elif tie.fd >= 0 and spec.announces:
         argv += ["--parent-fd", str(tie.fd)]
     keep_fds = [*keep_fds, *([tie.fd] if tie.fd >= 0 else [])]
+    log_rotation.rotate(Path(spec.log))  # the switch does this continuously, unless it is down
     with open(spec.log, "ab", buffering=0) as log:
         if server is not None and argv[:2] == [sys.executable, "-m"] and argv[2] in server.packages:
             return Child(server.start(argv[2], argv[3:], log.fileno(), keep_fds))

@@ -238,9 +238,14 @@ class LabDir:
         """The file that says a node was part of the cluster's creation; not on the disk that `hvc wipe` empties."""
         return self.path / "genesis" / name
 
+    @property
+    def logs(self) -> Path:
+        """The folder of the log files."""
+        return self.path / "logs"
+
     def log(self, name: str) -> Path:
         """The log file of one process."""
-        return self.path / "logs" / f"{name}.log"
+        return self.logs / f"{name}.log"
 
     def make(self) -> None:
         """Create the directory and its parts, for this user alone."""

@@ -66,6 +66,7 @@ SEALED: Final[Service] = {
     "security_opt": ["no-new-privileges:true"],
 }
 """What our containers may not do."""
+LOGGING: Final = {"driver": "json-file", "options": {"max-size": "16m", "max-file": "2"}}
 
 
 class Onlooker:
@@ -125,7 +126,7 @@ def project(lab: Lab, image: str, folder: Path) -> dict[str, Any]:
         "volumes": shared,
     }
     return {
-        "services": services,
+        "services": {name: {**service, "logging": LOGGING} for name, service in services.items()},
         "networks": {network: {} for network in compose.NETWORKS},
         "volumes": {volume: {} for volume in volumes},
     }

@@ -337,11 +337,9 @@ def _guests(lab: Lab, directory: LabDir, where: Where, chaos: bool) -> list[Proc
         own, ports_left = ports_left[:count], ports_left[count:]
         inner.save(guest_runtime(guest, inner, definition, around, own))
         nodes = tuple(machines[node.name] for node in guest.nodes)
-        specs.append(
-            _switch(
-                guest, directory, replace(where, nodes=nodes, switch=tuple(own)), definition, f"switch-{guest.name}"
-            )
-        )
+        inside = replace(where, nodes=nodes, switch=tuple(own))
+        switch = _switch(guest, directory, inside, definition, f"switch-{guest.name}")
+        specs.append(replace(switch, argv=(*switch.argv, "--rotate-logs", str(inner.logs))))
     return specs
 
 
@@ -349,7 +347,7 @@ def _switch(lab: Lab, directory: LabDir, where: Where, definition: ClusterDefini
     nodes = [f"{node.id}={lab.bind}:{port}" for node, port in zip(lab.nodes, where.nodes, strict=True)]
     argv = python(
         "orchestrator.switch",
-        *("--cluster-id", definition.id),
+        *("--cluster-id", definition.id, "--rotate-logs", str(directory.logs)),
         *pairs("--bus", named(BUS_NAMES, lab.bind, where.buses)),
         *pairs("--node", nodes),
         *pairs("--port", named([*(vm.name for vm in lab.vms), *lab.services], lab.bind, where.switch)),

@@ -7,6 +7,7 @@ well; a fact that both have is told once. Nodes whose record cannot be had are n
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -162,16 +163,11 @@ def from_folder(node: NodeId, folder: Path | None) -> list[Recorded] | None:
     """What a node's own files say, or None where there are none to be read."""
     if folder is None:
         return None
-    found = False
-    facts: list[Recorded] = []
-    for name in FILES:
-        try:
-            text = (folder / name).read_text(encoding="utf-8", errors="replace")
-        except OSError:
-            continue
-        found = True
-        facts.extend(from_lines(node, text.splitlines()))
-    return facts if found else None
+    texts: list[str] = []
+    for name in reversed(FILES):  # the newer file first: a rotation in between then repeats facts and skips none
+        with contextlib.suppress(OSError):
+            texts.insert(0, (folder / name).read_text(encoding="utf-8", errors="replace"))
+    return [fact for text in texts for fact in from_lines(node, text.splitlines())] if texts else None
 
 
 def from_lines(node: NodeId, lines: Iterable[str]) -> Iterator[Recorded]:

@@ -1,7 +1,8 @@
 """`python -m orchestrator.switch`: the clients' network, one port per VM.
 
 Forwards every VM's port to its newest owner. It decides nothing: it believes the highest announced generation, heard on
-the buses, or asked of the nodes where a bus is missing. It outlives the orchestrator.
+the buses, or asked of the nodes where a bus is missing. It outlives the orchestrator, so it also rotates
+the logs of a local lab.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import aiomqtt
 from google.protobuf.message import DecodeError
 
 from hvcluster.v1 import heartbeat_pb2, node_pb2, node_pb2_grpc
-from runtime.process import logs, loop, parent, ports, ready
+from runtime.process import log_rotation, logs, loop, parent, ports, ready
 from runtime.process.logs import Logger
 from runtime.rpc import channels
 
@@ -84,14 +85,16 @@ class Switch:
                 raise (ports.busy(vm.host, vm.port) if ports.is_busy(error) else error) from None
         return found
 
-    async def run(self, buses: Sequence[Place], nodes: Sequence[Place]) -> None:
-        """Listen to the buses and ask the nodes, until cancelled."""
+    async def run(self, buses: Sequence[Place], nodes: Sequence[Place], log_folders: Sequence[Path]) -> None:
+        """Listen to the buses, query the nodes and rotate the logs, until cancelled."""
         self._silent = {bus.name for bus in buses}
         try:
             async with asyncio.TaskGroup() as group:
                 for bus in buses:
                     group.create_task(self._hear(bus), name=f"bus {bus.name}")
                 group.create_task(self._ask_nodes(nodes), name="ask the nodes")
+                for folder in log_folders:
+                    group.create_task(log_rotation.keep_rotating(folder), name="rotate logs")
         finally:
             for port in self._ports.values():
                 await port.close()
@@ -199,6 +202,9 @@ def _arguments(arguments: Sequence[str] | None) -> argparse.Namespace:
         "--port", action="append", type=place, default=[], metavar="VM=HOST:PORT", help="port 0: a free one"
     )
     parser.add_argument("--log", type=Path, help="default: standard error")
+    parser.add_argument(
+        "--rotate-logs", action="append", type=Path, default=[], metavar="DIR", help="rotate every *.log in this folder"
+    )
     ready.add_arguments(parser)
     parent.add_arguments(parser)
     loop.add_argument(parser)
@@ -217,7 +223,7 @@ async def _serve(options: argparse.Namespace) -> int:
         return BUSY_EXIT_STATUS
     log.info("listening", ports=found)
     ready.announce(options.ready_fd, options.ready_file, found)
-    await loop.until_stopped(stop, switch.run(options.bus, options.node), "switch")
+    await loop.until_stopped(stop, switch.run(options.bus, options.node, options.rotate_logs), "switch")
     return 0
 
 

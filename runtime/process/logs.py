@@ -8,11 +8,14 @@ Every line carries `process`, `cluster` and `node` (where bound), wall time (`ti
 import collections
 import contextlib
 import datetime
+import io
 import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Literal, TextIO, TypeAlias
+
+from . import log_rotation
 
 
 @contextlib.contextmanager
@@ -39,6 +42,18 @@ LEVELS: tuple[Level, ...] = ("debug", "info", "warning", "error")
 _LEVEL_NUMBERS: dict[Level, int] = {"debug": 10, "info": 20, "warning": 30, "error": 40}
 
 
+class _RotatingFile(io.TextIOWrapper):
+    """A log file that is rotated by its writer."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(path.open("ab"), encoding="utf-8", line_buffering=True)
+        self._path = path
+
+    def write(self, text: str) -> int:
+        log_rotation.rotate(self._path)
+        return super().write(text)
+
+
 def configure(
     process: str,
     *,
@@ -47,12 +62,12 @@ def configure(
     file: Path | None = None,
     level: Level = "info",
 ) -> Logger:
-    """Set up logging for this process and return its logger. `file` is appended to (None: standard error).
+    """Set up logging for this process and return its logger. `file` is appended to and rotated (None: standard error).
 
     Lines are written whole and at once, so that a SIGKILL loses none that was logged. Raises `OSError` where
     the file cannot be opened.
     """
-    stream: TextIO = sys.stderr if file is None else file.open("a", encoding="utf-8", buffering=1)
+    stream: TextIO = sys.stderr if file is None else _RotatingFile(file)
     structlog.configure(
         processors=[
             structlog.contextvars.merge_contextvars,

@@ -7,6 +7,7 @@ Programs that cannot write the line, such as Mosquitto, are ready when they acce
 
 import argparse
 import asyncio
+import contextlib
 import json
 import os
 from collections.abc import Mapping, Sequence
@@ -14,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
-from . import durable_files
+from . import durable_files, log_rotation
 
 LINE_LIMIT_BYTES = 64 * 1024
 """A readiness line names a handful of ports; more is not one."""
@@ -231,13 +232,13 @@ def died(status: int) -> str:
 
 
 def tail(log: Path | None, lines: int = LOG_TAIL_LINES) -> list[str]:
-    """The last lines of a log file; empty where there is none."""
+    """Return the last lines of a log, also if it was just rotated; an empty list if there is no log."""
     if log is None:
         return []
-    try:
-        with log.open("rb") as file:
-            size = file.seek(0, os.SEEK_END)
-            file.seek(max(0, size - _LOG_TAIL_BYTES))
-            return file.read().decode(errors="replace").splitlines()[-lines:]
-    except OSError:
-        return []
+    end = b""
+    for path in (log, log_rotation.previous(log)):
+        with contextlib.suppress(OSError), path.open("rb") as file:
+            size, wanted = file.seek(0, os.SEEK_END), _LOG_TAIL_BYTES - len(end)
+            file.seek(max(0, size - wanted))
+            end = file.read(wanted) + end
+    return end.decode(errors="replace").splitlines()[-lines:]

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from console.feed import playback
 from console.feed.playback import Reel
 from console.feed.recordings import recorded
 from console.feed.scene import Scene
@@ -60,3 +61,20 @@ def test_facts_alone_tell_where_everything_is(seed: int) -> None:
     }
     up = {lab.definition.node_name(node): not member.outside for node, member in database.members.items()}
     assert {name: look["state"] in ("Up", "Paused") for name, look in scene["nodes"].items()} == up
+
+
+def test_limited_reel_drops_old_facts_and_keeps_the_scenes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The console's memory is bounded; positions, scenes and streams stay correct for the facts that remain."""
+    monkeypatch.setattr(playback, "KEYFRAME", 10)
+    _, whole = played(replace(Plan(), minutes=MINUTES), 1)
+    limited, streamed, seen = Reel(whole.definition, limit=25), [], 0
+    for fact in whole.facts:
+        limited.extend([fact])
+        streamed += limited.since(seen)
+        seen = limited.total
+    assert streamed == whole.facts
+    assert 25 <= len(limited.facts) == len(limited.elapsed) < 35 < len(whole.facts)
+    assert limited.number(whole.facts[0]) == 0
+    for at, fact in enumerate(limited.facts, 1):
+        assert limited.number(fact) == at
+        assert limited.after(at) == whole.after(limited.dropped + at)

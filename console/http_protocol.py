@@ -1,0 +1,43 @@
+"""uvicorn's HTTP protocol with a connection limit, and replies to clients that half-close."""
+
+from __future__ import annotations
+
+import asyncio
+
+from uvicorn.protocols.http.h11_impl import H11Protocol
+
+from runtime.process import connections
+
+
+def limited_protocol(max_connections: int) -> type[asyncio.Protocol]:
+    """Return a protocol class for one server. uvicorn itself keeps a client that sends no request forever."""
+    limit = connections.ConnectionLimit(max_connections)
+
+    class LimitedProtocol(H11Protocol):
+        @property
+        def busy(self) -> bool:
+            """True while a complete request waits for its reply, or the reply is streamed."""
+            return self.cycle is not None and not self.cycle.more_body and not self.cycle.response_complete
+
+        def evict(self) -> None:
+            connections.reset(self.transport)
+
+        def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+            super().connection_made(transport)
+            if not limit.admit(self):
+                self.evict()
+
+        def data_received(self, data: bytes) -> None:
+            limit.touch(self)
+            super().data_received(data)
+            if not self.transport.is_closing() and self.transport.get_protocol() is not self:
+                limit.release(self)  # now a websocket, whose pings detect a dead client
+
+        def eof_received(self) -> bool:  # type: ignore[override]
+            return self.busy  # the keep-alive timeout closes the connection after the reply
+
+        def connection_lost(self, exc: Exception | None) -> None:
+            limit.release(self)
+            super().connection_lost(exc)
+
+    return LimitedProtocol
