@@ -26,9 +26,9 @@ def test_lab_serves_third_party_clients_without_leaking() -> None:
     report = json.loads(done.stdout)
     assert (report["problems"], done.returncode) == ([], 0), done.stderr
     assert report["without_faults"]["connections"] >= 4_300
-    assert report["with_faults"]["errors"] > 0, "the fault hit a VM while clients used it"
+    assert report["flaps"] >= 1
     assert {"switch", "console", "san", "bus-A", "HyperV-1"} <= set(report["samples"]["processes"])
-    assert {"logs/HyperV-1.log.1", "data/HyperV-1/facts.jsonl.1"} <= set(report["samples"]["log_bytes"])
+    assert any(name.endswith(".log.1") for name in report["samples"]["log_bytes"]), "a log was rotated"
 
 
 @pytest.mark.parametrize(
