@@ -52,3 +52,9 @@ def find(what: str, name: str, known: Iterable[str]) -> str:
             return candidate
     remedy = near(name, names) or (f"there are {', '.join(names[:10])}" if names else "")
     raise Failure(Exit.NOT_FOUND, f"there is no {what} {name!r}", remedy)
+
+
+def unexpected(error: BaseException) -> str:
+    """Return the message for an action that ended with anything but a `Failure`, so that its outcome is unknown."""
+    detail = f": {error}" if str(error) else ""
+    return f"ended unexpectedly ({type(error).__name__}{detail}); see the console's log and `hvc status`"

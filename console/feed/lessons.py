@@ -20,7 +20,7 @@ from model.cluster.definition import ClusterDefinition
 from model.history.facts import FactKind
 from orchestrator.demos import catalogue, lab_files
 from orchestrator.demos.stage import PREFIX, Outcome, Plan, Stage, Step, opened
-from orchestrator.errors import Exit, Failure
+from orchestrator.errors import Exit, Failure, unexpected
 from orchestrator.launch import launcher
 from orchestrator.observe.narrator import Narrator, Parts
 from orchestrator.observe.observer import Told
@@ -184,6 +184,9 @@ class Lesson:
             self.problem = failure
         except OSError as error:
             self.problem = Failure(Exit.FAILED, f"{self._home} cannot be used: {error}", "choose another with --state")
+        except Exception as error:
+            self.problem = Failure(Exit.FAILED, unexpected(error))
+            raise
         finally:
             self.state = State.ENDED
             launcher.remove_leftovers(self._home, PREFIX)  # of a lab that did not get as far as to run

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import html
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
@@ -12,9 +12,10 @@ from nicegui import ui
 from console.feed.actions import ACTIONS
 from console.feed.scene import Scene
 from console.feed.watch import Lab
-from orchestrator.errors import Failure
+from orchestrator.errors import Failure, unexpected
 from orchestrator.observe import causes
 from orchestrator.observe.records import Recorded, named
+from orchestrator.operate.done import Done
 
 # ----------------------------------------------------------------------------------------------------------------------
 # What can be done to a thing, as buttons: the label, the action, what it is asked with, and when that makes sense.
@@ -134,6 +135,23 @@ class Answers:
         """The action of that line has ended."""
         self._lines[line] = look, text
 
+    async def report(self, label: str, action: Callable[[], Awaitable[Done]], show: Callable[[str], object]) -> None:
+        """Run an action on a line of its own, and call `show` with the HTML before and after it.
+
+        The line ends however the action ends. Anything but a `Failure` is raised again, so that NiceGUI logs it.
+        """
+        line = self.expect(label)
+        show(self.html())
+        try:
+            self.give(line, "good", (await action()).line())
+        except Failure as failure:
+            self.give(line, "bad", str(failure))
+        except BaseException as error:
+            self.give(line, "bad", f"{label}: {unexpected(error)}")
+            raise
+        finally:
+            show(self.html())
+
     def html(self) -> str:
         """A paragraph for each line."""
         return "".join(f"<p class='{look}'>{html.escape(text)}</p>" for look, text in self._lines)
@@ -176,15 +194,11 @@ class Panel:
     async def _do(self, offer: Offer) -> None:
         """Do what a button says, and say what came of it."""
         action = ACTIONS[offer.action]
-        line = self._answers.expect(offer.label)
-        self._done.set_content(self._answers.html())
-        try:
-            done = await self._lab.do(action, action.model.model_validate(dict(offer.body)))
-        except Failure as failure:
-            self._answers.give(line, "bad", f"{failure.text}; {failure.remedy}" if failure.remedy else failure.text)
-        else:
-            self._answers.give(line, "good", done.line())
-        self._done.set_content(self._answers.html())
+        await self._answers.report(
+            offer.label,
+            lambda: self._lab.do(action, action.model.model_validate(dict(offer.body))),
+            self._done.set_content,
+        )
 
     def _because(self) -> str:
         if self._kind == "group":

@@ -14,7 +14,7 @@ from console.feed.recordings import History, Logs
 from console.feed.shown import Shown, Source
 from console.feed.what_if import FOR_S, Played
 from model.scenario.faults import Fault, FaultWord
-from orchestrator.errors import Failure
+from orchestrator.errors import Failure, unexpected
 from sim.scenario.branches import Change
 from sim.study.situation import WITNESSES
 
@@ -218,6 +218,10 @@ class WhatIf:
             for card in cards:
                 card.fail(f"{failure.text}: {failure.remedy}")
             return
+        except Exception as error:
+            for card in cards:
+                card.fail(unexpected(error))
+            raise
         for card, played in zip(cards, found, strict=True):
             if card in self._cards:
                 card.show(played, float(self._slider.value))

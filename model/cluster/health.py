@@ -8,6 +8,7 @@ A lab is healthy when:
 - every process runs, and the array replies;
 - the cluster has quorum, and that quorum is not forced;
 - every node of the cluster is Up, in the database and by its own report, and has the vote it is entitled to;
+- the witness, if there is one, has its vote when the number of nodes is even;
 - every group that should be online is Online, runs on its owner and nowhere else, and serves a client.
 
 Evicted nodes, and groups that an operator took offline, are not required. State names are those of `vocabulary`.
@@ -18,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
+from typing import Final
 
 from .definition import ClusterDefinition
 
@@ -36,6 +38,10 @@ class HealthProblem:
 
     subject: str
     text: str
+
+
+NO_WITNESS_VOTE: Final = HealthProblem("", "the witness has no vote")
+"""After a file share or cloud witness has failed, this lasts for WitnessRestartInterval (15 minutes by default)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,11 +67,15 @@ class GroupRecord:
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """The cluster as seen by the node with the highest `view_rank`. `disk_only`: only the disk witness votes."""
+    """The cluster as seen by the node with the highest `view_rank`.
+
+    `witness_votes`: WitnessDynamicWeight, None without a witness. `disk_only`: only the disk witness votes.
+    """
 
     quorum: bool
     nodes: tuple[NodeRecord, ...]
     groups: tuple[GroupRecord, ...]
+    witness_votes: int | None = None
     forced: bool = False
     disk_only: bool = False
 
@@ -137,13 +147,17 @@ def _node_problems(lab: LabState, view: ClusterView, evicted: set[str]) -> Itera
 
 
 def _vote_problems(view: ClusterView) -> Iterator[HealthProblem]:
-    """A node is Up before dynamic quorum returns its vote. Until then, the cluster may not survive the next failure."""
+    """Votes return some time after their node or witness. Until then, the cluster may not survive the next failure."""
     if view.forced:
         yield HealthProblem("", "quorum is still forced")
+    if view.disk_only:
+        return
     entitled = [node for node in view.nodes if node.weight and not node.evicted]
     waiting = [node.name for node in entitled if not node.votes]
-    tie_breakers = 1 if len(entitled) % 2 == 0 else 0
-    if len(waiting) > tie_breakers and not view.disk_only:
+    even = len(entitled) % 2 == 0
+    if even and view.witness_votes == 0:
+        yield NO_WITNESS_VOTE
+    elif len(waiting) > (1 if even and view.witness_votes is None else 0):  # one node may be the tie breaker
         yield from (HealthProblem(name, f"{name} has no vote yet") for name in waiting)
 
 

@@ -100,6 +100,9 @@ class GroupSeen:
     owner: str
     generation: int
 
+    def __str__(self) -> str:
+        return f"{self.state.lower()} on {self.owner} (generation {self.generation})"
+
 
 @dataclass(frozen=True, slots=True)
 class Observation:
@@ -120,8 +123,10 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
     wanted = (expect.online, expect.stayed, expect.moved, expect.restarted, expect.served, expect.unserved)
     if expect.healthy and seen.problems != ():
         return "; ".join(seen.problems or ["health was not checked"])
-    if any(wanted) and not seen.nodes:
+    if (any(wanted) or expect.not_on) and not seen.nodes:
         return "no node leads"
+    if (expect.stayed or expect.moved or expect.restarted) and not remembered.groups:
+        return "nothing was remembered; write `remember = true` in an earlier step, while a node leads"
     for name in _names(expect.online, seen):
         group = seen.groups.get(name)
         running = seen.running.get(name, ())

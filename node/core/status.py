@@ -125,10 +125,15 @@ def _phase(phase: Phase) -> str:
     return phase.name
 
 
+def shown_node_state(member: Member) -> NodeState:
+    """Return the state of a node as status commands show it. An isolated node is Down."""
+    if not member.up or member.isolated:
+        return NodeState.DOWN
+    return NodeState.PAUSED if member.paused else NodeState.UP
+
+
 def _node(member: Member, votes: bool, forced: bool) -> NodeView:
-    state = NodeState.DOWN
-    if member.up and not member.isolated:
-        state = NodeState.PAUSED if member.paused else NodeState.UP
+    state = shown_node_state(member)
     status = NodeStatus.ISOLATED if member.isolated else NodeStatus.NORMAL
     if member.quarantined:
         status = NodeStatus.QUARANTINED

@@ -438,7 +438,7 @@ class FaultInjector:
         return task
 
     async def _ask(self, fault: Fault, request: node_pb2.OperatorRequest) -> None:
-        at = self._id(await self.named(fault.via)) if fault.via else None
+        at = self._id(await self.named(fault.via or LEADER))
         self._later(self._request(request, at), _sentence(fault, fault.target))
 
     async def _request(self, request: node_pb2.OperatorRequest, at: NodeId | None) -> None:
@@ -526,7 +526,8 @@ def _by_duty(snapshot: Snapshot, target: str) -> str:
     """The name of the node that does what `target` says; a name is its own, and nobody is an empty text."""
     best = snapshot.best
     if target == LEADER:
-        return snapshot.node_name(best.leader) if best is not None and best.leader else ""
+        # Followers keep naming a dead leader until they detect its failure.
+        return snapshot.node_name(best.leader) if best is not None and best.leader in snapshot.answers else ""
     if target == A_FOLLOWER:
         alive = [number for number in sorted(snapshot.answers) if best is not None and number != best.leader]
         return snapshot.node_name(alive[0]) if alive else ""

@@ -301,6 +301,7 @@ class ScenarioRunner:
         self._levels = levels
         self._progress = progress
         self._partitioned = levels[0]
+        self._remembered = Observation()
         self._spoiled: set[str] = set()
         self._scale = levels[0].driver.definition.properties.time_scale
 
@@ -311,12 +312,12 @@ class ScenarioRunner:
 
     async def tell(self, switched_on: float) -> str:
         """Why the story did not go as expected; empty if it did. `switched_on`: the loop's time when the lab was."""
-        remembered = Observation() if self._scenario.timed else await self._see()
+        if not self._scenario.timed:
+            self._remembered = await self._see()
         for number, step in enumerate(self._scenario.steps, 1):
             if step.at_us is not None:
                 await _until(switched_on + step.at_us / US_PER_S * self._scale)
-            remembered, broken = await self._step(step, remembered)
-            if broken:
+            if broken := await self.step(step):
                 return f"step {number}: {broken}"
         return ""
 
@@ -334,8 +335,14 @@ class ScenarioRunner:
         return ""
 
     def _missing(self, snapshot: Snapshot) -> list[str]:
-        """What is not well, except guest nodes whose disks the story has spoiled: nobody restores those."""
-        return [found.text for found in health.problems(snapshot.lab_state()) if found.subject not in self._spoiled]
+        """Return the lab's problems, except those that `mend` cannot repair.
+
+        These are guest nodes whose disks the scenario has damaged, and a file witness that waits for its next retry.
+        """
+        found = health.problems(snapshot.lab_state())
+        if snapshot.definition.file_witness is not None:
+            found = [problem for problem in found if problem != health.NO_WITNESS_VOTE]
+        return [problem.text for problem in found if problem.subject not in self._spoiled]
 
     async def explain(self) -> None:
         """The last decisions, for whoever wants to know why a story went another way."""
@@ -360,15 +367,15 @@ class ScenarioRunner:
         elif fault.word in ON_BOTH and not fault.target:
             await self._levels[1].injector.inject(fault)
 
-    async def _step(self, step: Step, remembered: Observation) -> tuple[Observation, str]:
+    async def step(self, step: Step) -> str:
+        """Perform one step. Return why its expectation was not met, or "". Raises Failure if its fault fails."""
         if step.remember:
-            remembered = await self._see()
+            self._remembered = await self._see()
         if step.fault is not None:
             await self._inject(step.fault)
         if step.wait_s:
             await asyncio.sleep(step.wait_s * self._scale)
-        broken = "" if step.expect is None else await self._expect(step.expect, remembered)
-        return remembered, broken
+        return "" if step.expect is None else await self._expect(step.expect, self._remembered)
 
     async def _expect(self, expect: Expectation, remembered: Observation) -> str:
         loop = asyncio.get_running_loop()

@@ -204,8 +204,9 @@ def as_scenario(history: History, name: str, why: str) -> Scenario:
     steps = [Step(scheduled.fault, scheduled.at_us) for scheduled in history.schedule]
     end = int(history.plan.minutes * 60 * US_PER_S)
     steps.append(Step(Fault(FaultWord.MEND), end))
-    steps.append(Step(at_us=end, expect=Expectation(float(HEAL_LIMIT_S), healthy=True)))
     definition = replace(history.plan.definition(), name=name[:15], id=name)
+    witness_retry_s = definition.properties.witness_restart_interval_ms / 1000 if definition.file_witness else 0.0
+    steps.append(Step(at_us=end, expect=Expectation(HEAL_LIMIT_S + witness_retry_s, healthy=True)))
     return Scenario(name, why, definition, tuple(steps), history.seed, history.plan.requests_every_s)
 
 

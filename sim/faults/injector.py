@@ -104,19 +104,23 @@ class Checkpoints:
         self._leader = leader
         self._ask_node = ask
         self._kept: dict[str, Checkpoint] = {}
+        self.unfinished: set[str] = set()
+        """The VMs that are being checkpointed or restored, until they are asked to come online again."""
 
     def __contains__(self, vm: str) -> bool:
         return vm in self._kept
 
     def take(self, vm: str) -> None:
         """Begin to write a checkpoint; the VM is offline meanwhile."""
+        self.unfinished.add(vm)
         self._ask(vm, False, self._keep, MOST)
 
     def restore(self, vm: str) -> None:
         """Begin to put the VM back to its checkpoint."""
+        self.unfinished.add(vm)
         self._ask(vm, False, self._put_back, MOST)
 
-    def _ask(self, vm: str, online: bool, then: Callable[[str], None] | None, left: int) -> None:
+    def _ask(self, vm: str, online: bool, then: Callable[[str], None], left: int) -> None:
         """Ask until the VM is online or offline, then call `then`; requests get lost when leaders change."""
         leader = self._leader()
         group = leader.core.replica.database.groups[vm] if leader is not None else None
@@ -124,8 +128,7 @@ class Checkpoints:
         # No operator sees what a frozen host still has, or waits for it.
         off = off and not any(vm in machine.guests and not machine.frozen for machine in self._world.machines.values())
         if group is not None and (group.desired if online else off):
-            if then is not None:
-                then(vm)
+            then(vm)
             return
         if leader is not None and group is not None and group.desired is not online:
             self._ask_node(leader, ev.SetGroupOnline(vm, online))
@@ -143,7 +146,7 @@ class Checkpoints:
     def _keep(self, vm: str) -> None:
         lun, where = self._where(vm)
         self._kept[vm] = Checkpoint(self._world.array.media[lun][where], self._world.judge.records(vm))
-        self._ask(vm, True, None, MOST)
+        self._ask(vm, True, self.unfinished.discard, MOST)
 
     def _fenced(self, lun: LunId) -> bool:
         """Remove the keys of hosts that are down, as an import does; False while that is not done."""
@@ -173,11 +176,15 @@ class Checkpoints:
         disk = kept.disk[:-BLOCK_BYTES] + restored(kept.disk[-BLOCK_BYTES:])
         self._world.array.put(lun, where, disk)
         self._world.judge.restored(vm, kept.records)
-        self._ask(vm, True, None, MOST)
+        self._ask(vm, True, self.unfinished.discard, MOST)
 
 
 class NoSuchTarget(Exception):
     """There is nothing now that the fault could be for."""
+
+
+class NotElected(NoSuchTarget):
+    """No node has the role that the fault names ("leader", "owner of D1"), but one may have it later."""
 
 
 class FaultInjector:
@@ -199,6 +206,27 @@ class FaultInjector:
         leaders = [m for m in self._world.machines.values() if m.alive and not m.frozen and m.core.state.leads]
         return max(leaders, key=lambda m: m.core.state.term, default=None)
 
+    def quorum(self) -> bool:
+        """Return True if some running node has evidence of quorum."""
+        return any(m.alive and not m.frozen and m.clock() < m.core.quorum.due() for m in self._world.machines.values())
+
+    def waits_for(self, fault: Fault | None) -> str:
+        """Return what the injector for real processes would wait for before it makes `fault`; "" for nothing.
+
+        With None, return what it would wait for before the last fault counts as finished.
+        """
+        if self._checkpoints.unfinished:
+            return f"the checkpoint or restore of {', '.join(sorted(self._checkpoints.unfinished))}"
+        if fault is None:
+            return ""
+        if fault.word is FaultWord.STOP and self.leader() is None and self.quorum():
+            return "a leader"
+        everyone = fault.word in (FaultWord.START_ALL, FaultWord.MEND)
+        started = (
+            m for m in self._world.machines.values() if everyone or (fault.word in _HOW and m.name == fault.target)
+        )
+        return next((f"the stop of {machine.name}" for machine in started if self.is_stopping(machine)), "")
+
     def machine(self, target: str) -> Machine:
         """A node by its name, or by what it does. Raises NoSuchTarget."""
         machines = {machine.name: machine for machine in self._world.machines.values()}
@@ -211,16 +239,17 @@ class FaultInjector:
         elif target == LEADER:
             found = leader
         elif target == A_FOLLOWER:
-            found = next((m for m in machines.values() if m.alive and m is not leader), None)
+            found = next((m for m in machines.values() if m.alive and not m.frozen and m is not leader), None)
         elif target == HOLDER:
-            held = (
-                m for m in machines.values() if m.alive and m.core.witness and m.core.witness.hold is HoldState.HELD
-            )
+            running = (m for m in machines.values() if m.alive and not m.frozen)
+            held = (m for m in running if m.core.witness and m.core.witness.hold is HoldState.HELD)
             found = next(held, None)
+        elif target in machines:
+            found = machines[target]
         else:
-            found = machines.get(target)
-        if found is None:
             raise NoSuchTarget(f"there is no {target!r} now")
+        if found is None:
+            raise NotElected(f"there is no {target!r} now")
         return found
 
     def named(self, fault: Fault) -> Fault:
@@ -245,8 +274,7 @@ class FaultInjector:
             return
         match word:
             case _ if word in BREAKS:
-                for machine in world.machines.values():
-                    machine.break_vm(fault.target, BREAKS[word])
+                self._break_vm(fault.target, BREAKS[word])
             case FaultWord.CHECKPOINT_VM:
                 self._checkpoints.take(fault.target)
             case FaultWord.RESTORE_VM:
@@ -336,10 +364,12 @@ class FaultInjector:
                 for path, link in machine.links.items():
                     if fault.wire in ("", path):
                         link.hold(int(fault.amount * US_PER_S), logins=fault.direction is Direction.BOTH)
+            case FaultWord.CRASH_MONITOR | FaultWord.HANG_MONITOR if not machine.alive:
+                raise NoSuchTarget(f"{machine.name} is dead, so it has no resource monitor")
             case FaultWord.CRASH_MONITOR:
                 machine.monitor.crash()
             case FaultWord.HANG_MONITOR:
-                machine.monitor.stuck = machine.alive
+                machine.monitor.stuck = True
             case FaultWord.SLOW_OFF:
                 machine.off_us = int(fault.amount * US_PER_S)
             case FaultWord.CUT_WITNESS:
@@ -356,6 +386,13 @@ class FaultInjector:
                         link.cut_in = link.cut_in or fault.direction is not Direction.OUT
             case _:
                 raise AssertionError(f"{fault.word} is not for a machine")
+
+    def _break_vm(self, vm: str, how: str) -> None:
+        hosts = [machine for machine in self._world.machines.values() if vm in machine.guests]
+        if not hosts:
+            raise NoSuchTarget(f"no VM {vm!r} runs on any node")
+        for machine in hosts:
+            machine.break_vm(vm, how)
 
     def _start(self, machine: Machine, how: Start) -> None:
         if machine.alive:
@@ -388,6 +425,11 @@ class FaultInjector:
         return via.life == life and ticket not in via.replies
 
     def _stop(self, machine: Machine, via: Machine, *, shutdown: bool) -> None:
+        """Stop a node as `hvc stop` does: without quorum there is nothing to move, and its process simply ends."""
+        if not shutdown and machine.alive and not machine.frozen and not machine.core.groups.runs and not self.quorum():
+            machine.exited = True
+            machine.kill()
+            return
         self.ask(via, ev.StopNode(machine.node, shutdown=shutdown))
         if via.alive:
             self._stops[machine.node] = (via, via.life, self._tickets)
@@ -405,7 +447,8 @@ class FaultInjector:
         for target in side:
             machine = self.machine(target)
             if machine in chosen:
-                machine = next(m for m in self._world.machines.values() if m not in chosen)
+                others = [m for m in self._world.machines.values() if m not in chosen]
+                machine = min(others, key=lambda m: m.frozen or not m.alive, default=machine)
             chosen.append(machine)
         inside = tuple(m.node for m in chosen)
         outside = tuple(node for node in self._world.machines if node not in inside)

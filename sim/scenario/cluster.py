@@ -9,19 +9,19 @@ from typing import Final
 
 from model.cluster import health
 from model.cluster.definition import ClusterDefinition, initiator_name
-from model.cluster.vocabulary import US_PER_S, NodeState
+from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
 from model.scenario.faults import ON_BOTH, Fault, FaultWord
 from model.scenario.guest_cluster import for_guests, together
 from model.scenario.scenario import GroupSeen, Observation, Scenario
-from node.core.status import shown_state
+from node.core.status import shown_node_state, shown_state
 from sim.faults.injector import FaultInjector
 from sim.judge.lab import Lab, Sides
 from sim.judge.liveness import Joining, Keeping, Majority
 from sim.nested.run_seed import OF_THE_ARRAY
 from sim.nested.world import NestedLab
 
-from .health import lab_state
+from .health import client_error, lab_state
 
 HEALTHY_WITHIN_S = 60
 
@@ -46,7 +46,7 @@ class Level:
             for name, sim in machine.guests.items():
                 if sim.guest.state.name in ("ONLINE", "STOPPING") and not machine.frozen:
                     running.setdefault(name, []).append(machine.name)
-                    unserved |= {name} if not sim.injected.serves else set()
+                    unserved |= {name} if client_error(world, machine, name) else set()
             for name in sorted(machine.monitor.groups()) if not machine.frozen else ():
                 running.setdefault(name, []).append(machine.name)
         refused = frozenset(world.judge.refused)
@@ -60,10 +60,7 @@ class Level:
             g.name: GroupSeen(shown_state(g).name, world.definition.node_name(g.owner), g.generation)
             for g in database.groups.values()
         }
-        nodes = {
-            m.name: (NodeState.PAUSED if m.paused else NodeState.UP).name if m.up else NodeState.DOWN.name
-            for m in database.members.values()
-        }
+        nodes = {member.name: shown_node_state(member).name for member in database.members.values()}
         return Observation(groups, nodes, where, seen, frozenset(unserved))
 
 
@@ -96,6 +93,10 @@ class OneCluster:
     def problems(self) -> list[str]:
         """Return why the lab is not healthy or, if it is, what the liveness checker still finds."""
         return self._level.problems() or self._level.world.judge.problems()
+
+    def waits_for(self, fault: Fault | None) -> str:
+        """Return what must finish before `fault` is made; see `FaultInjector.waits_for`."""
+        return self._level.injector.waits_for(fault)
 
     def inject(self, fault: Fault) -> Fault:
         """Make one fault; returns it with the name of whom it hit. Raises NoSuchTarget."""
@@ -156,12 +157,20 @@ class TwoClusters:
         """Return why either cluster is not healthy or, if both are, what the liveness checker still finds."""
         return self._hosts.problems() + self._guests.problems() or self._nested.problems()
 
+    def waits_for(self, fault: Fault | None) -> str:
+        """Return what must finish before `fault` is made; see `FaultInjector.waits_for`."""
+        level = self._guests if fault is not None and for_guests(fault, self._definition) else self._hosts
+        return level.injector.waits_for(fault) or self._guests.injector.waits_for(None)
+
     def inject(self, asked: Fault) -> Fault:
         """Make one fault; returns it as it was asked for. Raises NoSuchTarget."""
         fault = asked
         if fault.word is FaultWord.KILL and for_guests(fault, self._definition):
             # The process of a guest node is what runs in its VM, and the VM ends with it.
-            fault = Fault(FaultWord.CRASH_VM, self._guests.injector.machine(fault.target).name)
+            node = self._guests.injector.machine(fault.target)
+            if not node.alive:
+                return asked
+            fault = Fault(FaultWord.CRASH_VM, node.name)
         level = self._guests if for_guests(fault, self._definition) else self._hosts
         if fault.word is FaultWord.PARTITION:
             self._partitioned = level

@@ -26,7 +26,7 @@ def lab_state(world: Lab) -> health.LabState:
         services["witness"] = world.share.alive
     stopped = {name: "dead" for name, alive in services.items() if not alive}
     stopped |= {machine.name: "frozen" if machine.alive else "dead" for machine in machines if machine not in running}
-    errors = {name: error for host in running for name in host.guests if (error := _client_error(world, host, name))}
+    errors = {name: error for host in running for name in host.guests if (error := client_error(world, host, name))}
     view = None if best is None else _cluster_view(world, view_of(best.core, best.clock()))
     return health.LabState(world.definition, view, reports, stopped, world.array.alive, errors)
 
@@ -41,12 +41,14 @@ def _cluster_view(world: Lab, view: View) -> health.ClusterView:
         view.quorum,
         tuple(health.NodeRecord(n.name, n.state.name, n.weight, n.dynamic_weight, n.outside) for n in view.nodes),
         tuple(health.GroupRecord(g.name, g.state.name, name_of(g.owner), g.desired_online) for g in view.groups),
+        witness_votes=None if view.witness_lun is None and view.file_witness is None else view.witness_dynamic_weight,
         forced=view.forced,
         disk_only=view.disk_only,
     )
 
 
-def _client_error(world: Lab, host: Machine, name: str) -> str:
+def client_error(world: Lab, host: Machine, name: str) -> str:
+    """Return why a client cannot use the VM `name` on `host`; "" if it can."""
     vm = host.guests[name]
     if world.clients.serving.get(name) != (vm.generation, host.node):
         return "its address is not announced"

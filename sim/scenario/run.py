@@ -12,13 +12,17 @@ from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
 from model.scenario.faults import OTHER_SIDE, Fault
 from model.scenario.scenario import Expectation, Observation, Scenario, unmet
-from sim.faults.injector import NoSuchTarget
+from sim.faults.injector import NoSuchTarget, NotElected
 from sim.faults.schedule import ScheduledFault
 from sim.world.interface import Broken
 
 from .cluster import OneCluster, TwoClusters
 
 LOOK_EVERY_US = US_PER_S // 4
+TARGET_TIMEOUT_S = 50
+"""How long a step waits for a leader or owner that it names; real labs wait 5 s, at ten times the speed."""
+OPERATION_TIMEOUT_S = 600
+"""How long a step waits for a stop, a checkpoint or a restore to finish."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +63,7 @@ class Stage:
         self._lab.start()
         if not self._scenario.timed:
             self._settle()
+            self._remembered = self._lab.look()
         for number, step in enumerate(self._scenario.steps, 1):
             if step.at_us is not None:
                 self._lab.run_until(max(step.at_us, self._lab.now))
@@ -84,10 +89,26 @@ class Stage:
         self._lab.run_until(self._lab.now + us)
 
     def _inject(self, number: int, fault: Fault) -> None:
-        try:
-            self._performed.append(ScheduledFault(self._lab.now, self._lab.inject(fault)))
-        except NoSuchTarget as error:
-            raise ScenarioFailed(f"step {number}: {error}") from None
+        """Make a fault, and wait before and after it wherever the injector for real processes waits."""
+        self._wait_for_operations(number, fault)
+        until = self._lab.now + self._us(0 if self._scenario.timed else TARGET_TIMEOUT_S)
+        while True:
+            try:
+                self._performed.append(ScheduledFault(self._lab.now, self._lab.inject(fault)))
+                break
+            except NoSuchTarget as error:
+                if not isinstance(error, NotElected) or self._lab.now >= until:
+                    raise ScenarioFailed(f"step {number}: {error}") from None
+            self._run_for(LOOK_EVERY_US)
+        self._wait_for_operations(number, None)
+
+    def _wait_for_operations(self, number: int, fault: Fault | None) -> None:
+        """A timed scenario never waits: it must replay the history that it was written from."""
+        until = self._lab.now + self._us(OPERATION_TIMEOUT_S)
+        while not self._scenario.timed and (awaited := self._lab.waits_for(fault)):
+            if self._lab.now >= until:
+                raise ScenarioFailed(f"step {number}: timed out after {OPERATION_TIMEOUT_S} s waiting for {awaited}")
+            self._run_for(LOOK_EVERY_US)
 
     def _us(self, seconds: float) -> int:
         return int(seconds * self._scale * US_PER_S)

@@ -114,7 +114,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 @pytest.mark.timeout(300)
 async def test_clients_of_a_role_go_on_when_its_owner_is_frozen_and_the_next_one_killed(shop: Shop) -> None:
-    """Issue 6: data on the shared LUN, a client probe, and nothing that was acknowledged is lost."""
+    """A role keeps its data on the shared LUN through two failovers, and loses no acknowledged write."""
     address = shop.groups()["Orders"]["Address"]
     async with RoleProbe("Orders", "Database", address) as probe:
         assert await probe.until_acknowledged(10, PATIENCE_S)
@@ -128,6 +128,9 @@ async def test_clients_of_a_role_go_on_when_its_owner_is_frozen_and_the_next_one
                 await asyncio.to_thread(shop.until, partial(shop.has_counted, more))
             if break_it == "freeze":
                 await asyncio.to_thread(shop.ok, "thaw", owner)
+                # If the frozen node held the witness, only two votes count until the witness is won or the node votes
+                # again. Killing one of those two would rightly end quorum.
+                await asyncio.to_thread(shop.ok, "status", "--wait", str(PATIENCE_S))
         await probe.pause()
         verdict = await probe.verify()
         assert verdict.problems == ()

@@ -105,7 +105,7 @@ def read_lab(file: Path) -> Lab:
 def up(
     file: Path, foreground: bool, fresh: bool, no_chaos: bool, console: bool, timeout: float, state: Path | None
 ) -> int:
-    """Start a lab and return when it is healthy: every node UP, every VM Online.
+    """Start a lab and return when it is healthy: every node up, every VM serving.
 
     The lab goes on after this command; end it with `hvc down`, from anywhere.
 

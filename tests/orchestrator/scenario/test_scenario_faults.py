@@ -127,7 +127,7 @@ async def test_a_crash_of_a_real_process_is_a_kill_wherever_it_is(lab: Still, wo
     """CRASH, SAN_CRASH, SAN_POWER_LOSS: SIGKILL at once; the second time there is nobody to kill."""
     striking = injector(lab)
     for _ in range(2):
-        await striking.inject(Fault(word, "leader" if word is FaultWord.CRASH else "", amount=7))
+        await striking.inject(Fault(word, ONE if word is FaultWord.CRASH else "", amount=7))
     assert lab.lives[ONE if word is FaultWord.CRASH else "san"] is Life.DEAD
 
 

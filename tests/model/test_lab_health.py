@@ -1,0 +1,58 @@
+"""The conditions of a healthy lab that whole labs show only for a moment."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from model.cluster.health import ClusterView, GroupRecord, Health, LabState, NodeRecord, NodeReport, problems, verdict
+from model.scenario.read_file import parse
+
+
+def lab_with(votes: tuple[int, ...], witness_votes: int | None = None, *, forced: bool = False) -> LabState:
+    """Return a lab with one Up node for each entry of `votes`. D1 runs on HyperV-1."""
+    text = f'why = "a test"\n[lab]\nnodes = {len(votes)}\nvms = 1\n[[step]]\ndo = "heal"\n'
+    definition = parse("test", text).definition
+    nodes = tuple(NodeRecord(node.name, "UP", votes=vote) for node, vote in zip(definition.nodes, votes, strict=True))
+    view = ClusterView(True, nodes, (GroupRecord("D1", "ONLINE", "HyperV-1"),), witness_votes, forced)
+    reports = {node.name: NodeReport("UP") for node in nodes} | {"HyperV-1": NodeReport("UP", frozenset({"D1"}))}
+    return LabState(definition, view, reports)
+
+
+def texts(lab: LabState) -> list[str]:
+    """Return the texts of the lab's problems."""
+    return [problem.text for problem in problems(lab)]
+
+
+@pytest.mark.parametrize(
+    ("votes", "witness_votes", "expected"),
+    [
+        ((1, 1, 1), 0, []),
+        ((1, 1), 1, []),
+        ((1, 0), None, []),
+        ((1, 1, 0), 1, ["HyperV-3 has no vote yet"]),
+        ((1, 0), 1, ["HyperV-2 has no vote yet"]),
+        ((1, 1, 0, 0), None, ["HyperV-3 has no vote yet", "HyperV-4 has no vote yet"]),
+        ((1, 1), 0, ["the witness has no vote"]),
+    ],
+)
+def test_all_votes_must_be_back(votes: tuple[int, ...], witness_votes: int | None, expected: list[str]) -> None:
+    """Only a tie breaker, or a witness beside an odd number of nodes, has no vote in a healthy lab."""
+    assert texts(lab_with(votes, witness_votes)) == expected
+
+
+def test_forced_quorum_is_degraded() -> None:
+    """Votes are ignored while quorum is forced."""
+    assert verdict(lab_with((1, 1, 1), forced=True)) is Health.DEGRADED
+
+
+@pytest.mark.parametrize(
+    ("node", "running", "expected"),
+    [("HyperV-1", (), "is not running on its owner HyperV-1"), ("HyperV-2", ("D1",), "also runs on HyperV-2")],
+)
+def test_an_online_vm_must_run_on_its_owner_alone(node: str, running: tuple[str, ...], expected: str) -> None:
+    """What the database records is not enough."""
+    lab = lab_with((1, 1, 1))
+    reports = {**lab.reports, node: NodeReport("UP", frozenset(running))}
+    assert texts(replace(lab, reports=reports)) == [f"VM D1 {expected}"]

@@ -1,0 +1,44 @@
+"""Every kind of expectation can fail on real processes, and a lab is not healthy when clients cannot reach a VM."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from model.scenario.read_file import parse
+from orchestrator.driver.driver import Cut, Wire
+from orchestrator.driver.state import LabDir
+from orchestrator.launch import launcher
+from orchestrator.observe.observer import Observer
+from orchestrator.scenario import run
+from orchestrator.scenario.lab import lab_for
+from tests.scenarios.unmet_cases import CASES, SETUP, scenario_with
+
+
+async def test_every_kind_of_expectation_fails_on_processes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """All cases share one lab. Each fails for its own reason, with and without `hold`."""
+    setup = parse("unmet", SETUP)
+    options = launcher.StartOptions(tied=True)
+    async with launcher.tied(lab_for(setup), LabDir(tmp_path / "lab"), options) as driver, Observer(driver) as observer:
+        await observer.until_healthy(run.HEALTHY_S)
+        runner = run.ScenarioRunner(setup, [run.Level(driver, observer, launcher.silent)])
+        try:
+            assert await runner.tell(0.0) == ""
+            monkeypatch.setattr(run, "SLACK_S", 0.0)
+            for kind, case in CASES.items():
+                for hold in (False, True):
+                    reason = await runner.step(scenario_with(case, hold=hold).steps[-1])
+                    assert re.search(case.reason, reason), (kind, hold, reason)
+        finally:
+            await runner.end()
+
+        # The cluster still reports D2 as Online when its host has lost the clients' network.
+        for node in driver.definition.nodes:
+            await driver.cut(node.name, Cut(Wire.NETWORK, "Production"))
+        addresses = (await driver.addresses()).vms
+        assert (await observer.look()).unhealthy() == [
+            f"VM D1 does not serve clients: HTTP 500 from {addresses['D1']}",
+            f"VM D2 does not serve clients: the connection to {addresses['D2']} failed",
+        ]

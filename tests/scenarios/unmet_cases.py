@@ -1,0 +1,67 @@
+"""A failing case for every kind of expectation. The simulator and real processes are given the same cases.
+
+All cases look at one lab: D1 runs on HyperV-1, D2 on HyperV-2 and D3 on HyperV-3 when they are remembered. Then D2 is
+moved, D3 is taken offline, and the application in D1 crashes. No node fails, so only the client's request shows that
+the lab is not healthy.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from model.scenario.read_file import parse
+from model.scenario.scenario import Scenario
+
+SETUP: Final = """
+why = "Prepare a lab in which every kind of expectation can fail."
+[lab]
+nodes = 3
+vms = 3
+owners = [1, 2, 3]
+properties = { same_subnet_threshold = 120 }  # a busy machine must not cause a failover
+vm.D1 = { monitored_services = [] }  # so that the cluster does not restart it
+vm.D2 = { network = "Production", protected_network = false }
+[[step]]
+remember = true
+do = "move"
+target = "D2"
+expect = { within_s = 60, moved = ["D2"] }
+[[step]]
+do = "offline"
+target = "D3"
+expect = { within_s = 60, down = ["D3"], healthy = true }
+[[step]]
+do = "crash_app"
+target = "D1"
+expect = { within_s = 60, unserved = ["D1"], served = ["D2"], stayed = ["D1"] }
+"""
+
+
+class UnmetCase(NamedTuple):
+    """The keys of an `expect` table, and a regular expression for the reason why it fails."""
+
+    keys: str
+    reason: str
+
+
+CASES: Final = {
+    "healthy": UnmetCase("healthy = true", "VM D1 does not serve clients"),
+    "online": UnmetCase('online = ["D3"]', "D3 is offline"),
+    "stayed": UnmetCase('stayed = ["D2"]', "D2 was online on HyperV-2 .* and is online on HyperV-[13]"),
+    "moved": UnmetCase('moved = ["D1"]', "D1 was online on HyperV-1 .* and is online on HyperV-1"),
+    "restarted": UnmetCase('restarted = ["D2"]', "D2 was online on HyperV-2 .* and is online on HyperV-[13]"),
+    "down": UnmetCase('down = ["D1"]', "D1 is online on HyperV-1"),
+    "served": UnmetCase('served = ["D1"]', "D1 is online .* clients are not served"),
+    "unserved": UnmetCase('unserved = ["D2"]', "D2 is online .* clients are served"),
+    "not_on": UnmetCase('not_on = ["HyperV-1"]', "D1.* on HyperV-1"),
+    "off": UnmetCase('off = ["HyperV-1"]', "HyperV-1 still runs D1"),
+    "node": UnmetCase('node = "HyperV-2", state = "DOWN"', "HyperV-2 is UP, not DOWN"),
+    "state": UnmetCase('node = "HyperV-1", state = "PAUSED"', "HyperV-1 is UP, not PAUSED"),
+    "refused": UnmetCase('refused = ["HyperV-1"]', "the array has refused no write of HyperV-1"),
+}
+"""By field of `Expectation`."""
+
+
+def scenario_with(case: UnmetCase, *, hold: bool = False) -> Scenario:
+    """Return the setup, followed by the failing expectation as step 4."""
+    return parse("unmet", f"{SETUP}[[step]]\nexpect = {{ within_s = 1, hold = {str(hold).lower()}, {case.keys} }}\n")
