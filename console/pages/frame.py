@@ -11,7 +11,10 @@ from typing import Final
 from nicegui import background_tasks, ui
 
 from console.feed.shown import S, Shown, Source
+from console.feed.watch import Lab
 
+MAX_PROBLEM_CHARS: Final = 32
+"""The header shows the start of the first health problem; `hvc status` lists all of them."""
 STYLE: Final = Path(__file__).with_name("style.css")
 PAGES: Final = {
     "/": "Live",
@@ -54,8 +57,12 @@ def frame(source: Source[Shown], here: str, *, about_it: bool = True) -> Iterato
 def _show_state(label: ui.label, lab: Shown) -> None:
     cluster = lab.scene["cluster"]
     held = cluster["quorum"]
-    label.set_text(f"{cluster['name']}: quorum {'held' if held else 'lost'}")
-    label.classes(replace=f"pill {'good' if held else 'bad'}")
+    text = f"{cluster['name']}: quorum {'held' if held else 'lost'}"
+    missing = lab.status["missing"] if held and isinstance(lab, Lab) and lab.status is not None else []
+    if missing:
+        text += f", not healthy: {missing[0][:MAX_PROBLEM_CHARS]}"
+    label.set_text(text)
+    label.classes(replace=f"pill {'bad' if not held else 'wait' if missing else 'good'}")
 
 
 def _show_nothing(label: ui.label) -> None:

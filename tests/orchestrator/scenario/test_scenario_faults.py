@@ -225,7 +225,7 @@ async def test_an_operator_asks_through_the_node_that_is_named_and_a_refusal_is_
     asked = [(r.WhichOneof("request"), r.set_node_paused.node, r.set_node_paused.paused, at) for r, at in lab.requests]
     assert asked == [
         ("move_group", 0, False, 2),
-        ("set_node_paused", 1, True, None),
+        ("set_node_paused", 1, True, 1),
         ("set_node_paused", 3, False, 4),
     ]
     assert said.count("the operator is refused: not now") == 3
