@@ -13,7 +13,7 @@ from typing import Final
 import grpc.aio
 
 from hvcluster.v1 import chaos_pb2_grpc, node_pb2_grpc
-from runtime.process import logs, loop, parent, ready
+from runtime.process import logs, loop, parent, ready, termination
 from runtime.process.logs import Logger
 from runtime.rpc import servers
 
@@ -43,9 +43,12 @@ SERVER_GRACE_S: Final = 0.1
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the node; returns the exit status (see --help)."""
     made = options.parser()
+    parsed = made.parse_args(arguments)
+    termination.install(parsed.termination_file)
     try:
-        chosen = options.checked(made.parse_args(arguments))
+        chosen = options.checked(parsed)
     except BadOptions as error:
+        termination.report(str(error))
         print(f"{made.prog}: {error}".replace("\n", f"\n{made.prog}: "), file=sys.stderr)
         return EXIT_USAGE
     parent.tie(chosen.die_with_parent, chosen.parent_fd)
@@ -62,11 +65,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
             chosen.power_loss_safe,
         )
     except CorruptState as error:
+        termination.report(str(error))
         log.error("the saved state is corrupt", file=str(error.path), what=error.what, remedy=error.remedy)
         if chosen.log is not None:
             print(f"{made.prog}: {error}", file=sys.stderr)
         return EXIT_CORRUPT
     except (CannotSave, OSError) as error:
+        termination.report(str(error))
         log.error("the saved state cannot be made", error=str(error))
         return EXIT_DISK
     refused = refusal(chosen.node, beginning.state) if chosen.start is Start.FORCED else None
@@ -84,7 +89,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 async def _run(chosen: Options, beginning: Beginning, log: Logger) -> int:
     stop = loop.install()
-    facts = FactLog(chosen.data, log)
+    try:
+        facts = FactLog(chosen.data, log)
+    except OSError as error:
+        termination.report(error)
+        log.error("the fact log cannot be opened", error=str(error))
+        return EXIT_DISK
     adapters = Adapters(chosen.definition, chosen.node, chosen.addresses, facts, log, chosen.programs)
 
     lives: list[NodeCore] = []  # the present one
@@ -157,6 +167,7 @@ async def _drive(service: Service, adapters: Adapters, stop: loop.Stop, chosen: 
 
 def _explained(error: Exception, log: Logger) -> int:
     """Log why the node cannot go on; returns the exit status."""
+    termination.report(str(error) if isinstance(error, CorruptState | CannotSave) else error)
     match error:
         case CorruptState():
             log.error("the saved state is corrupt", error=str(error))

@@ -19,7 +19,7 @@ from model.storage.scsi import Transport
 from runtime.iscsi import chap_secrets
 from runtime.iscsi.chap import Credentials
 from runtime.iscsi.isid import MAX_SPELLED, can_spell
-from runtime.process import logs, loop, parent, ports, ready
+from runtime.process import logs, loop, parent, ports, ready, termination
 from runtime.witness import blob_account
 
 from .core.quorum.force_quorum import Start
@@ -172,6 +172,7 @@ def parser() -> argparse.ArgumentParser:
     add("--log-level", choices=logs.LEVELS, default="info")
     ready.add_arguments(made)
     parent.add_arguments(made)
+    termination.add_argument(made)
     loop.add_argument(made)
     return made
 

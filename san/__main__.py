@@ -23,7 +23,7 @@ from model.cluster.vocabulary import MAX_LUNS, LunId
 from model.storage.scsi import MAX_INITIATOR_NAME
 from runtime.iscsi import chap_secrets
 from runtime.iscsi.chap import Secrets
-from runtime.process import logs, loop, parent, ports, ready
+from runtime.process import logs, loop, parent, ports, ready, termination
 from runtime.rpc import servers
 
 from .core.interface import AdminError, AdminEvent, CreateLun, ResizeLun, Unmask
@@ -109,6 +109,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--log-level", choices=logs.LEVELS, default="info")
     ready.add_arguments(parser)
     parent.add_arguments(parser)
+    termination.add_argument(parser)
     loop.add_argument(parser)
     return parser
 
@@ -232,12 +233,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run one array; returns the exit status."""
     options = _parser().parse_args(arguments)
     parent.tie(options.die_with_parent, options.parent_fd)
+    termination.install(options.termination_file)
     log = logs.configure("san", file=options.log, level=options.log_level)
     try:
         media = Media(options.data, power_loss_safe=options.power_loss_safe, write_cache=options.write_cache == "on")
         journal = Journal(options.data)
     except (MediaError, OSError) as error:
-        return _give_up(EXIT_USAGE, f"cannot start: {error}")
+        return _give_up(EXIT_USAGE, str(error))
     try:
         loop.run(_serve(options, media, journal), options.loop)
     except SetupError as error:
@@ -245,6 +247,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except ports.PortBusy as error:
         return _give_up(EXIT_BUSY_PORT, str(error))
     except Exception as error:
+        termination.report(error)
         log.error("the array cannot go on", error=str(error), exc_info=True)
         return _give_up(EXIT_MEDIUM, f"cannot go on: {error}")
     journal.close()
@@ -253,6 +256,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _give_up(status: int, why: str) -> int:
+    termination.report(why)
     print(f"san: {why}", file=sys.stderr)
     return status
 

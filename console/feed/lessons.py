@@ -19,7 +19,7 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition
 from model.history.facts import FactKind
 from orchestrator.demos import catalogue, lab_files
-from orchestrator.demos.stage import PREFIX, Outcome, Plan, Stage, Step, opened
+from orchestrator.demos.stage import Outcome, Plan, Stage, Step, opened
 from orchestrator.errors import Exit, Failure, unexpected
 from orchestrator.launch import launcher
 from orchestrator.observe.narrator import Narrator, Parts
@@ -189,7 +189,7 @@ class Lesson:
             raise
         finally:
             self.state = State.ENDED
-            launcher.remove_leftovers(self._home, PREFIX)  # of a lab that did not get as far as to run
+            launcher.remove_abandoned_demos(self._home)  # of a lab that did not get as far as to run
             with contextlib.suppress(OSError):  # another console's lesson may be there
                 self._home.rmdir()
 
@@ -258,7 +258,7 @@ class Lessons:
 
     async def run(self) -> None:
         """End a lesson that everybody has left. For ever; cancel it, and its lab ends as well."""
-        launcher.remove_leftovers(self._home / FOLDER, PREFIX)
+        launcher.remove_abandoned_demos(self._home / FOLDER)
         visited_s = time.monotonic()
         try:
             while True:

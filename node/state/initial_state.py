@@ -69,7 +69,9 @@ def begin(
     if Store.exists(folder):
         store = Store.open(folder, power_loss_safe)
         try:
-            return Beginning(store, store.load(), Origin.KEPT)
+            state = store.load()
+            _mark(marker, definition, node)  # restores a lost marker
+            return Beginning(store, state, Origin.KEPT)
         except BaseException:
             store.close()
             raise
@@ -84,6 +86,7 @@ def _in_a_vm(
     """The same on a VM's disk, where an old state is never removed, only followed by a new one."""
     there, put_back = disk.exists(), disk.put_back()
     if there and not put_back and not rejoin_empty:
+        _mark(marker, definition, node)
         return Beginning(disk, disk.load(), Origin.KEPT)
     state, origin = _first(marker, definition, node, rejoin_empty or put_back)
     disk.create(state)
@@ -98,7 +101,11 @@ def _first(marker: Path, definition: ClusterDefinition, node: NodeId, rejoin_emp
         origin = Origin.REJOINED if rejoin_empty else Origin.WIPED
     else:
         state, origin = database.founded(definition, node), Origin.FOUNDED
+    _mark(marker, definition, node)
+    return state, origin
+
+
+def _mark(marker: Path, definition: ClusterDefinition, node: NodeId) -> None:
     if not marker.exists():
         durable_files.make_directory(marker.parent)
         durable_files.write_text(marker, f"node {node} of cluster {definition.id} was given its first saved state\n")
-    return state, origin

@@ -21,7 +21,7 @@ from node.core.interface.commands import COMMANDS, Command, Configuration
 from node.core.interface.effects import Save
 from node.core.interface.messages import Entry
 from node.core.interface.saved_state import SavedState, Snapshot
-from runtime.process import durable_files
+from runtime.process import durable_files, sqlite_files
 
 FILE_NAME: Final = "clusdb.sqlite"
 APPLICATION_ID: Final = 0x68766364
@@ -30,7 +30,8 @@ FORMAT: Final = 1
 CHECKPOINT_PAGES: Final = 1_000
 """The write-ahead log is folded back after 4 MiB: SQLite's own default, long enough to cost nothing per save."""
 REMEDY: Final = (
-    "move the file away and start the node with --rejoin-empty: it joins again and takes the database from its peers"
+    "restore the file, or start the node with --rejoin-empty, which sets the file aside and copies the database from "
+    "the other nodes"
 )
 
 _SCHEMA: Final = (
@@ -110,8 +111,8 @@ class Store:
         With `power_loss_safe` every save waits for the device, and the node's heartbeats wait with it.
         """
         path = folder / FILE_NAME
-        if not path.exists():
-            raise CorruptState(path, "the file is missing, but its write-ahead log is there")
+        if (damage := sqlite_files.find_damage(path, FORMAT)) is not None:
+            raise CorruptState(path, damage)
         try:
             # check_same_thread stays on: all saves happen on the loop's thread.
             db = sqlite3.connect(path, isolation_level=None, timeout=1.0)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from dataclasses import dataclass, field, replace
@@ -71,7 +70,6 @@ def table(outcomes: Iterable[Outcome]) -> Table:
     return shown
 
 
-PREFIX: Final = "demo-"
 HEALTHY_S: Final = 120.0
 """A guest node starts when its VM has booted, and on a busy machine each of them takes seconds."""
 TAKEOVER_S: Final = 60.0
@@ -229,8 +227,7 @@ def owner_in(snapshot: Snapshot, group: str) -> Owner:
 @contextlib.asynccontextmanager
 async def opened(home: Path, lab: Lab, narrator: Narrator) -> AsyncIterator[Stage]:
     """A healthy lab with a client for everything that serves. Leaves no process, port or file behind."""
-    launcher.remove_leftovers(home, PREFIX)
-    directory = LabDir(home / f"{PREFIX}{os.getpid()}")
+    directory = launcher.demo_directory(home)
     async with contextlib.AsyncExitStack() as stack:
         driver = await stack.enter_async_context(launcher.tied(lab, directory, StartOptions(tied=True), narrator.say))
         hosts = await stack.enter_async_context(Observer(driver))

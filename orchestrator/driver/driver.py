@@ -110,6 +110,13 @@ class Member:
     life: Life
     node: NodeId
     pid: int = 0
+    reason: str = ""
+    """Why a dead process exited, if it recorded that."""
+
+    @property
+    def condition(self) -> str:
+        """Its state, with the reason if there is one: "dead (No space left on device)"."""
+        return f"{self.life.value} ({self.reason})" if self.reason else self.life.value
 
 
 class Driver(Protocol):

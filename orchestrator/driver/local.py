@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 import signal
 from collections.abc import Mapping
 from pathlib import Path
@@ -16,12 +15,13 @@ from pathlib import Path
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from orchestrator.errors import Exit, Failure
-from runtime.process import ports, ready
+from runtime.process import ports, termination
+from runtime.process.durable_files import boot_id
 
-from . import chaos, processes
+from . import chaos, processes, stored
 from .driver import Address, Addresses, Cut, How, Member, Quality
 from .processes import NO_TIE, Child, Tie
-from .state import LabDir, Life, ProcessRecord, Role, Runtime, life, start_time
+from .state import LabDir, Life, ProcessRecord, Role, Runtime, life, remove_tree, start_time
 
 
 class Local:
@@ -53,10 +53,12 @@ class Local:
     async def members(self) -> tuple[Member, ...]:
         """Every process with its life now."""
         runtime = self.runtime
-        return tuple(
-            Member(p.spec.name, p.spec.role, life(p, runtime.boot), NodeId(p.spec.node), p.pid)
-            for p in runtime.processes
-        )
+        return tuple(self._member(record, life(record, runtime.boot)) for record in runtime.processes)
+
+    def _member(self, record: ProcessRecord, state: Life) -> Member:
+        spec = record.spec
+        reason = termination.read(self.directory.termination(spec.name)) if state is Life.DEAD else ""
+        return Member(spec.name, spec.role, state, NodeId(spec.node), record.pid, reason)
 
     async def addresses(self) -> Addresses:
         """From the record; frozen processes included, dead ones too (asking them fails at once)."""
@@ -110,22 +112,27 @@ class Local:
 
     async def start(self, name: str, how: How = How.NORMAL) -> None:
         """Start again with the command line of the record."""
-        runtime, record = self._record(name)
-        if life(record, runtime.boot) is not Life.DEAD:
-            return
-        if not ports.is_free(record.spec.port, record.spec.host) and record.spec.port:
-            busy = ports.busy(record.spec.host, record.spec.port)
-            raise Failure(Exit.PORT_BUSY, f"{name} cannot start: {busy}", "end that process, or choose another port")
-        if record.spec.data:
-            Path(record.spec.data).mkdir(parents=True, exist_ok=True, mode=0o700)
-        tie, fd = self._tie(runtime)
-        try:
-            self._children |= await processes.start([record.spec], self.directory, tie, how.arguments)
-        except ready.NotReady as error:
-            raise Failure(Exit.FAILED, str(error), f"its log is {record.spec.log}") from None
-        finally:
+        with await self.directory.lock() as lock:
+            runtime, record = self._record(name)
+            if not self.directory.runs:
+                raise Failure(Exit.NOT_FOUND, f"lab {self.directory.name!r} is not running", "start it with `hvc up`")
+            if life(record, runtime.boot) is not Life.DEAD:
+                return
+            if runtime.boot != boot_id():  # the record could not identify the new process
+                text = f"the machine has restarted since lab {self.directory.name!r} was started"
+                raise Failure(Exit.REFUSED, text, "start the whole lab with `hvc up`")
+            if not ports.is_free(record.spec.port, record.spec.host) and record.spec.port:
+                text = f"{name} cannot start: {ports.busy(record.spec.host, record.spec.port)}"
+                raise Failure(Exit.PORT_BUSY, text, "end that process, or choose another port")
+            if record.spec.role is Role.SAN:
+                stored.check_array(self.directory)
+            if record.spec.data:
+                Path(record.spec.data).mkdir(parents=True, exist_ok=True, mode=0o700)
+            tie, fd = self._tie(runtime)
             if fd >= 0:
-                os.close(fd)
+                lock.callback(os.close, fd)
+            started = await processes.start([record.spec], self.directory, tie, how.arguments, on_recorded=lock.close)
+            self._children |= started
 
     def _tie(self, runtime: Runtime) -> tuple[Tie, int]:
         """Children of a tied lab end with its owner, also those that another command starts."""
@@ -141,11 +148,13 @@ class Local:
 
     async def wipe(self, name: str) -> None:
         """Remove what the node saved; the marker that it was part of the cluster stays."""
-        runtime, record = self._record(name)
-        if life(record, runtime.boot) is not Life.DEAD:
-            raise Failure(Exit.REFUSED, f"{name} runs", f"kill it first: `hvc kill {name}`")
-        shutil.rmtree(record.spec.data, ignore_errors=True)
-        Path(record.spec.data).mkdir(parents=True, mode=0o700)
+        with await self.directory.lock():
+            runtime, record = self._record(name)
+            if life(record, runtime.boot) is not Life.DEAD:
+                raise Failure(Exit.REFUSED, f"{name} runs", f"kill it first: `hvc kill {name}`")
+            data = self.directory.data(record.spec.name)
+            remove_tree(data)
+            data.mkdir(parents=True, mode=0o700)
 
     async def cut(self, name: str, cut: Cut) -> None:
         """Through the node's own chaos service."""

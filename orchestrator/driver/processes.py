@@ -12,12 +12,13 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from runtime.process import log_rotation, parent, ready
+from orchestrator.errors import Exit, Failure
+from runtime.process import log_rotation, parent, ready, termination
 from runtime.process.fork_server import Forked, ForkServer
 
 from .state import MARK, LabDir, Life, ProcessRecord, ProcessSpec, Role, life, marked, start_time
@@ -30,6 +31,8 @@ STOP_S: Final = 5.0
 """A polite stop that takes longer than this has failed; SIGKILL follows."""
 _OF_A_MACHINE: Final = (signal.SIGKILL, signal.SIGSTOP, signal.SIGCONT)
 _POLL_S: Final = 0.01
+_EXIT_PORT_BUSY: Final = 3
+"""The exit status of each of our programs when it cannot listen."""
 
 
 class Child:
@@ -101,11 +104,15 @@ def spawn(
     `server`: forks it, if that has its program.
     """
     argv = [*spec.argv, *more]
+    if spec.announces:
+        termination.prepare(lab.termination(spec.name))
+        argv += [termination.OPTION, str(lab.termination(spec.name))]
     if tie.own:
         argv = [*argv, *parent.arguments()] if spec.announces else parent.tied(argv)
     elif tie.fd >= 0 and spec.announces:
         argv += ["--parent-fd", str(tie.fd)]
     keep_fds = [*keep_fds, *([tie.fd] if tie.fd >= 0 else [])]
+    Path(spec.log).parent.mkdir(exist_ok=True, mode=0o700)
     log_rotation.rotate(Path(spec.log))  # the switch does this continuously, unless it is down
     with open(spec.log, "ab", buffering=0) as log:
         if server is not None and argv[:2] == [sys.executable, "-m"] and argv[2] in server.packages:
@@ -125,21 +132,34 @@ def spawn(
 
 
 async def start(
-    specs: Sequence[ProcessSpec], lab: LabDir, tie: Tie, more: Sequence[str] = (), server: ForkServer | None = None
+    specs: Sequence[ProcessSpec],
+    lab: LabDir,
+    tie: Tie,
+    more: Sequence[str] = (),
+    server: ForkServer | None = None,
+    *,
+    on_recorded: Callable[[], None] = lambda: None,
+    tolerated: Collection[int] = (),
 ) -> dict[str, Child]:
-    """Start processes, record them, and wait until each says that it is ready; returns them by name.
+    """Start processes, record them, and wait until each is ready. Return the ready ones by name.
 
-    Raises ready.NotReady; all of them are ended then.
+    The caller holds the lab's lock, and may release it in `on_recorded`. A node that exits with a status in `tolerated`
+    is left out of the result. Any other failure kills all of the processes and raises Failure.
     """
     children: dict[str, Child] = {}
     deadline_s = READY_S + READY_MORE_S * (len(specs) - 1)
 
     async def until_ready(spec: ProcessSpec, announcement: ready.Announcement) -> None:
         child, log = children[spec.name], Path(spec.log)
-        if spec.announces:
-            await announcement.wait(child, spec.name, deadline_s, log)
-        else:
-            await ready.wait_listening(child, spec.name, spec.host, spec.port, deadline_s, log)
+        try:
+            if spec.announces:
+                await announcement.wait(child, spec.name, deadline_s, log)
+            else:
+                await ready.wait_listening(child, spec.name, spec.host, spec.port, deadline_s, log)
+        except ready.NotReady as error:
+            if spec.role is not Role.NODE or error.exit_status not in tolerated:
+                raise _start_failure(spec, lab, error) from None
+            del children[spec.name]
 
     with contextlib.ExitStack() as stack:
         announced = [(spec, stack.enter_context(ready.Announcement())) for spec in specs]
@@ -149,17 +169,27 @@ async def start(
                 children[spec.name] = spawn(spec, lab, tie, extra, [announcement.fd] if spec.announces else [], server)
             pids = ((spec, children[spec.name].pid) for spec in specs)
             lab.update(*(ProcessRecord(spec, pid, start_time(pid)) for spec, pid in pids))
+            on_recorded()
             async with asyncio.TaskGroup() as group:
                 for spec, announcement in announced:
                     group.create_task(until_ready(spec, announcement), name=f"start {spec.name}")
         except BaseException as error:
             for child in children.values():
-                with contextlib.suppress(ProcessLookupError):
+                if child.reap() is None:  # the pid of a reaped child may belong to another process
                     os.kill(child.pid, signal.SIGKILL)
             if isinstance(error, ExceptionGroup):
                 raise error.exceptions[0] from None
             raise
     return children
+
+
+def _start_failure(spec: ProcessSpec, lab: LabDir, error: ready.NotReady) -> Failure:
+    """Explain why a process did not start: by its termination message, or else by the end of its log."""
+    reason = termination.read(lab.termination(spec.name))
+    text = f"{spec.name} cannot start: {reason}" if reason else str(error)
+    status = Exit.REFUSED if reason else Exit.FAILED
+    busy = error.exit_status == _EXIT_PORT_BUSY if spec.announces else "in use" in text
+    return Failure(Exit.PORT_BUSY if busy else status, text, f"its log is {spec.log}")
 
 
 def send(record: ProcessRecord, boot: str, number: signal.Signals) -> bool:
@@ -215,13 +245,27 @@ async def end(records: Sequence[ProcessRecord], boot: str, grace_s: float = STOP
             await gone(record, boot, STOP_S)
 
 
-def sweep(lab: LabDir) -> list[int]:
-    """SIGKILL whatever still carries the lab's mark; returns the pids. The last resort of `hvc down`."""
-    pids = marked(lab.path)
-    for pid in pids:
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.kill(pid, signal.SIGKILL)
-    return pids
+async def sweep(lab: LabDir) -> int:
+    """Kill every process that still has the lab's mark, wait until all have exited, and return their number.
+
+    Raises Failure TIMEOUT if one survives SIGKILL, for example in uninterruptible I/O.
+    """
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + READY_S
+    killed: dict[int, int] = {}
+    while True:
+        for pid in marked(lab.path):  # on every round: a process may have forked before it was killed
+            killed[pid] = start_time(pid)
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.kill(pid, signal.SIGKILL)
+        # An exiting process loses its environment, and thus its mark, before it releases its files and ports.
+        left = [pid for pid, started in killed.items() if started and start_time(pid) == started]
+        if not left and not (killed and marked(lab.path)):
+            return len(killed)
+        if loop.time() >= deadline:
+            text = f"processes of lab {lab.name!r} did not exit after SIGKILL: {', '.join(map(str, left))}"
+            raise Failure(Exit.TIMEOUT, text, "check the disk that holds the lab, then run `hvc down` again")
+        await asyncio.sleep(_POLL_S)
 
 
 def python(module: str, *arguments: str) -> tuple[str, ...]:

@@ -3,96 +3,42 @@
 Starts and signals nothing. A process is the one of the record only if its pid, its start time and the boot it was
 started in all agree, so that a reused pid is never signalled.
 
-Also checks whether a lab file still fits the data that the lab has kept: saved state belongs to the cluster and to the
-LUNs that it was written for.
+`stored` checks the data that a stopped lab keeps.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import fcntl
 import os
 import shutil
-from collections.abc import Iterator
+import time
 from dataclasses import dataclass, replace
 from enum import Enum
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.formats import canonical_json
 from orchestrator.errors import Exit, Failure
 from runtime.process.durable_files import boot_id
 
-if TYPE_CHECKING:
-    from orchestrator.lab.lab import Lab
-
-
-@dataclass(frozen=True, slots=True)
-class LunSizes:
-    """Every LUN the lab ever had, as (number, bytes)."""
-
-    sizes: tuple[tuple[int, int], ...] = ()
-
-
-def cluster(directory: LabDir) -> ClusterDefinition | None:
-    """The cluster whose data lies in the directory; None if there is none."""
-    try:
-        text = directory.definition.read_bytes().replace(b'"tag_witness":', b'"file_witness":')  # its earlier name
-        return canonical_json.load(ClusterDefinition, text)
-    except (OSError, canonical_json.Malformed):
-        return None
-
-
-def _luns(directory: LabDir) -> dict[int, int]:
-    try:
-        return dict(canonical_json.load(LunSizes, directory.lun_sizes.read_bytes()).sizes)
-    except (OSError, canonical_json.Malformed):
-        return {}
-
-
-def check(lab: Lab, directory: LabDir) -> None:
-    """Whether the lab may go on with the data in the directory. Raises Failure REFUSED."""
-    known = cluster(directory)
-    if known is None or not any((directory.path / "data").glob("*/*")):
-        return
-    before = _luns(directory)
-    # A VHD that fills its LUN has its footer in the last block: in a larger or smaller LUN it is nowhere to be found.
-    changed = [lun for lun in lab.luns if before.get(lun.id, lun.size_bytes) != lun.size_bytes]
-    undo = "start over with `hvc up --fresh` (its VMs' data is lost), or undo the change"
-    if changed:
-        from orchestrator.lab.lab import size_text
-
-        what = ", ".join(
-            f"LUN {lun.id} from {size_text(before[lun.id])} to {size_text(lun.size_bytes)}" for lun in changed
-        )
-        raise Failure(
-            Exit.REFUSED,
-            f"the lab file changes {what}, but lab {directory.name!r} has written its data for the old size",
-            undo,
-        )
-    if lab.definition(known.id) != known:
-        raise Failure(Exit.REFUSED, f"the lab file has changed since lab {directory.name!r} wrote its data", undo)
-
-
-def remember(lab: Lab, directory: LabDir) -> None:
-    """Note the sizes of the lab's LUNs; those of LUNs that left the file stay noted, as the array keeps them."""
-    sizes = _luns(directory) | {int(lun.id): lun.size_bytes for lun in lab.luns}
-    directory.lun_sizes.write_bytes(canonical_json.dump(LunSizes(tuple(sorted(sizes.items())))))
-
-
-def remove(directory: LabDir) -> None:
-    """Remove data, logs and notes: the next start is a first one."""
-    for part in ("data", "genesis", "logs", GUESTS):
-        shutil.rmtree(directory.path / part, ignore_errors=True)
-    directory.definition.unlink(missing_ok=True)
-    directory.lun_sizes.unlink(missing_ok=True)
-
-
 RECORD: Final = "runtime.json"
+RECORD_VERSION: Final = 1
 GUESTS: Final = "guests"
+LOCK_TIMEOUT_S: Final = 120.0
+"""How long a command waits for another command that starts or stops processes of the same lab."""
+_LOCK_POLL_S: Final = 0.02
 MARK: Final = "HVCLUSTER_STATE"
 """Environment variable of every process of a lab: lets `hvc down` find even those a crash kept out of the record."""
+
+
+class Unreadable(Failure):
+    """A file of a lab is missing, damaged or from another version. Nothing was changed."""
+
+    def __init__(self, path: Path, problem: str, remedy: str) -> None:
+        super().__init__(Exit.REFUSED, f"{path} cannot be used: {problem}", remedy)
 
 
 class Role(Enum):
@@ -157,7 +103,7 @@ class Runtime:
     tied_to: int = 0
     tied_started: int = 0
     lab_file: str = ""
-    version: int = 1
+    version: int = RECORD_VERSION
     services: tuple[VmPort, ...] = ()
     """Where the clients of roles connect."""
 
@@ -184,7 +130,7 @@ class LabDir:
     """The directory of one lab."""
 
     def __init__(self, path: Path) -> None:
-        self.path = path.absolute()
+        self.path = path.parent.resolve() / path.name  # one spelling, because processes are found by it (see MARK)
 
     @property
     def name(self) -> str:
@@ -201,6 +147,21 @@ class LabDir:
         """How large the LUNs are whose blocks the lab keeps."""
         return self.path / "luns.json"
 
+    @property
+    def format(self) -> Path:
+        """The file that holds the version of the directory's layout."""
+        return self.path / "format"
+
+    @property
+    def is_lab(self) -> bool:
+        """Whether hvcluster made this directory. Either of two entries suffices, so a damaged lab still counts."""
+        return os.path.isdir(self.path / "genesis") or os.path.isfile(self.lun_sizes)
+
+    @property
+    def has_data(self) -> bool:
+        """Whether any process of the lab has saved state."""
+        return any(self.path.glob("data/*/*")) or any(self.path.glob("genesis/*"))
+
     def guest(self, name: str) -> LabDir:
         """The directory of a guest cluster, which lies in that of its hosts."""
         return LabDir(self.path / GUESTS / name)
@@ -208,12 +169,15 @@ class LabDir:
     def guests(self) -> list[LabDir]:
         """The directories of all its guest clusters."""
         folder = self.path / GUESTS
-        return [LabDir(entry) for entry in sorted(folder.iterdir())] if folder.is_dir() else []
+        return [LabDir(entry) for entry in sorted(folder.iterdir()) if entry.is_dir()] if folder.is_dir() else []
 
     @property
     def hosts(self) -> LabDir | None:
         """The lab whose VMs this one's nodes are; None for a lab of hosts."""
-        return LabDir(self.path.parent.parent) if self.path.parent.name == GUESTS else None
+        if self.path.parent.name != GUESTS:
+            return None
+        hosts = LabDir(self.path.parent.parent)
+        return hosts if hosts.is_lab else None
 
     @property
     def title(self) -> str:
@@ -247,29 +211,67 @@ class LabDir:
         """The log file of one process."""
         return self.logs / f"{name}.log"
 
+    def termination(self, name: str) -> Path:
+        """The file in which one process records why it exited (see `runtime.process.termination`)."""
+        return self.path / "exits" / name
+
     def make(self) -> None:
         """Create the directory and its parts, for this user alone."""
-        for part in ("", "data", "genesis", "logs"):
+        for part in ("", "genesis", "data", "logs"):
             (self.path / part).mkdir(parents=True, exist_ok=True, mode=0o700)
 
-    @contextlib.contextmanager
-    def locked(self) -> Iterator[None]:
-        """Only one command changes a lab's record at a time; another waits."""
-        self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
-        fd = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            fcntl.flock(fd, fcntl.LOCK_EX)
-            yield
-        finally:
-            os.close(fd)
+    def try_lock(self) -> contextlib.ExitStack | None:
+        """Take the lab's lock and return what releases it, or None if it is held. Raises FileNotFoundError.
+
+        A command must hold the lock to start processes, change the record or remove data.
+        """
+        with contextlib.ExitStack() as stack:
+            fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            stack.callback(os.close, fd)
+            try:
+                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return None
+            # The previous holder may have purged the lab, and a third command may have created it again.
+            return stack.pop_all() if os.path.samestat(os.fstat(fd), self.path.stat()) else None
+
+    async def lock(self, *, create: bool = False) -> contextlib.ExitStack:
+        """Wait for the lab's lock and return what releases it. `create` makes a missing directory.
+
+        Raises Failure: TIMEOUT after LOCK_TIMEOUT_S, or NOT_FOUND if the directory is missing.
+        """
+        deadline = time.monotonic() + LOCK_TIMEOUT_S
+        while time.monotonic() < deadline:
+            if create:
+                self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
+            try:
+                if (lock := self.try_lock()) is not None:
+                    return lock
+            except FileNotFoundError:
+                if not create:
+                    raise Failure(Exit.NOT_FOUND, f"lab {self.name!r} was removed", "start it with `hvc up`") from None
+            await asyncio.sleep(_LOCK_POLL_S)
+        text = f"another command has been starting or stopping lab {self.name!r} for {LOCK_TIMEOUT_S:g} s"
+        raise Failure(Exit.TIMEOUT, text, "end that command, then try again")
 
     def load(self) -> Runtime | None:
-        """The record, or None where there is none. Raises canonical_json.Malformed for a damaged one."""
+        """Return the record, or None if there is none. Raises Unreadable."""
+        path = self.path / RECORD
         try:
-            data = (self.path / RECORD).read_bytes()
+            data = path.read_bytes()
+            runtime = _LAST.get(data) or _kept(data, canonical_json.load(Runtime, data))
         except FileNotFoundError:
             return None
-        return _LAST.get(data) or _kept(data, canonical_json.load(Runtime, data))
+        except canonical_json.Malformed as error:
+            problem = f"it is damaged or from another version ({error})"
+        else:
+            if runtime.version == RECORD_VERSION:
+                return runtime
+            problem = f"it has format {runtime.version}; this version reads {RECORD_VERSION}"
+        remedy = (
+            f"stop the lab with `hvc down --lab {(self.hosts or self).name}`, which keeps its data, and start it again"
+        )
+        raise Unreadable(path, problem, remedy)
 
     def save(self, runtime: Runtime) -> None:
         """Replace the record in one step."""
@@ -279,26 +281,40 @@ class LabDir:
         os.replace(temporary, self.path / RECORD)
         _kept(data, runtime)
 
-    def update(self, *records: ProcessRecord) -> Runtime:
-        """Replace processes in the record; returns the new record."""
-        with self.locked():
-            runtime = self.load()
-            assert runtime is not None, "a process is recorded only in a lab that has a record"
-            for record in records:
-                runtime = runtime.with_process(record)
-            self.save(runtime)
-        return runtime
+    def update(self, *records: ProcessRecord) -> None:
+        """Replace processes in the record. The caller holds the lock."""
+        runtime = self.load()
+        assert runtime is not None, "a process is recorded only in a lab that has a record"
+        for record in records:
+            runtime = runtime.with_process(record)
+        self.save(runtime)
 
     def forget(self) -> None:
-        """Remove the record: the lab no longer runs. Data and logs stay."""
-        (self.path / RECORD).unlink(missing_ok=True)
-        self.tie.unlink(missing_ok=True)
+        """Remove the record and the other files that only a running lab needs. Data and logs stay."""
+        for pattern in (RECORD, "tie", "bus-?.conf", "*.program.json", "exits/*"):
+            for path in self.path.glob(pattern):
+                path.unlink()
         for guest in self.guests():
             guest.forget()
 
+    def reset(self) -> None:
+        """Remove data, logs and the stored definition, so that the next start is a first one. Raises OSError."""
+        for part in ("data", "genesis", "logs", GUESTS):
+            remove_tree(self.path / part)
+        for path in (self.definition, self.lun_sizes, self.format):
+            path.unlink(missing_ok=True)
+
     def purge(self) -> None:
-        """Remove everything the lab ever wrote."""
-        shutil.rmtree(self.path, ignore_errors=True)
+        """Remove everything the lab ever wrote. Raises OSError."""
+        remove_tree(self.path)
+
+
+def remove_tree(path: Path) -> None:
+    """Remove a directory if it exists. Of a symbolic link, only the link is removed. Raises OSError."""
+    if path.is_symlink():
+        path.unlink()
+    elif path.exists():
+        shutil.rmtree(path)
 
 
 _LAST: Final[dict[bytes, Runtime]] = {}
@@ -316,7 +332,11 @@ def labs(home: Path) -> list[LabDir]:
     if not home.is_dir():
         return []
     found = [LabDir(entry) for entry in sorted(home.iterdir())]
-    return [directory for directory in found if directory.runs or directory.definition.is_file()]
+    return [
+        directory
+        for directory in found
+        if directory.is_lab and (directory.runs or directory.definition.exists() or directory.has_data)
+    ]
 
 
 def start_time(pid: int) -> int:

@@ -172,6 +172,9 @@ def _check_names(tables: Sequence[GuestTop], hosts: Lab, guests: Sequence[Lab]) 
         if guest.name and again:
             remedy = "give every cluster a name of its own: `hvc --lab` finds it by that"
             table.complain("name", f"{other} is called {guest.name!r} already", remedy)
+        if f"switch-{guest.name.lower()}" in machines:
+            text = f"a host is named switch-{guest.name}, which is the name of this cluster's virtual switch"
+            table.complain("name", text, "rename the host or the guest cluster")
         for node in guest.nodes:
             if node.name.lower() in machines:
                 remedy = "give it another name: the array knows its initiators by theirs"

@@ -38,6 +38,8 @@ MAX_LUN_BYTES: Final = 2040 << 30
 
 NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,14}")
 """Clusters and nodes: NetBIOS names, 15 characters at most."""
+RESERVED_NODE_NAMES: Final = ("array", "san", "witness", "switch", "console", "bus-a", "bus-b")
+"""Other processes of a lab use these names for their record, their log or their data directory."""
 VM_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 """VMs: nothing that means something in an MQTT topic or on a command line."""
 

@@ -25,6 +25,7 @@ from .lab import (
     MAX_LUN_BYTES,
     MIN_LUN_BYTES,
     NAME,
+    RESERVED_NODE_NAMES,
     TIMINGS,
     VM_NAME,
     BusKind,
@@ -187,6 +188,9 @@ def _nodes(top: Section) -> list[LabNode]:
             section.complain(
                 "name", f"{name!r} is no node name", "use a letter, then up to 14 letters, digits or hyphens"
             )
+        if name.lower() in RESERVED_NODE_NAMES:
+            remedy = f"choose a name other than {', '.join(RESERVED_NODE_NAMES)}"
+            section.complain("name", f"{name!r} is reserved for another process of the lab", remedy)
         if name:
             _once(by_name, name.lower(), section, "name", f"node {name!r}", "give every node a name of its own")
         number = wanted if wanted is not None else next(spare)

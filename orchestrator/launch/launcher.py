@@ -1,7 +1,9 @@
 """Starts a whole lab, and ends it, whichever command started it.
 
-What was started is recorded before anything is waited for. If one process does not start, everything is ended again. A
-tied lab ends with its owner, however that ends.
+What was started is recorded before anything is waited for. If a process does not start, everything is ended again,
+unless it is a node with a damaged store: the other nodes can run without it.
+
+A tied lab ends with its owner. Starting and stopping hold the lab's lock, so they never interleave.
 """
 
 from __future__ import annotations
@@ -11,20 +13,19 @@ import contextlib
 import errno
 import os
 import socket
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from model.formats import canonical_json
-from orchestrator.driver import processes, state
+from orchestrator.driver import processes, stored
 from orchestrator.driver.local import Local
 from orchestrator.driver.processes import NO_TIE, STOP_ORDER, Child, Tie
-from orchestrator.driver.state import LabDir, Life, ProcessRecord, Role, Runtime, life, start_time
+from orchestrator.driver.state import LabDir, Life, ProcessRecord, Role, Runtime, Unreadable, life, marked, start_time
 from orchestrator.errors import Exit, Failure
 from orchestrator.lab.lab import Lab
 from runtime.broker import launch
-from runtime.process import ready
+from runtime.process import termination
 from runtime.process.fork_server import ForkServer
 from runtime.witness import witness_file
 
@@ -36,6 +37,10 @@ _WAVES = ((Role.BUS, Role.SAN, Role.WITNESS), (Role.NODE, Role.SWITCH))
 """Who must serve before whom: nodes retry, but a lab whose wires are there first is healthy sooner."""
 FORKED: Final = ("node", "san", "orchestrator.switch")
 """Programs that every lab has."""
+_STORE_FAILURES: Final = (os.EX_DATAERR, os.EX_IOERR)
+"""Exit statuses of a node that cannot read or write its own store."""
+_DEMO_PREFIX: Final = "demo."
+"""A cluster name has no dot, so no lab of a user is ever taken for a demo."""
 
 
 def silent(_: str) -> None:
@@ -64,26 +69,37 @@ async def up(lab: Lab, directory: LabDir, options: StartOptions, progress: Progr
 
     Whether the cluster is healthy is the observer's question.
     """
-    runtime = _prepare(lab, directory, options)
+    with await directory.lock(create=True):
+        runtime = _prepare(lab, directory, options)
+        tie_fd = _open_tie(directory) if options.tied else -1
+        try:
+            return Local(
+                directory, await _start(runtime, directory, Tie(own=True) if options.tied else NO_TIE, progress)
+            )
+        except BaseException:
+            await _stop(directory, silent)
+            directory.forget()
+            if tie_fd >= 0:
+                os.close(tie_fd)
+            raise
+
+
+async def _start(runtime: Runtime, directory: LabDir, tie: Tie, progress: Progress) -> dict[str, Child]:
     children: dict[str, Child] = {}
-    tie_fd = _open_tie(directory) if options.tied else -1
-    tie = Tie(own=True) if options.tied else NO_TIE
-    try:
-        with contextlib.ExitStack() as stack:
-            server = _fork_server(directory, stack)
-            forks = server if server is not None and await server.loaded() else None
-            for wave in _WAVES:
-                specs = [p.spec for p in runtime.processes if p.spec.role in wave]
-                progress(f"starting {', '.join(spec.name for spec in specs)}")
-                children |= await processes.start(specs, directory, tie, server=forks)
-    except BaseException as error:
-        await down(directory)
-        if tie_fd >= 0:
-            os.close(tie_fd)
-        if isinstance(error, ready.NotReady):
-            raise _failure(error) from None
-        raise
-    return Local(directory, children)
+    with contextlib.ExitStack() as stack:
+        server = _fork_server(directory, stack)
+        forks = server if server is not None and await server.loaded() else None
+        for wave in _WAVES:
+            specs = [p.spec for p in runtime.processes if p.spec.role in wave]
+            progress(f"starting {', '.join(spec.name for spec in specs)}")
+            children |= await processes.start(specs, directory, tie, server=forks, tolerated=_STORE_FAILURES)
+    nodes = [p.spec.name for p in runtime.of_role(Role.NODE)]
+    if not any(name in children for name in nodes):
+        reasons = [f"{name}: {termination.read(directory.termination(name))}" for name in nodes]
+        raise Failure(
+            Exit.REFUSED, "\n".join(["no node can start", *reasons]), "restore the files, or `hvc up --fresh`"
+        )
+    return children
 
 
 def _fork_server(directory: LabDir, stack: contextlib.ExitStack) -> ForkServer | None:
@@ -95,44 +111,55 @@ def _fork_server(directory: LabDir, stack: contextlib.ExitStack) -> ForkServer |
 
 
 def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
-    with directory.locked():
-        running = alive(_record(directory))
-        if running:
-            names = ", ".join(f"{p.spec.name} (pid {p.pid})" for p in running[:4])
-            raise Failure(
-                Exit.REFUSED,
-                f"lab {directory.name!r} is up already: {names}",
-                "end it with `hvc down`, or give this one another name",
-            )
-        if options.fresh:
-            state.remove(directory)
-        levels = [(lab, directory), *((guest, directory.guest(guest.name)) for guest in lab.guests)]
-        for level, there in levels:
-            state.check(level, there)
-        for level, there in levels:
-            there.make()
-            state.remember(level, there)
-        owner = os.getpid() if options.tied else 0
-        try:
-            runtime = plan.runtime_of(
-                lab, directory, options.chaos, owner, start_time(owner) if owner else 0, options.lab_file
-            )
-        except plan.PortsBusy as error:
-            raise Failure(
-                Exit.PORT_BUSY, str(error), "end the holder, or choose another port in the lab file"
-            ) from None
-        except OSError as error:
-            if not isinstance(error, socket.gaierror) and error.errno != errno.EADDRNOTAVAIL:
-                raise
-            remedy = "write an address of this machine as bind in [network], or leave it out"
-            raise Failure(Exit.LAB_INVALID, f"nothing can listen at {lab.bind!r}: {error.strerror}", remedy) from None
-        except launch.NoMosquitto as error:
-            raise Failure(Exit.REFUSED, str(error)) from None
-        plan.make_directories(directory, runtime)
-        if lab.witness_directory is not None:
-            _make_share(lab.witness_directory, runtime.definition.id)
-        directory.save(runtime)
+    """Check the stored lab, then write the files that its processes need. The caller holds the lock."""
+    _require_stopped(directory, fresh=options.fresh)
+    try:
+        stored.check_location(directory)
+    except Failure:
+        with contextlib.suppress(OSError):
+            directory.path.rmdir()  # only if it is empty: taking the lock created it
+        raise
+    if options.fresh:
+        directory.reset()
+    levels = [(lab, directory), *((guest, directory.guest(guest.name)) for guest in lab.guests)]
+    for level, there in levels:
+        stored.check(level, there)
+    for _, there in levels:
+        there.make()
+    owner = os.getpid() if options.tied else 0
+    try:
+        runtime = plan.runtime_of(
+            lab, directory, options.chaos, owner, start_time(owner) if owner else 0, options.lab_file
+        )
+    except plan.PortsBusy as error:
+        raise Failure(Exit.PORT_BUSY, str(error), "end the holder, or choose another port in the lab file") from None
+    except OSError as error:
+        if not isinstance(error, socket.gaierror) and error.errno != errno.EADDRNOTAVAIL:
+            raise
+        remedy = "write an address of this machine as bind in [network], or leave it out"
+        raise Failure(Exit.LAB_INVALID, f"nothing can listen at {lab.bind!r}: {error.strerror}", remedy) from None
+    except launch.NoMosquitto as error:
+        raise Failure(Exit.REFUSED, str(error)) from None
+    for level, there in levels:
+        stored.remember(level, there)
+    plan.make_directories(directory, runtime)
+    if lab.witness_directory is not None:
+        _make_share(lab.witness_directory, runtime.definition.id)
+    directory.save(runtime)
     return runtime
+
+
+def _require_stopped(directory: LabDir, *, fresh: bool) -> None:
+    """Raise Failure REFUSED if the lab has running processes, or an unreadable record that `fresh` does not discard."""
+    if not fresh:
+        directory.load()
+    runtime = _record(directory)
+    running = [f"{p.spec.name} (pid {p.pid})" for p in alive(runtime)]
+    if runtime is None:
+        running = [f"pid {pid}" for pid in marked(directory.path)]
+    if running:
+        remedy = f"end it with `hvc down --lab {directory.name}`, or give this one another name"
+        raise Failure(Exit.REFUSED, f"lab {directory.name!r} is up already: {', '.join(running[:4])}", remedy)
 
 
 def _make_share(share: Path, cluster_id: str) -> None:
@@ -144,10 +171,16 @@ def _make_share(share: Path, cluster_id: str) -> None:
 
 
 def _record(directory: LabDir) -> Runtime | None:
+    """Return the record if its process ids can be trusted. Without it, processes are found by their mark."""
     try:
-        return directory.load()
-    except canonical_json.Malformed:
-        return None  # another version wrote it; the sweep of `down` finds its processes
+        runtime = directory.load()
+    except Unreadable:
+        return None
+    if runtime is None or not runtime.processes:
+        return runtime
+    written_for = Path(runtime.processes[0].spec.log).parent.parent
+    is_copy = written_for.exists() and not written_for.samefile(directory.path)
+    return None if is_copy else runtime  # the record in a copy of a lab lists the processes of the original
 
 
 def _open_tie(directory: LabDir) -> int:
@@ -161,14 +194,31 @@ def _open_tie(directory: LabDir) -> int:
         os.close(reading)
 
 
-def _failure(error: ready.NotReady) -> Failure:
-    """Why a process did not start, as a person can use it."""
-    busy = "busy" in str(error) or "in use" in str(error)
-    return Failure(Exit.PORT_BUSY if busy else Exit.FAILED, str(error), "see above; nothing stays started")
+async def down(directory: LabDir, purge: bool = False, progress: Progress = silent, *, only_own: bool = False) -> int:
+    """Stop every process of a lab, wait until all have exited, and return their number.
+
+    Data and logs stay unless `purge` is set. With `only_own`, a running lab that is not tied to this process is left
+    alone: another command has started it since. Raises Failure TIMEOUT.
+    """
+    try:
+        lock = await directory.lock()
+    except Failure as error:
+        if error.status is not Exit.NOT_FOUND:
+            raise
+        return await processes.sweep(directory)
+    with lock:
+        runtime = _record(directory)
+        if only_own and runtime is not None and runtime.tied_to != os.getpid():
+            return 0
+        stopped = await _stop(directory, progress)
+        if purge:
+            directory.purge()
+        else:
+            directory.forget()
+    return stopped
 
 
-async def down(directory: LabDir, purge: bool = False, progress: Progress = silent) -> int:
-    """End every process of a lab; returns how many lived. The record goes, data and logs stay unless `purge`."""
+async def _stop(directory: LabDir, progress: Progress) -> int:
     runtime = _record(directory)
     running = alive(runtime)
     if runtime is not None:
@@ -177,12 +227,7 @@ async def down(directory: LabDir, purge: bool = False, progress: Progress = sile
             if records:
                 progress(f"ending {', '.join(p.spec.name for p in records)}")
                 await processes.end(records, runtime.boot, grace_s)
-    swept = processes.sweep(directory)
-    if purge:
-        directory.purge()
-    else:
-        directory.forget()
-    return len(running) + len(swept)
+    return len(running) + await processes.sweep(directory)
 
 
 @contextlib.asynccontextmanager
@@ -190,21 +235,30 @@ async def tied(
     lab: Lab, directory: LabDir, options: StartOptions | None = None, progress: Progress = silent, purge: bool = True
 ) -> AsyncIterator[Local]:
     """A lab that lives as long as the block: Ctrl-C, an exception or SIGKILL of this process leaves nothing behind."""
-    driver = await up(lab, directory, options or StartOptions(tied=True), progress)
+    options = options or StartOptions(tied=True)
+    driver = await up(lab, directory, options, progress)
     try:
         yield driver
     finally:
-        await asyncio.shield(down(directory, purge))
+        await asyncio.shield(down(directory, purge, only_own=options.tied))
 
 
-def remove_leftovers(home: Path, prefix: str) -> Sequence[str]:
-    """Directories of tied labs of a kind whose owner was killed: removes them, returns their names."""
-    removed = []
-    for entry in sorted(home.glob(f"{prefix}*")) if home.is_dir() else ():
+def demo_directory(home: Path) -> LabDir:
+    """Return the directory for a demo of this process, after removing those of abandoned demos."""
+    remove_abandoned_demos(home)
+    return LabDir(home / f"{_DEMO_PREFIX}{os.getpid()}")
+
+
+def remove_abandoned_demos(home: Path) -> None:
+    """Remove the directories of demos whose command was killed, or that never started."""
+    for entry in home.glob(f"{_DEMO_PREFIX}*"):
         directory = LabDir(entry)
-        runtime = _record(directory)
-        orphaned = runtime is None or (runtime.tied_to and start_time(runtime.tied_to) != runtime.tied_started)
-        if orphaned and not alive(runtime):
-            directory.purge()
-            removed.append(directory.name)
-    return removed
+        if not entry.name.removeprefix(_DEMO_PREFIX).isdecimal() or not directory.is_lab:
+            continue
+        with contextlib.suppress(FileNotFoundError):  # another demo has just removed it
+            if (lock := directory.try_lock()) is None:
+                continue
+            with lock:
+                runtime = _record(directory)
+                if (runtime is None or start_time(runtime.tied_to) != runtime.tied_started) and not alive(runtime):
+                    directory.purge()

@@ -17,11 +17,10 @@ from pathlib import Path
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
-from model.formats import canonical_json
 from model.storage.scsi import Transport
-from orchestrator.driver import state
+from orchestrator.driver import stored
 from orchestrator.driver.processes import python
-from orchestrator.driver.state import LabDir, ProcessRecord, ProcessSpec, Role, Runtime, VmPort, labs
+from orchestrator.driver.state import LabDir, ProcessRecord, ProcessSpec, Role, Runtime, Unreadable, VmPort, labs
 from orchestrator.lab import storage
 from orchestrator.lab.lab import BUS_NAMES, Lab, LabNode
 from runtime.broker import launch
@@ -68,7 +67,7 @@ def guest_runtime(
     Its nodes have no process ids here: they live and die with their VMs.
     """
     directory.make()
-    directory.definition.write_bytes(canonical_json.dump(definition))
+    stored.save_cluster(directory, definition)
     records = []
     for node in guest.nodes:
         data = directory.data(node.name)
@@ -149,7 +148,7 @@ def runtime_of(lab: Lab, directory: LabDir, chaos: bool, tied_to: int, tied_star
     """
     where = _choose_ports(lab, ports_of_other_labs(directory))
     definition = lab.definition(_cluster_id(directory, lab.name))
-    directory.definition.write_bytes(canonical_json.dump(definition))
+    stored.save_cluster(directory, definition)
     guests = _guests(lab, directory, where, chaos)
     specs = [
         *_buses(lab, directory, where, definition),
@@ -173,7 +172,7 @@ def runtime_of(lab: Lab, directory: LabDir, chaos: bool, tied_to: int, tied_star
 
 
 def _cluster_id(directory: LabDir, name: str) -> str:
-    known = state.cluster(directory)
+    known = stored.cluster(directory)
     return known.id if known is not None and known.name == name else secrets.token_hex(CLUSTER_ID_BYTES)
 
 
@@ -182,7 +181,7 @@ def ports_of_other_labs(directory: LabDir) -> set[int]:
     taken: set[int] = set()
     beside = [other for other in labs(directory.path.parent) if other.path != directory.path]
     for other in [each for lab in beside for each in (lab, *lab.guests())]:
-        with contextlib.suppress(canonical_json.Malformed):  # another version wrote it
+        with contextlib.suppress(Unreadable):  # a damaged neighbour must not keep this lab from starting
             runtime = other.load()
             if runtime is not None:
                 taken |= {record.spec.port for record in runtime.processes} | {

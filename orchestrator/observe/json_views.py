@@ -40,7 +40,13 @@ def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
         "groups": _groups(snapshot, addresses),
         "luns": None if snapshot.luns is None else [_lun(snapshot, row) for row in snapshot.luns],
         "processes": [
-            {"name": m.name, "role": m.role.name.lower(), "state": m.life.value, "pid": m.pid or None}
+            {
+                "name": m.name,
+                "role": m.role.name.lower(),
+                "state": m.life.value,
+                "pid": m.pid or None,
+                "reason": m.reason or None,
+            }
             for m in snapshot.members
         ],
     }

@@ -131,7 +131,7 @@ class Snapshot:
                 self.node_name(node): health.NodeReport(answer.service, self.running(node))
                 for node, answer in sorted(self.answers.items())
             },
-            stopped={m.name: m.life.value for m in self.members if m.life is not Life.RUNNING},
+            stopped={m.name: m.condition for m in self.members if m.life is not Life.RUNNING},
             array_replies=self.luns is not None,
             client_errors=self.client_errors,
         )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import secrets
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -261,7 +262,7 @@ async def _stage(
     """The lab of a scenario. One whose orchestrator is to be killed is started by another process."""
     definition, power = scenario.definition, cuts_power(scenario)
     lab = lab_for(scenario, transports)
-    name = f"scenario-{scenario.name}-{id(scenario):x}"
+    name = f"scenario-{scenario.name[:40]}-{secrets.token_hex(6)}"  # unique, and too long for a cluster name
     if image is not None and scenario.guests is not None:
         text = f"{scenario.name}: a guest cluster runs on processes, not in containers"
         raise Failure(Exit.USAGE, text, "run it without --compose")

@@ -21,7 +21,7 @@ import aiomqtt
 from google.protobuf.message import DecodeError
 
 from hvcluster.v1 import heartbeat_pb2, node_pb2, node_pb2_grpc
-from runtime.process import log_rotation, logs, loop, parent, ports, ready
+from runtime.process import log_rotation, logs, loop, parent, ports, ready, termination
 from runtime.process.logs import Logger
 from runtime.rpc import channels
 
@@ -207,6 +207,7 @@ def _arguments(arguments: Sequence[str] | None) -> argparse.Namespace:
     )
     ready.add_arguments(parser)
     parent.add_arguments(parser)
+    termination.add_argument(parser)
     loop.add_argument(parser)
     return parser.parse_args(arguments)
 
@@ -231,6 +232,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Serve until SIGTERM or SIGINT. Exit status 0, or 3 where a port cannot be had."""
     options = _arguments(arguments)
     parent.tie(options.die_with_parent, options.parent_fd)
+    termination.install(options.termination_file)
     return loop.run(_serve(options), options.loop)
 
 

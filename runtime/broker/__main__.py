@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import cast
 
-from runtime.process import logs, loop, parent, ports, ready
+from runtime.process import logs, loop, parent, ports, ready, termination
 from runtime.process.connections import ConnectionLimit, enable_keepalive, raise_open_file_limit
 
 from . import codec
@@ -222,6 +222,7 @@ def _arguments(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--log-level", choices=logs.LEVELS, default="info")
     ready.add_arguments(parser)
     parent.add_arguments(parser)
+    termination.add_argument(parser)
     loop.add_argument(parser)
     return parser.parse_args(arguments)
 
@@ -254,6 +255,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Serve until SIGTERM or SIGINT. Exit status 0, or 3 where the address cannot be had."""
     options = _arguments(arguments)
     parent.tie(options.die_with_parent, options.parent_fd)
+    termination.install(options.termination_file)
     return loop.run(_serve(options), options.loop)
 
 

@@ -5,11 +5,14 @@ before it. A data directory that is not exactly what this module wrote is refuse
 
     <directory>/array.sqlite    one row per LUN: its `LunImage` with a checksum (WAL, one connection)
     <directory>/lun-<n>.blocks  the blocks of LUN n, 512 bytes each; never shorter than the image says
+    <directory>/lun-<n>.deleted the same, while the deletion of LUN n is being committed
     <directory>/lock            held while an array runs here
 """
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import fcntl
 import os
 import sqlite3
@@ -19,12 +22,13 @@ from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.formats import canonical_json
-from runtime.process import durable_files
+from runtime.process import durable_files, sqlite_files
 from san.core.interface import ArrayImage, LunImage
 
 FORMAT: Final = 1
 MAX_CACHED_BLOCKS: Final = 65_536  # 32 MiB in the write cache, as small arrays have; then it is written out
 _DATABASE: Final = "array.sqlite"
+_DELETED: Final = ".deleted"
 
 
 class MediaError(Exception):
@@ -89,6 +93,9 @@ class Media:
 
     def _open_database(self) -> sqlite3.Connection:
         path = self._directory / _DATABASE
+        is_new = not any(self._directory.glob("lun-*")) and not (path.exists() and path.stat().st_size)
+        if not is_new and (damage := sqlite_files.find_damage(path, FORMAT)) is not None:
+            raise _corrupt(path, damage)
         database = None
         try:
             database = sqlite3.connect(path, isolation_level=None)
@@ -133,8 +140,16 @@ class Media:
         return images
 
     def _open_files(self) -> None:
+        known = {self._path(lun) for lun in self.images}
+        unknown = sorted(set(self._directory.glob("lun-*.blocks")) - known)
+        for path in unknown:
+            if _has_data(path):
+                wrong = f"it holds data, but {_DATABASE} does not list this LUN"
+                raise MediaError(path, wrong, f"Restore {_DATABASE} from a copy, or move this file away.")
         for image in self.images.values():
             path = self._path(image.lun)
+            if not path.exists() and path.with_suffix(_DELETED).exists():
+                path.with_suffix(_DELETED).rename(path)  # the array was killed before the deletion was committed
             try:
                 file = os.open(path, os.O_RDWR | os.O_CLOEXEC)
             except FileNotFoundError:
@@ -143,9 +158,8 @@ class Media:
             size, wanted = os.fstat(file).st_size, image.blocks * BLOCK_BYTES
             if size < wanted:
                 raise _corrupt(path, f"LUN {image.lun} is {wanted} bytes long, the file only {size}")
-        for path in self._directory.glob("lun-*.blocks"):
-            if path not in {self._path(lun) for lun in self.images}:
-                path.unlink()  # left by a kill between making or discarding blocks and saving the LUN
+        for path in (*unknown, *self._directory.glob(f"lun-*{_DELETED}")):
+            path.unlink()  # the array was killed while creating the LUN, or after committing its deletion
 
     def _path(self, lun: LunId) -> Path:
         return self._directory / f"lun-{lun}.blocks"
@@ -168,7 +182,7 @@ class Media:
     def allocate(self, lun: LunId, blocks: int, fresh: bool) -> None:
         """Give a LUN a file of that many blocks, or make its file longer."""
         if fresh:
-            flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
+            flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
             self._files[lun] = os.open(self._path(lun), flags, 0o600)
         os.ftruncate(self._files[lun], blocks * BLOCK_BYTES)
         if self._safe:
@@ -177,11 +191,16 @@ class Media:
 
     def discard(self, lun: LunId) -> None:
         """Remove the file of a LUN that has been deleted."""
+        deleted = self._path(lun).with_suffix(_DELETED)
+        with contextlib.suppress(FileNotFoundError):
+            self._path(lun).rename(deleted)
+        if self._safe:
+            durable_files.sync_directory(self._directory)
         self._commit_saves()
         os.close(self._files.pop(lun))
         self._unsynced.discard(lun)
         self._cached_blocks -= len(self._cache.pop(lun, ()))
-        self._path(lun).unlink(missing_ok=True)
+        deleted.unlink(missing_ok=True)
 
     @property
     def direct(self) -> bool:
@@ -295,6 +314,16 @@ class Media:
                     self._cached_blocks -= 1
 
 
+def _has_data(path: Path) -> bool:
+    """Return False only if no block of a sparse file was ever written."""
+    with path.open("rb") as file:
+        try:
+            os.lseek(file.fileno(), 0, os.SEEK_DATA)
+        except OSError as error:
+            return error.errno != errno.ENXIO
+    return True
+
+
 def _write_all(file: int, data: bytes | memoryview, offset: int) -> None:
     written = os.pwrite(file, data, offset)
     while written < len(data):
@@ -302,4 +331,6 @@ def _write_all(file: int, data: bytes | memoryview, offset: int) -> None:
 
 
 def _corrupt(path: Path, wrong: str) -> MediaError:
-    return MediaError(path, wrong, "Restore the directory from a copy, or remove it to begin with an empty array.")
+    return MediaError(
+        path, wrong, "Restore the directory from a copy, or start over without its data (`hvc up --fresh`)."
+    )

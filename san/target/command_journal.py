@@ -136,7 +136,7 @@ class Journal:
         """Open or begin. A record cut short by a kill is dropped; raises MediaError for any other damage."""
         self._directory = directory
         boot, now = directory / "boot", durable_files.boot_id()
-        crashed = boot.exists() and boot.read_text(encoding="utf-8") != now
+        crashed = boot.exists() and boot.read_text(encoding="utf-8", errors="replace") != now
         self._older = _scan(directory / "journal.1", 1, crashed)
         self._current = _scan(directory / "journal.0", self._older.first + self._older.records, crashed)
         self._file = MappedFile(self._current.path, self._current.size)

@@ -38,7 +38,7 @@ from model.storage.witness_file import (
     WriteFile,
     carried_out,
 )
-from runtime.process import http_server, logs, loop, parent, ports, ready
+from runtime.process import http_server, logs, loop, parent, ports, ready, termination
 from runtime.rpc import servers
 from runtime.witness import blob_account, witness_file
 from runtime.witness.blob_account import BlobAccount
@@ -236,6 +236,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--log-level", choices=logs.LEVELS, default="info")
     ready.add_arguments(parser)
     parent.add_arguments(parser)
+    termination.add_argument(parser)
     loop.add_argument(parser)
     return parser
 
@@ -246,6 +247,7 @@ async def _serve(options: argparse.Namespace, share: Share) -> int:
     failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def fail(error: OSError) -> None:
+        termination.report(error)
         log.error("the disk refused", error=str(error))
         if not failed.done():
             failed.set_result(None)
@@ -283,6 +285,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run it; returns the exit status."""
     options = _parser().parse_args(arguments)
     parent.tie(options.die_with_parent, options.parent_fd)
+    termination.install(options.termination_file)
     logs.configure("witness", file=options.log, level=options.log_level)
     try:
         share = Share(options.data, options.power_loss_safe)
@@ -299,6 +302,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _give_up(status: int, why: str) -> int:
+    termination.report(why)
     print(f"san.witness: {why}", file=sys.stderr)
     return status
 

@@ -153,5 +153,5 @@ def test_a_demo_is_broken_in_the_browser_and_leaves_nothing(tmp_path: Path) -> N
     assert ask(console, "groups")[1][0]["name"] == "D1"
     demo.send_signal(signal.SIGINT)
     assert demo.wait(30) == Exit.OK
-    assert marked(tmp_path / "state" / "hvcluster" / "DEMO") == []
+    assert marked(tmp_path / "state" / "hvcluster" / f"demo.{demo.pid}") == []
     assert hvc("labs").stdout == ""

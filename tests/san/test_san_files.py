@@ -114,6 +114,29 @@ class TestTheMedia:
         Media(tmp_path).close()
         assert not list(tmp_path.glob("lun-*"))
 
+    def test_blocks_with_data_are_kept_when_the_database_does_not_list_them(self, tmp_path: Path) -> None:
+        """An older copy of the database does not cost a newer LUN its data."""
+        media = Media(tmp_path)
+        media.allocate(LUN, 8, True)
+        media.write(LUN, 0, b"x" * 512, fua=True)
+        media.close()
+        with pytest.raises(MediaError, match=r"lun-2\.blocks: it holds data"):
+            Media(tmp_path)
+        assert (tmp_path / "lun-2.blocks").read_bytes().startswith(b"x")
+
+    @pytest.mark.parametrize("committed", [False, True])
+    def test_a_kill_during_the_deletion_of_a_lun_is_recovered(self, tmp_path: Path, committed: bool) -> None:
+        """The LUN is either intact or gone, as the database has it."""
+        media = Media(tmp_path)
+        media.allocate(LUN, 8, True)
+        media.write(LUN, 0, b"x" * 512, fua=True)
+        if not committed:
+            media.save(LUN, LunImage(LUN, 8))
+        media.close()
+        (tmp_path / "lun-2.blocks").rename(tmp_path / "lun-2.deleted")
+        Media(tmp_path).close()
+        assert [path.name for path in tmp_path.glob("lun-*")] == ([] if committed else ["lun-2.blocks"])
+
     def test_what_was_committed_is_there_whole_after_a_restart(self, tmp_path: Path) -> None:
         """Names, keys, holder and type."""
         media = Media(tmp_path)

@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from orchestrator.demos import catalogue
-from orchestrator.errors import Exit, Failure
+from orchestrator.errors import Exit
 
 SHOWN = "\n".join(f"  {name:<17}{entry.shows}" for name, entry in catalogue.DEMOS.items())
 
@@ -55,17 +55,15 @@ def demo(story: str, connection_loss: bool, console: bool, show_lab: bool, state
 
 def _explore(story: str, state: Path | None) -> int:
     """Start the lab of a story with its console, and stay until somebody ends it."""
-    from orchestrator.driver.state import LabDir, state_home
+    from orchestrator.driver.state import state_home
     from orchestrator.lab import lab_file
     from orchestrator.launch import launcher
 
     from .setup import HEALTHY_S, bring_up
 
     lab = lab_file.parse(catalogue.lab_text(story))
-    directory = LabDir((state or state_home()) / lab.name)
-    if directory.runs:  # or its data would be removed below
-        raise Failure(Exit.REFUSED, f"lab {lab.name!r} is up already", f"end it: `hvc down --lab {lab.name}`")
-    start = launcher.StartOptions(tied=True, fresh=True)
+    directory = launcher.demo_directory(state or state_home())
+    start = launcher.StartOptions(tied=True)
     try:
         return asyncio.run(bring_up(lab, directory.path, start, HEALTHY_S, console=True))
     finally:

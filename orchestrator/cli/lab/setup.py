@@ -49,9 +49,11 @@ def new_lab(file: Path, name: str, force: bool) -> None:
         raise Failure(
             Exit.USAGE, f"{name!r} is no cluster name", "use a letter, then up to 14 letters, digits or hyphens"
         )
-    if file.exists() and not force:
-        raise Failure(Exit.REFUSED, f"{file} exists", "choose another name, or replace it with --force")
-    file.write_text(render(name, str(file)), encoding="utf-8")
+    try:
+        with file.open("w" if force else "x", encoding="utf-8") as output:
+            output.write(render(name, str(file)))
+    except FileExistsError:
+        raise Failure(Exit.REFUSED, f"{file} exists", "choose another name, or replace it with --force") from None
     click.echo(f"{file} written; start it with: hvc up{'' if str(file) == DEFAULT_LAB else f' {file}'}")
 
 
@@ -139,8 +141,12 @@ async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, 
     stop = loop.install()
     directory = LabDir(path)
 
+    started = False
+
     async def work() -> bool:
+        nonlocal started
         driver = await launcher.up(lab, directory, start, tell)
+        started = True
         try:
             snapshot = await healthy(driver, timeout_s)
             for guest in lab.guests:
@@ -149,7 +155,10 @@ async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, 
             await launcher.down(directory, progress=tell)
             raise
         except Failure as error:
-            if start.tied:
+            if start.tied and error.status is Exit.REFUSED:  # the lab runs without a node
+                click.echo(f"hvc: {error.text}", err=True)
+                return True
+            if start.tied or not directory.runs:
                 raise
             raise Failure(
                 error.status, error.text, "the lab stays up: see `hvc status`, `hvc log`; end it: `hvc down`"
@@ -167,13 +176,18 @@ async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, 
             click.echo("The lab ends with this command (Ctrl-C).", err=True)
             await stop.event.wait()
     finally:
-        if start.tied:
-            await launcher.down(directory, progress=tell)
+        if start.tied and started:
+            await launcher.down(directory, progress=tell, only_own=True)
     return Exit.OK
 
 
 async def healthy(driver: Driver, timeout_s: float) -> Snapshot:
-    """Wait until a lab is healthy, and tell what is missing. Raises Failure when that takes too long."""
+    """Wait until a lab is healthy, and print what is missing meanwhile.
+
+    Raises Failure: TIMEOUT; NOT_FOUND if another command stops the lab; REFUSED if a process has failed, as soon as the
+    other processes run all groups.
+    """
+    from orchestrator.driver.state import Life
     from orchestrator.observe.observer import Observer
 
     said = ""
@@ -185,9 +199,22 @@ async def healthy(driver: Driver, timeout_s: float) -> Snapshot:
         if text and text != said:
             tell(f"waiting: {text}")
         said = text
+        if all(member.life is Life.DEAD for member in snapshot.members):
+            raise Failure(Exit.NOT_FOUND, "the lab was stopped before it became healthy", "start it with `hvc up`")
+        failed = [f"{member.name} is {member.condition}" for member in snapshot.members if member.reason]
+        if failed and _serves(snapshot):
+            raise Failure(Exit.REFUSED, "\n".join(failed))
 
     async with Observer(driver) as observer:
         return await observer.until_healthy(timeout_s, show)
+
+
+def _serves(snapshot: Snapshot) -> bool:
+    """Return True if every group that should run is online on a node that responds."""
+    best = snapshot.best
+    if best is None or not snapshot.led:
+        return False
+    return all(row.state == "ONLINE" and row.owner in snapshot.answers for row in best.groups if row.desired_online)
 
 
 def tell(text: str) -> None:
@@ -243,7 +270,8 @@ def _guests(lab: Lab) -> None:
 def down(purge: bool, keep_data: bool, choice: Choice) -> None:
     """End every process of a lab, wherever it was started from.
 
-    Its data stays, so that the next `hvc up` continues with it; --purge removes it, also that of a stopped lab.
+    Its data stays, so that the next `hvc up` continues with it; --purge removes it. To purge a stopped lab,
+    name it with --lab, or run the command beside its lab.toml.
 
     \b
     hvc down
@@ -261,12 +289,38 @@ def down(purge: bool, keep_data: bool, choice: Choice) -> None:
     if directory.hosts is not None:
         remedy = f"end that one: `hvc down --lab {directory.hosts.name}`"
         raise Failure(Exit.REFUSED, f"{directory.name} runs in VMs of lab {directory.hosts.name!r}", remedy)
+    if purge and choice.lab is None:
+        _require_intended(directory)
     if not purge and not directory.runs and not marked(directory.path):
         remedy = "remove its data with `hvc down --purge`, or start it with `hvc up`"
         raise Failure(Exit.NOT_FOUND, f"lab {directory.name!r} is not running", remedy)
     ended = asyncio.run(launcher.down(directory, purge, tell))
     data = "gone" if purge else f"in {directory.path}"
     click.echo(f"{directory.name} is down ({count(ended, 'process', 'processes')} ended); its data is {data}.")
+
+
+def _require_intended(directory: LabDir) -> None:
+    """Raise Failure USAGE unless it is clear that `--purge` without `--lab` means this lab.
+
+    It is clear if lab.toml here describes the lab, or if the lab runs and lab.toml describes no other stored lab.
+    """
+    from orchestrator.driver.state import LabDir
+
+    try:
+        here = read_lab(Path(DEFAULT_LAB)).name
+    except Failure:
+        here = None
+    if here == directory.name:
+        return
+    if here is not None and LabDir(directory.path.with_name(here)).has_data:
+        text = f"{DEFAULT_LAB} describes lab {here!r}, but the running lab is {directory.name!r}"
+        raise Failure(Exit.USAGE, text, "name the lab to remove with --lab NAME")
+    if not directory.runs:
+        raise Failure(
+            Exit.USAGE,
+            "no lab is running",
+            f"to remove a stopped lab, name it: `hvc down --purge --lab {directory.name}`",
+        )
 
 
 @click.command()
@@ -286,13 +340,12 @@ def labs(state: Path | None) -> None:
 
 
 def _lab_line(directory: LabDir) -> str:
-    from model.formats.canonical_json import Malformed
-    from orchestrator.driver.state import Life, life
+    from orchestrator.driver.state import Life, Unreadable, life
 
     try:
         runtime = directory.load()
-    except Malformed:
-        return f"unknown  another version wrote its record; data in {directory.path}"
+    except Unreadable:
+        return f"unknown  its record is damaged or from another version; data in {directory.path}"
     if runtime is None:
         return f"stopped  data in {directory.path}"
     living = sum(life(p, runtime.boot) is not Life.DEAD for p in runtime.processes)

@@ -141,6 +141,14 @@ def _named(name: str, known: list[LabDir], stopped: bool) -> LabDir:
         there = f"there are: {', '.join(each.title for each in known)}" if known else "start one with `hvc up`"
         remedy = near(name, [each.name for each in known]) or there
         raise Failure(Exit.NOT_FOUND, f"there is no lab {name!r}", remedy)
+    hosts = [each for each in found if each.hosts is None]
+    if len(hosts) > 1:  # earlier versions allowed names that differ only by case
+        found = [each for each in hosts if each.name == name]
+        if not found:
+            names = ", ".join(each.name for each in hosts)
+            raise Failure(Exit.USAGE, f"several labs match {name!r}", f"write the exact name: {names}")
+    elif hosts and stopped:
+        return hosts[0]
     running = [] if stopped else [each for each in found if each.runs]
     meant = [each for each in running if _alive(each.hosts or each)] or running or found
     if len(meant) > 1 and meant[0].hosts is not None:
@@ -150,12 +158,11 @@ def _named(name: str, known: list[LabDir], stopped: bool) -> LabDir:
 
 
 def _alive(directory: LabDir) -> bool:
-    from model.formats.canonical_json import Malformed
-    from orchestrator.driver.state import Life, life
+    from orchestrator.driver.state import Life, Unreadable, life
 
     try:
         runtime = directory.load()
-    except Malformed:
+    except Unreadable:
         return True
     return runtime is not None and any(life(p, runtime.boot) is not Life.DEAD for p in runtime.processes)
 

@@ -13,7 +13,7 @@ from model.formats import canonical_json
 from orchestrator.cli.lab import faults, setup
 from orchestrator.cli.terminal.options import Choice, lab_options
 from orchestrator.demos import lab_files
-from orchestrator.driver import state
+from orchestrator.driver import stored
 from orchestrator.driver.driver import Member
 from orchestrator.driver.state import RECORD, LabDir, Life, Role, labs
 from orchestrator.errors import Exit, Failure
@@ -38,12 +38,12 @@ def stop(home: Path, name: str) -> LabDir:
     directory.definition.write_bytes(canonical_json.dump(lab.definition("c0ffee")))
     directory.data("array").mkdir()
     (directory.data("array") / "lun-1.blocks").touch()
-    state.remember(lab, directory)
+    stored.remember(lab, directory)
     return directory
 
 
 def test_a_stopped_lab_is_listed_and_purged(hvc: Hvc) -> None:
-    """What a plain `hvc down` leaves can be seen, and removed by name or as the only one there is."""
+    """What a plain `hvc down` leaves can be seen, and removed by name."""
     home = hvc.folder / "state" / "hvcluster"
     one, two = stop(home, "ONE"), stop(home, "TWO")
     listed = hvc("labs").stdout.splitlines()
@@ -60,7 +60,8 @@ def test_a_stopped_lab_is_listed_and_purged(hvc: Hvc) -> None:
     assert "ONE, TWO" in which.stderr
     assert hvc("down", "--purge", "--lab", "one").returncode == Exit.OK
     assert [directory.name for directory in labs(home)] == ["TWO"]
-    assert hvc("down", "--purge").returncode == Exit.OK, "it is the only one"
+    assert "`hvc down --purge --lab TWO`" in hvc("down", "--purge").stderr, "a repeated command removes no other lab"
+    assert hvc("down", "--purge", "--lab", "TWO").returncode == Exit.OK
     assert not two.path.exists()
     assert hvc("labs").stdout == ""
     assert hvc("down", "--purge").returncode == Exit.NOT_FOUND
@@ -120,7 +121,7 @@ def test_a_port_belongs_to_its_lab_also_while_its_process_is_dead(tmp_path: Path
         directory.make()
         runtime = plan.runtime_of(lab_files.read(lab_files.HOST_CLUSTER), directory, False, 0, 0, "")
         directory.save(runtime)
-    (LabDir(tmp_path / "OLD").path).mkdir()
+    LabDir(tmp_path / "OLD").make()
     (tmp_path / "OLD" / RECORD).write_text('{"version": 99}')
     one, two = (directory.load() for directory in directories)
     assert one is not None
@@ -138,18 +139,18 @@ def test_the_size_of_a_lun_stays(tmp_path: Path) -> None:
     directory = stop(tmp_path, "C1")
     more = GOOD + '[[lun]]\nid = 3\nsize = "1 MiB"\n'
     for text in (GOOD, more, GOOD + "port = 5000\n"):
-        state.check(lab_file.parse(text), directory)
+        stored.check(lab_file.parse(text), directory)
     for size in ("65 MiB", "32 MiB"):
         with pytest.raises(Failure, match=f"LUN 2 from 64 MiB to {size}") as raised:
-            state.check(lab_file.parse(GOOD.replace("64 MiB", size)), directory)
+            stored.check(lab_file.parse(GOOD.replace("64 MiB", size)), directory)
         assert raised.value.status is Exit.REFUSED
         assert "--fresh" in raised.value.remedy
-    state.remember(lab_file.parse(more), directory)
-    state.remember(lab_file.parse(GOOD), directory)
+    stored.remember(lab_file.parse(more), directory)
+    stored.remember(lab_file.parse(GOOD), directory)
     with pytest.raises(Failure, match="LUN 3 from 1 MiB to 2 MiB"):
-        state.check(lab_file.parse(GOOD + '[[lun]]\nid = 3\nsize = "2 MiB"\n'), directory)
-    state.remove(directory)
-    state.check(lab_file.parse(GOOD.replace("64 MiB", "65 MiB")), directory)
+        stored.check(lab_file.parse(GOOD + '[[lun]]\nid = 3\nsize = "2 MiB"\n'), directory)
+    directory.reset()
+    stored.check(lab_file.parse(GOOD.replace("64 MiB", "65 MiB")), directory)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,157 @@
+"""Checks that the data of a stopped lab is readable and matches its lab file, before anything is started or written.
+
+    format        the version of this layout; labs written before the file existed have format 1
+    cluster.json  the cluster definition, with the cluster id that all saved state belongs to
+    luns.json     the size of every LUN that the lab ever had
+    genesis/      one marker for each node that has had saved state
+    data/         one directory for each process; each process checks its own files
+
+Missing or unreadable state raises `Unreadable`. It is never treated as a new lab.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, fields, is_dataclass
+from pathlib import Path
+from typing import Final, TypeVar
+
+from model.cluster.definition import ClusterDefinition
+from model.formats import canonical_json
+from orchestrator.errors import Exit, Failure
+from orchestrator.lab.lab import Lab, size_text
+from runtime.process import durable_files
+
+from .state import LabDir, Unreadable, labs
+
+T = TypeVar("T")
+
+FORMAT: Final = 1
+"""Raise this, and migrate in `cluster`, whenever `ClusterDefinition`, `LunSizes` or the layout changes."""
+MAX_DIFFERENCES: Final = 10
+_START_OVER: Final = "start over with `hvc up --fresh` (its VMs' data is lost)"
+_RESTORE: Final = f"restore the file, use the version of hvcluster that wrote it, or {_START_OVER}"
+
+
+@dataclass(frozen=True, slots=True)
+class LunSizes:
+    """Every LUN the lab ever had, as (number, bytes)."""
+
+    sizes: tuple[tuple[int, int], ...] = ()
+
+
+def check_location(directory: LabDir) -> None:
+    """Raise Failure REFUSED if a new lab would take over other files, or differ from another lab only by case."""
+    if directory.is_lab:
+        return
+    if directory.path.exists() and any(directory.path.iterdir()):
+        remedy = "rename the cluster, or keep labs in another directory with --state"
+        raise Failure(Exit.REFUSED, f"{directory.path} exists and is not a lab", remedy)
+    for other in labs(directory.path.parent):
+        if other.name.lower() == directory.name.lower():
+            text = f"lab {other.name!r} exists, and its name differs from {directory.name!r} only by case"
+            raise Failure(Exit.REFUSED, text, f"write {other.name!r} in the lab file, or choose another name")
+
+
+def check(lab: Lab, directory: LabDir) -> None:
+    """Raise Failure REFUSED unless `lab` may start with the data in `directory`. Changes no file."""
+    version = _load(int, directory.format, "restore the file, or remove it if this version of hvcluster wrote the lab")
+    if version not in (None, FORMAT):
+        raise Unreadable(directory.format, f"the lab has format {version}; this version reads {FORMAT}", _RESTORE)
+    known, sizes = cluster(directory), _lun_sizes(directory)
+    if not (directory.hosts or directory).has_data:
+        return
+    if known is None:
+        raise Unreadable(directory.definition, "the file is missing, but the lab has data", _RESTORE)
+    if directory.hosts is None:
+        check_array(directory)
+    # A VHD that fills its LUN has its footer in the last block, so a LUN cannot be resized.
+    changes = [
+        f"LUN {lun.id} from {size_text(sizes[lun.id])} to {size_text(lun.size_bytes)}"
+        for lun in lab.luns
+        if sizes.get(lun.id, lun.size_bytes) != lun.size_bytes
+    ]
+    changes += _differences("", known, lab.definition(known.id))
+    if changes:
+        more = [f"and {len(changes) - MAX_DIFFERENCES} more"] if len(changes) > MAX_DIFFERENCES else []
+        head = f"the lab file has changed since lab {directory.title!r} wrote its data:"
+        text = "\n".join([head, *changes[:MAX_DIFFERENCES], *more])
+        raise Failure(Exit.REFUSED, text, f"undo the change, or {_START_OVER}")
+
+
+def check_array(directory: LabDir) -> None:
+    """Raise Unreadable if nodes have run but the array's database is gone: the array would serve blank LUNs."""
+    database = directory.data("array") / "array.sqlite"
+    if not database.exists() and any((directory.path / "genesis").glob("*")):
+        raise Unreadable(database, "the file is missing, but the lab has data", _RESTORE)
+
+
+def cluster(directory: LabDir) -> ClusterDefinition | None:
+    """Return the stored cluster definition, or None if there is no such file. Raises Unreadable."""
+    return _load(ClusterDefinition, directory.definition, _RESTORE)
+
+
+def save_cluster(directory: LabDir, definition: ClusterDefinition) -> None:
+    """Store the cluster definition that the nodes read. Raises OSError."""
+    _save(directory.definition, definition)
+
+
+def remember(lab: Lab, directory: LabDir) -> None:
+    """Store the format and the LUN sizes. LUNs that left the lab file stay listed, as the array keeps them."""
+    sizes = _lun_sizes(directory) | {int(lun.id): lun.size_bytes for lun in lab.luns}
+    _save(directory.lun_sizes, LunSizes(tuple(sorted(sizes.items()))))
+    _save(directory.format, FORMAT)
+
+
+def _lun_sizes(directory: LabDir) -> dict[int, int]:
+    found = _load(LunSizes, directory.lun_sizes, "remove the file: `hvc up` rebuilds it from the array's LUNs")
+    if found is not None:
+        return dict(found.sizes)
+    files = (directory.hosts or directory).data("array").glob("lun-*.blocks")
+    return {int(file.stem[4:]): file.stat().st_size for file in files if file.stem[4:].isdecimal()}
+
+
+def _load(kind: type[T], path: Path, remedy: str) -> T | None:
+    try:
+        data = path.read_bytes().replace(b'"tag_witness":', b'"file_witness":')  # the field's earlier name
+        return canonical_json.load(kind, data)
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise Unreadable(path, str(error.strerror), remedy) from None
+    except canonical_json.Malformed as error:
+        raise Unreadable(path, f"it is damaged or from another version ({error})", remedy) from None
+
+
+def _save(path: Path, value: object) -> None:
+    data = canonical_json.dump(value)
+    if not path.exists() or path.read_bytes() != data:
+        durable_files.write(path, data)
+
+
+def _differences(where: str, old: object, new: object) -> Iterator[str]:
+    """Yield one line for each difference between two parts of a definition. `where` is the path to both."""
+    if old == new:
+        return
+    before, after = _by_name(old), _by_name(new)
+    if is_dataclass(old) and type(old) is type(new):
+        for field in fields(old):
+            path = f"{where}.{field.name}" if where else field.name
+            yield from _differences(path, getattr(old, field.name), getattr(new, field.name))
+    elif before is None or after is None:
+        yield f"{where} from {canonical_json.dump(old).decode()} to {canonical_json.dump(new).decode()}"
+    elif before == after:
+        yield f"{where}: the order has changed"
+    else:
+        yield from (f"{where}: {name} was removed" for name in before if name not in after)
+        yield from (f"{where}: {name} was added" for name in after if name not in before)
+        for name in before:
+            if name in after:
+                yield from _differences(f"{where}.{name}", before[name], after[name])
+
+
+def _by_name(value: object) -> dict[str, object] | None:
+    """Index a tuple of nodes, groups or other named records; return None for any other value."""
+    if isinstance(value, tuple) and all(is_dataclass(item) and hasattr(item, "name") for item in value):
+        return {item.name: item for item in value}
+    return None
