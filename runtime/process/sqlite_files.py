@@ -35,7 +35,9 @@ def find_damage(path: Path, version: int) -> str | None:
         return f"another version of hvcluster wrote it (format {found}; this version reads format {version})"
     log = path.with_name(f"{path.name}-wal")
     log_header, log_size = _head(log, _LOG_HEADER.size)
-    if size % max(page_bytes, 1) or (size < pages * page_bytes and not log_size):  # a checkpoint may be incomplete
+    page_bytes = 65_536 if page_bytes <= 1 else page_bytes
+    # A kill during a checkpoint can leave the file shorter than its header states; the log then has the other pages.
+    if size < pages * page_bytes and not _logged(log, log_size, page_bytes, range(size // page_bytes + 1, pages + 1)):
         return f"the file is truncated ({size} of {pages * page_bytes} bytes)"
     frames, salt = _pending_frames(path.with_name(f"{path.name}-shm"))
     if frames and (
@@ -47,6 +49,18 @@ def find_damage(path: Path, version: int) -> str | None:
             f"(removing {path.name}-shm accepts the older state)"
         )
     return None
+
+
+def _logged(log: Path, size: int, page_bytes: int, pages: range) -> bool:
+    """Return True if the log, which has `size` bytes, holds a frame for each of the pages."""
+    if not size:
+        return False
+    found = set()
+    with log.open("rb") as file:
+        for offset in range(_LOG_HEADER.size, size, _FRAME_HEADER_BYTES + page_bytes):
+            file.seek(offset)
+            found.add(int.from_bytes(file.read(4), "big"))
+    return all(page in found for page in pages)
 
 
 def _pending_frames(index: Path) -> tuple[int, bytes]:

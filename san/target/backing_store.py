@@ -60,10 +60,13 @@ class Media:
         self.commits = 0
         self.syncs = 0
         durable_files.make_directory(directory)
-        self._lock = self._take_lock()
-        self._database = self._open_database()
-        self.images: dict[LunId, LunImage] = self._load()
-        self._open_files()
+        with contextlib.ExitStack() as on_error:
+            self._lock = self._take_lock()
+            on_error.callback(os.close, self._lock)
+            self._database = on_error.enter_context(contextlib.closing(self._open_database()))
+            self.images: dict[LunId, LunImage] = self._load()
+            self._open_files()
+            on_error.pop_all()
 
     def image(self) -> ArrayImage:
         """The saved state of every LUN, sorted by number."""

@@ -112,15 +112,20 @@ REFUSED = {
     "lun-1.blocks": {"missing", "empty", "truncated"},
     "lun-2.blocks": {"missing", "empty", "truncated"},
     "journal.0": {"another version"},
-    "clusdb.sqlite-wal": {"missing", "empty", "truncated", "another version"},
-    "clusdb.sqlite": {"missing", "empty", "another version"},
+    "clusdb.sqlite-wal": set(DAMAGES),
+    "clusdb.sqlite": set(DAMAGES),
 }
 """Damage that must be refused. Any other damage may be recovered from."""
 
 
-async def open_state(directory: LabDir) -> None:
-    """Open all stored state with the functions that `hvc up`, the array and HyperV-1 call when they start."""
-    stored.check(lab_file.parse(LAB), directory)
+def files_to_damage(lab: Path) -> list[Path]:
+    """Return the relative paths of a lab's files. HyperV-1 represents all three nodes."""
+    files = sorted(path.relative_to(lab) for path in checksums(lab))
+    return [file for file in files if not {"HyperV-2", "HyperV-3"} & set(file.parts)]
+
+
+async def open_node(directory: LabDir) -> None:
+    """Open the state of HyperV-1 as the node does when it starts."""
     definition = stored.cluster(directory)
     assert definition is not None
     data = directory.data("HyperV-1")
@@ -141,18 +146,16 @@ def open_array(directory: LabDir) -> None:
 def test_damage_to_any_file_is_refused_untouched_or_recovered(hvc: Hvc, original: Path, damage: str) -> None:
     """Each file of a stopped lab in turn: the error names the file and nothing changed, or all data is still there."""
     source, directory = directory_of(Hvc(original)).path, directory_of(hvc)
-    files = [path.relative_to(source) for path in sorted(checksums(source))]
+    files = files_to_damage(source)
     assert set(REFUSED) <= {file.name for file in files}
     for file in files:
         directory.purge()
         shutil.copytree(source, directory.path)
         DAMAGES[damage](directory.path / file)
         before = checksums(directory.path)
-        if "HyperV-2" in file.parts or "HyperV-3" in file.parts:
-            continue
         try:
             stored.check(lab_file.parse(LAB), directory)
-            open_array(directory) if "array" in file.parts else asyncio.run(open_state(directory))
+            open_array(directory) if "array" in file.parts else asyncio.run(open_node(directory))
         except (Failure, MediaError, CorruptState) as error:
             message = str(error)
         else:
@@ -169,9 +172,7 @@ def test_damage_to_any_file_is_refused_untouched_or_recovered(hvc: Hvc, original
 def test_up_reports_or_recovers_from_damage_to_any_file(hvc: Hvc, original: Path, damage: str) -> None:
     """The same through `hvc up` and real processes."""
     source, directory = directory_of(Hvc(original)).path, directory_of(hvc)
-    for file in (path.relative_to(source) for path in sorted(checksums(source))):
-        if "HyperV-2" in file.parts or "HyperV-3" in file.parts:
-            continue
+    for file in files_to_damage(source):
         directory.purge()
         shutil.copytree(source, directory.path)
         DAMAGES[damage](directory.path / file)
