@@ -104,12 +104,13 @@ class Lun(TypedDict):
 
 
 class Process(TypedDict):
-    """A process of the lab: running, frozen or dead."""
+    """A process of the lab: running, frozen or dead. `reason` explains an exit that the process recorded."""
 
     name: str
     role: str
     state: str
     pid: int | None
+    reason: str | None
 
 
 class Cluster(TypedDict):
