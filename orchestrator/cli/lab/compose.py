@@ -9,6 +9,8 @@ from pathlib import Path
 
 import click
 
+from orchestrator.errors import Exit, Failure
+
 from .setup import read_lab
 
 
@@ -27,6 +29,8 @@ def definition(lab: Path, output: Path) -> None:
     from orchestrator.lab.lab import count
     from runtime.process import durable_files
 
+    if output.resolve() == lab.resolve():
+        raise Failure(Exit.USAGE, f"{output} is the lab file and would be overwritten", "name another file")
     made = definition_of(read_lab(lab))
     durable_files.write(output, canonical_json.dump(made), mode=0o644)
     sizes = f"{count(len(made.nodes), 'node')}, {count(len(made.groups), 'VM')}"

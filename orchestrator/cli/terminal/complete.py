@@ -30,11 +30,11 @@ def processes(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
 
 
 def _clusters() -> Iterator[ClusterDefinition]:
-    from orchestrator.driver import state
+    from orchestrator.driver import state, stored
 
     for directory in state.labs(state.state_home()):
         with contextlib.suppress(Failure):  # the command itself reports an unreadable lab
-            if cluster := state.cluster(directory):
+            if cluster := stored.cluster(directory):
                 yield cluster
 
 

@@ -34,7 +34,7 @@ from runtime.process import logs
 from san.target.backing_store import Media, MediaError
 from san.target.command_journal import Journal
 from tests.conftest import WHOLE
-from tests.orchestrator.cli.test_cli import PATIENCE_S, Hvc
+from tests.orchestrator.cli.test_cli import Hvc
 
 LAB = """
 cluster = { name = "demo-1", timing = "lab" }
@@ -43,6 +43,7 @@ lun = [{ id = 1, size = "1 MiB" }, { id = 2, size = "1 MiB" }]
 witness = { lun = 1 }
 vm = [{ name = "D1", lun = 2, owner = "HyperV-1" }]
 """
+TIMEOUT_S = 60.0
 RECORD_TEXT = b"keep-me"
 
 
@@ -219,11 +220,11 @@ def test_a_failed_node_reports_why_and_the_others_run(hvc: Hvc) -> None:
     assert "clusdb.sqlite cannot be used: the file is empty" in by_name["HyperV-1"]["reason"]
     assert status["groups"][0]["state"] == "ONLINE"
     assert hvc("start", "HyperV-1", "--rejoin-empty").returncode == Exit.OK
-    assert hvc("status", "--wait", str(PATIENCE_S)).returncode == Exit.OK
+    assert hvc("status", "--wait", str(TIMEOUT_S)).returncode == Exit.OK
 
     resource.prlimit(by_name["HyperV-3"]["pid"], resource.RLIMIT_FSIZE, (0, 0))  # no file takes another byte
     hvc("pause", "HyperV-2")  # every node must save this
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while "HyperV-3 is dead" not in (line := hvc("status", "--check").stdout):
         assert time.monotonic() < deadline, line
     assert re.search(r"HyperV-3 is dead \(.*(disk I/O error|File too large)", line)
@@ -245,7 +246,7 @@ def test_concurrent_commands_do_not_interfere(hvc: Hvc) -> None:
         await asyncio.gather(first.start("HyperV-3"), second.start("HyperV-3"))
 
     asyncio.run(start_twice())
-    assert hvc("status", "--wait", str(PATIENCE_S)).returncode == Exit.OK
+    assert hvc("status", "--wait", str(TIMEOUT_S)).returncode == Exit.OK
 
     (directory.path / RECORD).write_text("")
     for command in ("status", "up"):
@@ -355,3 +356,11 @@ def test_a_changed_lab_file_is_refused_with_its_differences(hvc: Hvc) -> None:
         "groups: D2 was added",
         "properties.same_subnet_threshold from 10 to 20",
     ]
+
+
+@pytest.mark.parametrize("command", ["explain lab.toml --html ./lab.toml", "compose definition lab.toml lab.toml"])
+def test_an_output_never_overwrites_its_input(hvc: Hvc, command: str) -> None:
+    """A slip on the command line does not cost the user the file that was to be read."""
+    done = hvc(*command.split())
+    assert (done.returncode, "would be overwritten" in done.stderr) == (Exit.USAGE, True)
+    assert (hvc.folder / "lab.toml").read_text() == LAB
