@@ -8,12 +8,11 @@ from typing import Final
 
 from fastapi import FastAPI
 from nicegui import ui
-from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.responses import RedirectResponse
 
 from orchestrator.driver.driver import Driver
 
-from . import service
+from . import guard, service
 from .feed.lessons import Lessons
 from .feed.recordings import Recording, Shelf
 from .feed.shown import Shown, Source
@@ -44,7 +43,7 @@ def application(
 def reading(recording: Recording, hosts: Sequence[str] = service.LOCAL) -> FastAPI:
     """What is served of a history or an incident: the pages that need no running lab."""
     app = FastAPI(title="hvcluster", docs_url=None, redoc_url=None, openapi_url=None)
-    app.add_middleware(TrustedHostMiddleware, allowed_hosts=list(hosts))
+    guard.protect(app, hosts)
     app.add_api_route("/", lambda: RedirectResponse("/timeline"))
     return with_pages(app, Shelf(recording))
 

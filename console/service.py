@@ -13,11 +13,11 @@ from fastapi import FastAPI
 from fastapi.exceptions import RequestValidationError
 from fastapi_offline import FastAPIOffline
 from starlette.exceptions import HTTPException
-from starlette.middleware.trustedhost import TrustedHostMiddleware
 
 from orchestrator.errors import Failure
 from runtime.process.connections import raise_open_file_limit
 
+from . import guard
 from .api import routes
 from .feed.watch import Watch
 from .http_protocol import limited_protocol
@@ -56,7 +56,7 @@ def application(watch: Watch, *beside: Runs, hosts: Sequence[str] = LOCAL) -> Fa
     app.add_exception_handler(Failure, routes.failed)
     app.add_exception_handler(RequestValidationError, routes.invalid)
     app.add_exception_handler(HTTPException, routes.refused)
-    app.add_middleware(TrustedHostMiddleware, allowed_hosts=list(hosts))
+    guard.protect(app, hosts)
     app.include_router(routes.router(watch))
     app.include_router(metrics.router(watch))
     return app

@@ -19,6 +19,7 @@ from typing_extensions import TypedDict
 from console.feed.actions import ACTIONS, Action
 from console.feed.watch import Lab, Watch
 from model.cluster.vocabulary import NOBODY, NodeId
+from model.formats.control_characters import escape_controls
 from model.history.facts import FactKind
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import Role
@@ -28,6 +29,7 @@ from orchestrator.observe import causes, json_models, json_views, logs
 from orchestrator.observe.inventory import network_state, properties_of
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.records import Recorded
+from runtime.process import origin
 
 # ----------------------------------------------------------------------------------------------------------------------
 # Errors as RFC 9457 problems: what happened, and what to do next.
@@ -88,6 +90,12 @@ async def invalid(request: Request, error: Exception) -> JSONResponse:
     more = f", and {len(found) - 1} more" if len(found) > 1 else ""
     detail = f"{where}: {first['msg']}{more}" if where else f"{first['msg']}{more}"
     return _answer(request, HTTPStatus.UNPROCESSABLE_ENTITY, Exit.USAGE, detail, "see /docs")
+
+
+def foreign_origin(request: Request) -> JSONResponse:
+    """Return the response to a request from a page of another site."""
+    remedy = "open the console at its own address, or use a client that is not a browser"
+    return _answer(request, HTTPStatus.FORBIDDEN, Exit.REFUSED, origin.REFUSAL, remedy)
 
 
 async def refused(request: Request, error: Exception) -> JSONResponse:
@@ -255,7 +263,7 @@ def _records(api: APIRouter, watch: Watch) -> None:
         """The cluster log of one node, in the product's form."""
         lab = watch.of()
         number = await _number(lab.observer, node)
-        return "".join(f"{line}\n" for line in logs.of_node(lab.reel.facts, lab.definition, number))
+        return "".join(f"{escape_controls(line)}\n" for line in logs.of_node(lab.reel.facts, lab.definition, number))
 
     @api.get(
         "/facts",

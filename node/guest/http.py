@@ -28,6 +28,7 @@ from aiohttp import web
 from model.storage.journal import FIRST_SEQUENCE, MAX_PAYLOAD_BYTES, Kind, Record
 from node.core.guest.disk import MAX_FETCH
 from node.core.guest.interface import Acknowledge, Fetched, Refuse
+from runtime.process import origin
 from runtime.process.connections import ConnectionLimit, raise_open_file_limit
 from runtime.process.http_server import HttpConnection
 
@@ -211,6 +212,8 @@ class GuestService:
         if not self._reached() and request.transport is not None:
             request.transport.abort()
             return web.Response(status=503)
+        if origin.is_foreign(request.headers.get("Origin"), request.headers.get("Host")):
+            return _closing(_error(403, "origin", origin.REFUSAL))
         match request.path, request.method:
             case "/", "GET":
                 if self._forwarder is not None:

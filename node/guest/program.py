@@ -23,7 +23,6 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -32,7 +31,7 @@ from typing import Any, Final
 
 from model.cluster.vocabulary import Generation
 from model.formats import canonical_json
-from runtime.process import parent, ready
+from runtime.process import parent, python_child, ready
 
 READY_S: Final = 60.0
 """A guest node needs a second on an idle core; a real operating system under software emulation takes far longer."""
@@ -66,9 +65,9 @@ class ProgramFile:
         """The command line, tied to this process."""
         own = [*parent.arguments(), "--ready-fd", str(ready_fd)]
         if self.driver == "node":
-            return [sys.executable, "-m", "node", *self.arguments, *own]
+            return list(python_child.command("node", *self.arguments, *own))
         if self.driver == "qemu":
-            return [sys.executable, "-m", "node.rhs.services.qemu_program", *self.arguments, *own]
+            return list(python_child.command("node.rhs.services.qemu_program", *self.arguments, *own))
         return parent.tied(self.arguments)
 
 
@@ -329,7 +328,7 @@ class Movable(Program):
     def _started_anew(self, lun: str) -> socket.socket:
         ours, theirs = socket.socketpair()
         told = {**self._told(lun), LIFE: self._mark}
-        command = [sys.executable, "-m", "node.guest.worker", str(theirs.fileno())]
+        command = python_child.command("node.guest.worker", str(theirs.fileno()))
         with theirs, open(self._file.log or os.devnull, "ab", buffering=0) as log:
             subprocess.Popen(
                 [*command, canonical_json.dump(self._file).decode(), json.dumps(told)],

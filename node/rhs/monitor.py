@@ -11,7 +11,6 @@ import contextlib
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
@@ -21,6 +20,7 @@ from model.formats.canonical_json import Malformed
 from node.array.disk_export import DiskRelay
 from node.core.interface.effects import CallResource
 from node.guest.interface import Placement
+from runtime.process import python_child
 from runtime.process.logs import Logger
 
 from .protocol import MAX_LINE, SERVES, Call, answer_in, line
@@ -92,7 +92,7 @@ class Monitor:
 
     def _start(self) -> subprocess.Popen[bytes]:
         process = subprocess.Popen(
-            [sys.executable, "-m", "node.rhs"],
+            python_child.command("node.rhs"),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             process_group=0,

@@ -14,7 +14,9 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from orchestrator import safe_output
 from orchestrator.errors import Exit, Failure
+from runtime.process import python_child
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -145,6 +147,8 @@ def cli() -> None:
 
 def main() -> None:
     """Entry point of `hvc`."""
+    python_child.protect_multiprocessing()
+    safe_output.install()
     sys.exit(run(sys.argv[1:]))
 
 

@@ -178,4 +178,4 @@ def _box(host: Host, height: int) -> Panel:
         rows.add_row(name, Text(row.note, style="dim"))
     for _ in range(height - len(host.rows)):
         rows.add_row("", "")
-    return Panel(rows, title=f"{host.name}: {host.state}", title_align="left", box=box.ASCII)
+    return Panel(rows, title=Text(f"{host.name}: {host.state}"), title_align="left", box=box.ASCII)

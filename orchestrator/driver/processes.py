@@ -11,14 +11,13 @@ import contextlib
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from orchestrator.errors import Exit, Failure
-from runtime.process import log_rotation, parent, ready, termination
+from runtime.process import log_rotation, parent, python_child, ready, termination
 from runtime.process.fork_server import Forked, ForkServer
 
 from .state import MARK, LabDir, Life, ProcessRecord, ProcessSpec, Role, life, marked, start_time
@@ -87,7 +86,9 @@ NO_TIE: Final = Tie()
 
 def environment(lab: LabDir) -> dict[str, str]:
     """That of the processes of a lab: the mark by which they are found again."""
-    return {**os.environ, MARK: str(lab.path), "PYTHONUNBUFFERED": "1"}
+    inherited = dict(os.environ)
+    inherited.pop(python_child.SAFE_PATH_VARIABLE, None)  # a user's Generic Application may import its neighbours
+    return {**inherited, MARK: str(lab.path), "PYTHONUNBUFFERED": "1"}
 
 
 def spawn(
@@ -115,8 +116,10 @@ def spawn(
     Path(spec.log).parent.mkdir(exist_ok=True, mode=0o700)
     log_rotation.rotate(Path(spec.log))  # the switch does this continuously, unless it is down
     with open(spec.log, "ab", buffering=0) as log:
-        if server is not None and argv[:2] == [sys.executable, "-m"] and argv[2] in server.packages:
-            return Child(server.start(argv[2], argv[3:], log.fileno(), keep_fds))
+        if server is not None:
+            for package in server.packages:
+                if (arguments := python_child.arguments_of(argv, package)) is not None:
+                    return Child(server.start(package, arguments, log.fileno(), keep_fds))
         return Child(
             subprocess.Popen(
                 argv,
@@ -266,11 +269,6 @@ async def sweep(lab: LabDir) -> int:
             text = f"processes of lab {lab.name!r} did not exit after SIGKILL: {', '.join(map(str, left))}"
             raise Failure(Exit.TIMEOUT, text, "check the disk that holds the lab, then run `hvc down` again")
         await asyncio.sleep(_POLL_S)
-
-
-def python(module: str, *arguments: str) -> tuple[str, ...]:
-    """The command line of one of our own processes."""
-    return (sys.executable, "-m", module, *arguments)
 
 
 STOP_ORDER: Final = (

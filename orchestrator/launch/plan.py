@@ -19,12 +19,11 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition
 from model.storage.scsi import Transport
 from orchestrator.driver import stored
-from orchestrator.driver.processes import python
 from orchestrator.driver.state import LabDir, ProcessRecord, ProcessSpec, Role, Runtime, Unreadable, VmPort, labs
 from orchestrator.lab import storage
 from orchestrator.lab.lab import BUS_NAMES, Lab, LabNode
 from runtime.broker import launch
-from runtime.process import ports
+from runtime.process import ports, python_child
 from runtime.process.durable_files import boot_id
 
 KERNEL_SAVES: Final = "--no-power-loss-safe"
@@ -254,7 +253,7 @@ def _buses(lab: Lab, directory: LabDir, where: Where, definition: ClusterDefinit
 def _san(lab: Lab, directory: LabDir, where: Where, chaos: bool) -> ProcessSpec:
     data = directory.data("array")
     levels = (lab, *lab.guests)  # a LUN is shown to the nodes of one cluster alone
-    argv = python(
+    argv = python_child.command(
         "san",
         *("--data", str(data), "--bind", lab.bind, KERNEL_SAVES),
         *pairs("--port", [str(port) for port in where.san]),
@@ -274,7 +273,7 @@ def _witness(lab: Lab, directory: LabDir, where: Where) -> list[ProcessSpec]:
     if lab.own_witness is None:
         return []
     data, port = directory.data("witness"), where.witness[0]
-    argv = python(
+    argv = python_child.command(
         "san.witness",
         *("--kind", lab.own_witness.value, "--data", str(data), "--bind", lab.bind, "--port", str(port)),
         KERNEL_SAVES,
@@ -294,7 +293,7 @@ def _nodes(lab: Lab, directory: LabDir, where: Where, chaos: bool) -> list[Proce
             for other, there in zip(lab.nodes, where.nodes, strict=True)
             if other.id != node.id
         ]
-        argv = python(
+        argv = python_child.command(
             "node",
             *("--definition", str(directory.definition), "--node", str(node.id), "--data", str(data)),
             *("--genesis-marker", str(directory.marker(node.name)), "--bind", f"{lab.bind}:{port}", KERNEL_SAVES),
@@ -344,7 +343,7 @@ def _guests(lab: Lab, directory: LabDir, where: Where, chaos: bool) -> list[Proc
 
 def _switch(lab: Lab, directory: LabDir, where: Where, definition: ClusterDefinition, name: str) -> ProcessSpec:
     nodes = [f"{node.id}={lab.bind}:{port}" for node, port in zip(lab.nodes, where.nodes, strict=True)]
-    argv = python(
+    argv = python_child.command(
         "orchestrator.switch",
         *("--cluster-id", definition.id, "--rotate-logs", str(directory.logs)),
         *pairs("--bus", named(BUS_NAMES, lab.bind, where.buses)),

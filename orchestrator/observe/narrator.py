@@ -21,6 +21,7 @@ import click
 
 from hvcluster.v1 import node_pb2
 from model.history.facts import FactKind
+from orchestrator.safe_output import Styled, echo, rich_console, styled
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -243,15 +244,15 @@ class Terminal(Narrator):
     def chapter(self, title: str) -> None:
         """A heading, with the time since the beginning."""
         click.echo()
-        click.secho(f"== {title} ", bold=True, nl=False)
-        click.secho(f"[{time.monotonic() - self._began_s:.1f} s]", dim=True)
+        echo(styled(f"== {title} ", bold=True), styled(f"[{time.monotonic() - self._began_s:.1f} s]", dim=True))
 
     def announce(self, does: str, expect: str) -> None:
         """Both as sentences, as wide as the terminal."""
         width = shutil.get_terminal_size((MAX_LINE, 0)).columns
         click.echo(click.wrap_text(does, width, INDENT, INDENT))
-        word = click.style("expect", fg="cyan")
-        click.echo(click.wrap_text(expect, width, f"{INDENT}{word}  ", f"{INDENT}        "))
+        label = f"{INDENT}expect  "
+        wrapped = click.wrap_text(expect, width, label, " " * len(label))
+        echo(INDENT, styled("expect", fg="cyan"), "  ", wrapped.removeprefix(label))
 
     def say(self, text: str) -> None:
         """A line."""
@@ -259,22 +260,22 @@ class Terminal(Narrator):
 
     def promise(self, held: bool, text: str) -> None:
         """A line that begins with whether it held."""
-        word = click.style("held", fg="green") + "  " if held else click.style("BROKEN", fg="red", bold=True)
-        click.echo(f"   {word}  {text}")
+        verdict = styled("held  ", fg="green") if held else styled("BROKEN", fg="red", bold=True)
+        echo("   ", verdict, f"  {text}")
 
     def fact(self, told: Told, cluster: ClusterDefinition) -> None:
         """A line as the cluster log has it."""
         line = told.line
         text = line.line if len(line.line) <= MAX_LINE else line.line[: MAX_LINE - 3] + "..."
         colour = _LOUD.get(line.kind)
-        self._timed(line.monotonic_us, cluster.node_name(told.node), click.style(text, fg=colour) if colour else text)
+        self._timed(line.monotonic_us, cluster.node_name(told.node), styled(text, fg=colour) if colour else text)
 
     def done(self, text: str) -> None:
         """A line among the facts."""
         self._timed(self.now_us(), "hvc", text)
 
     def _timed(self, at_us: int, who: str, text: str) -> None:
-        click.echo(f"   {self.since_zero_s(at_us):+8.3f} s  {who:<9} {text}")
+        echo(f"   {self.since_zero_s(at_us):+8.3f} s  {who:<9} ", text)
 
     def cut(self, parts: Parts, explained: Mapping[str, str]) -> None:
         """A bar for each part."""
@@ -290,31 +291,30 @@ class Terminal(Narrator):
         """The first rows."""
         rows = list(lines)
         for row in rows[:MOST_ROWS]:
-            click.echo(click.style("   array  ", dim=True) + row)
+            echo(styled("   array  ", dim=True), row)
         if len(rows) > MOST_ROWS:
             self.say(f"... and {len(rows) - MOST_ROWS} more")
 
     def show(self, drawn: RenderableType) -> None:
         """Something with lines of its own, as wide as the terminal; in a file as wide as it needs to be."""
-        from rich.console import Console
         from rich.padding import Padding
 
-        console = Console(highlight=False)
+        console = rich_console()
         if not console.is_terminal:
             console.width = MAX_LINE
         with console.capture() as captured:
             console.print(Padding(drawn, (0, 0, 0, 3), expand=False))
         for line in captured.get().splitlines():
-            click.echo(line.rstrip())
+            echo(Styled(line.rstrip()))
 
     def end(self) -> bool:
         """The last words; True if every promise held."""
         click.echo()
         seconds = time.monotonic() - self._began_s
         if self.broken:
-            click.secho(f"{len(self.broken)} promise(s) did not hold:", fg="red", bold=True)
+            echo(styled(f"{len(self.broken)} promise(s) did not hold:", fg="red", bold=True))
             for text in self.broken:
                 click.echo(f"   {text}")
             return False
-        click.secho(f"Every promise held. [{seconds:.1f} s]", fg="green", bold=True)
+        echo(styled(f"Every promise held. [{seconds:.1f} s]", fg="green", bold=True))
         return True

@@ -19,11 +19,11 @@ from model.cluster.definition import ClusterDefinition
 from model.formats import canonical_json
 from model.storage.scsi import Transport
 from orchestrator.driver.local import Local
-from orchestrator.driver.processes import python
 from orchestrator.driver.state import LabDir
 from orchestrator.errors import Exit, Failure
 from orchestrator.launch import launcher
 from orchestrator.launch.launcher import StartOptions
+from runtime.process import python_child
 
 from .lab import lab_of
 
@@ -64,7 +64,7 @@ async def started(
     """A lab started by another process, for as long as the block: however it ends, lab and process are gone then."""
     options = (*((WRITE_CACHE,) if write_cache else ()), *(each.value for each in transports))
     process = await asyncio.create_subprocess_exec(
-        *python(__name__, str(directory.path), *options),
+        *python_child.command(__name__, str(directory.path), *options),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,

@@ -7,12 +7,11 @@ MQTT 3.1.1, quality of service up to 1, anonymous, nothing kept on disk, packets
 import os
 import pwd
 import shutil
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from runtime.process import ports
+from runtime.process import ports, python_child
 
 from .codec import MAX_PACKET_BYTES
 from .core import MAX_UNACKNOWLEDGED
@@ -55,8 +54,8 @@ def command(kind: Kind, name: str, port: int, config_file: Path, bind: str = por
         return Broker("mosquitto", argv, False, config_file, mosquitto_config(port, bind))
     if kind == "mosquitto":
         raise NoMosquitto("mosquitto is not installed; install it, or ask for the broker kind 'embedded' or 'auto'")
-    module = ("-m", "runtime.broker")
-    return Broker("embedded", (sys.executable, *module, "--bind", bind, "--port", str(port), "--name", name), True)
+    embedded = python_child.command("runtime.broker", "--bind", bind, "--port", str(port), "--name", name)
+    return Broker("embedded", embedded, True)
 
 
 def mosquitto_config(port: int, bind: str, user: str | None = None) -> str:

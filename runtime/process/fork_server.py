@@ -25,6 +25,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
+from . import python_child
+
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _REQUEST_BYTES: Final = 64 * 1024
 _MOST_FDS: Final = 8
@@ -74,7 +76,7 @@ class ForkServer:
         self.packages = frozenset(packages)
         self._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with theirs:
-            words = [sys.executable, "-m", __name__, str(theirs.fileno()), ",".join(packages), " " * _TITLE_BYTES]
+            words = python_child.command(__name__, str(theirs.fileno()), ",".join(packages), " " * _TITLE_BYTES)
             _adopt(1)
             try:
                 self._process = subprocess.Popen(
@@ -151,7 +153,7 @@ def main(arguments: Sequence[str]) -> int:
         request = _served(launcher)
     if request is None:
         return 0
-    _show([sys.executable, "-m", request["package"], *request["arguments"]])
+    _show(python_child.command(request["package"], *request["arguments"]))
     sys.argv = [request["package"], *request["arguments"]]
     status: int = mains[request["package"]](request["arguments"])
     return status

@@ -15,6 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Literal, TextIO, TypeAlias
 
+from model.formats.control_characters import escape_controls
+
 from . import log_rotation
 
 
@@ -75,6 +77,7 @@ def configure(
             structlog.processors.format_exc_info,
             _stamp,
             structlog.processors.JSONRenderer(ensure_ascii=False, default=str),
+            lambda _logger, _method, line: escape_controls(str(line)),  # JSON leaves DEL and C1 controls as they are
         ],
         wrapper_class=structlog.make_filtering_bound_logger(_LEVEL_NUMBERS[level]),
         logger_factory=structlog.WriteLoggerFactory(stream),

@@ -22,6 +22,8 @@ import sys
 import threading
 from collections.abc import Sequence
 
+from . import python_child
+
 _PR_SET_PDEATHSIG = 1
 ORPHAN_EXIT_STATUS = 113
 """Exit status of a process that found its parent gone (only the parent could have read it: this is for
@@ -102,7 +104,7 @@ NOT_FOUND_EXIT_STATUS = 127
 def tied(program: Sequence[str], parent_pid: int | None = None) -> list[str]:
     """The command line that runs `program` tied to `parent_pid` (default: the calling process)."""
     pid = os.getpid() if parent_pid is None else parent_pid
-    return [sys.executable, "-m", "runtime.process.parent", "--parent", str(pid), "--", *program]
+    return list(python_child.command("runtime.process.parent", "--parent", str(pid), "--", *program))
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -38,7 +38,7 @@ from model.storage.witness_file import (
     WriteFile,
     carried_out,
 )
-from runtime.process import http_server, logs, loop, parent, ports, ready, termination
+from runtime.process import http_server, logs, loop, origin, parent, ports, ready, termination
 from runtime.rpc import servers
 from runtime.witness import blob_account, witness_file
 from runtime.witness.blob_account import BlobAccount
@@ -166,6 +166,8 @@ def blobs(share: Share, failed: Failed, account: BlobAccount | None = None) -> w
 
     @web.middleware
     async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
+        if origin.is_foreign(request.headers.get("Origin"), request.headers.get("Host")):
+            raise web.HTTPForbidden(text=origin.REFUSAL)
         if account is not None and not account.admits(
             request.method, str(request.url), dict(request.headers), datetime.now(UTC)
         ):

@@ -16,6 +16,8 @@ from model.formats.diagnostics import near
 from sim.exhaustive.search import BOUNDS, Bound, Limits, Report, Search, start
 from sim.exhaustive.steps import Faults
 
+from . import status_line
+
 EPILOG = """\
 examples:
   hvc sim exhaust                              every bound, each to its end or to 20000 states
@@ -111,7 +113,7 @@ def _search(bound: Bound, asked: argparse.Namespace) -> Report:
 
 def _progress(report: Report) -> None:
     words = f"{report.name}: depth {report.depth}, {report.states} states, {report.transitions} transitions"
-    print(f"\r{words}\033[K", end="\r", file=sys.stderr, flush=True)
+    status_line.show(words)
 
 
 def result_of(report: Report) -> str:

@@ -30,6 +30,7 @@ from sim.nested.labs import random_nested
 from sim.nested.run_seed import NestedVerdict, run_nested
 from sim.scenario.run import run
 
+from . import status_line
 from .replay import trace_of
 
 if TYPE_CHECKING:
@@ -266,23 +267,26 @@ class _Screen:
         """After every seed, and when a worker died."""
         self.count = len(report.done)
         if sentence:
-            print(f"{self._clear()}{sentence}", file=sys.stderr)
+            self._clear()
+            print(sentence, file=sys.stderr)
             return
         done = report.newest
         assert done is not None, "it is told after a seed"
         if self._json:
             print(json.dumps(_seed_json(done)), flush=True)
         elif done.broken:
-            print(f"{self._clear()}{done.broken}", flush=True)
+            self._clear()
+            print(done.broken, flush=True)
         if self._bar:
             rate = report.virtual_s / max(time.monotonic() - self._began, 1e-9)
             share = self.count / self._assignment.count
             bar = "#" * int(share * 30)
             so_far = f"{self.count}/{self._assignment.count} seeds, {len(report.broken)} broken, {rate:.0f} virtual s/s"
-            print(f"\r[{bar:30}] {so_far}", end="", file=sys.stderr, flush=True)
+            status_line.show(f"[{bar:30}] {so_far}")
 
-    def _clear(self) -> str:
-        return "\r\x1b[K" if self._bar else ""
+    def _clear(self) -> None:
+        if self._bar:
+            status_line.show("")
 
     def finish(self, report: Report) -> None:
         """The verdict over all."""
@@ -301,7 +305,7 @@ class _Screen:
         if self._json:
             print(json.dumps(values))
             return
-        print(self._clear(), end="")
+        self._clear()
         rate = report.virtual_s / report.cpu_s if report.cpu_s else 0.0
         print(f"{len(report.done)} seeds from {self._assignment.first}: {len(report.broken)} broke an invariant")
         print(f"{report.virtual_s:.0f} virtual seconds, {rate:.0f} for each second of one core, {wall:.1f} s in all")

@@ -21,7 +21,7 @@ from sim.study.study import SEEDS, Answer, MeasurePart, YearsPart, run
 from sim.study.study_file import MAX_YEARS, Study, StudyError, read
 from sim.study.worker_pool import WorkersLost
 
-from . import compare
+from . import compare, status_line
 
 MAX_SEEDS = 1000  # seeds of one study's situations must not run into those of the next seed's
 SHOWN = 5
@@ -173,7 +173,7 @@ def _hand_out(asked: argparse.Namespace, study: Study, answers: Sequence[Answer]
 
 def _progress(what: str, done: int, of: int) -> None:
     if sys.stderr.isatty():
-        print(f"\r{what}: {done} of {of}", end="\n" if done == of else "", file=sys.stderr, flush=True)
+        status_line.show(f"{what}: {done} of {of}", end="\n" if done == of else "\r")
 
 
 def _lost(parts: Sequence[MeasurePart] | Sequence[YearsPart]) -> None:

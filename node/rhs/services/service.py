@@ -17,6 +17,7 @@ from cheroot import wsgi
 
 from node.rhs.lun import DiskGone, Lun
 from node.rhs.types import CannotRun
+from runtime.process import origin
 
 from .sqlite_on_lun import BROKEN, LunFiles, NotOurs, Store
 
@@ -116,6 +117,8 @@ def _guarded(app: App, lun: Lun) -> App:
     """Answer failures too. After a disk is lost, the answer says that what was asked for may have been done."""
 
     def answer(environ: Environ, start: Start) -> Iterable[bytes]:
+        if origin.is_foreign(environ.get("HTTP_ORIGIN"), environ.get("HTTP_HOST")):
+            return reply(start, {"reason": origin.REFUSAL}, "403 Forbidden")
         try:
             if lun.lost:
                 raise DiskGone(lun.lost)

@@ -137,7 +137,8 @@ def _command(name: str, hardware: Hardware) -> list[str]:
     """A PC without display or network. It is emulated in software, for the KVM of some machines boots nothing."""
     disk = f"file={hardware.disk.replace(',', ',,')},format=raw,if=ide,werror=stop,rerror=stop"
     serial = "null" if hardware.serial is None else "chardev:serial"
-    kept = () if hardware.serial is None else ("-chardev", f"file,id=serial,path={hardware.serial},append=on")
+    path = str(hardware.serial).replace(",", ",,")  # a single comma would start another option
+    kept = () if hardware.serial is None else ("-chardev", f"file,id=serial,path={path},append=on")
     return [
         *(PROGRAM, "-name", name.replace(",", ",,"), "-machine", "pc,accel=tcg"),
         *("-m", str(hardware.memory_mb), "-nodefaults", "-display", "none", "-no-reboot", "-drive", disk),

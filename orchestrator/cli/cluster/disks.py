@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from orchestrator import safe_output
 from orchestrator.cli.terminal import complete
 from orchestrator.cli.terminal.options import Choice, lab_options
 from orchestrator.cli.terminal.output import FORMS, render
@@ -36,7 +37,7 @@ def vhd() -> None:
 def tell(percent: int) -> None:
     """Show how much is done, if standard error is a terminal."""
     if sys.stderr.isatty():
-        click.echo(f"\r{percent} %", nl=percent == 100, err=True)
+        click.echo(f"\r{percent} %", nl=percent == 100, file=safe_output.unfiltered(sys.stderr))
 
 
 @vhd.command("export")

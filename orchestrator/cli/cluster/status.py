@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from orchestrator import safe_output
 from orchestrator.cli.terminal import complete
 from orchestrator.cli.terminal.options import SECONDS, Choice, lab_options
 from orchestrator.errors import Exit
@@ -52,11 +53,9 @@ def status(as_json: bool, wait: float | None, check: bool, choice: Choice) -> in
             missing = "; ".join(snapshot.unhealthy())
             click.echo(f"{driver.definition.name} is {snapshot.verdict().value}{missing and f': {missing}'}")
         else:
-            from rich.console import Console
-
             from orchestrator.cli.terminal import tables
 
-            console = Console(highlight=False)
+            console = safe_output.rich_console()
             console.print(tables.status(snapshot, addresses, console.width))
         if check:
             return [*Health].index(snapshot.verdict())
@@ -71,14 +70,13 @@ def watch(choice: Choice) -> None:
     """The same as status, live, until Ctrl-C."""
 
     async def work(driver: Driver) -> None:
-        from rich.console import Console
         from rich.live import Live
 
         from orchestrator.cli.terminal import tables
         from orchestrator.observe.observer import Observer
 
         async with Observer(driver) as observer:
-            console = Console(highlight=False)
+            console = safe_output.rich_console()
             with Live(console=console, screen=True, auto_refresh=False) as live:
                 while True:
                     snapshot, addresses = await observer.look(), await driver.addresses()

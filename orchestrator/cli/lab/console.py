@@ -47,11 +47,11 @@ def beside(directory: LabDir, *, tied: bool) -> str:
     `tied`: it ends with this process as well, however that ends.
     """
     from orchestrator.driver import processes
-    from runtime.process import parent, ports
+    from runtime.process import parent, ports, python_child
 
     port = PORT if ports.is_free(PORT) else 0
-    command = [sys.executable, "-c", "from orchestrator.cli import main; main()", "console", "--port", str(port)]
-    command += ["--lab", directory.name, "--state", str(directory.path.parent)]
+    lab = ("--lab", directory.name, "--state", str(directory.path.parent))
+    command = python_child.command("orchestrator.cli", "console", "--port", str(port), *lab)
     with directory.log("console").open("ab", buffering=0) as log:
         started = subprocess.Popen(
             parent.tied(command) if tied else command,

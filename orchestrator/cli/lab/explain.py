@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from orchestrator import safe_output
 from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ def _progress(files: Sequence[Path]) -> Iterator[Callable[[int], object]]:
     if size < WORTH_A_BAR or not sys.stderr.isatty():
         yield lambda _: None
         return
-    with click.progressbar(length=size, label="reading", file=sys.stderr) as bar:
+    with click.progressbar(length=size, label="reading", file=safe_output.unfiltered(sys.stderr)) as bar:
         yield bar.update
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from orchestrator import safe_output
 from orchestrator.cli.terminal.options import SECONDS, Choice, lab_options
 from orchestrator.errors import Exit, Failure
 
@@ -219,7 +220,7 @@ def _serves(snapshot: Snapshot) -> bool:
 
 def tell(text: str) -> None:
     """Progress, for a person."""
-    click.echo(click.style(f"  {text}", dim=True), err=True)
+    safe_output.echo(safe_output.styled(f"  {text}", dim=True), err=True)
 
 
 def _contents(lab: Lab) -> str:

@@ -16,6 +16,7 @@ import click
 
 from orchestrator.cli.terminal.options import Choice, lab_options
 from orchestrator.errors import Exit, find
+from orchestrator.safe_output import echo, styled
 
 if TYPE_CHECKING:
     from orchestrator.validation.report import Finding, Report
@@ -98,7 +99,7 @@ def _tell(finding: Finding) -> None:
     from orchestrator.validation.report import problems
 
     outcome = finding.outcome.value
-    click.echo(f"{click.style(f'{outcome:<14}', fg=_COLOURS[outcome])}  {finding.category.value:<22} {finding.name}")
+    echo(styled(f"{outcome:<14}", fg=_COLOURS[outcome]), f"  {finding.category.value:<22} {finding.name}")
     for _, line in problems([finding]):
         click.echo(f"{'':16}{line.outcome.value.lower()}: {line.text}")
 
@@ -107,5 +108,5 @@ def _end(found: Report) -> None:
     from orchestrator.validation.report import Outcome
 
     counts = ", ".join(f"{found.count(outcome)} {outcome.value.lower()}" for outcome in Outcome)
-    words = click.style("passed", fg="green") if found.passed else click.style("failed", fg="red", bold=True)
-    click.echo(f"The cluster has {words} validation: {counts}.")
+    words = styled("passed", fg="green") if found.passed else styled("failed", fg="red", bold=True)
+    echo("The cluster has ", words, f" validation: {counts}.")

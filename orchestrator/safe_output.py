@@ -1,0 +1,81 @@
+"""Keeps control characters from logs, files and names away from the terminal.
+
+`install` filters standard output and standard error, so `print`, `click.echo` and tracebacks are safe by default, in a
+pipe too. Our own colours bypass the filter through `echo` and `rich_console`, which escape the text before styling it.
+"""
+
+from __future__ import annotations
+
+import io
+import sys
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, TextIO
+
+import click
+
+from model.formats.control_characters import escape_controls
+
+if TYPE_CHECKING:
+    from rich.console import Console
+
+
+class _EscapingStream:
+    """A text stream that escapes control characters."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self.unfiltered = stream
+
+    def write(self, text: str) -> int:
+        self.unfiltered.write(escape_controls(text))
+        return len(text)
+
+    def writelines(self, lines: Iterable[str]) -> None:
+        self.write("".join(lines))
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.unfiltered, name)
+
+
+def install() -> None:
+    """Filter everything that this process writes to `sys.stdout` and `sys.stderr`."""
+    for name in ("stdout", "stderr"):
+        stream = getattr(sys, name)
+        if isinstance(stream, io.TextIOWrapper):
+            if stream.encoding == "ascii":  # click would write UTF-8 to the buffer, past the filter
+                stream.reconfigure(encoding="utf-8")
+            setattr(sys, name, _EscapingStream(stream))
+
+
+def unfiltered(stream: TextIO | _EscapingStream) -> TextIO:
+    """Return the stream behind the filter, for a progress bar that contains only our own text."""
+    return stream.unfiltered if isinstance(stream, _EscapingStream) else stream
+
+
+class Styled(str):
+    """Text whose only control sequences are our own. Concatenating or formatting it gives an ordinary `str`."""
+
+    __slots__ = ()
+
+
+def styled(text: str, **style: Any) -> Styled:
+    """Escape `text` and apply the keywords of `click.style`. Print the result with `echo`."""
+    return Styled(click.style(escape_controls(text), **style))
+
+
+def echo(*parts: str, err: bool = False) -> None:
+    """Print `parts` as one line, escaping those that are not `Styled`."""
+    line = "".join(part if isinstance(part, Styled) else escape_controls(part) for part in parts)
+    click.echo(line, file=unfiltered(sys.stderr if err else sys.stdout))
+
+
+def rich_console() -> Console:
+    """Return a rich console on standard output that escapes control characters and does not interpret markup."""
+    from rich.console import Console, ConsoleOptions, RenderableType
+    from rich.segment import Segment
+
+    class EscapingConsole(Console):
+        def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
+            for segment in super().render(renderable, options):
+                yield segment if segment.control else Segment(escape_controls(segment.text), segment.style)
+
+    return EscapingConsole(file=unfiltered(sys.stdout), highlight=False, markup=False, emoji=False)

@@ -1,0 +1,28 @@
+"""Builds the command line of every Python process that hvcluster starts.
+
+`python -m` and `python -c` put the current folder first on `sys.path`, so a `json.py` in a downloaded folder would run
+in place of the standard library's. `-P` turns that off.
+"""
+
+import os
+import sys
+from collections.abc import Sequence
+from typing import Final
+
+SAFE_PATH_VARIABLE: Final = "PYTHONSAFEPATH"
+
+
+def command(module: str, *arguments: str) -> tuple[str, ...]:
+    """Return the command line that runs `module` in this interpreter without importing from the current folder."""
+    return (sys.executable, "-P", "-m", module, *arguments)
+
+
+def arguments_of(argv: Sequence[str], module: str) -> Sequence[str] | None:
+    """Return the arguments in `argv` if it is a `command` for `module`, otherwise None."""
+    prefix = command(module)
+    return argv[len(prefix) :] if tuple(argv[: len(prefix)]) == prefix else None
+
+
+def protect_multiprocessing() -> None:
+    """Apply `-P` to the workers and the resource tracker, which `multiprocessing` starts with `python -c`."""
+    os.environ[SAFE_PATH_VARIABLE] = "1"
