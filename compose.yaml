@@ -34,6 +34,7 @@ x-bus: &bus
   image: eclipse-mosquitto:2
   restart: "no"
   stop_grace_period: 2s
+  cap_drop: [NET_RAW] # forged packets could reach the console's address in another network
   volumes: ["./compose/mosquitto.conf:/mosquitto/config/mosquitto.conf:ro"]
 
 x-node: &node
@@ -189,20 +190,38 @@ services:
 
   # The console: pages and HTTP API at http://127.0.0.1:8088. Kill it, and nothing else happens.
   #
-  # It breaks containers through the engine's socket, and whoever has that socket can do everything on this machine:
-  # therefore its port is open to this machine alone. DOCKER_SOCKET=/dev/null docker compose up starts it without: it
-  # still shows everything, and cuts wires. An engine without root has its socket elsewhere, and DOCKER_SOCKET names it.
+  # It listens only at its address in the network `admin`, which has no other member, so only the published port leads to
+  # it. Docker forwards that port to the container's first network in alphabetical order: `admin` must stay first.
   console:
     <<: *image
-    user: "0" # may use the socket
     depends_on:
       definition: {condition: service_completed_successfully}
+      engine-proxy: {condition: service_healthy}
     environment: {HVC_INSIDE: /definition/cluster.json, HVC_PROJECT: "${COMPOSE_PROJECT_NAME}"}
-    command: ["hvc", "console", "--host=0.0.0.0", "--name=console"]
+    command: ["hvc", "console", "--host=console.admin", "--metrics-host=console.watch", "--name=console"]
     ports: ["127.0.0.1:${HVC_CONSOLE_PORT:-8088}:8088"]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {}}
+    networks:
+      admin: {aliases: [console.admin]}
+      watch: {aliases: [console.watch]}
+      heartbeat-a: {}
+      heartbeat-b: {}
+      storage: {}
+      cluster: {}
+    volumes: ["definition:/definition:ro", "engine-proxy:/run/engine-proxy:ro"]
+
+  # Kills, freezes, starts and disconnects this project's containers for the console, and refuses everything else. It is
+  # the only service with the Docker socket, and has no network. DOCKER_SOCKET=/dev/null docker compose up runs without the
+  # socket: the console still shows everything and cuts links. For a rootless engine, set DOCKER_SOCKET to its socket.
+  engine-proxy:
+    <<: *image
+    user: "0" # owns the socket
+    depends_on:
+      definition: {condition: service_completed_successfully}
+    command: ["hvc", "compose", "engine-proxy", "${COMPOSE_PROJECT_NAME}", "/tmp/ready"]
+    healthcheck: {test: ["CMD", "test", "-e", "/tmp/ready"], interval: 4s, timeout: 3s, retries: 15}
+    network_mode: none
     volumes:
-      - definition:/definition:ro
+      - engine-proxy:/run/engine-proxy
       - ${DOCKER_SOCKET:-/var/run/docker.sock}:/var/run/docker.sock
 
   # The console's metrics over time, alerts and a dashboard: docker compose --profile watch up -d, then
@@ -214,7 +233,7 @@ services:
     restart: "no"
     ports: ["127.0.0.1:${HVC_PROMETHEUS_PORT:-9090}:9090"]
     command: ["--config.file=/watch/prometheus.yaml", "--storage.tsdb.path=/prometheus"]
-    networks: {cluster: {}}
+    networks: {watch: {}}
     volumes: ["./compose/watch:/watch:ro"]
 
   grafana:
@@ -230,12 +249,14 @@ services:
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /dashboards/dashboard.json
-    networks: {cluster: {}}
+    networks: {watch: {}}
     volumes:
       - ./compose/watch/grafana:/etc/grafana/provisioning:ro
       - ./compose/watch/dashboard.json:/dashboards/dashboard.json:ro
 
 networks:
+  admin: {}
+  watch: {}
   heartbeat-a: {}
   heartbeat-b: {}
   storage: {}
@@ -243,6 +264,7 @@ networks:
 
 volumes:
   definition: {}
+  engine-proxy: {}
   array-data: {}
   hyperv-1-data: {}
   hyperv-1-genesis: {}

@@ -1,4 +1,4 @@
-"""Protects the console, its WebSocket and the API from pages of other sites."""
+"""Protects the console, its WebSocket and the API from pages of other sites and from metrics scrapers."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from fastapi import FastAPI
 from starlette.datastructures import Headers, MutableHeaders
 from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.requests import Request
+from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from starlette.websockets import WebSocketClose
 
@@ -46,3 +47,20 @@ class _SameOrigin:
             if origin.is_foreign(headers.get("origin"), headers.get("host"), names=None):
                 handler = routes.foreign_origin(Request(scope)) if scope["type"] == "http" else WebSocketClose()
         await handler(scope, receive, send_with_headers)
+
+
+class MetricsOnly:
+    """Middleware that refuses everything except /metrics on connections to the local IP address `address`."""
+
+    def __init__(self, app: ASGIApp, address: str) -> None:
+        self._app = app
+        self._address = address
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        handler = self._app
+        if scope["type"] != "lifespan" and scope["server"][0] == self._address:
+            if scope["type"] == "websocket":
+                handler = WebSocketClose()
+            elif scope["path"] != "/metrics":
+                handler = PlainTextResponse("this address serves only /metrics", 403)
+        await handler(scope, receive, send)

@@ -78,13 +78,25 @@ class _Server(uvicorn.Server):
         yield
 
 
-async def serve(app: FastAPI, host: str, port: int, ready: Callable[[str], None]) -> None:
-    """Serve until this is cancelled. `ready` is given the address as soon as it answers. Raises OSError: port taken."""
-    with socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET) as bound:
+def _listen(host: str, port: int) -> socket.socket:
+    return socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+
+
+async def serve(app: FastAPI, host: str, port: int, ready: Callable[[str], None], metrics_host: str = "") -> None:
+    """Serve until cancelled, and call `ready` with the URL once started. Raises OSError if the port is taken.
+
+    `metrics_host`: a second address, with the same port, that serves only /metrics.
+    """
+    with contextlib.ExitStack() as stack:
+        bound = stack.enter_context(_listen(host, port))
+        listeners = [bound]
+        if metrics_host:
+            listeners.append(stack.enter_context(_listen(metrics_host, bound.getsockname()[1])))
+            app.add_middleware(guard.MetricsOnly, address=listeners[1].getsockname()[0])
         http = limited_protocol(min(MAX_CONNECTIONS, raise_open_file_limit() // 2))
         config = uvicorn.Config(app, http=http, log_level="warning", access_log=False, timeout_graceful_shutdown=1)
         server = _Server(config)
-        serving = asyncio.create_task(server.serve([bound]), name="server")
+        serving = asyncio.create_task(server.serve(listeners), name="server")
         starting = asyncio.create_task(server.serves.wait(), name="server started")
         try:
             await asyncio.wait((serving, starting), return_when=asyncio.FIRST_COMPLETED)

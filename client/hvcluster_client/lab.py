@@ -46,13 +46,15 @@ class Lab(Connection):
         file: str | os.PathLike[str] | None = None,
         *,
         timeout: float = HEALTHY_S,
+        trust: bool = False,
         **described: Unpack[Described],
     ) -> Self:
         """Start a lab, and return when it is healthy. It ends with `close`, and with this process at the latest.
 
         From a lab file, or in words: `Lab.up(nodes=5, vms=["web", "db"], profile="ws2025", witness="cloud")`.
+        `trust=True` is `hvc up --trust`: it allows the file's commands, outside paths and outside addresses.
         """
-        served = Served(file, timeout, dict(described))
+        served = Served(file, timeout, dict(described), trust=trust)
         return cls(served.api, served)
 
     @classmethod
@@ -120,10 +122,11 @@ class AsyncLab(AsyncConnection):
         file: str | os.PathLike[str] | None = None,
         *,
         timeout: float = HEALTHY_S,
+        trust: bool = False,
         **described: Unpack[Described],
     ) -> Self:
         """See Lab.up."""
-        served = await asyncio.to_thread(Served, file, timeout, dict(described))
+        served = await asyncio.to_thread(Served, file, timeout, dict(described), trust=trust)
         return cls(served.api, served)
 
     @classmethod

@@ -22,7 +22,7 @@ MEND_S: Final = 20.0
 
 def pytest_configure(config: pytest.Config) -> None:
     """Explain the marker."""
-    text = "cluster(file, *, nodes, vms, profile, witness): which lab the fixtures `cluster` and `shared_cluster` give"
+    text = "cluster(file, *, trust, nodes, vms, profile, witness): the lab of `cluster` and `shared_cluster`"
     config.addinivalue_line("markers", text)
 
 

@@ -22,7 +22,9 @@ END_S: Final = 30.0
 class Served:
     """A lab of this process. `api`: where it is reached; `state`: its data and logs, until it ends."""
 
-    def __init__(self, file: str | os.PathLike[str] | None, timeout: float, described: dict[str, Any]) -> None:
+    def __init__(
+        self, file: str | os.PathLike[str] | None, timeout: float, described: dict[str, Any], *, trust: bool = False
+    ) -> None:
         """`file` or what `lab_file.text` takes. Raises Problem."""
         if file is not None and described:
             raise TypeError(f"a lab file says that itself: {', '.join(described)}")
@@ -33,7 +35,7 @@ class Served:
                 file.write_text(lab_file.text(**described), encoding="utf-8")
             progress = stack.enter_context(tempfile.TemporaryFile())
             self._process = subprocess.Popen(
-                [_command(), "serve", os.fspath(file), "--timeout", f"{timeout:g}"],
+                [_command(), "serve", os.fspath(file), "--timeout", f"{timeout:g}", *(["--trust"] if trust else [])],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=progress,

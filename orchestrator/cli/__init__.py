@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 COMMANDS: Final[dict[str, tuple[str, str, str]]] = {
     "new": ("lab.setup", "new", "Write a commented lab file."),
-    "check": ("lab.setup", "check", "Check a lab file and start nothing."),
+    "check": ("lab.setup", "check", "Check a lab or scenario file and start nothing."),
     "up": ("lab.setup", "up", "Start a lab and wait until it is healthy."),
     "down": ("lab.setup", "down", "End a lab, wherever it was started from."),
     "labs": ("lab.setup", "labs", "List the labs of this machine."),

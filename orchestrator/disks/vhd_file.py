@@ -26,6 +26,8 @@ from model.storage import vhd
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.inventory import Row
 
+from .linked_files import require_inside_folder
+
 # ----------------------------------------------------------------------------------------------------------------------
 # Tells what kind of virtual disk a file is, from its first and last bytes, and what makes a fixed VHD of it.
 #
@@ -294,6 +296,7 @@ def _convert(file: Path, found: Format, whole: Path) -> None:
     if tool is None or (found.kind == DIFFERENCING and found.name in ("VHDX", "VDI")):
         parent = f", the difference to {found.parent or 'another file'}" if found.kind == DIFFERENCING else ""
         raise Failure(Exit.REFUSED, f"{file} is a disk of format {found.name}{parent}", found.remedy(file))
+    require_inside_folder(tool, file, found.driver)
     command = [tool, "convert", "-f", found.driver, *TO_FIXED, str(file.absolute()), str(whole)]
     done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
     if done.returncode:

@@ -2,7 +2,7 @@
 
 Asks the engine each time and remembers nothing. Containers are reached at their own addresses, because a published port
 may be gone with the network that is cut. The same from this machine and from a container of the project that has the
-engine's socket.
+engine proxy's socket.
 
 Also says which service of the compose project is which process, and which network is which wire. compose.yaml and the
 commands must agree on these names and numbers; a test compares them.
@@ -29,7 +29,7 @@ from orchestrator.lab.lab import BUS_NAMES, Lab
 
 from . import chaos, engine
 from .driver import Address, Addresses, Cut, Driver, How, Member, Quality, Way, Wire
-from .engine import PROJECT, SERVICE, Container, Engine
+from .engine import PROJECT, SERVICE, Container, ContainerEngine, Engine
 from .state import Life, Role
 
 BUS_PORT: Final = 1883
@@ -98,11 +98,13 @@ SERVES_S: Final = 30.0
 class Compose:
     """Driver of one compose project. Raises Failure everywhere it cannot do what it was asked."""
 
-    def __init__(self, project: str, definition: ClusterDefinition | None = None) -> None:
-        """`definition`: where the project's lab file cannot be read, or there is none."""
+    def __init__(
+        self, project: str, definition: ClusterDefinition | None = None, proxy: ContainerEngine | None = None
+    ) -> None:
+        """`definition` replaces the project's lab file, and `proxy` the direct connection to the engine."""
         self.project = project
         self._definition = definition
-        self._engine = Engine()
+        self._engine = proxy or Engine()
         self._wiring = asyncio.Lock()
         """One change of a network at a time: of several at once an engine may keep an endpoint for good, and with it
         the network."""
@@ -171,10 +173,9 @@ class Compose:
     async def kill(self, name: str) -> None:
         """`docker kill`; a paused container is let go first, which the engine demands."""
         found = await self._container(name)
-        async with self._engine.container(found.id) as container:
-            if found.life is Life.FROZEN:
-                await container.unpause()
-            await container.kill()
+        if found.life is Life.FROZEN:
+            await self._engine.control(found.id, "unpause")
+        await self._engine.control(found.id, "kill")
 
     async def start(self, name: str, how: How = How.NORMAL) -> None:
         """`docker start`, then wait until it accepts connections."""
@@ -188,8 +189,7 @@ class Compose:
                 Exit.REFUSED, "a container's command line is in compose.yaml", f"add {option} there, and start it anew"
             )
         found = await self._container(name)
-        async with self._engine.container(found.id) as container:
-            await container.start()
+        await self._engine.control(found.id, "start")
         loop = asyncio.get_running_loop()
         end = loop.time() + SERVES_S
         while loop.time() < end:
@@ -207,8 +207,7 @@ class Compose:
         found = (await self._container(name)).id
         for left in reversed(range(PAUSES)):
             try:
-                async with self._engine.container(found) as container:
-                    await container.pause()
+                await self._engine.control(found, "pause")
             except Failure as error:
                 if left == 0 or "unable to freeze" not in error.text:
                     raise
@@ -217,21 +216,18 @@ class Compose:
 
     async def thaw(self, name: str) -> None:
         """`docker unpause`."""
-        async with self._engine.container((await self._container(name)).id) as container:
-            await container.unpause()
+        await self._engine.control((await self._container(name)).id, "unpause")
 
     async def end(self, name: str, pid: int = 0) -> None:
         """`docker stop`; a container that was started anew is the same one."""
-        async with self._engine.container((await self._container(name)).id) as container:
-            await container.stop()
+        await self._engine.control((await self._container(name)).id, "stop")
 
     async def wipe(self, name: str) -> None:
         """Empty the node's data volume; the volume of its genesis marker stays."""
         found = await self._container(name)
         if found.life is not Life.DEAD:
             raise Failure(Exit.REFUSED, f"{name} runs", f"kill it first: `hvc kill {name}`")
-        clean = ("find", "/wipe", "-mindepth", "1", "-delete")
-        await self._engine.run(found.image, clean, f"{self.project}_{found.service}-data", "/wipe")
+        await self._engine.wipe(self.project, found)
 
     async def cut(self, name: str, cut: Cut) -> None:
         """A whole wire both ways is a network disconnected; anything finer is asked of the node itself."""
@@ -352,7 +348,7 @@ async def accepts(address: Address) -> bool:
 # ----------------------------------------------------------------------------------------------------------------------
 # Drives the compose project from one of its own containers.
 #
-# With the engine's socket, a container does what a command outside does. Without it, names in the project's networks
+# With the engine proxy, a container does what a command outside does. Without it, names in the project's networks
 # serve as addresses and an open port is a sign of life. Wires can still be cut through the nodes themselves; all other
 # faults are refused.
 
@@ -360,9 +356,13 @@ REMEDY: Final = "only the service `console` can, with DOCKER_SOCKET as compose.y
 
 
 def driver(definition: Path, project: str) -> Driver:
-    """The driver for a container of `project`, whether it has the engine's socket or not. Raises Failure."""
+    """Return the driver for a container of `project`, with or without the engine proxy. Raises Failure."""
+    from .engine_proxy import ProxiedEngine  # imports aiohttp, which most commands do not need
+
     inside = Inside(definition)
-    return Compose(project, inside.definition) if engine.answers() else inside
+    if not engine.accepts_connections(engine.PROXY_SOCKET):
+        return inside
+    return Compose(project, inside.definition, ProxiedEngine(engine.PROXY_SOCKET))
 
 
 def node_address(name: str) -> Address:

@@ -13,7 +13,7 @@ import os
 import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal, Protocol
 
 from orchestrator.errors import Exit, Failure
 
@@ -21,7 +21,6 @@ from .state import Life
 
 if TYPE_CHECKING:
     import aiodocker
-    from aiodocker.containers import DockerContainer
     from aiodocker.networks import DockerNetwork
     from aiodocker.types import JSONValue
 
@@ -32,7 +31,9 @@ ANSWER_S: Final = 60.0
 """A busy engine may take seconds for a container."""
 PREFERRED: Final = ("cluster", "storage", "heartbeat-a", "heartbeat-b")
 SOCKET: Final = "/var/run/docker.sock"
-"""Where a container has the engine's socket, if it has it."""
+"""The Docker socket in the container `engine-proxy`."""
+PROXY_SOCKET: Final = "/run/engine-proxy/socket"
+"""Where `engine-proxy` listens, in a volume that it shares with the console."""
 _NO_CONNECTION: Final = 900
 """The status that aiodocker gives an engine that it does not reach."""
 _LIVES: Final = {"running": Life.RUNNING, "paused": Life.FROZEN}
@@ -53,11 +54,24 @@ class Container:
         return next((self.networks[name] for name in PREFERRED if self.networks.get(name)), None)
 
 
-def answers() -> bool:
-    """Whether an engine takes connections at its usual socket."""
+ContainerAction = Literal["kill", "start", "stop", "pause", "unpause"]
+
+
+class ContainerEngine(Protocol):
+    """What the compose driver needs from an engine. `Engine` documents the methods."""
+
+    async def containers(self, project: str) -> dict[str, Container]: ...
+    async def control(self, number: str, action: ContainerAction) -> None: ...
+    async def disconnect(self, network: str, number: str) -> None: ...
+    async def connect(self, network: str, number: str, names: Sequence[str]) -> None: ...
+    async def wipe(self, project: str, container: Container) -> None: ...
+
+
+def accepts_connections(path: str) -> bool:
+    """Return True if a process listens at the Unix socket `path`."""
     with socket.socket(socket.AF_UNIX) as tried:
         try:
-            tried.connect(SOCKET)
+            tried.connect(path)
         except OSError:
             return False
     return True
@@ -92,11 +106,10 @@ class Engine:
         ]
         return {container.service: container for container in found}
 
-    @contextlib.asynccontextmanager
-    async def container(self, number: str) -> AsyncIterator[DockerContainer]:
-        """One container by its id, for what `docker` can do to it."""
+    async def control(self, number: str, action: ContainerAction) -> None:
+        """Kill, start, stop, pause or unpause the container with this id."""
         async with self._client() as client:
-            yield client.containers.container(number)
+            await getattr(client.containers.container(number), action)()
 
     async def disconnect(self, network: str, number: str) -> None:
         """Take a container from a network, by its full name."""
@@ -108,13 +121,14 @@ class Engine:
         async with self._network(network) as found:
             await found.connect({"Container": number, "EndpointConfig": {"Aliases": list(names)}})
 
-    async def run(self, image: str, command: Sequence[str], volume: str, folder: str) -> None:
-        """Run a command as root in a container that has a volume and no network, and is removed again."""
+    async def wipe(self, project: str, container: Container) -> None:
+        """Empty the data volume of a container, from a temporary container without a network."""
+        command = ("find", "/wipe", "-mindepth", "1", "-delete")
         config: dict[str, JSONValue] = {
-            "Image": image,
+            "Image": container.image,
             "Cmd": list(command),
             "User": "0",
-            "HostConfig": {"Binds": [f"{volume}:{folder}"], "NetworkMode": "none"},
+            "HostConfig": {"Binds": [f"{project}_{container.service}-data:/wipe"], "NetworkMode": "none"},
         }
         async with self._client() as client:
             made = await client.containers.create(config)

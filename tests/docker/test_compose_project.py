@@ -23,7 +23,8 @@ from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import NodeId
 from model.history.invariants import one_writer
 from orchestrator.clients.probe import Probe
-from orchestrator.driver.compose import Compose, remove
+from orchestrator.driver.compose import Compose, docker, remove
+from orchestrator.driver.engine import Engine
 from orchestrator.driver.state import Life
 from orchestrator.errors import Exit
 from orchestrator.observe import causes
@@ -309,6 +310,88 @@ async def test_a_container_without_the_engines_socket_looks_and_says_what_it_lac
     assert '"dead"' not in shown
     refused = engine.compose(PROJECT, *inside, "kill", name, status=Exit.REFUSED)
     assert "DOCKER_SOCKET" in refused
+
+
+def _python_in(service: str, code: str, *arguments: str) -> str:
+    return engine.compose(PROJECT, "exec", "-T", service, "python", "-c", code, *arguments)
+
+
+async def _console_addresses() -> dict[str, str]:
+    return dict((await Engine().containers(PROJECT))["console"].networks)
+
+
+CONNECT = """
+import socket, sys
+for host in sys.argv[1:]:
+    try:
+        socket.create_connection((host, 8088), 1).close()
+        print(host)
+    except OSError:
+        pass
+"""
+
+
+@pytest.mark.usefixtures("console")
+async def test_console_is_unreachable_from_a_node_and_is_not_root() -> None:
+    """No name or address of the console accepts a connection from a node, while the published port works."""
+    addresses = await _console_addresses()
+    assert _python_in("console", CONNECT, addresses["admin"]).split() == [addresses["admin"]]
+    assert _python_in("hyperv-1", CONNECT, "console", "console.admin", *addresses.values()) == ""
+    identity = "import os; print(os.getuid(), os.path.exists('/var/run/docker.sock'))"
+    assert _python_in("console", identity).split() == ["10001", "False"]
+
+
+@pytest.mark.usefixtures("console")
+async def test_network_of_prometheus_gets_only_metrics() -> None:
+    """A container in the network `watch` scrapes console:8088, and can neither use the API nor open a page."""
+    code = """
+from http.client import HTTPConnection
+for method, path in ("GET", "/metrics"), ("GET", "/"), ("POST", "/api/v1/heal"):
+    connection = HTTPConnection("console", 8088)
+    connection.request(method, path)
+    print(connection.getresponse().status)
+"""
+    statuses = await docker("run", "--rm", f"--network={PROJECT}_watch", engine.IMAGE, "python", "-c", code)
+    assert statuses.split() == ["200", "403", "403"]
+
+
+THROUGH_PROXY = """
+import asyncio, sys
+from orchestrator.driver import engine, engine_proxy
+from orchestrator.errors import Failure
+project, outsider = sys.argv[1:]
+async def main():
+    proxy = engine_proxy.ProxiedEngine(engine.PROXY_SOCKET)
+    node = (await proxy.containers(project))["hyperv-1"].id
+    for request in (
+        proxy.containers("other"),
+        proxy.control(outsider, "kill"),
+        proxy.control(node, "delete"),
+        proxy.connect(f"{project}_cluster", outsider, []),
+        proxy.connect(f"{project}_admin", node, []),
+        proxy.connect("bridge", node, []),
+        proxy.disconnect("bridge", outsider),
+        proxy.wipe(project, engine.Container(outsider, "hyperv-1", "", engine.Life.DEAD, {})),
+    ):
+        try:
+            await request
+            print("ALLOWED")
+        except Failure as error:
+            print(error.status.name)
+asyncio.run(main())
+"""
+
+
+@pytest.mark.usefixtures("console")
+async def test_engine_proxy_refuses_containers_and_networks_outside_the_project() -> None:
+    """Code that runs in the console's container cannot touch another container, or move a node next to the console."""
+    outsider = (await docker("run", "--detach", engine.IMAGE, "sleep", "600")).strip()
+    try:
+        assert _python_in("console", THROUGH_PROXY, PROJECT, outsider).split() == ["REFUSED"] * 8
+        state = await docker("inspect", "--format={{.State.Status}} {{len .NetworkSettings.Networks}}", outsider)
+        assert state.split() == ["running", "1"]
+    finally:
+        await docker("rm", "--force", outsider)
 
 
 @needs_browser

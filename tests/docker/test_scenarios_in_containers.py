@@ -130,7 +130,7 @@ def test_a_made_project_has_the_services_of_compose_yaml() -> None:
     written = json.loads(engine.compose("hvcluster-compare", "config", "--format", "json"))["services"]
     lab = lab_file.load(engine.ROOT / "compose" / "lab.toml")
     made = compose_project.project(lab, engine.IMAGE, Path("/made"))["services"]
-    assert set(made) == set(written) - {"definition", "console"}
+    assert set(made) == set(written) - {"definition", "console", "engine-proxy"}
     for name, service in made.items():
         assert service["image"] == written[name]["image"]
         assert service.get("command") == written[name].get("command"), name

@@ -126,7 +126,7 @@ class Shop:
 def shop(tmp_path: Path) -> Iterator[Shop]:
     """The role runs on HyperV-1; whatever the test does, nothing is left afterwards."""
     made = Shop(Hvc(tmp_path))
-    up = made.hvc("up", "lab.toml")
+    up = made.hvc("up", "lab.toml", "--trust")
     assert up.returncode == Exit.OK, up.stderr
     yield made
     made.run("down", "--purge")

@@ -105,7 +105,7 @@ QEMU = shutil.which("qemu-system-x86_64") is not None
 def shop(tmp_path: Path) -> Iterator[Shop]:
     """All roles are online on HyperV-1; whatever the test does, nothing is left afterwards."""
     made = Shop(Hvc(tmp_path))
-    up = made.hvc("up", "lab.toml")
+    up = made.hvc("up", "lab.toml", "--trust")
     assert up.returncode == Exit.OK, up.stderr
     yield made
     made.hvc("down", "--purge", "--lab", "SHOP")

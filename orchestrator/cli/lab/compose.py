@@ -1,4 +1,4 @@
-"""`hvc compose definition` and `switch`: what the compose project itself runs.
+"""`hvc compose definition`, `switch` and `engine-proxy`: what the compose project itself runs.
 
 Helpers of compose.yaml; a lab of local processes needs none of them.
 """
@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from orchestrator.cli.terminal.options import trust_option
 from orchestrator.errors import Exit, Failure
 
 from .setup import read_lab
@@ -22,7 +23,8 @@ def compose() -> None:
 @compose.command()
 @click.argument("lab", type=click.Path(path_type=Path))
 @click.argument("output", type=click.Path(path_type=Path))
-def definition(lab: Path, output: Path) -> None:
+@trust_option
+def definition(lab: Path, output: Path, trust: bool) -> None:
     """Write the cluster definition of a lab file as the JSON that nodes read."""
     from model.formats import canonical_json
     from orchestrator.driver.compose import definition_of
@@ -31,7 +33,7 @@ def definition(lab: Path, output: Path) -> None:
 
     if output.resolve() == lab.resolve():
         raise Failure(Exit.USAGE, f"{output} is the lab file and would be overwritten", "name another file")
-    made = definition_of(read_lab(lab))
+    made = definition_of(read_lab(lab, trusted=trust))
     durable_files.write(output, canonical_json.dump(made), mode=0o644)
     sizes = f"{count(len(made.nodes), 'node')}, {count(len(made.groups), 'VM')}"
     click.echo(f"{output}: cluster {made.name} ({made.id}), {sizes}")
@@ -51,3 +53,29 @@ def switch(definition_file: Path) -> int:
     for at, group in enumerate(made.groups):
         arguments += ["--port", f"{group.name}=0.0.0.0:{FIRST_VM_PORT + at}"]
     return switch_process.main(arguments)
+
+
+@compose.command("engine-proxy")
+@click.argument("project")
+@click.argument("ready_file", type=click.Path(path_type=Path))
+def engine_proxy(project: str, ready_file: Path) -> None:
+    """Let the console control the containers of PROJECT, and no others. Creates READY_FILE once it has started."""
+    import asyncio
+
+    from orchestrator.driver import engine
+    from orchestrator.driver.compose import NETWORKS
+    from orchestrator.driver.engine_proxy import EngineProxy
+    from runtime.process import loop
+
+    async def serve() -> None:
+        if engine.accepts_connections(engine.SOCKET):
+            await EngineProxy(engine.Engine(), project, NETWORKS).serve(Path(engine.PROXY_SOCKET), ready_file.touch)
+        else:  # keep running: `docker compose up --wait` fails if a service exits
+            click.echo("there is no Docker socket; the console cannot kill, freeze or start containers")
+            ready_file.touch()
+            await asyncio.Event().wait()
+
+    async def until_stopped() -> None:
+        await loop.until_stopped(loop.install(), serve(), "engine proxy")
+
+    asyncio.run(until_stopped())

@@ -74,9 +74,10 @@ def beside(directory: LabDir, *, tied: bool) -> str:
 @click.option("--port", type=click.IntRange(0, 65535), default=PORT, show_default=True, help="0: any that is free.")
 @click.option("--host", default="127.0.0.1", show_default=True, help="Where it listens; anybody who reaches it rules.")
 @click.option("--name", "names", multiple=True, metavar="HOST", help="By which further name browsers may reach it.")
+@click.option("--metrics-host", default="", metavar="HOST", help="A second address that serves only /metrics.")
 @click.option("--open", "opens", is_flag=True, help="Open it in the browser.")
 @lab_options
-def console(port: int, host: str, names: tuple[str, ...], opens: bool, choice: Choice) -> int:
+def console(port: int, host: str, names: tuple[str, ...], metrics_host: str, opens: bool, choice: Choice) -> int:
     """See a lab in the browser, break it there, and read why things are where they are. Until Ctrl-C.
 
     The same port serves the HTTP API (/docs). The console decides nothing: kill
@@ -90,6 +91,8 @@ def console(port: int, host: str, names: tuple[str, ...], opens: bool, choice: C
     from console import server, service
 
     def ready(address: str) -> None:
+        if "HVC_INSIDE" in os.environ:  # only the published port leads here
+            address = address.replace(host, "127.0.0.1")
         ends = " (Ctrl-C ends it; the lab goes on)" if sys.stdout.isatty() else ""
         click.echo(f"The console is at {address}{ends}")
         if opens:
@@ -99,7 +102,7 @@ def console(port: int, host: str, names: tuple[str, ...], opens: bool, choice: C
         return choice.reaching(remedy, "docker compose exec console " if "HVC_INSIDE" in os.environ else "")
 
     hosts = (*service.LOCAL, host, *names)
-    _serve(lambda: server.application(choice.driver, choice.home(), hosts, reaching), host, port, ready)
+    _serve(lambda: server.application(choice.driver, choice.home(), hosts, reaching), host, port, ready, metrics_host)
     return Exit.OK
 
 
@@ -130,14 +133,18 @@ def _read(recording: Recording) -> None:
     _serve(lambda: server.reading(recording), ports.LOOPBACK, port, ready)
 
 
-def _serve(application: Callable[[], FastAPI], host: str, port: int, ready: Callable[[str], None]) -> None:
+def _serve(
+    application: Callable[[], FastAPI], host: str, port: int, ready: Callable[[str], None], metrics_host: str = ""
+) -> None:
     from console import service
     from runtime.process import loop
 
     _stand_back()
 
     async def until_stopped() -> None:
-        await loop.until_stopped(loop.install(), service.serve(application(), host, port, ready), "console")
+        await loop.until_stopped(
+            loop.install(), service.serve(application(), host, port, ready, metrics_host), "console"
+        )
 
     try:
         asyncio.run(until_stopped())

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from orchestrator.cli.terminal.options import trust_option
 from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ def unreadable() -> Iterator[None]:
 @click.option("--state", type=click.Path(path_type=Path), envvar="HVC_STATE", help="Where the labs keep their state.")
 @click.option("--json", "as_json", is_flag=True, help="One line of JSON for each scenario.")
 @click.option("-v", "--verbose", is_flag=True, help="Say each step.")
+@trust_option
 def run(
     files: tuple[Path, ...],
     compose: bool,
@@ -58,6 +60,7 @@ def run(
     state: Path | None,
     as_json: bool,
     verbose: bool,
+    trust: bool,
 ) -> int:
     """Run scenario files on real processes, one lab each, ten times faster than Windows.
 
@@ -65,7 +68,7 @@ def run(
     an image (`docker compose build`). Afterwards nothing is left of a lab.
 
     Exit status 1 if an expectation was not met, an invariant broke or an acknowledged write is lost; 2 if a story has a
-    fault that only the simulator can make; 3 and 6 if a file is missing or bad.
+    fault that only the simulator can make; 3 and 6 if a file is missing or bad; 4 if it needs --trust.
 
     \b
     hvc run scenarios/node-killed.toml
@@ -76,14 +79,17 @@ def run(
     from model.scenario.read_file import parse
     from model.storage.scsi import Transport
     from orchestrator.driver.state import state_home
+    from orchestrator.lab.host_access import require_trust
     from orchestrator.launch.compose_project import IMAGE
-    from orchestrator.scenario.lab import require_real
+    from orchestrator.scenario.lab import lab_for, require_real
     from orchestrator.scenario.run import run as play
     from runtime.process import loop
 
     with unreadable():
         scenarios = [parse(str(file), file.read_bytes()) for file in files]
     require_real(*scenarios)
+    for file, scenario in zip(files, scenarios, strict=True):
+        require_trust(file, lab_for(scenario), trusted=trust)
     carried = [Transport(each) for each in transports]
 
     def tell(text: str) -> None:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from orchestrator.cli.terminal.options import SECONDS
+from orchestrator.cli.terminal.options import SECONDS, trust_option
 from orchestrator.errors import Exit
 
 from .console import require_libraries
@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 @click.argument("file", type=click.Path(path_type=Path), default=DEFAULT_LAB)
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="Of the HTTP API; 0: any that is free.  [0]")
 @click.option("--timeout", type=SECONDS, default=HEALTHY_S, show_default=True, help="Seconds to become healthy.")
-def serve(file: Path, port: int, timeout: float) -> int:
+@trust_option
+def serve(file: Path, port: int, timeout: float, trust: bool) -> int:
     """Run a lab for a program, until its standard input ends.
 
     When the lab is healthy, one line of JSON on standard output says where its
@@ -42,7 +43,7 @@ def serve(file: Path, port: int, timeout: float) -> int:
     """
     require_libraries()
     with tempfile.TemporaryDirectory(prefix="hvcluster-", ignore_cleanup_errors=True) as home:
-        return asyncio.run(_serve(read_lab(file), Path(home), port, timeout))
+        return asyncio.run(_serve(read_lab(file, trusted=trust), Path(home), port, timeout))
 
 
 async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:

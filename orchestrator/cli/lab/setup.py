@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from orchestrator import safe_output
-from orchestrator.cli.terminal.options import SECONDS, Choice, lab_options
+from orchestrator.cli.terminal.options import SECONDS, Choice, lab_options, trust_option
 from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
@@ -61,10 +61,14 @@ def new_lab(file: Path, name: str, force: bool) -> None:
 @click.command()
 @click.argument("file", type=click.Path(path_type=Path), default=DEFAULT_LAB)
 def check(file: Path) -> None:
-    """Check a lab file: every problem with its line and its remedy. Nothing is started."""
+    """Check a lab or scenario file: every problem with its line and its remedy. Nothing is started.
+
+    Also lists the file's commands, outside paths and outside addresses, for which `hvc up` and `hvc run` need --trust.
+    """
+    from orchestrator.lab.host_access import host_access
     from orchestrator.lab.lab import count, votes_at_start
 
-    lab = read_lab(file)
+    lab = _read_scenario_lab(file) or read_lab(file, trusted=True)
     votes, witness = votes_at_start(lab)
     tag = lab.file_witness
     beside = "" if lab.witness_lun is None else "AndDisk"
@@ -78,15 +82,38 @@ def check(file: Path) -> None:
     click.echo(f"{file}: good; cluster {lab.name}, {count(len(lab.nodes), 'node')}, {_contents(lab)}")
     click.echo(f"  {quorum}")
     _guests(lab)
+    if found := host_access(lab):
+        click.echo("  needs --trust, because it reaches outside its lab:")
+        for access in found:
+            click.echo(f"    {access}")
 
 
-def read_lab(file: Path) -> Lab:
-    """A lab file, or the Failure that tells all its problems."""
+def _read_scenario_lab(file: Path) -> Lab | None:
+    """Return the lab of a scenario file, or None for any other file. Raises Failure for an invalid scenario."""
+    from model.formats.diagnostics import NotToml, toml
+    from model.scenario.read_file import parse
+    from orchestrator.scenario.lab import lab_for
+
+    from .run import unreadable
+
+    try:
+        text, document = toml(file.read_bytes())
+    except (OSError, NotToml):
+        return None
+    if "cluster" in document or not document.keys() & {"why", "step", "lab"}:
+        return None
+    with unreadable():
+        return lab_for(parse(str(file), text))
+
+
+def read_lab(file: Path, *, trusted: bool) -> Lab:
+    """Read a lab file. Raises Failure with all its problems, or if it reaches outside its lab and is not `trusted`."""
     from orchestrator.lab import lab_file
+    from orchestrator.lab.host_access import require_trust
     from orchestrator.lab.lab import count
 
     try:
-        return lab_file.load(file)
+        lab = lab_file.load(file)
     except FileNotFoundError:
         raise Failure(Exit.NOT_FOUND, f"there is no lab file {file}", f"write one with `hvc new lab {file}`") from None
     except IsADirectoryError:
@@ -95,6 +122,8 @@ def read_lab(file: Path) -> Lab:
     except lab_file.LabInvalid as error:
         head = f"{file} has {count(len(error.problems), 'problem')}; nothing was started"
         raise Failure(Exit.LAB_INVALID, "\n".join([head, *map(str, error.problems)])) from None
+    require_trust(file, lab, trusted=trusted)
+    return lab
 
 
 @click.command()
@@ -105,8 +134,16 @@ def read_lab(file: Path) -> Lab:
 @click.option("--console", is_flag=True, help="Show it in the browser as well; the console ends with the lab.")
 @click.option("--timeout", type=SECONDS, default=HEALTHY_S, show_default=True, help="Seconds to become healthy.")
 @click.option("--state", type=click.Path(path_type=Path), envvar="HVC_STATE", help="Where labs keep their state.")
+@trust_option
 def up(
-    file: Path, foreground: bool, fresh: bool, no_chaos: bool, console: bool, timeout: float, state: Path | None
+    file: Path,
+    trust: bool,
+    foreground: bool,
+    fresh: bool,
+    no_chaos: bool,
+    console: bool,
+    timeout: float,
+    state: Path | None,
 ) -> int:
     """Start a lab and return when it is healthy: every node up, every VM serving.
 
@@ -121,7 +158,7 @@ def up(
     from orchestrator.driver.state import LabDir
     from orchestrator.launch.launcher import StartOptions
 
-    lab = read_lab(file)
+    lab = read_lab(file, trusted=trust)
     choice = Choice(lab.name, state, False, "")
     directory = LabDir(choice.home() / lab.name)
     start = StartOptions(tied=foreground, chaos=not no_chaos, fresh=fresh, lab_file=str(file.absolute()))

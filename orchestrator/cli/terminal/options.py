@@ -221,3 +221,8 @@ def say(choice: Choice, done: Done) -> None:
 def progress(text: str) -> None:
     """A step of something that takes a while, on standard error."""
     click.echo(text, err=True)
+
+
+trust_option = click.option(
+    "--trust", is_flag=True, help="Allow the commands, outside paths and addresses that `hvc check` lists."
+)

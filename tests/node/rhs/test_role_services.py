@@ -9,6 +9,7 @@ from functools import partial
 from signal import SIGCONT, SIGSTOP
 from urllib.parse import urlsplit
 
+import aiohttp
 import pytest
 import structlog
 from aiohttp import ClientSession, web
@@ -216,3 +217,17 @@ async def test_a_request_to_a_database_is_one_transaction_and_nothing_beyond(own
             )  # fmt: skip
     finally:
         await in_thread(service.terminate)
+
+
+@pytest.mark.parametrize("kind", SERVICES)
+async def test_service_refuses_a_foreign_origin(owner: Owner, kind: str) -> None:
+    """A page of another site must not write to a role through the user's browser."""
+    await blank(owner)
+    service = TYPES[kind]({"disk": owner.address})
+    assert isinstance(service, Service)
+    await in_thread(service.online)
+    try:
+        async with aiohttp.request("POST", f"http://{service.serves}/", headers={"Origin": "null"}) as response:
+            assert response.status == 403
+    finally:
+        await in_thread(service.offline)

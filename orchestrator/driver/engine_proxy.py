@@ -1,0 +1,125 @@
+"""Gives the console of a compose project access to that project's containers, and to nothing else of the engine.
+
+The Docker socket is equivalent to root on the machine. Only the service `engine-proxy` has it. That service has no
+network, and listens on a Unix socket in a volume that it shares with the console. It does not forward Docker's API: it
+offers the five operations of `ContainerEngine`, and looks each container up among those of its own project.
+
+    POST /OPERATION   a JSON object of arguments; the reply is {"result": ...} or {"status", "text", "remedy"}
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
+from typing import Any, get_args
+
+import aiohttp
+from aiohttp import web
+
+from orchestrator.errors import Exit, Failure
+
+from .engine import Container, ContainerAction, ContainerEngine
+from .state import Life
+
+
+class EngineProxy:
+    """The server. `networks`: the short names of the networks that containers may join and leave."""
+
+    def __init__(self, engine: ContainerEngine, project: str, networks: Collection[str]) -> None:
+        self._engine = engine
+        self._project = project
+        self._networks = [f"{project}_{network}" for network in networks]
+
+    async def serve(self, socket: Path, ready: Callable[[], None]) -> None:
+        """Listen at `socket` until cancelled. Raises OSError."""
+        application = web.Application()
+        application.router.add_post("/{operation}", self._handle)
+        runner = web.AppRunner(application, access_log=None)
+        await runner.setup()
+        try:
+            await web.UnixSite(runner, socket).start()
+            await asyncio.to_thread(socket.chmod, 0o666)  # the console is another user; the volume limits access
+            ready()
+            await asyncio.Event().wait()
+        finally:
+            await runner.cleanup()
+
+    async def _handle(self, request: web.Request) -> web.Response:
+        try:
+            return web.json_response({"result": await self._execute(request)})
+        except Failure as error:
+            return web.json_response({"status": error.status, "text": error.text, "remedy": error.remedy}, status=409)
+
+    async def _execute(self, request: web.Request) -> object:
+        try:
+            arguments = await request.json()
+        except ValueError:
+            arguments = None
+        containers = await self._engine.containers(self._project)
+
+        def own(container_id: str) -> Container:
+            for container in containers.values():
+                if container.id == container_id:
+                    return container
+            raise Failure(Exit.REFUSED, f"container {container_id!r} is not part of project {self._project}")
+
+        match request.match_info["operation"], arguments:
+            case "containers", {"project": self._project}:
+                return [{**dataclasses.asdict(each), "life": each.life.value} for each in containers.values()]
+            case "control", {"id": str(container_id), "action": action} if action in get_args(ContainerAction):
+                await self._engine.control(own(container_id).id, action)
+            case "disconnect", {"id": str(container_id), "network": network} if network in self._networks:
+                await self._engine.disconnect(network, own(container_id).id)
+            case "connect", {"id": str(container_id), "network": network, "names": list(names)} if (
+                network in self._networks
+            ):
+                await self._engine.connect(network, own(container_id).id, [str(name) for name in names])
+            case "wipe", {"id": str(container_id)}:
+                await self._engine.wipe(self._project, own(container_id))
+            case _:
+                raise Failure(Exit.REFUSED, f"the engine proxy of project {self._project} does not allow this request")
+        return None
+
+
+class ProxiedEngine:
+    """The client: a `ContainerEngine` behind the proxy's socket. All methods raise Failure."""
+
+    def __init__(self, socket: str) -> None:
+        self._socket = socket
+
+    async def containers(self, project: str) -> dict[str, Container]:
+        """Return the containers of the project by service."""
+        rows = await self._call("containers", project=project)
+        return {row["service"]: Container(**{**row, "life": Life(row["life"])}) for row in rows}
+
+    async def control(self, number: str, action: ContainerAction) -> None:
+        """Kill, start, stop, pause or unpause a container."""
+        await self._call("control", id=number, action=action)
+
+    async def disconnect(self, network: str, number: str) -> None:
+        """Disconnect a container from a network."""
+        await self._call("disconnect", id=number, network=network)
+
+    async def connect(self, network: str, number: str, names: Sequence[str]) -> None:
+        """Connect a container to a network under the aliases `names`."""
+        await self._call("connect", id=number, network=network, names=list(names))
+
+    async def wipe(self, project: str, container: Container) -> None:
+        """Empty the data volume of a container."""
+        await self._call("wipe", id=container.id)
+
+    async def _call(self, operation: str, **arguments: object) -> Any:
+        try:
+            async with (
+                aiohttp.ClientSession(connector=aiohttp.UnixConnector(self._socket)) as session,
+                session.post(f"http://engine-proxy/{operation}", json=arguments) as response,
+            ):
+                reply = await response.json()
+        except (aiohttp.ClientError, TimeoutError) as error:
+            remedy = "start it: `docker compose start engine-proxy`"
+            raise Failure(Exit.UNREACHABLE, f"the engine proxy does not reply: {error}", remedy) from None
+        if "result" not in reply:
+            raise Failure(Exit(reply["status"]), reply["text"], reply["remedy"])
+        return reply["result"]

@@ -1,0 +1,86 @@
+"""Lists what a lab does on this machine beyond running hvcluster: commands, outside paths and outside addresses.
+
+A lab or scenario file may come from anyone, so commands that start one require `--trust` if this list is not empty.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from model.cluster.resources import ResourceDefinition
+from model.formats.toml_groups import OPEN
+from orchestrator.errors import Exit, Failure
+from runtime.witness import blob_account
+
+from .lab import Lab
+
+_HARMLESS_PROPERTIES: Final = frozenset({"memory_mb", "name", "port"})
+"""Every other resource property is listed, so a new one needs `--trust` until it is added here."""
+_ACTIONS: Final = {
+    "command_line": "runs the command",
+    "script_file": "runs the script",
+    "current_directory": "works in the folder",
+    "image": "reads the file",
+    "serial_file": "writes the file",
+    "address": "listens at the address",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class HostAccess:
+    """One command, path or address. `source` is the part of the file that asks for it."""
+
+    source: str
+    action: str
+    target: str
+
+    def __str__(self) -> str:
+        return f"{self.source} {self.action} {json.dumps(self.target, ensure_ascii=False)}"
+
+
+def host_access(lab: Lab) -> list[HostAccess]:
+    """Return the commands, the paths outside the lab's state and the non-loopback addresses of a lab and its guests."""
+    found = [] if _is_loopback(lab.bind) else [HostAccess("[network]", "listens at the address", lab.bind)]
+    for cluster in (lab, *lab.guests):
+        found += _of_storage(cluster)
+        for role in cluster.roles:
+            for resource in role.resources:
+                found += _of_resource(role.name, resource)
+    return found
+
+
+def require_trust(file: object, lab: Lab, *, trusted: bool) -> None:
+    """Raise Failure (REFUSED) with the list of `host_access`, unless it is empty or the user trusts `file`."""
+    if not trusted and (found := host_access(lab)):
+        text = "\n".join([f"{file} reaches outside its lab; nothing was started", *map(str, found)])
+        raise Failure(Exit.REFUSED, text, "if you accept all of this, add --trust")
+
+
+def _of_storage(lab: Lab) -> Iterator[HostAccess]:
+    if lab.witness_directory is not None:
+        yield HostAccess("[witness]", "writes in the folder", str(lab.witness_directory))
+    if lab.witness_account is not None:
+        yield HostAccess("[witness]", "reads the file", str(lab.witness_account))
+        yield HostAccess("[witness]", "connects to the address", blob_account.load(lab.witness_account).endpoint)
+    if lab.portal is not None and lab.portal.chap is not None:
+        yield HostAccess("[iscsi]", "reads the file", str(lab.portal.chap))
+
+
+def _of_resource(group: str, resource: ResourceDefinition) -> Iterator[HostAccess]:
+    source = f"resource {resource.name!r} of {group}"
+    for key, value in resource.properties:
+        if resource.type in OPEN and key != "script_file":
+            yield HostAccess(source, "passes its script", f"{key}={value}")
+        elif key not in _HARMLESS_PROPERTIES and not (key == "address" and _is_loopback(value)):
+            yield HostAccess(source, _ACTIONS.get(key, f"sets {key} to"), value)
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
