@@ -1,7 +1,7 @@
 """Refuses disk images that refer to files outside their own folder.
 
-`qemu-img convert` follows backing files, external data files and VMDK extents. An image from someone else could use them
-to copy a private file of this machine into a VM's disk.
+`qemu-img convert` follows backing files, external data files and VMDK extents. An image from someone else could use
+them to copy a private file of this machine into a VM's disk.
 """
 
 from __future__ import annotations

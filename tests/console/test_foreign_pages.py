@@ -60,6 +60,6 @@ def test_foreign_page_cannot_post_connect_or_frame(console: Console, browser: Br
             with page.expect_response(url) as response:
                 page.evaluate(POST, [url, '{"name": "HyperV-1"}'])
             assert response.value.status == HTTPStatus.FORBIDDEN
-        with page.expect_event("requestfailed") as failed:
+        with page.expect_event("requestfailed", lambda request: request.url == console.address) as failed:
             page.set_content(f'<iframe src="{console.address}"></iframe>')
         assert failed.value.failure == "net::ERR_BLOCKED_BY_RESPONSE"
