@@ -196,6 +196,11 @@ class Playback:
     def _failed(self, fact: Recorded, _: str) -> None:
         self._group(fact, "Failed")
 
+    def _moved_offline(self, fact: Recorded, _: str) -> None:
+        group = self.scene["groups"].get(fact.about.get("group", ""))
+        if group is not None:
+            group["owner"], group["to"] = self._name(fact.number("owner")), ""
+
     def _moving(self, fact: Recorded, _: str) -> None:
         group = self.scene["groups"].get(fact.about.get("group", ""))
         if group is not None:
@@ -257,6 +262,8 @@ _PLAYS: Final[dict[str, _Play]] = {
     "GROUP_ASSIGNED": Playback._assigned,
     "GROUP_REPORTED": Playback._reported,
     "GROUP_FAILED": Playback._failed,
+    "VM_START_FAILED": Playback._failed,
+    "GROUP_MOVED_OFFLINE": Playback._moved_offline,
     "GROUP_MOVING": Playback._moving,
     "MIGRATION_STARTED": Playback._moving,
     "MIGRATION_ENDED": Playback._moving,

@@ -42,7 +42,8 @@ class Channel(Enum):
 
 
 PROVIDER: Final = "Microsoft-Windows-FailoverClustering"
-"""The source of all these events."""
+"""The source of an event, unless the event names another."""
+HYPER_V_PROVIDER: Final = "Microsoft-Windows-Hyper-V-High-Availability"
 LOG_LEVEL: Final = 3
 """ClusterLogLevel as the product sets it: errors, warnings and information."""
 
@@ -55,6 +56,7 @@ class Event:
     level: Level
     gist: str
     channel: Channel = Channel.SYSTEM
+    provider: str = PROVIDER
 
 
 _ROWS: Final = (
@@ -126,6 +128,7 @@ _ROWS: Final = (
     Event(5377, Level.ERROR, "an operation took too long; the cluster service ends to recover"),
     Event(5396, Level.ERROR, "other nodes have quorum; the cluster service on this node stops"),
     Event(5398, Level.ERROR, "the cluster failed to start: the newest database is not among the nodes that are there"),
+    Event(21502, Level.ERROR, "a VM failed to start or to migrate", provider=HYPER_V_PROVIDER),
 )
 EVENTS: Final[dict[int, Event]] = {row.id: row for row in _ROWS}
 assert len(EVENTS) == len(_ROWS), "one row for an id"
@@ -139,6 +142,7 @@ _WITHOUT_EVENT: Final[dict[FactKind, Level]] = {
     FactKind.WITNESS_DEFENDED: Level.WARNING,
     FactKind.WITNESS_REFUSED: Level.WARNING,
     FactKind.GROUP_WAITING: Level.WARNING,
+    FactKind.GROUP_NOT_STARTED: Level.WARNING,
     FactKind.DISK_SUPERSEDED: Level.WARNING,
     FactKind.DISK_PREEMPTED: Level.WARNING,
     FactKind.PATH_DOWN: Level.WARNING,

@@ -552,6 +552,8 @@ class NodeCore(Parts):
                     self.replication.propose(within_means(commands, self.settings.now))
                     continue
             self._follow_database(now)
+            if self.requests.blocked and state.commit == state.log.last_index:
+                self.requests.look()
             if not self._send_fresh():
                 break
         if state.commit == state.log.last_index:

@@ -115,6 +115,7 @@ class Parts:
         votes = QuorumRequests(node, state, beats, replica.get)
         self.requests = Requests(node, state, replica.get, patience_us, out, votes, properties)
         self.requests.candidates = group_planner.candidates
+        self.requests.blocked = group_planner.waits.blocked
         self.requests.may_leave = self.leaving.refusal
         self.requests.leave = hooks.leave
         self.witness: Witness | None = None

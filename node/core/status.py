@@ -181,7 +181,7 @@ def _group(
     problem: Problem | None,
     problems: Mapping[str, Problem | None],
 ) -> GroupView:
-    state = _RESOURCE[group.state]
+    state = ResourceState.FAILED if group.lacks_memory else _RESOURCE[group.state]
     name = group.name
     return GroupView(
         name,
@@ -206,6 +206,8 @@ def _group(
 
 def shown_state(group: Group) -> GroupState:
     """The state of a group as its resources make it, the disk included."""
+    if group.lacks_memory:
+        return GroupState.FAILED
     if not group.resources or group.state is not GroupState.ONLINE:
         return group.state
     states = {each.state for each in group.resources}

@@ -19,7 +19,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.properties import PROFILES
 from model.cluster.resources import disk_name
 from model.cluster.vocabulary import NodeId
-from model.history.event_ids import LOG_LEVEL, PROVIDER, Event, Level, event_of, level_of
+from model.history.event_ids import LOG_LEVEL, Event, Level, event_of, level_of
 from orchestrator.lab.lab import BUS_NAMES
 
 from . import json_models
@@ -154,7 +154,7 @@ def row(entry: Entry) -> json_models.Event:
         "time": stamp(entry.fact.wall_us, form="%Y-%m-%dT%H:%M:%S") + "Z",
         "id": entry.event.id,
         "level": entry.event.level.name.capitalize(),
-        "provider": PROVIDER,
+        "provider": entry.event.provider,
         "channel": entry.event.channel.value,
         "computer": entry.computer,
         "message": entry.message,

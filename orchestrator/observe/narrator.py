@@ -98,6 +98,7 @@ TOLD: Final = frozenset(
         FactKind.GROUP_ASSIGNED,
         FactKind.GROUP_WAITING,
         FactKind.GROUP_FAILED,
+        FactKind.GROUP_NOT_ONLINE,
         FactKind.DISK_ARBITRATING,
         FactKind.DISK_PREEMPTED,
         FactKind.DISK_ONLINE,
@@ -229,6 +230,7 @@ _LOUD: Final = {
     "DISK_LOST": "yellow",
     "VM_STOPPED": "yellow",
     "GROUP_FAILED": "red",
+    "GROUP_NOT_ONLINE": "red",
     "GROUP_ASSIGNED": "cyan",
     "LEADER_ELECTED": "cyan",
 }

@@ -31,9 +31,11 @@ from node.core.interface.commands import (
     EndForced,
     EvictMember,
     FailNow,
+    FailPlacement,
     ForceQuorum,
     ForgetLosses,
     FormCluster,
+    MoveOffline,
     MoveTogether,
     NodeDown,
     NodeIsolated,
@@ -54,7 +56,7 @@ from node.core.interface.commands import (
 )
 from node.core.interface.saved_state import SavedState, Snapshot
 
-from .records import Group, Image, Member, Volume, fresh
+from .records import NO_MEMORY, Group, Image, Member, Volume, fresh
 
 __all__ = ["Database", "Group", "Image", "Member", "Volume"]
 
@@ -277,6 +279,8 @@ class Database:
                 changed = self._coordinate(command)
             case SetResource() | FailNow():
                 changed = self._ask(command)
+            case MoveOffline() | FailPlacement():
+                changed = self._change_offline_group(command)
             case MoveTogether(moves):
                 groups = self.groups
                 changed = bool(moves) and all(m.group in groups and groups[m.group].may_begin(m) for m in moves)
@@ -419,6 +423,27 @@ class Database:
         under_way = group.migrates and group.moves == command.resumes and group.moving_to == command.owner
         return under_way and self.is_member(command.owner, command.holder)
 
+    def _retire_volume_key(self, group: Group) -> None:
+        """Give the owner of a VM on a shared volume a new key, so that the VM's last run can no longer write."""
+        before = self.members.get(group.owner)
+        if group.definition.extent is not None and before is not None and group.generation:
+            self.members[before.id] = before.admitted()
+
+    def _change_offline_group(self, command: MoveOffline | FailPlacement) -> bool:
+        group = self.groups.get(command.group)
+        if group is None or group.runs or group.generation != command.seen:
+            return False
+        if isinstance(command, FailPlacement):
+            if group.state is not GroupState.OFFLINE or not group.desired or group.lacks_memory:
+                return False
+            self._put(replace(group, cause=NO_MEMORY, moving_to=NOBODY))
+            return True
+        if command.target not in self.members or command.target == group.owner:
+            return False
+        self._retire_volume_key(group)
+        self._put(replace(group, owner=command.target, moving_to=NOBODY, waiting=False, home=command.home))
+        return True
+
     def _change_group(self, command: AssignGroup | BeginMove | CancelMove | Preempt | ReportGroup | SetDesired) -> bool:
         group = self.groups.get(command.group)
         if group is None:
@@ -436,9 +461,7 @@ class Database:
                 if command.resumes and not self._handed(group, command):
                     return False
                 changed = group.assigned(command)
-                before = self.members.get(group.owner)
-                if group.definition.extent is not None and before is not None and group.generation:
-                    self.members[before.id] = before.admitted()
+                self._retire_volume_key(group)
             case BeginMove():
                 if not group.may_begin(command):
                     return False

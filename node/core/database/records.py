@@ -42,6 +42,8 @@ from node.core.interface.commands import (
 )
 
 NEVER_ADMITTED = Generation(0)
+NO_MEMORY = "insufficient resources"
+"""The `cause` of an offline group for which no node has enough memory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +181,16 @@ class Group:
         return self.state is GroupState.ONLINE or self.state is GroupState.PENDING
 
     @property
+    def arrives(self) -> bool:
+        """Whether a planned move has taken it offline, and it is about to start on the target."""
+        return self.moving_to != NOBODY and self.state is GroupState.OFFLINE and self.desired
+
+    @property
+    def lacks_memory(self) -> bool:
+        """Whether it is shown as Failed (Insufficient Resources). It is placed like any offline group."""
+        return self.state is GroupState.OFFLINE and self.desired and self.cause == NO_MEMORY
+
+    @property
     def at_rest(self) -> bool:
         """Whether a leader has nothing to decide about it, as long as its owner may take groups."""
         if self.definition.policy.auto_failback:
@@ -289,10 +301,11 @@ class Group:
         it is tried at once, and its failures are forgotten.
         """
         state = GroupState.OFFLINE if self.state is GroupState.FAILED else self.state
+        cause = "" if self.lacks_memory and not online else self.cause
         restarts, failovers = (0, 0) if online else (self.restarts, self.failovers)
         return Group(
             self.definition, self.owner, self.generation, state, online, self.moving_to, self.waiting, self.served,
-            self.cause, self.reason, self.home, restarts, failovers, self.preempted, self.move_kind, self.moves,
+            cause, self.reason, self.home, restarts, failovers, self.preempted, self.move_kind, self.moves,
             self.migration, self.resumes, self.holder, self._tried() if online else self.resources, self.revision,
         )  # fmt: skip
 

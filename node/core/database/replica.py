@@ -9,6 +9,7 @@ others record only that a node was lost.
 from __future__ import annotations
 
 from model.cluster.force_epochs import epoch_of, epoch_text
+from model.cluster.policy import Priority
 from model.cluster.vocabulary import DrainStatus, GroupState, Incarnation, NodeId
 from model.formats.canonical_json import Malformed
 from model.history.facts import FactKind, Value
@@ -28,6 +29,7 @@ from node.core.interface.commands import (
     FailNow,
     ForceQuorum,
     FormCluster,
+    MoveOffline,
     MoveTogether,
     NodeDown,
     NodeIsolated,
@@ -108,6 +110,12 @@ def note(out: Outbox, database: Database, command: Command) -> None:
         case NodeDown(node, _, reason):
             if command.waited:
                 fact(FactKind.VMS_MONITORED, f"{reason}; they fail over", peer=node)
+            for group in database.owned_by(node):
+                if group.definition.policy.priority is Priority.NO_AUTO_START and group.reason == reason:
+                    text = f"{reason}; its priority is No Auto Start, so only an operator brings it online"
+                    fact(FactKind.GROUP_NOT_STARTED, text, group=group.name, generation=group.generation)
+        case MoveOffline(name, seen, target, cause):
+            fact(FactKind.GROUP_MOVED_OFFLINE, cause, group=name, generation=seen, owner=target)
         case QuarantineNode(node, seen, reason):
             fact(FactKind.NODE_QUARANTINED, reason, peer=node, losses=seen)
         case ReleaseNode(node, reason):

@@ -157,6 +157,28 @@ class BeginMove:
 
 
 @dataclass(frozen=True, slots=True)
+class MoveOffline:
+    """Change the owner of an offline or failed group. Nothing starts, so its state and generation stay.
+
+    Ignored if the group runs or its generation is no longer `seen`. `home`: as in BeginMove.
+    """
+
+    group: str
+    seen: Generation
+    target: NodeId
+    cause: str
+    home: NodeId = NOBODY
+
+
+@dataclass(frozen=True, slots=True)
+class FailPlacement:
+    """Mark an offline group as Failed (Insufficient Resources). Ignored unless its generation is still `seen`."""
+
+    group: str
+    seen: Generation
+
+
+@dataclass(frozen=True, slots=True)
 class MoveTogether:
     """Planned moves of groups that a rule keeps together: all of them begin, or none does."""
 
@@ -353,6 +375,8 @@ Command: TypeAlias = (
     | NodeDown
     | AssignGroup
     | BeginMove
+    | MoveOffline
+    | FailPlacement
     | MoveTogether
     | Preempt
     | CancelMove

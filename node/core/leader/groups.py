@@ -7,12 +7,13 @@ and which group goes back, `waits` decides which group waits for another.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.policy import Priority
-from model.cluster.properties import Timing, knows_priorities
+from model.cluster.properties import Timing, knows_priorities, protects_networks
 from model.cluster.vocabulary import (
     NOBODY,
     DrainStatus,
@@ -34,6 +35,8 @@ from node.core.interface.commands import (
     CancelMove,
     Command,
     EndDrain,
+    FailPlacement,
+    MoveOffline,
     NodeDown,
     Preempt,
     ReportGroup,
@@ -48,23 +51,35 @@ from node.core.migration.offline import leaving_by
 from node.core.placement.arrangement import Arrangement
 from node.core.placement.balancer import Balancer
 from node.core.placement.placement import (
+    OUT_OF_MEMORY,
+    RUNTIME_NEEDS,
+    SHARED_LIMITS,
     Bonds,
     Candidates,
     Choice,
+    Obstacle,
     Why,
     blocked,
     bonds_of,
-    conflict,
+    choose,
+    choose_offline,
+    describe_obstacles,
     eligible,
+    has_memory,
     make_room,
+    obstacle,
 )
 from node.core.placement.protected_networks import VmNetworks
 from node.core.placement.search import PlacementSearch
 
 from .failures import Failbacks, Failures, Next
-from .waits import StartOrder, Waits
+from .waits import StartOrder, Unplaced, Waits
 
 REPORTED = {state.name: state for state in GroupState if state is not GroupState.PARTIAL_ONLINE}
+NO_MEMORY_FACTS: Final = (FactKind.VM_START_FAILED, FactKind.VM_RESOURCE_FAILED, FactKind.GROUP_NOT_ONLINE)
+"""Events 21502, 1069 and 1205, which Windows Server logs for a VM that cannot get its memory."""
+TO_START: Final = (Obstacle.NETWORK,)
+"""The obstacle that does not keep a group that is down from starting."""
 
 
 class GroupPlanner:
@@ -90,6 +105,7 @@ class GroupPlanner:
         "_settings",
         "_timing",
         "_tried",
+        "_unplaced",
         "failbacks",
         "unmonitored",
         "waits",
@@ -124,8 +140,9 @@ class GroupPlanner:
         self._memory = {node.id: node.memory_mb for node in definition.nodes if node.memory_mb}
         self._balancer = Balancer(definition.nodes, settings, timing)
         self._places = {node.id: node.place for node in definition.nodes if any(node.place)}
-        self._networks = VmNetworks(definition.properties.profile, node_status, timing, out)
+        self._networks = VmNetworks(node_status, timing, out)
         self._preempted: list[Preempt] = []
+        self._unplaced: dict[str, Unplaced] = {}
 
     def start(self, now: Instant) -> None:
         """We lead a new term."""
@@ -138,9 +155,9 @@ class GroupPlanner:
         self.waits.start()
         self._tried = {}
 
-    def candidates(self) -> Candidates:
-        """Nodes that may take a group now, with what runs where."""
-        return self._look(self._database(), set())
+    def candidates(self, database: Database | None = None) -> Candidates:
+        """Return the nodes that may take a group, with what runs where in `database` (default: the applied one)."""
+        return self._look(database or self._database(), set())
 
     def _look(self, database: Database, without: set[NodeId]) -> Candidates:
         enforced = self._settings.now.cluster_enforced_anti_affinity
@@ -150,30 +167,31 @@ class GroupPlanner:
         self._bonds_for = bound_by
         where: dict[str, NodeId] = {}
         if self._bonds:
-            running = [group for group in database.groups.values() if group.runs and group.owner not in without]
+            running = [g for g in database.groups.values() if (g.runs and g.owner not in without) or g.arrives]
             where = {group.name: group.moving_to or group.owner for group in running}
+        status = self._node_status
+        able = status.eligible_nodes(database, without)
+        unlinked = status.unlinked_networks() if protects_networks(self._definition.properties.profile) else {}
+        room = self._room(database, without)
         return Candidates(
-            self._node_status.eligible_nodes(database, without),
-            where,
-            self._bonds,
-            self._places,
-            self._room(database, without),
+            able, where, self._bonds, self._places, room, status.unavailable_nodes(database, able), unlinked
         )
 
     def _room(self, database: Database, without: set[NodeId]) -> dict[NodeId, int]:
-        """Memory that is left; a group that moves is counted at both ends."""
+        """Return the free memory of each node in MB. A moving group counts on its target until it starts there."""
         room = {node: memory for node, memory in self._memory.items() if node not in without}
         for group in database.groups.values() if room else ():
-            for node in {group.owner, group.moving_to} if group.runs else ():
-                if node in room:
-                    room[node] -= group.definition.memory_mb
+            if group.runs and group.owner in room:
+                room[group.owner] -= group.definition.memory_mb
+            if (group.runs or group.arrives) and group.moving_to in room:
+                room[group.moving_to] -= group.definition.memory_mb
         return room
 
     def plan(self, now: Instant, database: Database, down: dict[NodeId, NodeDown]) -> list[Command]:
         """What to propose for the groups, when the nodes of `down` are about to leave the membership."""
         commands: list[Command] = []
         nodes = self._candidates = self._look(database, set(down))
-        self._plan = Arrangement(nodes, database.groups, self._networks.lacks, self._search)
+        self._plan = Arrangement(nodes, database.groups, self._search)
         self.waits.begin()
         if not nodes.groups and self._node_status.array_away(database):
             self._failures.array_away(now)
@@ -188,6 +206,11 @@ class GroupPlanner:
                 commands.append(command)
                 if not isinstance(command, CancelMove):
                     self._plan.take(group, command.owner if isinstance(command, AssignGroup) else command.target)
+            unplaced = self._unplaced.pop(group.name, None)
+            if unplaced is not None and command is None:
+                self.waits.report(group, unplaced)
+                if unplaced.kinds == NO_MEMORY_FACTS and group.state is GroupState.OFFLINE and not group.lacks_memory:
+                    commands.append(FailPlacement(group.name, group.generation))
         commands = [*self._plan.settle(commands), *self._preempted]
         for each in commands:
             if isinstance(each, AssignGroup):
@@ -195,6 +218,8 @@ class GroupPlanner:
         if self._balancer.due(now, nodes) and not commands:
             commands.extend(self._balance(database, nodes))
         for member in database.members.values():
+            if member.outside or member.drain is DrainStatus.IN_PROGRESS:
+                commands.extend(offline_moves(database, member, commands, nodes))
             if member.drain is DrainStatus.IN_PROGRESS and member.id not in down:
                 commands.extend(end_of_drain(database, member, commands, self._plan))
         if self._plan.cut_short:
@@ -210,7 +235,7 @@ class GroupPlanner:
             if self._settled(group) and group.owner in nodes.groups and not group.definition.policy.locked_from_moving
         ]
         running = [group for group in database.groups.values() if group.runs]
-        for group, node in self._networks.keeps(self._balancer.moves(movable, nodes, running)):
+        for group, node in self._balancer.moves(movable, nodes, running):
             cause = f"node {group.owner} is fuller than AutoBalancerLevel allows"
             yield BeginMove(group.name, group.generation, node, cause, kind=MoveKind.LIVE)
 
@@ -237,14 +262,17 @@ class GroupPlanner:
                 return self._assign(group, Why.START, group.reason, leave=False)
             gone = owner is None or now - self._leading_since >= self._timing.group_wait
             if not gone:
+                until = Instant(self._leading_since + self._timing.group_wait)
+                self.waits.note(
+                    group, f"it waits for its last owner, node {group.owner} (ClusterGroupWaitDelay)", until
+                )
                 return None
         return self._assign(group, Why.NODE_FAILURE, group.reason, leave=True)
 
     def _running(self, now: Instant, group: Group, owner: Member | None) -> AssignGroup | BeginMove | CancelMove | None:
         """An owner has it: move it from a node that lost the array, is to be stopped or drained, or to a better one."""
-        over = lost(group, self._candidates.groups)
-        if over is not None:
-            return over
+        if group.migrates and obstacle(group.definition, group.moving_to, self._candidates, SHARED_LIMITS) is not None:
+            return lost(group)
         settled = self._settled(group)
         if group.owner in self._candidates.groups:
             if not settled:
@@ -288,14 +316,14 @@ class GroupPlanner:
             return None
         home = self._database().members.get(group.home)
         found = self.failbacks.target(now, group, self._candidates.groups, home)
-        if found is None or self._networks.lacks(group, found[0]) or self._plan.lead(group, found[:1]) is None:
+        if found is None or self._plan.lead(group, found[:1]) is None:
             return None
         self.failbacks.done(group)
         return BeginMove(group.name, group.generation, *found, kind=MoveKind.LIVE)
 
     def _failed(self, now: Instant, group: Group, nodes: int) -> AssignGroup | None:
         able = self._candidates.groups
-        here = group.owner in able and group.definition.may_run_on(group.owner)
+        here = obstacle(group.definition, group.owner, self._candidates, RUNTIME_NEEDS) is None
         without = partial(self._node_status.without_array, self._database(), group)
         what, due, why = self._failures.next(now, group, nodes, here=here, without=without)
         if what is Next.WAIT:
@@ -308,7 +336,7 @@ class GroupPlanner:
             self._give_up(now, group, why)
             return None
         cause = f"{group.cause}: {group.reason}"
-        if what is Next.RESTART and not conflict(group.name, group.owner, self._candidates):
+        if what is Next.RESTART and obstacle(group.definition, group.owner, self._candidates, TO_START) is None:
             choice = Choice(group.owner, tuple(sorted(able)), f"same node: {why}")
             self._failures.acted(now, group, restart=True)
             return self._command(group, choice, cause)
@@ -329,10 +357,14 @@ class GroupPlanner:
 
     def _arrive(self, group: Group) -> AssignGroup | None:
         """A planned move: the old owner is done."""
-        if group.moving_to in self._candidates.groups:
-            able = tuple(sorted(self._candidates.groups))
+        definition, nodes = group.definition, self._candidates
+        self._hold(group.moving_to, -definition.memory_mb)  # `_room` has reserved it; the assignment counts it again
+        if obstacle(definition, group.moving_to, nodes, TO_START) is None:
+            able = tuple(sorted(nodes.groups))
             return self._command(group, Choice(group.moving_to, able, f"planned move: {group.cause}"), group.cause)
-        return self._assign(group, Why.MOVE, "the node it was to move to is gone", leave=False)
+        why = Why.MOVE if choose(definition, group.owner, Why.MOVE, nodes, leave=False) else Why.START
+        gone = "is gone" if group.moving_to not in nodes.groups else "can no longer take it"
+        return self._assign(group, why, f"the node it was to move to {gone}", leave=False)
 
     def _assign(self, group: Group, why: Why, cause: str, *, leave: bool) -> AssignGroup | None:
         choice = self._plan.choose(group, why, leave=leave) or self._nowhere(group, why, cause, leave=leave)
@@ -340,7 +372,7 @@ class GroupPlanner:
             return None
         awaited = self._plan.awaited(group, choice.owner)
         if awaited:
-            self.waits.say(group, FactKind.GROUP_WAITING, awaited)
+            self._unplaced[group.name] = Unplaced((FactKind.GROUP_WAITING,), awaited)
             self._plan.take(group, choice.owner)  # its place is kept, so that no lesser group gets it meanwhile
             return None
         self.waits.over(group)
@@ -349,13 +381,12 @@ class GroupPlanner:
     def _nowhere(self, group: Group, why: Why, cause: str, *, leave: bool) -> Choice | None:
         """No node takes a group as things are: make room, or have others move for it; or say why it waits."""
         definition, nodes = group.definition, self._candidates
-        allowed = [n for n in eligible(definition, group.owner, nodes, leave) if not conflict(group.name, n, nodes)]
-        full = f"{cause}; no node has {definition.memory_mb} MB left"
+        allowed = eligible(definition, group.owner, nodes, leave, (Obstacle.MEMORY, *TO_START))
         if allowed and knows_priorities(self._definition.properties.profile):
             groups = self._database().groups.values()
             made = make_room(group, allowed, groups, nodes, {p.group for p in self._preempted})
             if made is not None:
-                self.waits.say(group, FactKind.GROUP_WAITING, full)
+                self._unplaced[group.name] = _awaits_memory(group, cause)
                 self._preempted.extend(made.preempted)
                 self._hold(made.node, definition.memory_mb)
                 return None
@@ -364,20 +395,40 @@ class GroupPlanner:
             return choice
         rules = self._plan.unkept(group, why, leave=leave) or blocked(definition, group.owner, nodes, leave)
         if rules:
-            self.waits.say(group, FactKind.GROUP_CONFLICT, f"{rules}: no node is left for {group.name}")
-        elif self._plan.cut_short:
-            return None  # the next plan finds a node, or the reason
-        elif allowed:
-            self.waits.say(group, FactKind.GROUP_WAITING, full)
-        else:
-            self.waits.say(group, FactKind.GROUP_WAITING, f"{cause}; no node that is up, sees the array and may own it")
+            reason = f"{rules}: no node is left for {group.name}"
+            self._unplaced[group.name] = Unplaced((FactKind.GROUP_CONFLICT,), reason, lasting=True)
+        elif not self._plan.cut_short:  # otherwise the next plan finds a node, or the reason
+            self._unplaced[group.name] = self._why_unplaced(group, cause, allowed)
         return None
+
+    def _why_unplaced(self, group: Group, cause: str, full: Sequence[NodeId]) -> Unplaced:
+        """Return why no node takes a group that no rule blocks. `full`: the nodes that lack only the memory."""
+        definition, nodes, database = group.definition, self._candidates, self._database()
+        details = describe_obstacles(definition, nodes, group.owner if group.runs else NOBODY, TO_START)
+        if not full:
+            reason = f"{cause}; no node that is up, sees the array and may own it"
+            if group.runs or self._node_status.array_away(database):
+                return Unplaced((FactKind.GROUP_WAITING,), reason, f": {details}", lasting=not group.runs)
+            return Unplaced(
+                (FactKind.GROUP_NOT_ONLINE,), f"{cause}; no possible owner is available", f": {details}", lasting=True
+            )
+        soon = {
+            node: nodes.room[node] + sum(g.definition.memory_mb for g in database.owned_by(node) if g.runs and g.leaves)
+            for node in full
+            if node in nodes.room
+        }
+        if group.runs or any(has_memory(definition.memory_mb, node, soon) for node in full):
+            return _awaits_memory(group, cause)
+        reason = f"insufficient resources: no node has {definition.memory_mb} MB of free memory ({OUT_OF_MEMORY})"
+        kinds = (FactKind.GROUP_NOT_ONLINE,) if group.preempted else NO_MEMORY_FACTS
+        return Unplaced(kinds, reason, f"; {details.replace(f' ({OUT_OF_MEMORY})', '')}", lasting=True)
 
     def _hold(self, node: NodeId, memory_mb: int) -> None:
         """Count room that is being made as taken: groups that are planned later would have to leave it again."""
         room = self._candidates.room
         assert isinstance(room, dict), "made in _look"
-        room[node] -= memory_mb
+        if node in room:
+            room[node] -= memory_mb
 
     def _command(self, group: Group, choice: Choice, cause: str) -> AssignGroup:
         counts = self._failures.counts(group)
@@ -406,6 +457,28 @@ def _by_priority(groups: list[Group]) -> list[Group]:
     return [group for level in _HIGHEST_FIRST for group in groups if group.definition.policy.priority is level]
 
 
+def _awaits_memory(group: Group, cause: str) -> Unplaced:
+    return Unplaced((FactKind.GROUP_WAITING,), f"{cause}; no node has {group.definition.memory_mb} MB left")
+
+
+def offline_moves(database: Database, member: Member, planned: Sequence[Command], nodes: Candidates) -> list[Command]:
+    """Return the moves of offline and failed groups off a drained or evicted node. Groups with no other owner stay."""
+    assigned = {command.group for command in planned if isinstance(command, AssignGroup)}
+    cause = f"node {member.id} {'is not in the cluster' if member.outside else 'is being drained'}"
+    counts = dict(nodes.groups)
+    moves: list[Command] = []
+    for group in database.owned_by(member.id):
+        if group.runs or group.arrives or group.name in assigned:
+            continue
+        target = choose_offline(group.definition, member.id, replace(nodes, groups=counts))
+        if target is not None:
+            counts[target] += 1
+            moves.append(
+                MoveOffline(group.name, group.generation, target, cause, NOBODY if member.outside else member.id)
+            )
+    return moves
+
+
 def end_of_drain(database: Database, member: Member, planned: Sequence[Command], plan: Arrangement) -> list[Command]:
     """Where the drain of a node stands, once this plan is carried out."""
     left = [group for group in database.owned_by(member.id) if group.runs]
@@ -418,7 +491,7 @@ def end_of_drain(database: Database, member: Member, planned: Sequence[Command],
     if member.force:
         return [SetDesired(group.name, False) for group in stuck if group.desired]
     names = ", ".join(group.name for group in stuck)
-    rules = plan.unkept(stuck[0], Why.MOVE, leave=True)
+    rules = plan.why_stuck(stuck[0])
     why = f", for {rules}" if rules else ""
     reason = f"no other node is able to take {names}{why}; it stays where it is, and the node paused"
     return [EndDrain(member.id, DrainStatus.FAILED, reason)]

@@ -9,6 +9,7 @@ from model.cluster.policy import GroupSet
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import Generation, GroupState, Instant
 from model.history.facts import FactKind
+from model.values import value
 from node.core.database.database import Database
 from node.core.database.records import Group
 from node.core.interface.outbox import Outbox
@@ -24,23 +25,40 @@ SOON: Final = Instant(0)
 something changes."""
 
 
+@value
+class Unplaced:
+    """Why a plan has no node for a group, and the facts that record it.
+
+    `details` may change without being recorded again. `lasting`: nothing under way will remove the obstacle.
+    """
+
+    kinds: tuple[FactKind, ...]
+    reason: str
+    details: str = ""
+    lasting: bool = False
+
+
 class Waits:
     """The groups that wait, as the leader sees them. Volatile: a new leader finds the reasons again."""
 
-    __slots__ = ("_due", "_out", "_said")
+    __slots__ = ("_due", "_out", "_said", "blocked")
 
     def __init__(self, out: Outbox) -> None:
         self._out = out
         self._said: dict[str, tuple[Generation, str, Instant | None]] = {}
         self._due: Instant | None = None  # when something that waits now is to be looked at
+        self.blocked: dict[str, str] = {}
+        """The groups for which the latest plan found no node and expects none, each with the reason."""
 
     def start(self) -> None:
         """We lead a new term."""
         self._said = {}
+        self.blocked.clear()
 
     def begin(self) -> None:
         """A new plan is being made."""
         self._due = None
+        self.blocked.clear()
 
     def until(self, at: Instant) -> None:
         """Something is to be looked at again then, whatever happens before."""
@@ -60,6 +78,20 @@ class Waits:
         self._said[group.name] = group.generation, reason, until
         if before is None or before[:2] != (group.generation, reason):
             self._out.fact(kind, reason + more, group=group.name, generation=group.generation)
+
+    def note(self, group: Group, reason: str, until: Instant) -> None:
+        """Keep the reason for a routine wait for status queries, without recording a fact."""
+        self._said[group.name] = group.generation, reason, until
+
+    def report(self, group: Group, found: Unplaced) -> None:
+        """Record, once for each reason, why a plan has no node for a group."""
+        if found.lasting:
+            self.blocked[group.name] = found.reason + found.details
+        before = self._said.get(group.name)
+        self._said[group.name] = group.generation, found.reason, SOON
+        if before is None or before[:2] != (group.generation, found.reason):
+            for kind in found.kinds:
+                self._out.fact(kind, found.reason + found.details, group=group.name, generation=group.generation)
 
     def over(self, group: Group) -> None:
         """It is given to a node."""

@@ -6,6 +6,8 @@ Reads heartbeats, and remembers what this node knows of itself; decides nothing.
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from model.cluster.vocabulary import Incarnation, Instant, NodeId, StoreId
 from node.core.database.database import Database, Group, Member
 from node.core.raft.state import RaftState
@@ -69,9 +71,35 @@ class NodeStatus:
 
     def _takes_groups(self, member: Member) -> bool:
         """Whether a member may be given groups, if it sees the array."""
-        if not member.up or member.paused or member.outside or member.quarantined or self.is_leaving(member.id):
-            return False
-        return self.lives_on(member)
+        return not self._exclusion(member)
+
+    def _exclusion(self, member: Member) -> str:
+        """Return the state that excludes a member from placement, or "". Paths to the array are not considered."""
+        if member.outside:
+            return "is not in the cluster"
+        if member.quarantined:
+            return "is quarantined"
+        if not self.lives_on(member):
+            return "is isolated" if member.isolated else "is down"
+        if member.paused:
+            return "is paused"
+        return "is being stopped" if self.is_leaving(member.id) else ""
+
+    def unavailable_nodes(self, database: Database, able: Container[NodeId]) -> dict[NodeId, str]:
+        """Return the state, such as "is paused", of each node that is not in `able`, a result of `eligible_nodes`."""
+        return {
+            member.id: self._exclusion(member)
+            or ("is down" if self.storage_of(member.id)[0] else "has no path to the array")
+            for member in database.members.values()
+            if member.id not in able
+        }
+
+    def unlinked_networks(self) -> dict[NodeId, tuple[str, ...]]:
+        """Return the VM networks without a link, for each node that has any."""
+        found = {peer.id: tuple(peer.unlinked) for peer in self._beats.peers.values() if peer.unlinked}
+        if self.unlinked:
+            found[self._me] = tuple(self.unlinked)
+        return found
 
     def without_array(self, database: Database, group: Group, since: Instant) -> dict[NodeId, Instant | None]:
         """The nodes that may be given a group, if none of them has seen the array without a break from then on.

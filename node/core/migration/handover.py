@@ -75,11 +75,9 @@ def _under_way(group: Group, report: MoveReport) -> bool:
     return group.migrates and (group.generation, group.moves) == (report.generation, report.move)
 
 
-def lost(group: Group, able: Iterable[NodeId]) -> CancelMove | None:
+def lost(group: Group) -> CancelMove:
     """End a live move whose target cannot take the VM any more."""
-    if group.migrates and group.moving_to not in able:
-        return _end(group, f"node {group.moving_to} is not able to take it any more")
-    return None
+    return _end(group, f"node {group.moving_to} is not able to take it any more")
 
 
 def cancelled(group: Group) -> CancelMove:

@@ -7,7 +7,7 @@ those of the same plan, then with groups that run and are bound to it by rules. 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -17,7 +17,23 @@ from model.values import value
 from node.core.database.records import Group
 from node.core.interface.commands import AssignGroup, BeginMove, Command
 
-from .placement import Bond, Bonds, Candidates, Choice, Why, choose, conflict, eligible, has_room, place_of, ranked
+from .placement import (
+    SHARED_LIMITS,
+    Bond,
+    Bonds,
+    Candidates,
+    Choice,
+    Obstacle,
+    Why,
+    choose,
+    conflict,
+    describe_obstacle,
+    describe_obstacles,
+    has_memory,
+    obstacle,
+    place_of,
+    ranked,
+)
 from .search import MOST_LOOKS, PlacementSearch, Seeker
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -73,8 +89,7 @@ def moves(group: Group, move: BeginMove, nodes: Candidates, groups: Mapping[str,
     is possible.
     """
     for bonds in (_firmly(nodes.bonds), nodes.bonds):
-        seen = Candidates(nodes.groups, nodes.where, bonds, nodes.places, nodes.room)
-        found = _moves(group, move, seen, groups)
+        found = _moves(group, move, replace(nodes, bonds=bonds), groups)
         if found:
             return found
     return ()
@@ -89,13 +104,13 @@ def _firmly(bonds: Bonds) -> Bonds:
 
 def _moves(group: Group, move: BeginMove, nodes: Candidates, groups: Mapping[str, Group]) -> tuple[BeginMove, ...]:
     definition = group.definition
-    targets: Sequence[NodeId] = (move.target,)
+    targets = _open(definition, (move.target,), nodes)
     if move.target == NOBODY:
         choice = choose(definition, group.owner, Why.MOVE, nodes, leave=True)
         targets = (choice.owner,) if choice else ranked(definition, group.owner, Why.MOVE, nodes, leave=True)
     mates = [groups[name] for name in bound(group.name, nodes.bonds, together=True) if name in groups]
     running = [seeker(mate, nodes) for mate in mates if not held(mate, nodes)]
-    found = PlacementSearch().find([Seeker(definition, tuple(targets)), *running], nodes)
+    found = PlacementSearch().find([Seeker(definition, targets), *running], nodes)
     if found is None:
         return ()
     first = BeginMove(group.name, group.generation, found[group.name], move.cause, move.home, move.kind)
@@ -104,6 +119,11 @@ def _moves(group: Group, move: BeginMove, nodes: Candidates, groups: Mapping[str
         BeginMove(mate.name, mate.generation, found[mate.name], _with(mate.name, group.name, nodes), kind=move.kind)
         for mate in along
     )
+
+
+def _open(group: GroupDefinition, targets: Sequence[NodeId], nodes: Candidates) -> tuple[NodeId, ...]:
+    """Return the targets that a search may try. The search applies memory and rules to all its groups together."""
+    return tuple(node for node in targets if obstacle(group, node, nodes, SHARED_LIMITS) is None)
 
 
 def _with(name: str, leader: str, nodes: Candidates) -> str:
@@ -121,10 +141,17 @@ def refusal(group: Group, node: NodeId, nodes: Candidates, groups: Mapping[str, 
         if mate is None or nodes.where.get(name, node) == node:
             continue
         why = held(mate, nodes)
-        if not why and node not in eligible(mate.definition, mate.owner, nodes, leave=True):
-            why = "may not run there"
+        found = obstacle(mate.definition, node, nodes, (Obstacle.RULE,))
+        if not why and found is not None:
+            why = f"may not run there: {describe_obstacle(found, mate.definition, node, nodes)}"
         if why:
             return f"{text}, for {name} would have to go along and {why}"
+    along = [
+        groups[name] for name in bound(group.name, nodes.bonds, together=True) if nodes.where.get(name, node) != node
+    ]
+    need = sum(each.definition.memory_mb for each in (group, *along))
+    if along and not has_memory(need, node, nodes.room):
+        return f"{text}: the groups that move together need {need} MB of memory, and {nodes.room[node]} MB are free"
     return text
 
 
@@ -144,17 +171,12 @@ class _Placed:
     choice: Choice
 
 
-def _lacks_nothing(_group: Group, _node: NodeId) -> bool:
-    return False
-
-
 class Arrangement:
     """The places of one plan. `nodes` has what is planned as if it were done."""
 
     __slots__ = (
         "_asked",
         "_groups",
-        "_lacks",
         "_moves",
         "_placed",
         "_planned",
@@ -168,16 +190,11 @@ class Arrangement:
         self,
         nodes: Candidates,
         groups: Mapping[str, Group],
-        lacks: Callable[[Group, NodeId], bool] = _lacks_nothing,
         search: PlacementSearch | None = None,
     ) -> None:
-        """`lacks`: whether a node lacks something that a VM needs which moves there for the sake of others.
-
-        `search`: remembers from plan to plan which groups had no placement together.
-        """
+        """`search`: remembers from plan to plan which groups had no placement together."""
         self.nodes = nodes
         self._groups = groups
-        self._lacks = lacks
         self._search = search or PlacementSearch()
         self._search.renew()
         self._there = frozenset(nodes.where)  # groups that ran before anything was planned
@@ -232,7 +249,7 @@ class Arrangement:
         if choice is not None and why is not Why.MOVE and self.awaited(group, choice.owner):
             nodes = self.nodes
             free = {node: count for node, count in nodes.groups.items() if not self.awaited(group, node)}
-            vacant = Candidates(free, nodes.where, nodes.bonds, nodes.places, nodes.room)
+            vacant = replace(nodes, groups=free)
             choice = choose(group.definition, group.owner, why, vacant, leave) or choice
         if choice is None:
             choice = self._together(group, why, leave, ())
@@ -247,10 +264,11 @@ class Arrangement:
     def lead(self, group: Group, targets: Sequence[NodeId]) -> NodeId | None:
         """The first of some nodes to which a group may move, if need be with those that rules keep with it."""
         for node in targets:
-            if not conflict(group.name, node, self.nodes) and has_room(group.definition, node, self.nodes):
+            if obstacle(group.definition, node, self.nodes) is None:
                 return node
         running = self._movable(group, together=True)
-        seekers = [Seeker(group.definition, tuple(targets)), *map(self._seeker, running)]
+        seekers = [Seeker(group.definition, _open(group.definition, targets, self.nodes))]
+        seekers += [seeker(other, self.nodes) for other in running]
         found = self._search.find(seekers, self.nodes) if running else None
         if found is None:
             return None
@@ -340,13 +358,6 @@ class Arrangement:
                 self._count(other.definition, found[other.name])
                 self._moves[other.name] = for_others(other, found[other.name], self._reason(other, found))
 
-    def _seeker(self, group: Group) -> Seeker:
-        """A group that runs, with the nodes that have all it needs."""
-        found = seeker(group, self.nodes)
-        return Seeker(
-            found.group, tuple(n for n in found.nodes if n == found.here or not self._lacks(group, n)), found.here
-        )
-
     def _problem(
         self, group: Group, why: Why, leave: bool, running: Sequence[Group], crowd: Sequence[str]
     ) -> tuple[list[Seeker], Candidates]:
@@ -361,8 +372,8 @@ class Arrangement:
             if name not in self._ranked:
                 self._ranked[name] = ranked(definition, placed.group.owner, placed.why, nodes, placed.leave)
             seekers.append(Seeker(definition, (owner, *(node for node in self._ranked[name] if node != owner))))
-        seekers += map(self._seeker, running)
-        return seekers, Candidates(nodes.groups, nodes.where, nodes.bonds, nodes.places, room)
+        seekers += [seeker(other, nodes) for other in running]
+        return seekers, replace(nodes, room=room)
 
     # reasons
 
@@ -393,6 +404,12 @@ class Arrangement:
         limits = "" if found.sure else f", as far as {MOST_LOOKS} looks for a placement show"
         return " and ".join(found.rules) + limits
 
+    def why_stuck(self, group: Group) -> str:
+        """Return why no other node takes a running group, as a phrase that follows "for"; "" if there is no other."""
+        rules = self.unkept(group, Why.MOVE, leave=True)
+        details = describe_obstacles(group.definition, self.nodes, group.owner)
+        return rules or (f"lack of a suitable node: {details}" if details else "")
+
     # what follows
 
     def settle(self, commands: Sequence[Command]) -> list[Command]:
@@ -422,10 +439,11 @@ class Arrangement:
 
 
 def rules_that_keep(node: NodeId, nodes: Candidates, groups: Mapping[str, Group]) -> str:
-    """The hard rules for which the groups of a node cannot leave it, "" where rules are not the reason."""
+    """Return why the groups of a node cannot leave it (see `Arrangement.why_stuck`), or "" if all of them can."""
     plan = Arrangement(nodes, groups)
     here = (group for group in groups.values() if group.owner == node and group.runs)
-    return next(filter(None, (plan.unkept(group, Why.MOVE, leave=True) for group in here)), "")
+    stuck = (group for group in here if choose(group.definition, node, Why.MOVE, nodes, leave=True) is None)
+    return next(filter(None, map(plan.why_stuck, stuck)), "")
 
 
 def can_leave(node: NodeId, nodes: Candidates, groups: Mapping[str, Group]) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final
 
 from model.cluster.definition import NodeDefinition
@@ -13,7 +14,7 @@ from node.core.database.records import Group
 from node.core.database.settings import Settings
 from node.core.interface.commands import AssignVolume
 
-from .placement import Candidates, conflict
+from .placement import Candidates, obstacle
 
 # ----------------------------------------------------------------------------------------------------------------------
 # Decides which VMs move because a node is too full: every half hour, and when a node joins.
@@ -101,6 +102,8 @@ class Balancer:
         """
         share = SHARES[self._settings.now.auto_balancer_level]
         usage = Usage(self._sizes, nodes, running)
+        where = dict(nodes.where)
+        nodes = replace(nodes, where=where)
         found: list[tuple[Group, NodeId]] = []
         smallest = sorted(movable, key=_size)
         for node in usage.counted():
@@ -112,6 +115,7 @@ class Balancer:
                 target = self._target(group, node, share, usage, nodes)
                 if target is not None:
                     usage.move(group, target)
+                    where[group.name] = target  # rules bind the moves of one round to each other
                     found.append((group, target))
         return found
 
@@ -119,11 +123,7 @@ class Balancer:
         fitting = [
             node
             for node in usage.counted()
-            if node != source
-            and node in nodes.groups
-            and group.definition.may_run_on(node)
-            and not conflict(group.name, node, nodes)
-            and usage.full(node, group) <= share
+            if node != source and obstacle(group.definition, node, nodes) is None and usage.full(node, group) <= share
         ]
         return min(fitting, key=lambda node: (usage.full(node), node), default=None)
 

@@ -1,5 +1,7 @@
 """Chooses the node that gets a group, and names the rule: pure functions of what the leader knows.
 
+`obstacle` decides whether a node can take a group, for every caller: moves, drains, failback, balancing and failover.
+
 Every choice comes with its candidates and the rule that chose, in words. Source: the placement rules that
 docs/divergence.md cites (preferred owners, fewest groups, next by id; anti-affinity narrows before they choose).
 
@@ -10,13 +12,13 @@ least important first, and none of high priority ever.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import AffinityRule, FaultDomain, Priority, RuleKind
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import NOBODY, NodeId
 from model.values import value
 from node.core.database.records import Group
 from node.core.interface.commands import Preempt
@@ -102,6 +104,10 @@ class Candidates:
     """Site, rack and chassis of nodes that have one of them."""
     room: Mapping[NodeId, int]
     """Memory in MB that is left on nodes of which it is counted (planned groups included)."""
+    unavailable: Mapping[NodeId, str] = field(default_factory=dict)
+    """The state of each node that is not in `groups`, such as "is paused"."""
+    unlinked: Mapping[NodeId, Collection[str]] = field(default_factory=dict)
+    """The VM networks that have no link on a node. Empty in profiles without protected networks."""
 
     @staticmethod
     def plain(groups: Mapping[NodeId, int]) -> Candidates:
@@ -187,23 +193,106 @@ def _narrowed(group: str, able: tuple[NodeId, ...], nodes: Candidates) -> tuple[
     return able, words
 
 
-def has_room(group: GroupDefinition, node: NodeId, nodes: Candidates) -> bool:
-    """Whether the memory that is left on a node is enough for a group."""
-    return not group.memory_mb or nodes.room.get(node, group.memory_mb) >= group.memory_mb
+class Obstacle(Enum):
+    """Why a node cannot take a group."""
+
+    UNAVAILABLE = "the node is down, paused, quarantined, stopping, evicted or has no path to the array"
+    NOT_POSSIBLE_OWNER = "the node is not a possible owner"
+    NETWORK = "the VM's protected network has no link on the node"
+    MEMORY = "the node has too little free memory"
+    RULE = "an enforced affinity or anti-affinity rule forbids the node"
 
 
-def _open_to(group: GroupDefinition, current: NodeId, nodes: Candidates, leave: bool) -> tuple[NodeId, ...]:
-    return tuple(node for node in eligible(group, current, nodes, leave) if has_room(group, node, nodes))
+OUT_OF_MEMORY: Final = "0x8007000E"
+"""E_OUTOFMEMORY, as Hyper-V reports it in event 21502."""
+MAX_NODES_NAMED: Final = 4
+SHARED_LIMITS: Final = (Obstacle.MEMORY, Obstacle.RULE)
+"""Obstacles that depend on where other groups run, and so can be removed by moving those groups."""
+RUNTIME_NEEDS: Final = (Obstacle.NETWORK, *SHARED_LIMITS)
+"""Obstacles that do not apply to a group that stays offline."""
 
 
-def eligible(group: GroupDefinition, current: NodeId, nodes: Candidates, leave: bool) -> tuple[NodeId, ...]:
-    """Nodes that may take a group, be there room or not."""
-    return tuple(n for n in sorted(nodes.groups) if group.may_run_on(n) and not (leave and n == current))
+def obstacle(
+    group: GroupDefinition, node: NodeId, nodes: Candidates, ignore: tuple[Obstacle, ...] = ()
+) -> Obstacle | None:
+    """Return the first reason why `node` cannot take `group`, or None if it can.
+
+    `ignore` may name any of RUNTIME_NEEDS. An unavailable node or one that is not a possible owner never takes a group.
+    """
+    if node not in nodes.groups:
+        return Obstacle.UNAVAILABLE
+    if not group.may_run_on(node):
+        return Obstacle.NOT_POSSIBLE_OWNER
+    if lacks_network(group, node, nodes) and Obstacle.NETWORK not in ignore:
+        return Obstacle.NETWORK
+    if not has_memory(group.memory_mb, node, nodes.room) and Obstacle.MEMORY not in ignore:
+        return Obstacle.MEMORY
+    if Obstacle.RULE not in ignore and conflict(group.name, node, nodes):
+        return Obstacle.RULE
+    return None
+
+
+def has_memory(need_mb: int, node: NodeId, room: Mapping[NodeId, int]) -> bool:
+    """Return True if `node` has `need_mb` free. A node whose memory is not counted always has."""
+    return not need_mb or room.get(node, need_mb) >= need_mb
+
+
+def lacks_network(group: GroupDefinition, node: NodeId, nodes: Candidates) -> bool:
+    """Return True if the protected network of a VM has no link on `node`."""
+    return node in nodes.unlinked and group.policy.protected_network and group.network in nodes.unlinked[node]
+
+
+def describe_unavailable(node: NodeId, nodes: Candidates) -> str:
+    """Return why a node takes no groups at all, such as "node 2 is paused"."""
+    return f"node {node} {nodes.unavailable.get(node, 'is not available')}"
+
+
+def describe_obstacle(found: Obstacle, group: GroupDefinition, node: NodeId, nodes: Candidates) -> str:
+    """Return the result of `obstacle` as a clause for operators."""
+    match found:
+        case Obstacle.UNAVAILABLE:
+            return describe_unavailable(node, nodes)
+        case Obstacle.NOT_POSSIBLE_OWNER:
+            return f"node {node} is not among the possible owners of {group.name}"
+        case Obstacle.NETWORK:
+            return f"network {group.network!r} has no link on node {node}"
+        case Obstacle.MEMORY:
+            free = f"node {node} has {max(0, nodes.room[node])} MB of free memory"
+            return f"{free} and {group.name} needs {group.memory_mb} MB ({OUT_OF_MEMORY})"
+        case Obstacle.RULE:
+            return f"{conflict(group.name, node, nodes)} forbids {group.name} on node {node}"
+
+
+def describe_obstacles(
+    group: GroupDefinition, nodes: Candidates, skip: NodeId = NOBODY, ignore: tuple[Obstacle, ...] = ()
+) -> str:
+    """Return what keeps `group` from each node except `skip`: available nodes first, MAX_NODES_NAMED at most."""
+    order = [node for node in (*sorted(nodes.groups), *sorted(nodes.unavailable)) if node != skip]
+    found = [(node, each) for node in order if (each := obstacle(group, node, nodes, ignore)) is not None]
+    clauses = [describe_obstacle(each, group, node, nodes) for node, each in found[:MAX_NODES_NAMED]]
+    more = len(found) - len(clauses)
+    return ", ".join(clauses) + (f", and {more} more nodes cannot take it" if more else "")
+
+
+def eligible(
+    group: GroupDefinition,
+    current: NodeId,
+    nodes: Candidates,
+    leave: bool,
+    ignore: tuple[Obstacle, ...] = RUNTIME_NEEDS,
+) -> tuple[NodeId, ...]:
+    """Return the nodes that have no obstacle except those in `ignore`. `leave` excludes the `current` owner."""
+    others = (node for node in sorted(nodes.groups) if not (leave and node == current))
+    return tuple(node for node in others if obstacle(group, node, nodes, ignore) is None)
 
 
 def choose(group: GroupDefinition, current: NodeId, why: Why, nodes: Candidates, leave: bool) -> Choice | None:
     """The next owner, or None when no node may take the group. `leave`: the current owner is not to be chosen."""
-    able, words = _narrowed(group.name, _open_to(group, current, nodes, leave), nodes)
+    # `_narrowed` applies the rules, because it also reports which of them affected the choice.
+    able, words = _narrowed(group.name, eligible(group, current, nodes, leave, (Obstacle.RULE,)), nodes)
+    if not able and why is not Why.MOVE and nodes.unlinked:  # a VM without its network is better than a VM that is down
+        unlinked = eligible(group, current, nodes, leave, (Obstacle.RULE, Obstacle.NETWORK))
+        able, words = _narrowed(group.name, unlinked, nodes)
     if not able:
         return None
     if why is Why.START and current in able:
@@ -217,6 +306,12 @@ def choose(group: GroupDefinition, current: NodeId, why: Why, nodes: Candidates,
         return Choice(owner, able, f"next node by id after node {current}{words}")
     owner = min(able, key=lambda node: (nodes.groups[node], node))
     return Choice(owner, able, f"fewest groups ({nodes.groups[owner]}), lowest id among equals{words}")
+
+
+def choose_offline(group: GroupDefinition, current: NodeId, nodes: Candidates) -> NodeId | None:
+    """Return the best other owner for a group that stays offline, or None. Nodes that could start it come first."""
+    choice = choose(group, current, Why.MOVE, nodes, leave=True)
+    return choice.owner if choice else next(iter(eligible(group, current, nodes, leave=True)), None)
 
 
 def _nearest(current: NodeId, able: tuple[NodeId, ...], nodes: Candidates) -> tuple[tuple[NodeId, ...], str]:
@@ -233,7 +328,7 @@ def ranked(group: GroupDefinition, current: NodeId, why: Why, nodes: Candidates,
     """All nodes that may take a group, best first. Soft rules and preferences order them; hard rules and memory are not
     looked at.
     """
-    able = eligible(group, current, nodes, leave)
+    able = eligible(group, current, nodes, leave, SHARED_LIMITS if why is Why.MOVE else RUNTIME_NEEDS)
     order = _listed(group, able)
     counts, home = nodes.groups, nodes.places.get(current, ())
     soft = [bond for bond in nodes.bonds.get(group.name, ()) if bond.soft]
@@ -252,7 +347,7 @@ def ranked(group: GroupDefinition, current: NodeId, why: Why, nodes: Candidates,
             return broken, -shared, node <= current, node
         return broken, -shared, counts[node], node
 
-    return tuple(sorted(able, key=far))
+    return tuple(sorted(able, key=lambda node: (lacks_network(group, node, nodes), far(node))))
 
 
 def _listed(group: GroupDefinition, able: tuple[NodeId, ...]) -> tuple[NodeId, ...]:

@@ -8,13 +8,14 @@ one, unless it comes to MOST_LOOKS before; then it says so (`exhausted`), and no
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Final, TypeAlias
 
 from model.cluster.definition import GroupDefinition
 from model.cluster.vocabulary import NOBODY, NodeId
 from model.values import value
 
-from .placement import Bond, Candidates, place_of
+from .placement import Bond, Candidates, has_memory, place_of
 
 MOST_LOOKS: Final = 100_000
 """How often all searches of one plan may look whether a group fits on a node. That takes some hundredths of a second,
@@ -38,8 +39,7 @@ class Seeker:
 
     def fits(self, node: NodeId, room: Mapping[NodeId, int]) -> bool:
         """Whether there is memory enough for it; a node whose memory is not counted always has enough."""
-        need = self.needs(node)
-        return not need or room.get(node, need) >= need
+        return has_memory(self.needs(node), node, room)
 
 
 class _Branch:
@@ -277,4 +277,4 @@ def _key(seekers: Sequence[Seeker], nodes: Candidates) -> _Key:
 
 def _bound_by(rules: Sequence[str], nodes: Candidates) -> Candidates:
     bonds = {name: tuple(bond for bond in found if bond.name in rules) for name, found in nodes.bonds.items()}
-    return Candidates(nodes.groups, nodes.where, bonds, nodes.places, nodes.room)
+    return replace(nodes, bonds=bonds)

@@ -26,16 +26,20 @@ Watch = Callable[[Database], "Outcome | None"]
 
 @value
 class Decision:
-    """What the leader does about a request: answer at once, or propose and watch."""
+    """What the leader does about a request: answer at once, or propose and watch.
+
+    `needs_node`: a group that must find a node. The request fails as soon as the leader's plan has none for it.
+    """
 
     outcome: Outcome | None
     commands: tuple[Command, ...] = ()
     watch: Watch | None = None
+    needs_node: str = ""
 
 
 def state_of(group: Group) -> str:
     """The state of a group in lower case."""
-    return group.state.name.lower().replace("_", " ")
+    return "failed" if group.lacks_memory else group.state.name.lower().replace("_", " ")
 
 
 def refused(code: str, text: str) -> Decision:

@@ -8,7 +8,7 @@ volume gets another coordinator, for each VM writes to the volume itself.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import complaints
@@ -22,6 +22,7 @@ from node.core.interface.commands import (
     ChangeGroup,
     DropRule,
     FailNow,
+    MoveOffline,
     MoveTogether,
     PutRule,
     SetDesired,
@@ -40,9 +41,22 @@ from node.core.interface.operator_requests import (
 )
 from node.core.migration.handover import cancelled
 from node.core.placement.arrangement import Arrangement, bound, moves, refusal
-from node.core.placement.placement import Candidates, Why
+from node.core.placement.placement import (
+    RUNTIME_NEEDS,
+    Candidates,
+    Obstacle,
+    choose_offline,
+    describe_obstacle,
+    describe_obstacles,
+    describe_unavailable,
+    obstacle,
+)
 
 from .decision import Decision, Outcome, Watch, refused, state_of
+
+NO_MEMORY = "no-memory"
+"""The code of a move that is refused because the target has too little memory."""
+BY_OPERATOR = "an operator asked for it"
 
 
 def decide(database: Database, request: SetResourceOnline | FailResource) -> Decision:
@@ -168,9 +182,9 @@ def remove_rule(database: Database, request: RemoveAffinityRule) -> Decision:
     return Decision(None, (DropRule(name),), watch)
 
 
-def move_volume(database: Database, request: MoveVolume, able: Mapping[NodeId, int]) -> Decision:
-    """Another node is to coordinate a volume; `able`: those that can, and how many groups each has."""
-    volume, target = database.volumes.get(request.volume), request.target
+def move_volume(database: Database, request: MoveVolume, nodes: Candidates) -> Decision:
+    """Another node is to coordinate a volume."""
+    volume, target, able = database.volumes.get(request.volume), request.target, nodes.groups
     if volume is None:
         return refused("unknown-volume", f"there is no shared volume {request.volume!r}")
     if target == NOBODY:
@@ -184,7 +198,7 @@ def move_volume(database: Database, request: MoveVolume, able: Mapping[NodeId, i
     elif target not in database.members:
         return refused("unknown-node", f"there is no node {target}")
     elif target not in able:
-        return refused("no-candidate", f"node {target} is not up, or has no path to the array, or is paused or leaving")
+        return refused("no-candidate", describe_unavailable(target, nodes))
 
     def watch(database: Database) -> Outcome | None:
         if database.volumes[volume.name].coordinator != target:
@@ -208,6 +222,8 @@ def set_group(database: Database, request: SetGroup) -> Decision:
     if request.possible and group.runs and group.owner not in request.possible:
         text = f"{group.name} is on node {group.owner}, which would not be allowed; move it first"
         return Decision(Outcome(False, "refused", text))
+    if request.possible and group.moving_to not in (NOBODY, *request.possible) and (group.runs or group.arrives):
+        return refused("refused", f"{group.name} is moving to node {group.moving_to}, which would not be allowed")
     wanted = (request.policy, request.preferred, request.possible)
 
     def watch(database: Database) -> Outcome | None:
@@ -227,13 +243,23 @@ def set_online(database: Database, request: SetGroupOnline) -> Decision:
         return Decision(Outcome(False, "unknown-group", f"there is no group {request.group!r}"))
     wanted = GroupState.ONLINE if request.online else GroupState.OFFLINE
 
+    applied = False
+
     def watch(database: Database) -> Outcome | None:
-        now = database.groups.get(request.group)
-        if now is None or now.desired != request.online or now.state is not wanted:
+        nonlocal applied
+        now = database.groups[group.name]
+        if now.desired != request.online:
+            return (
+                Outcome(False, "failed", f"a later request for {now.name} has overridden this one") if applied else None
+            )
+        applied = now.desired != group.desired or now.generation != group.generation
+        if request.online and now.state is GroupState.FAILED and now.generation > group.generation:
+            return Outcome(False, "failed", f"{now.name} does not come online: {now.reason}")
+        if now.state is not wanted:
             return None
         return _all_online(group, now) if request.online else Outcome(True, "ok", f"{now.name} is {state_of(now)}")
 
-    return Decision(None, (SetDesired(group.name, request.online),), watch)
+    return Decision(None, (SetDesired(group.name, request.online),), watch, group.name if request.online else "")
 
 
 def _all_online(before: Group, now: Group) -> Outcome | None:
@@ -263,40 +289,66 @@ def move(database: Database, nodes: Candidates, request: MoveGroup) -> Decision:
     group, target = database.groups.get(request.group), request.target
     if group is None:
         return refused("unknown-group", f"there is no group {request.group!r}")
-    if group.state is not GroupState.ONLINE or group.moving_to != NOBODY:
-        return refused("refused", f"{group.name} is {state_of(group)}; move it when it is online")
-    if group.definition.policy.locked_from_moving and not request.ignore_locked:
-        return refused("locked", f"{group.name} is locked from moving; unlock it in its policy")
-    if target != NOBODY:
-        no = _no_target(database, group, request, nodes)
-        if no is not None:
-            return no
-        nodes = Candidates(nodes.groups, nodes.where, nodes.bonds, nodes.places, {})  # who names a node may fill it
-    begin = BeginMove(group.name, group.generation, target, "an operator asked for it", kind=request.kind)
+    no = _cannot_move(database, group, request)
+    if no is not None:
+        return no
+    # A running group may take along the groups that a rule keeps with it, so `moves` applies the rules.
+    ignore = (Obstacle.RULE,) if group.runs else RUNTIME_NEEDS
+    found = None if target == NOBODY else obstacle(group.definition, target, nodes, ignore)
+    if found is not None:
+        code = {Obstacle.UNAVAILABLE: "no-candidate", Obstacle.MEMORY: NO_MEMORY}.get(found, "refused")
+        return refused(code, describe_obstacle(found, group.definition, target, nodes))
+    if not group.runs:
+        return _move_offline(group, target, nodes)
+    begin = BeginMove(group.name, group.generation, target, BY_OPERATOR, kind=request.kind)
     begun = moves(group, begin, nodes, database.groups)
     if begun:
-        return Decision(None, begun if len(begun) == 1 else (MoveTogether(begun),), _watch(database, begun))
+        commands = begun if len(begun) == 1 else (MoveTogether(begun),)
+        return Decision(None, commands, _watch(database, begun), group.name)
     if target != NOBODY:
         return refused("refused", refusal(group, target, nodes, database.groups))
     mates = [name for name in bound(group.name, nodes.bonds, together=True) if name in nodes.where]
-    rules = Arrangement(nodes, database.groups).unkept(group, Why.MOVE, leave=True)
-    whom, why = ", ".join((group.name, *mates)), f", for {rules}" if rules else ""
-    return refused("no-candidate", f"no other node is able to take {whom}{' together' if mates else ''}{why}")
+    stuck = Arrangement(nodes, database.groups).why_stuck(group)
+    whom, why = ", ".join((group.name, *mates)), f", for {stuck}" if stuck else ""
+    full = any(obstacle(group.definition, n, nodes) is Obstacle.MEMORY for n in nodes.groups if n != group.owner)
+    text = f"no other node is able to take {whom}{' together' if mates else ''}{why}"
+    return refused(NO_MEMORY if full else "no-candidate", text)
 
 
-def _no_target(database: Database, group: Group, request: MoveGroup, nodes: Candidates) -> Decision | None:
-    target = request.target
-    if target not in database.members:
-        return refused("unknown-node", f"there is no node {target}")
-    if target == group.owner:
-        return refused("refused", f"{group.name} is already on node {target}")
-    if not group.definition.may_run_on(target):
-        return refused("refused", f"node {target} is not among the possible owners of {group.name}")
-    if database.members[target].outside:
-        return refused("no-candidate", f"node {target} is not in the cluster")
-    if target not in nodes.groups:
-        return refused("no-candidate", f"node {target} is down, paused, leaving, or does not see the array")
+def _cannot_move(database: Database, group: Group, request: MoveGroup) -> Decision | None:
+    """Return the refusal of a move that no target could make possible, or None."""
+    if group.state is GroupState.PENDING:
+        return refused("refused", f"{group.name} is pending; move it when it is online or offline")
+    if group.arrives or (group.runs and group.leaves):
+        doing = f"moving to node {group.moving_to}" if group.moving_to != NOBODY else "going offline"
+        return refused("refused", f"{group.name} is {doing}; move it when that has finished")
+    if group.runs and database.members[group.owner].isolated:
+        return refused("refused", f"{group.name} is unmonitored: its owner, node {group.owner}, is isolated")
+    if group.definition.policy.locked_from_moving and not request.ignore_locked:
+        return refused("locked", f"{group.name} is locked from moving; unlock it in its policy")
+    if request.target != NOBODY and request.target not in database.members:
+        return refused("unknown-node", f"there is no node {request.target}")
+    if request.target == group.owner:
+        return refused("refused", f"{group.name} is already on node {group.owner}")
     return None
+
+
+def _move_offline(group: Group, named: NodeId, nodes: Candidates) -> Decision:
+    """Change the owner of an offline or failed group without starting it."""
+    target = named or choose_offline(group.definition, group.owner, nodes)
+    if target is None:
+        why = describe_obstacles(group.definition, nodes, group.owner) or "the cluster has no other node"
+        return refused("no-candidate", f"no other node is able to take {group.name}: {why}")
+
+    def watch(database: Database) -> Outcome | None:
+        now = database.groups[group.name]
+        if now.owner == target:
+            return Outcome(True, "ok", f"{now.name} is {state_of(now)} on node {now.owner}")
+        if now.generation != group.generation:
+            return Outcome(False, "failed", f"{now.name} was started on node {now.owner} in the meantime")
+        return None
+
+    return Decision(None, (MoveOffline(group.name, group.generation, target, BY_OPERATOR),), watch)
 
 
 def _watch(database: Database, begun: Sequence[BeginMove]) -> Watch:
@@ -328,6 +380,10 @@ def _ended(database: Database, begun: BeginMove, before: int) -> Outcome | None:
     if now is None or now.state is GroupState.PENDING:
         return None
     if now.generation == begun.seen:
+        if not now.desired:
+            return Outcome(False, "failed", f"{now.name} was taken offline before it had moved")
+        if now.state is GroupState.FAILED:
+            return Outcome(False, "failed", f"{now.name} failed before it had moved: {now.reason}")
         if now.moves == before or now.moving_to != NOBODY or now.state is not GroupState.ONLINE:
             return None
         how = "was cancelled" if now.migration is MigrationState.CANCELED else "failed"

@@ -7,17 +7,18 @@ goes down once its vote is gone (`planner`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
 from model.cluster.properties import Properties, changed
 from model.cluster.vocabulary import NOBODY, DrainStatus, Failback, GroupState, Instant, MoveKind, NodeId
-from node.core.database.database import Database
+from node.core.database.database import Database, Group
 from node.core.interface.commands import (
     AddMember,
     BeginMove,
     Command,
     EvictMember,
+    MoveOffline,
     MoveTogether,
     PauseNode,
     ReleaseNode,
@@ -25,7 +26,7 @@ from node.core.interface.commands import (
 from node.core.interface.operator_requests import AddNode, ClearQuarantine, EvictNode, SetNodePaused
 from node.core.migration.offline import leaving_by
 from node.core.placement.arrangement import moves, rules_that_keep
-from node.core.placement.placement import Candidates
+from node.core.placement.placement import MAX_NODES_NAMED, RUNTIME_NEEDS, Candidates, describe_unavailable, obstacle
 
 from .cluster import QuorumRequests
 from .decision import Decision, Outcome, refused
@@ -90,9 +91,12 @@ def clear_quarantine(database: Database, request: ClearQuarantine) -> Decision:
 
 
 def pause(
-    database: Database, candidates: Callable[[], Candidates], request: SetNodePaused, made: Properties
+    database: Database, candidates: Callable[..., Candidates], request: SetNodePaused, made: Properties
 ) -> Decision:
-    """A node is to take no groups any more, and perhaps to lose those it has; or to take them again."""
+    """A node is to take no groups any more, and perhaps to lose those it has; or to take them again.
+
+    `candidates` returns the nodes as they will be after the commands that are passed to it.
+    """
     member = database.members.get(request.node)
     if member is None:
         return Decision(Outcome(False, "unknown-node", f"there is no node {request.node}"))
@@ -101,10 +105,10 @@ def pause(
     back = [g for g in database.groups.values() if g.home == request.node and not request.paused]
     commands: list[Command] = [PauseNode(request.node, request.paused, failback=request.failback)]
     if request.failback is Failback.IMMEDIATE:
-        ready = [g for g in back if g.state is GroupState.ONLINE and g.moving_to == NOBODY]
-        cause = f"failback: node {request.node} is resumed"
-        live = MoveKind.LIVE
-        commands += [BeginMove(g.name, g.generation, request.node, cause, kind=live) for g in ready]
+        nodes, cause = candidates(*commands), f"failback: node {request.node} is resumed"
+        returning = _moves_to(request.node, back, cause, database, nodes)
+        commands += [_as_one([replace(move, kind=MoveKind.LIVE) for move in begun]) for begun in returning]
+        commands += _offline_moves_to(request.node, back, cause, NOBODY, nodes)
 
     def watch(database: Database) -> Outcome | None:
         member = database.members.get(request.node)
@@ -122,11 +126,12 @@ def _drain(
     if request.target == node:
         return Decision(Outcome(False, "refused", f"node {node} is to be drained, and cannot be the target as well"))
     if request.target != NOBODY and request.target not in nodes.groups:
-        text = f"node {request.target} is down, paused, leaving, or does not see the array"
-        return Decision(Outcome(False, "no-candidate", text))
+        return refused("no-candidate", describe_unavailable(request.target, nodes))
     runs = [group.name for group in database.owned_by(node) if group.runs]
     if runs and not request.force and all(other == node for other in nodes.groups):
-        text = f"no other node is able to take {', '.join(runs)}; resume or start one, or drain with force"
+        others = [describe_unavailable(other, nodes) for other in nodes.unavailable if other != node]
+        why = f": {', '.join(others[:MAX_NODES_NAMED])}" if others else ""
+        text = f"no other node is able to take {', '.join(runs)}{why}; resume or start one, or drain with force"
         return Decision(Outcome(False, "no-candidate", text))
 
     def watch(database: Database) -> Outcome | None:
@@ -149,7 +154,7 @@ def _drain(
 
 def _towards(
     request: SetNodePaused, database: Database, nodes: Candidates, properties: Properties
-) -> Iterator[BeginMove | MoveTogether]:
+) -> Iterator[Command]:
     """Moves to the node that a drain is to fill: of each group that it can take together with all that rules keep with
     it.
 
@@ -158,22 +163,50 @@ def _towards(
     node, target = request.node, request.target
     if target == NOBODY:
         return
+    cause, owned = f"node {node} is being drained to node {target}", database.owned_by(node)
+    for begun in _moves_to(target, owned, cause, database, nodes):
+        mates = [database.groups[move.group] for move in begun]
+        yield _as_one(
+            [
+                replace(
+                    move,
+                    home=node if mate.owner == node else NOBODY,
+                    kind=leaving_by(mate.definition.policy, properties),
+                )
+                for move, mate in zip(begun, mates, strict=True)
+            ]
+        )
+    yield from _offline_moves_to(target, owned, cause, node, nodes)
+
+
+def _moves_to(
+    target: NodeId, groups: Iterable[Group], cause: str, database: Database, nodes: Candidates
+) -> Iterator[list[BeginMove]]:
+    """Yield, for each online group that `target` can still take, its move and those of the groups that go along."""
     where, room = dict(nodes.where), dict(nodes.room)
-    only = Candidates({target: nodes.groups[target]}, where, nodes.bonds, nodes.places, room)
+    only = replace(nodes, groups={n: count for n, count in nodes.groups.items() if n == target}, where=where, room=room)
     gone: set[str] = set()
-    for group in database.owned_by(node):
+    for group in groups:
         if group.name in gone or group.state is not GroupState.ONLINE or group.leaves:
             continue
-        begin = BeginMove(group.name, group.generation, NOBODY, f"node {node} is being drained to node {target}")
-        begun: list[BeginMove] = []
-        for move in moves(group, begin, only, database.groups):
-            if move.group not in gone:
-                mate = database.groups[move.group]
-                home = node if mate.owner == node else NOBODY
-                begun.append(replace(move, home=home, kind=leaving_by(mate.definition.policy, properties)))
-                gone.add(mate.name)
-                where[mate.name] = target
-                if target in room:
-                    room[target] -= mate.definition.memory_mb
+        found = moves(group, BeginMove(group.name, group.generation, NOBODY, cause), only, database.groups)
+        begun = [move for move in found if move.group not in gone]
+        for move in begun:
+            gone.add(move.group)
+            where[move.group] = target
+            if target in room:
+                room[target] -= database.groups[move.group].definition.memory_mb
         if begun:
-            yield begun[0] if len(begun) == 1 else MoveTogether(tuple(begun))
+            yield begun
+
+
+def _offline_moves_to(
+    target: NodeId, groups: Iterable[Group], cause: str, home: NodeId, nodes: Candidates
+) -> Iterator[MoveOffline]:
+    for group in groups:
+        if not group.runs and not group.arrives and obstacle(group.definition, target, nodes, RUNTIME_NEEDS) is None:
+            yield MoveOffline(group.name, group.generation, target, cause, home)
+
+
+def _as_one(begun: list[BeginMove]) -> Command:
+    return begun[0] if len(begun) == 1 else MoveTogether(tuple(begun))

@@ -6,7 +6,8 @@ result; nobody waits longer than the deadline.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import get_args
 
 from model.cluster.properties import Properties
@@ -75,6 +76,7 @@ class Requests:
         "_quorum",
         "_state",
         "_watched",
+        "blocked",
         "candidates",
         "handed_on",
         "leave",
@@ -101,7 +103,9 @@ class Requests:
         self.handed_on: dict[int, tuple[Instant, NodeId]] = {}
         """What a leader has yet to answer, by ticket: until when this node waits, and for which leader."""
         self._watched: list[_Watched] = []
-        self.candidates: Callable[[], Candidates] = lambda: Candidates.plain({})
+        self.candidates: Callable[[Database], Candidates] = lambda _: Candidates.plain({})
+        self.blocked: Mapping[str, str] = {}
+        """The groups for which the leader's plan has no node, each with the reason."""
         self.may_leave: Callable[[NodeId], str | None] = lambda _: None
         self.leave: Callable[[Instant, int], None] = lambda _now, _ticket: None
 
@@ -113,7 +117,7 @@ class Requests:
         if self._state.leads:
             return self._decide(now, self._me, ticket, request)
         if self._state.leader == NOBODY:
-            text = "no node leads the cluster now; try again when `hvc status` shows a leader"
+            text = "no node leads the cluster now: it has no quorum, or an election is under way; see `hvc status`"
             self._out.add(Reply(ticket, False, "no-leader", text))
             return ()
         self.handed_on[ticket] = Instant(now + self._patience_us), self._state.leader
@@ -159,19 +163,19 @@ class Requests:
         decision: Decision
         match request:
             case MoveGroup():
-                decision = move(self._database(), self.candidates(), request)
+                decision = self._move(request)
             case MoveVolume():
-                decision = move_volume(self._database(), request, self.candidates().groups)
+                decision = move_volume(self._database(), request, self._nodes())
             case SetGroup():
-                decision = set_group(self._database(), request)
+                decision = set_group(self._expected(), request)
             case CancelMigration():
-                decision = cancel(self._database(), self.candidates(), request)
+                decision = cancel(self._database(), self._nodes(), request)
             case SetGroupOnline():
                 decision = set_online(self._database(), request)
             case SetResourceOnline() | FailResource():
                 decision = groups.decide(self._database(), request)
             case SetNodePaused():
-                decision = pause(self._database(), self.candidates, request, self._made)
+                decision = pause(self._database(), self._nodes, request, self._made)
             case ClearDiskReservation():
                 decision = refused("refused", "it is for the node itself to do that was asked first")
             case ClearQuarantine():
@@ -195,6 +199,10 @@ class Requests:
                 decision = Decision(
                     Outcome(True, "leave", "") if refusal is None else Outcome(False, "quorum", refusal)
                 )
+        return self._carry_out(now, asker, ticket, decision)
+
+    def _carry_out(self, now: Instant, asker: NodeId, ticket: int, decision: Decision) -> Sequence[Command]:
+        """Reply now or start watching the database. Return the commands to propose."""
         if decision.outcome is not None:
             self._answer(asker, ticket, decision.outcome)
         elif decision.watch is not None:
@@ -202,12 +210,44 @@ class Requests:
             if already is not None:  # it is as it should be: nothing will change, and so nobody would look again
                 self._answer(asker, ticket, Outcome(already.ok, already.code, f"{already.text} already"))
                 return ()
-            self._watched.append(_Watched(asker, ticket, decision.watch, Instant(now + self._patience_us)))
+            watch = partial(self._unless_blocked, decision.needs_node, decision.watch)
+            self._watched.append(_Watched(asker, ticket, watch, Instant(now + self._patience_us)))
             self._out.timer(TIMER, now + self._patience_us)
         return decision.commands
 
+    def _unless_blocked(self, name: str, watch: Watch, database: Database) -> Outcome | None:
+        outcome = watch(database)
+        if outcome is not None or name not in self.blocked or database.groups[name].runs:
+            return outcome
+        text = f"{name} cannot be brought online: {self.blocked[name]}; it starts as soon as a node can take it"
+        return Outcome(False, "no-candidate", text)
+
+    def _move(self, request: MoveGroup) -> Decision:
+        decision = move(self._database(), self._nodes(), request)
+        if decision.outcome is not None and decision.outcome.code == groups.NO_MEMORY:
+            self._out.fact(FactKind.VM_MOVE_FAILED, decision.outcome.text, group=request.group)
+        return decision
+
+    def _nodes(self, *after: Command) -> Candidates:
+        return self.candidates(self._expected(*after))
+
+    def _expected(self, *after: Command) -> Database:
+        """Return the database as it will be once the whole log, and then `after`, is applied.
+
+        Requests that arrive together must not be granted the same memory, so each one sees those before it.
+        """
+        log = self._state.log
+        first = self._state.commit + 1  # a leader applies what is committed before it handles the next event
+        pending = [*(log.entry(index).command for index in range(first, log.last_index + 1)), *after]
+        if not pending:
+            return self._database()
+        database = Database(self._database().image())
+        for command in pending:
+            database.apply(command)
+        return database
+
     def look(self) -> None:
-        """The database changed: answer what it now shows."""
+        """Reply to the requests whose result the database or the latest plan now shows."""
         if not self._watched:
             return
         database = self._database()

@@ -1,0 +1,201 @@
+"""Every path that gives a group to a node applies the same checks, and reports why a node cannot take it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from model.cluster.policy import AffinityRule, Policy, Priority, RuleKind
+from model.cluster.vocabulary import NOBODY, Failback, GroupState, MoveKind, NodeId
+from model.history.facts import FactKind
+from model.scenario.faults import Fault, FaultWord
+from node.core.interface import events as ev
+from sim.faults.injector import FaultInjector
+from sim.faults.labs import Plan
+from sim.judge.lab import Lab
+from tests.sim.lab import asked, leader, owners, since, wait
+
+ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
+PROMPT_S = 0.5
+"""Virtual seconds within which a refusal arrives: less than one heartbeat, and far less than any timeout."""
+
+
+def lab(*first_owners: int, memory_mb: tuple[int, ...] = (1500, 1500), **policies: Policy) -> Lab:
+    """Start a lab with one node for each of `memory_mb` and one VM of 1024 MB for each of `first_owners`."""
+    definition = Plan(nodes=len(memory_mb), vms=len(first_owners), profile="ws2012r2").definition()
+    nodes = tuple(replace(node, memory_mb=mb) for node, mb in zip(definition.nodes, memory_mb, strict=True))
+    groups = tuple(
+        replace(group, owner=NodeId(owner), network="Production", policy=policies.get(group.name, Policy()))
+        for group, owner in zip(definition.groups, first_owners, strict=True)
+    )
+    world = Lab(replace(definition, nodes=nodes, groups=groups), 1)
+    world.start()
+    wait(world, 30)
+    return world
+
+
+def shown(world: Lab, name: str) -> tuple[GroupState, int]:
+    """Return the state and the owner of a group, as status commands show them."""
+    machine = leader(world)
+    (group,) = (each for each in machine.core.view(machine.core.out.now).groups if each.name == name)
+    return group.state, group.owner
+
+
+def events(world: Lab, began: int, name: str) -> list[int]:
+    """Return the ids of the events about a group since `began`."""
+    return [fact.kind.event_id for fact in since(world, began) if fact.kind.event_id and fact.get("group") == name]
+
+
+def fill(world: Lab) -> None:
+    assert asked(world, ev.SetGroupOnline("D2", True), seconds=20).ok
+
+
+def forbid_owner(world: Lab) -> None:
+    assert asked(world, ev.SetGroup("D1", Policy(), (), (ONE,)), seconds=1).ok
+
+
+def pause(world: Lab) -> None:
+    assert asked(world, ev.SetNodePaused(TWO, True), seconds=1).ok
+
+
+def kill(world: Lab) -> None:
+    world.machines[TWO].kill()
+    wait(world, 30)
+
+
+def unplug(world: Lab) -> None:
+    FaultInjector(world).inject(Fault(FaultWord.CUT_NETWORK, "HyperV-2"))
+    wait(world, 3)
+
+
+@pytest.mark.parametrize(
+    ("block", "reason"),
+    [
+        (fill, "node 2 has 476 MB of free memory and D1 needs 1024 MB (0x8007000E)"),
+        (forbid_owner, "node 2 is not among the possible owners of D1"),
+        (pause, "node 2 is paused"),
+        (kill, "node 2 is down"),
+        (unplug, "network 'Production' has no link on node 2"),
+    ],
+)
+def test_moves_and_drains_are_refused_for_the_same_reason(block: Callable[[Lab], None], reason: str) -> None:
+    world = lab(1, 2, D2=Policy(Priority.NO_AUTO_START))
+    block(world)
+    moves = [ev.MoveGroup("D1", node, kind) for node in (TWO, NOBODY) for kind in (MoveKind.LIVE, MoveKind.QUICK)]
+    for request in (*moves, ev.SetNodePaused(ONE, True, drain=True, target=TWO), ev.SetNodePaused(ONE, True, True)):
+        reply = asked(world, request, seconds=PROMPT_S)
+        assert not reply.ok
+        assert reason in reply.text, request
+    assert owners(world)["D1"] == ONE
+
+
+def test_move_to_full_host_logs_event_21502() -> None:
+    world = lab(1, 2)
+    began = world.now
+    assert asked(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).code == "no-memory"
+    assert events(world, began, "D1") == [21502]
+
+
+@pytest.mark.parametrize("kind", [MoveKind.LIVE, MoveKind.QUICK])
+def test_simultaneous_moves_do_not_share_the_free_memory(kind: MoveKind) -> None:
+    world = lab(1, 2, memory_mb=(1500, 1500, 1500))
+    machine = leader(world)
+    for ticket, name in enumerate(("D1", "D2")):
+        machine.deliver(ev.Requested(ticket, ev.MoveGroup(name, THREE, kind)))
+    wait(world, 60)
+    assert [machine.replies[ticket].code for ticket in (0, 1)] == ["ok", "no-memory"]
+    assert owners(world) == {"D1": THREE, "D2": TWO}
+
+
+def test_immediate_failback_respects_possible_owners() -> None:
+    world = lab(1, 1, memory_mb=(2500, 2500))
+    assert asked(world, ev.SetNodePaused(ONE, True, drain=True)).ok
+    assert asked(world, ev.SetGroup("D1", Policy(), (), (TWO,)), seconds=1).ok
+    assert asked(world, ev.SetNodePaused(ONE, False, failback=Failback.IMMEDIATE)).ok
+    assert owners(world) == {"D1": TWO, "D2": ONE}
+
+
+def test_failover_prefers_a_node_with_the_network_but_starts_without_it() -> None:
+    world = lab(1, memory_mb=(0, 0, 0))
+    unplug(world)
+    began = world.now
+    world.machines[ONE].kill()
+    wait(world, 60)
+    assert [fact.get("owner") for fact in since(world, began, FactKind.GROUP_ASSIGNED)] == [THREE]
+    world.machines[THREE].kill()
+    wait(world, 60)
+    assert owners(world) == {"D1": TWO}
+
+
+def test_vm_without_memory_after_failover_is_failed_until_there_is_room() -> None:
+    world = lab(1, 2)
+    began = world.now
+    world.machines[ONE].kill()
+    wait(world, 120)
+    assert shown(world, "D1") == (GroupState.FAILED, ONE)
+    assert events(world, began, "D1") == [21502, 1069, 1205]
+    assert "1024 MB" in since(world, began, FactKind.VM_START_FAILED)[0].reason
+    reply = asked(world, ev.SetGroupOnline("D1", True), seconds=PROMPT_S)
+    assert (reply.ok, "476 MB" in reply.text) == (False, True)
+    assert asked(world, ev.SetGroupOnline("D2", False)).ok
+    assert owners(world) == {"D1": TWO}
+
+
+def test_starting_a_vm_without_memory_fails_promptly() -> None:
+    world = lab(1, 2, 1, D3=Policy(Priority.NO_AUTO_START))
+    reply = asked(world, ev.SetGroupOnline("D3", True), seconds=PROMPT_S)
+    assert (reply.ok, "insufficient resources" in reply.text) == (False, True)
+    assert shown(world, "D3") == (GroupState.FAILED, ONE)
+    assert asked(world, ev.SetGroupOnline("D3", False), seconds=PROMPT_S).ok
+    assert shown(world, "D3") == (GroupState.OFFLINE, ONE)
+
+
+def test_group_without_an_available_owner_logs_event_1205() -> None:
+    world = lab(1)
+    pause(world)
+    began = world.now
+    world.machines[ONE].kill()
+    wait(world, 60)
+    assert events(world, began, "D1") == [1205]
+    assert "node 2 is paused" in asked(world, ev.SetGroupOnline("D1", True), seconds=PROMPT_S).text
+
+
+@pytest.mark.parametrize("target", [TWO, NOBODY])
+def test_offline_vm_moves_to_a_full_host_and_stays_offline(target: NodeId) -> None:
+    world = lab(1, 2)
+    assert asked(world, ev.SetGroupOnline("D1", False), seconds=20).ok
+    assert asked(world, ev.MoveGroup("D1", target), seconds=20).text == "D1 is offline on node 2"
+    assert shown(world, "D1") == (GroupState.OFFLINE, TWO)
+    assert asked(world, ev.SetGroupOnline("D2", False), seconds=20).ok
+    assert asked(world, ev.SetGroupOnline("D1", True), seconds=30).ok
+    assert owners(world) == {"D1": TWO}
+
+
+def test_failed_vm_moves_and_stays_failed() -> None:
+    world = lab(1, 2)
+    kill(world)
+    assert asked(world, ev.MoveGroup("D2", ONE), seconds=10).text == "D2 is failed on node 1"
+    assert shown(world, "D2") == (GroupState.FAILED, ONE)
+
+
+def test_drain_failback_and_eviction_move_offline_groups() -> None:
+    world = lab(1, memory_mb=(0, 0, 0), D1=Policy(Priority.NO_AUTO_START))
+    assert asked(world, ev.SetNodePaused(ONE, True, drain=True), seconds=2).ok
+    assert shown(world, "D1") == (GroupState.OFFLINE, TWO)
+    assert asked(world, ev.SetNodePaused(ONE, False, failback=Failback.IMMEDIATE), seconds=2).ok
+    assert shown(world, "D1") == (GroupState.OFFLINE, ONE)
+    assert asked(world, ev.EvictNode(ONE), seconds=20).ok
+    assert shown(world, "D1") == (GroupState.OFFLINE, TWO)
+
+
+def test_enforced_anti_affinity_binds_running_groups_only() -> None:
+    world = lab(1, 2, memory_mb=(0, 0))
+    apart = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
+    assert asked(world, ev.SetAffinityRule(apart), seconds=1).ok
+    assert "'apart' forbids D1" in asked(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).text
+    assert asked(world, ev.SetGroupOnline("D1", False), seconds=20).ok
+    assert asked(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).ok
+    assert asked(world, ev.SetGroupOnline("D1", True), seconds=30).ok
+    assert owners(world) == {"D1": ONE, "D2": TWO}
