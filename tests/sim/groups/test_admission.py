@@ -93,7 +93,7 @@ def test_moves_and_drains_are_refused_for_the_same_reason(block: Callable[[Lab],
 
 def test_move_to_full_host_logs_event_21502() -> None:
     world = lab(1, 2)
-    began = world.now
+    began = world.now - 1
     assert asked(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).code == "no-memory"
     assert events(world, began, "D1") == [21502]
 
