@@ -238,7 +238,7 @@ def _reads(api: APIRouter, watch: Watch) -> None:
         """Why a group is where it is: from its assignment back to the first cause, and on to its VM."""
         lab = watch.of()
         answer = await causes.why(lab.observer, group, generation)
-        return causes.as_document(answer.account, lab.definition, answer.unknown)
+        return causes.as_document(answer, lab.definition)
 
 
 def _records(api: APIRouter, watch: Watch) -> None:

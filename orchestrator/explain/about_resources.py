@@ -5,10 +5,11 @@ They are shown one busy time of a log, never days of it. Letters in brackets nam
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from .cause import AT_ONCE, Cause, Sure, both, clock, holder, just_before, meaning, near
+from .cause import AT_ONCE, STAYED_DOWN, Cause, Sure, both, clock, holder, just_before, meaning, near
 from .logs import signs
 from .logs.case import Case
 from .logs.events import Event, Kind
@@ -221,6 +222,24 @@ def resource_failed(case: Case) -> Iterator[Cause]:
             Sure.CERTAIN if reason else Sure.LIKELY,
             tuple(found),
             groups=tuple(filter(None, (found[0].about["group"],))),
+        )
+
+
+def stayed_down(case: Case) -> Iterator[Cause]:
+    """Yield a cause for each group that the cluster could not, or was not allowed to, bring online."""
+    for group, found in _by("group", case.of(Kind.GROUP_DOWN)).items():
+        reason = re.sub(r"\bnode (\d+)\b", lambda number: case.node(int(number[1])), found[-1].about["reason"])
+        back = [e for e in case.of(Kind.ONLINE) if e.about["resource"] == group and e.line.at > found[-1].line.at]
+        until = f" until {back[0].line.at:%H:%M:%S}" if back else ""
+        yield Cause(
+            STAYED_DOWN,
+            f"{group} stayed down{until}: {reason}.",
+            "Free memory on a node, or start another node. Keep as much memory free as the largest node uses."
+            if "memory" in reason
+            else f"Check whether {group} is online now. If it is not, remove the obstacle and bring it online.",
+            Sure.CERTAIN,
+            tuple(found),
+            groups=(group,),
         )
 
 

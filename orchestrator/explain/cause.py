@@ -75,6 +75,10 @@ WANTED: Final = frozenset({"moved-on-request", "stopped-on-purpose", "volume-pau
 """Causes that are no failures: people ask what failed."""
 
 
+STAYED_DOWN: Final = "stayed-down"
+"""Why a group did not come back. It is listed after the causes that took the group down."""
+
+
 HARMLESS: Final = frozenset({"witness-lost", "route-lost", "volume-paused", "moved-on-request"})
 """Causes for which nothing stops, unless another one joins them."""
 
@@ -93,7 +97,11 @@ def in_order(causes: Iterable[Cause]) -> list[Cause]:
             matters.append([cause])
     matters.reverse()
     matters.sort(key=lambda matter: min(map(_gravity, matter)))
-    return [cause for matter in matters for cause in sorted(matter, key=lambda cause: cause.name in WANTED)]
+    return [cause for matter in matters for cause in sorted(matter, key=_rank)]
+
+
+def _rank(cause: Cause) -> tuple[bool, bool]:
+    return cause.name == STAYED_DOWN, cause.name in WANTED
 
 
 def _gravity(cause: Cause) -> int:

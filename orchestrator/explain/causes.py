@@ -26,7 +26,7 @@ OF_A_BUSY_TIME: Final[tuple[Rule, ...]] = (
     *(nodes.cannot_join, nodes.votes_missing, nodes.outrun, nodes.route_lost),
     *(resources.disk_held, resources.telltale, resources.deadlock, resources.monitor_ended, resources.storage_lost),
     *(resources.volume_lost, resources.witness_lost, resources.start_failed, resources.resource_failed),
-    resources.moved_on_request,
+    *(resources.stayed_down, resources.moved_on_request),
 )
 """Rules that take what they see for one matter."""
 OF_THE_WHOLE_NODE: Final = frozenset(

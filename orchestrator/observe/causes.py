@@ -16,7 +16,7 @@ from model.cluster.vocabulary import NOBODY, NodeId
 from model.history.facts import FactKind
 from orchestrator.errors import Exit, Failure, find
 
-from . import json_models, records
+from . import current_state, json_models, records
 from .logs import stamp
 from .observer import Observer
 from .records import Recorded, Records, named
@@ -66,6 +66,12 @@ _PHASES: Final[dict[str, Phase]] = {
     "GROUP_WAITING": Phase.CAUSE,
     "GROUP_FAILED": Phase.CAUSE,
     "GROUP_CONFLICT": Phase.CAUSE,
+    "GROUP_NOT_ONLINE": Phase.CAUSE,
+    "GROUP_NOT_STARTED": Phase.CAUSE,
+    "GROUP_MOVED_OFFLINE": Phase.CAUSE,
+    "VM_START_FAILED": Phase.CAUSE,
+    "VM_RESOURCE_FAILED": Phase.CAUSE,
+    "VM_MOVE_FAILED": Phase.CAUSE,
     "GROUP_PREEMPTED": Phase.CAUSE,
     "NODE_PAUSED": Phase.CAUSE,
     "CLUSTER_FORMED": Phase.CAUSE,
@@ -83,7 +89,9 @@ _SHARED: Final = frozenset(
 """Facts of the whole cluster that belong to the account while it lasts."""
 _LOSSES: Final = frozenset({"QUORUM_LOST", "NODE_REMOVED", "SERVICE_STOPPED", "SERVICE_STARTED", "PATH_DOWN"})
 """What a node that was lost may have recorded itself."""
-_HELD_UP: Final = frozenset({"GROUP_WAITING", "GROUP_FAILED", "GROUP_CONFLICT", "GROUP_PREEMPTED"})
+_HELD_UP: Final = frozenset(
+    {"GROUP_WAITING", "GROUP_FAILED", "GROUP_CONFLICT", "GROUP_PREEMPTED", "GROUP_NOT_ONLINE", "GROUP_MOVED_OFFLINE"}
+)
 """Why a group that should have run did not yet."""
 _FAILURES: Final = frozenset({"RESOURCE_FAILED", "DISK_LOST", "DISK_SUPERSEDED", "VM_STOPPED", "PATH_DOWN"})
 _ENDED_BY: Final = {
@@ -343,6 +351,16 @@ class Answer:
     unknown: list[str]
     snapshot: Snapshot
     records: Records
+    now: str
+    """The state of the group now, and its cause."""
+
+
+class NeverStarted(Failure):
+    """The group has no history to explain. `now`: its state now, and the cause."""
+
+    def __init__(self, now: str) -> None:
+        super().__init__(Exit.FAILED, f"{now} It has never been started")
+        self.now = now
 
 
 async def why(observer: Observer, group: str, generation: int = 0) -> Answer:
@@ -354,14 +372,17 @@ async def why(observer: Observer, group: str, generation: int = 0) -> Answer:
         raise Failure(Exit.UNREACHABLE, "no node's record can be read", "see `hvc status`")
     snapshot = await observer.look()
     account = explain(found.facts, definition, name, generation, found.unread)
+    now = current_state.describe(snapshot, name)
+    row = snapshot.group(name) if snapshot.quorum else None
+    if account is None and row is not None and not row.generation and not generation:
+        raise NeverStarted(now)
     if account is None:
         what = f"generation {generation} of {name}" if generation else name
-        raise Failure(Exit.FAILED, f"not known: no log that can be read says who got {what}", "see `hvc status`")
+        raise Failure(Exit.FAILED, f"{now} Not known: no log that can be read says who got {what}", "see `hvc status`")
     unknown = list(account.unknown)
-    row = snapshot.group(name) if snapshot.quorum else None
     if row is not None and not generation and row.generation > account.generation:
         unknown.append(f"the newest: the database has generation {row.generation}, whose assignment is in no log")
-    return Answer(account, unknown, snapshot, found)
+    return Answer(account, unknown, snapshot, found, now)
 
 
 def sentence(account: Account, definition: ClusterDefinition) -> str:
@@ -417,10 +438,12 @@ def _text(step: Step, definition: ClusterDefinition) -> str:
     return f"{named(f'{meaning}: {step.fact.reason}', definition)}{event}"
 
 
-def as_document(account: Account, definition: ClusterDefinition, unknown: list[str]) -> json_models.Account:
+def as_document(answer: Answer, definition: ClusterDefinition) -> json_models.Account:
     """The account as plain values."""
+    account = answer.account
     return {
         "group": account.group,
+        "now": answer.now,
         "generation": account.generation,
         "owner": definition.node_name(account.owner),
         "previous_owner": definition.node_name(account.previous) if account.previous else None,
@@ -444,5 +467,5 @@ def as_document(account: Account, definition: ClusterDefinition, unknown: list[s
             }
             for step in account.steps
         ],
-        "unknown": [*unknown],
+        "unknown": [*answer.unknown],
     }

@@ -168,9 +168,10 @@ class Step(TypedDict):
 
 
 class Account(TypedDict):
-    """Why a group is where it is, from the first recorded cause on."""
+    """Why a group is where it is, from the first recorded cause on. `now`: its state now, and the cause."""
 
     group: str
+    now: str
     generation: int
     owner: str
     previous_owner: str | None

@@ -187,7 +187,7 @@ def events(
 @click.option("--json", "as_json", is_flag=True, help="For scripts; keys are added, never renamed.")
 @lab_options
 def why(group: str, generation: int | None, as_json: bool, choice: Choice) -> int:
-    """Why a group is where it is: from its newest assignment back to the first cause, and on to its VM.
+    """The state of a group now and its cause; then its newest assignment, from the first cause on.
 
     Reads what all nodes recorded, dead ones included; times count from the first recorded cause. Exit status 1
     when no record says who gave the group to its owner.
@@ -206,18 +206,22 @@ def why(group: str, generation: int | None, as_json: bool, choice: Choice) -> in
         async with Observer(driver) as observer:
             return await causes.why(observer, group, generation or 0)
 
-    answer = asyncio.run(work())
-    account, snapshot = answer.account, answer.snapshot
+    try:
+        answer = asyncio.run(work())
+    except causes.NeverStarted as error:
+        if as_json:
+            raise
+        click.echo(f"{error.now}\nIt has never been started.")
+        return Exit.OK
     complain_unread(answer.records, driver)
     if as_json:
-        click.echo(json.dumps(causes.as_document(account, driver.definition, answer.unknown), indent=2))
+        click.echo(json.dumps(causes.as_document(answer, driver.definition), indent=2))
         return Exit.OK
-    row = snapshot.group(account.group) if snapshot.quorum else None
-    if row is None:
-        click.echo(f"No node with quorum answers; this is what was recorded about {account.group}.")
-    else:
-        where = f" on {snapshot.node_name(row.owner)}" if row.owner else ""
-        click.echo(f"{row.name} is {row.state.lower()}{where}, generation {row.generation}.")
-    for line in causes.told(account, driver.definition, answer.unknown):
+    click.echo(answer.now)
+    lines = causes.told(answer.account, driver.definition, answer.unknown)
+    row = answer.snapshot.group(answer.account.group)
+    if not generation and (row is None or not answer.snapshot.quorum or row.state not in ("ONLINE", "PENDING")):
+        lines = [f"Its last start: {lines[0]}", *lines[1:], f"Now: {answer.now}"]
+    for line in lines:
         click.echo(line)
     return Exit.OK

@@ -56,6 +56,7 @@ class Kind(Enum):
     PATH_LOST = "the storage did not answer on path {path}"
     ONLINE = "{resource} came online"
     START_FAILED = "{resource} did not come online"
+    GROUP_DOWN = "group {group} stayed down: {reason}"
     CSV_PAUSED = "{volume} paused: {status}"
     CSV_LOST = "{volume} was given up here: {status}"
     SIGN = ""

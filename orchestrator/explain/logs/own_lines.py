@@ -59,6 +59,10 @@ MEANINGS: Final = (
     _means(FactKind.VM_HARMED, Kind.RESOURCE_FAILED, group="group"),
     _means(FactKind.NETWORK_CRITICAL, Kind.RESOURCE_FAILED, group="group"),
     _means(FactKind.GROUP_ASSIGNED, Kind.GROUP_MOVED, "all routes", group="group", to="owner"),
+    _means(FactKind.GROUP_NOT_ONLINE, Kind.GROUP_DOWN, group="group"),
+    _means(FactKind.GROUP_NOT_STARTED, Kind.GROUP_DOWN, group="group"),
+    _means(FactKind.GROUP_CONFLICT, Kind.GROUP_DOWN, group="group"),
+    _means(FactKind.GROUP_FAILED, Kind.GROUP_DOWN, group="group"),
     _means(FactKind.VM_ONLINE, Kind.ONLINE, resource="group"),
     _means(FactKind.GROUP_MOVING, Kind.MOVE_ASKED, "an operator", group="group"),
 )

@@ -9,7 +9,7 @@ from typing import Final
 import pytest
 
 from model.scenario.faults import Fault, FaultWord
-from orchestrator.explain.cause import Cause, Sure
+from orchestrator.explain.cause import STAYED_DOWN, Cause, Sure
 from orchestrator.explain.logs.case import read_lines
 from orchestrator.explain.together import incidents
 from orchestrator.observe import logs
@@ -86,8 +86,14 @@ def test_the_cause_is_what_was_done(name: str) -> None:
     faults, causes = told(name)
     assert bool(causes) == (name not in NO_TRACE)
     assert not causes or any(fits(fault, causes[0]) for fault in faults)
-    sure = [cause for cause in causes if cause.sure is Sure.CERTAIN]
+    sure = [cause for cause in causes if cause.sure is Sure.CERTAIN and cause.name != STAYED_DOWN]
     assert all(any(cause.name in CAUSES[fault.word] for fault in faults) for cause in sure)
+
+
+def test_group_that_stays_down_is_reported_after_the_failure() -> None:
+    died, down = told("anti-affinity-enforced")[1]
+    assert (died.name, down.name) == ("node-died", STAYED_DOWN)
+    assert "anti-affinity class" in down.text
 
 
 def test_a_frozen_node_is_no_dead_node() -> None:

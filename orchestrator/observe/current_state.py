@@ -1,0 +1,65 @@
+"""Describe the state of a group now, and its cause: the first line of `hvc why`."""
+
+from __future__ import annotations
+
+from hvcluster.v1 import node_pb2
+from model.cluster.policy import Policy, Priority
+from model.cluster.vocabulary import NodeId
+from model.formats import canonical_json
+
+from .json_views import group_state
+from .records import named
+from .snapshot import Snapshot
+
+
+def describe(snapshot: Snapshot, name: str) -> str:
+    """Return one sentence with the state, owner and generation of a group and, unless it is online, the cause."""
+    row = snapshot.group(name)
+    if row is None:
+        return f"The state of {name} is unknown: no node that knows it answers."
+    state = group_state(snapshot, row)
+    where = f" on {snapshot.node_name(row.owner)}" if row.owner else ""
+    head = f"{name} is {'in an unknown state' if state == 'UNKNOWN' else state.lower().replace('_', ' ')}{where}"
+    cause = named(_cause(snapshot, row), snapshot.definition)
+    return f"{head}, generation {row.generation}{': ' if cause else ''}{cause}."
+
+
+def _cause(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
+    if not snapshot.quorum:
+        return "the cluster has no quorum"
+    if row.unmonitored:
+        return "its owner is isolated, and it fails over when the resiliency period ends"
+    if not row.desired_online:
+        return _why_unwanted(row)
+    if row.problem:
+        return row.problem
+    if row.moving_to and row.state != "FAILED":
+        return f"it is moving to node {row.moving_to}"
+    return _why_impaired(snapshot, row) or ("" if row.state == "ONLINE" else _last_change(row))
+
+
+def _why_unwanted(row: node_pb2.GroupRow) -> str:
+    if row.state in ("ONLINE", "PENDING"):
+        return "it is being taken offline on request"
+    remedy = f"`hvc online {row.name}` starts it"
+    if row.policy and canonical_json.load(Policy, row.policy.encode()).priority is Priority.NO_AUTO_START:
+        return f"its priority is No Auto Start ({row.reason}); {remedy}"
+    return f"an operator, a forced drain or a start that ignored persistent state left it offline; {remedy}"
+
+
+def _why_impaired(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
+    """Return what is wrong inside a group that its owner runs, or ""."""
+    owner = snapshot.answers.get(NodeId(row.owner))
+    if owner is None:
+        return "its owner does not answer" if row.state in ("ONLINE", "PENDING") else ""
+    if not any(run.group == row.name for run in owner.vms):
+        return ""
+    if any(run.group == row.name and run.phase == "PAUSED" for run in owner.vms):
+        return "its VM is paused (critical), because its disk does not answer"
+    resources = next((each.resources for each in owner.groups if each.name == row.name), ())
+    down = [each for each in resources if each.state in ("FAILED", "OFFLINE") and row.state != "PENDING"]
+    return "; ".join(f"{each.name} is {each.state.lower()}{each.problem and f' ({each.problem})'}" for each in down)
+
+
+def _last_change(row: node_pb2.GroupRow) -> str:
+    return f"it is being brought online ({row.reason})" if row.state == "PENDING" else row.reason
