@@ -40,7 +40,7 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
 
 def errors_about_d1(lab: Lab) -> list[int]:
     """Return the ids of the error events that name D1, in ascending order."""
-    rows = json.loads(lab.ok("get", "events", "--json"))
+    rows = map(json.loads, lab.ok("get", "events", "--json").splitlines())
     return sorted(row["id"] for row in rows if row["level"] == "Error" and "'D1'" in row["message"])
 
 
