@@ -345,7 +345,7 @@ def _require_intended(directory: LabDir) -> None:
     from orchestrator.driver.state import LabDir
 
     try:
-        here = read_lab(Path(DEFAULT_LAB)).name
+        here = read_lab(Path(DEFAULT_LAB), trusted=True).name
     except Failure:
         here = None
     if here == directory.name:
