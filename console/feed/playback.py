@@ -12,6 +12,7 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
+from model.cluster.votes import majority
 from orchestrator.observe.records import Recorded
 
 from .clocks import PROCESS
@@ -144,7 +145,7 @@ class Playback:
             node["vote"] = int(node["id"] in voters)
         witness = fact.number("witness")
         votes = len(voters) + witness
-        self.scene["cluster"].update({"votes": votes, "needed": votes // 2 + 1, "witness_vote": witness})
+        self.scene["cluster"].update({"votes": votes, "needed": majority(votes), "witness_vote": witness})
 
     def _forced(self, fact: Recorded, _: str) -> None:
         self.scene["cluster"]["forced"] = fact.kind == "QUORUM_FORCED"

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing_extensions import TypedDict
 
 from model.cluster.definition import ClusterDefinition, GroupDefinition
+from model.cluster.votes import majority
 from orchestrator.lab.lab import BUS_NAMES
 from orchestrator.observe import json_models
 
@@ -91,7 +92,7 @@ def empty(definition: ClusterDefinition) -> Scene:
             "leader": "",
             "term": 0,
             "votes": votes,
-            "needed": votes // 2 + 1,
+            "needed": majority(votes),
             "witness": witness,
             "witness_lun": -1 if definition.witness_lun is None else definition.witness_lun,
             "witness_vote": int(bool(witness)),

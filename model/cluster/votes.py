@@ -3,13 +3,17 @@
 Pure functions on small values, of which `Voter` and `Configuration` are written to disk. `next_step` changes one voter
 at a time, so any majority before the change and any majority after it share a voter (Raft section 6; Ongaro's
 dissertation, 4.1).
+
+`Configuration.is_quorum` is the only quorum test, and `Configuration.quorum_value` its form for log indexes and times
+(as `VoteResult` and `CommittedIndex` in etcd's raft). Both are given voters, never node ids, because a node whose store
+was wiped cannot cast its old vote. Both make the caller state whether the witness's vote is available.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeAlias
 
 from model.values import value
 
@@ -22,6 +26,15 @@ class Voter:
 
     node: NodeId
     store: StoreId
+
+
+VoterTest: TypeAlias = Callable[[Voter], bool]
+"""Selects the voters to count: for example those that are present, or those that granted a vote."""
+
+
+def majority(votes: int) -> int:
+    """Return the number of votes that quorum needs out of `votes`."""
+    return votes // 2 + 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,17 +51,27 @@ class Configuration:
 
     @property
     def quorum(self) -> int:
-        """floor(votes / 2) + 1."""
-        return self.votes // 2 + 1
+        """The number of votes needed. For messages; decisions use `is_quorum`."""
+        return majority(self.votes)
 
-    def reached(self, values: list[int], least: int = 0) -> int:
-        """The highest value that a quorum has reached, given one value for each vote; `least` without any vote."""
+    def count(self, counts: VoterTest, *, witness: bool) -> int:
+        """Return the votes of the selected voters, plus the witness's if it has one and `witness` is true."""
+        return sum(map(counts, self.voters)) + (self.witness and witness)
+
+    def is_quorum(self, counts: VoterTest, *, witness: bool) -> bool:
+        """Return True if the selected voters are a majority. `witness`: the witness's vote is available to them."""
+        return self.count(counts, witness=witness) >= self.quorum
+
+    def quorum_value(self, value_of: Callable[[Voter], int], *, witness: int, default: int = 0) -> int:
+        """Return the highest value that a majority has reached, or `default` if there are no votes.
+
+        `witness` is the witness's value; it is ignored if the witness has no vote.
+        """
+        values = [value_of(voter) for voter in self.voters]
+        if self.witness:
+            values.append(witness)
         values.sort(reverse=True)
-        return values[self.quorum - 1] if len(values) >= self.quorum else least
-
-    def cast_by(self, nodes: Collection[NodeId]) -> int:
-        """How many votes some nodes have together."""
-        return sum(1 for voter in self.voters if voter.node in nodes)
+        return values[self.quorum - 1] if values else default
 
     def has(self, node: NodeId, store: StoreId) -> bool:
         """Whether this saved state of this node votes."""
@@ -67,14 +90,34 @@ class Configuration:
         return Configuration(self.voters, counts)
 
 
+Quorums: TypeAlias = tuple[Configuration, ...]
+"""The configurations in force, newest first: a majority of any of them is a quorum. There are two while a change of
+votes is provisional. They differ by one voter, so any two of their majorities overlap."""
+
+
+def has_quorum(quorums: Quorums, counts: VoterTest, *, witness: bool) -> bool:
+    """Return True if the selected voters are a majority of any configuration in force."""
+    return any(configuration.is_quorum(counts, witness=witness) for configuration in quorums)
+
+
+def needs_witness(quorums: Quorums, counts: VoterTest) -> bool:
+    """Return True if the selected voters have quorum with the witness's vote, but not without it."""
+    return not has_quorum(quorums, counts, witness=False) and has_quorum(quorums, counts, witness=True)
+
+
 __all__ = [
     "WITNESS_FAILED",
     "Configuration",
     "Electorate",
+    "Quorums",
     "Step",
     "Voter",
+    "VoterTest",
+    "has_quorum",
     "is_tie",
     "keeps_vote",
+    "majority",
+    "needs_witness",
     "next_step",
     "tie_breaker",
 ]
@@ -152,8 +195,11 @@ def is_tie(nodes: int, *, dynamic_witness: bool, witness: bool) -> bool:
 
 
 def keeps_vote(configuration: Configuration, voter: Voter) -> bool:
-    """Whether a node that died keeps its vote, because fewer than three would be left beside a witness."""
-    return configuration.witness and len(configuration.voters) == 2 and voter in configuration.voters
+    """Return True if `voter` is one of the last two voters. With a usable witness, such a node keeps its vote.
+
+    Windows Server never adjusts the votes below three while there is a witness, however the node left.
+    """
+    return len(configuration.voters) == 2 and voter in configuration.voters
 
 
 def tie_breaker(configuration: Configuration, electorate: Electorate) -> Voter | None:
@@ -223,6 +269,9 @@ def _old_vote_ends(voter: Voter) -> str:
 def _dynamic_step(configuration: Configuration, electorate: Electorate) -> Step | None:
     entitled = electorate.entitled
     all_vote = entitled == configuration.voters  # as nearly always
+    helped = electorate.witness_usable or electorate.witness_coming
+    if configuration.witness and electorate.witness_configured and not helped and len(configuration.voters) == 2:
+        return Step(configuration.with_witness(False), WITNESS_FAILED)  # one node and a failed witness are no quorum
     for voter in [] if all_vote else electorate.silent_first(configuration.voters):
         if len(configuration.voters) == 1 or voter in entitled:
             continue
@@ -240,10 +289,9 @@ def _dynamic_step(configuration: Configuration, electorate: Electorate) -> Step 
         if missing and len(configuration.voters) == 1:
             return Step(configuration.with_voter(missing[0]), f"node {missing[0].node} votes again")
         return Step(configuration.with_witness(False), "the witness does not belong to the quorum any more")
-    if configuration.witness and not (electorate.witness_usable or electorate.witness_coming):
+    if configuration.witness and not helped:
         return Step(configuration.with_witness(False), WITNESS_FAILED)
     spare: Voter | None = None
-    helped = electorate.witness_usable or electorate.witness_coming
     tie = is_tie(len(entitled), dynamic_witness=electorate.dynamic_witness, witness=electorate.witness_configured)
     if tie and not helped and not electorate.leader_leaves:
         spare = tie_breaker(configuration, electorate)

@@ -123,7 +123,7 @@ class FactKind(Enum):
     NODE_PAUSED = ("CORE", 0, "a node was paused or resumed")
     DRAIN_COMPLETED = ("RCM", 0, "the drain of a node is over")
     DRAIN_FAILED = ("RCM", 1677, "the drain of a node has failed")
-    REQUEST_DONE = ("API", 0, "an operator's request was carried out")
+    REQUEST_DONE = ("API", 0, "an operator's request ended")
 
     @property
     def component(self) -> str:

@@ -1,4 +1,4 @@
-"""How a node leaves the cluster: politely, once its groups have moved and its vote is given back; or at once, because
+"""How a node leaves the cluster: politely, once its groups have moved and its vote is not needed; or at once, because
 quorum is lost or the others went on without it.
 
 That ends one life of the cluster service. Once `ended` is true, nothing is handled any more.
@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from model.cluster.force_epochs import epoch_of, epoch_text
 from model.cluster.vocabulary import Instant, NodeId
-from model.cluster.votes import Voter
+from model.cluster.votes import Voter, needs_witness
 from model.history.facts import FactKind
 
 from .database.replica import Replica
@@ -18,10 +18,10 @@ from .database.settings import Settings
 from .interface.effects import EndProcess, Reply, RestartService
 from .interface.messages import TimeoutNow
 from .interface.outbox import Outbox
-from .membership.heartbeats import Heartbeats
+from .leader.planner import Planner
+from .membership.node_status import NodeStatus
 from .owner.groups import Groups
 from .quorum.lease import Quorum
-from .raft.log import needs_witness
 from .raft.replication import Replication
 from .raft.state import RaftState
 
@@ -30,13 +30,14 @@ class Leaving:
     """Whether and how this node is leaving."""
 
     __slots__ = (
-        "_beats",
         "_detection_us",
         "_groups",
         "_has_disk",
         "_me",
+        "_nodes",
         "_out",
         "_patience_us",
+        "_planner",
         "_quorum",
         "_replica",
         "_replication",
@@ -59,9 +60,10 @@ class Leaving:
         state: RaftState,
         replication: Replication,
         replica: Replica,
-        beats: Heartbeats,
+        nodes: NodeStatus,
         groups: Groups,
         quorum: Quorum,
+        planner: Planner,
         settings: Settings,
         patience_us: int,
         detection_us: int,
@@ -75,9 +77,10 @@ class Leaving:
         self._state = state
         self._replication = replication
         self._replica = replica
-        self._beats = beats
+        self._nodes = nodes
         self._groups = groups
         self._quorum = quorum
+        self._planner = planner
         self._settings = settings
         self._out = out
         self._restart: str | None = None
@@ -95,23 +98,30 @@ class Leaving:
         """An operator has asked this node to leave."""
         return self.ticket is not None
 
-    def _stays(self, node: NodeId) -> bool:
-        """Whether a node is heard and was not asked to stop: one that leaves as well takes nothing over."""
-        if node == self._me:
-            return not self.asked
-        peer = self._beats.peers.get(node)
-        return peer is not None and not peer.unreachable and not (peer.beat is not None and peer.beat.leaving)
+    def _stays(self, voter: Voter) -> bool:
+        """Return True if a voter is present and is not leaving too."""
+        leaving = self.asked if voter.node == self._me else self._nodes.is_leaving(voter.node)
+        return self._nodes.is_present(voter) and not leaving
 
     def refusal(self, node: NodeId) -> str | None:
-        """As leader: why a node must not be stopped politely now, or None."""
-        configuration = self._state.log.configuration
-        left = [v for v in configuration.voters if v.node != node and self._stays(v.node)]
-        members = self._replica.database.members.values()
-        if not any(m.up and m.id != node and self._stays(m.id) for m in members):
+        """Return why `node` must not be stopped gracefully now, or None."""
+
+        def remains(voter: Voter) -> bool:
+            return voter.node != node and self._stays(voter)
+
+        if not any(m.up and remains(Voter(m.id, m.store)) for m in self._replica.database.members.values()):
             return f"node {node} is the last one; stop the whole cluster instead (status 5925)"
-        if not self._settings.now.dynamic_quorum and len(left) + configuration.witness < configuration.quorum:
-            return f"without node {node} only {len(left)} votes are left of {configuration.quorum} needed (status 5925)"
-        return None
+        configuration = self._state.log.configuration
+        # Only the leader knows the witness's state. It checks again before a follower that shuts down is removed.
+        witness = not self._state.leads or self._planner.witness_is_available(self._out.now)
+        if self._settings.now.dynamic_quorum or configuration.is_quorum(remains, witness=witness):
+            return None
+        left = configuration.count(remains, witness=witness)
+        remedy = "restore the witness" if configuration.witness and not witness else "start another node"
+        return (
+            f"without node {node} only {left} votes are left of {configuration.quorum} needed; "
+            f"{remedy} first (status 5925)"
+        )
 
     def begin(self, now: Instant, ticket: int) -> None:
         """The leader has agreed: from now on our heartbeats say that we leave."""
@@ -151,8 +161,9 @@ class Leaving:
         left = ", ".join(group.name for group in self._replica.database.owned_by(self._me) if group.runs)
         rules = self.rules() if left else ""
         why = f", for {rules}" if rules else ""
-        told = f"no other node can take {left}" if stuck else f"nobody could take {left or 'its vote'} in time"
-        self._stay("refused" if stuck else "timeout", f"{told}{why}; it stays in the cluster")
+        late = f"nobody could take {left} in time" if left else "the stop timed out: its vote is needed for quorum"
+        reason = f"no other node can take {left}" if stuck else late
+        self._stay("refused" if stuck else "timeout", f"{reason}{why}; it stays in the cluster")
         return True
 
     def _is_stuck(self, now: Instant) -> bool:
@@ -182,13 +193,7 @@ class Leaving:
 
     def successor_needs_witness(self) -> bool:
         """Whether nobody who is heard has quorum without the witness, which a leader that hands over holds."""
-        quorums = self._state.log.quorums
-        voters = {voter for configuration in quorums for voter in configuration.voters}
-        return needs_witness(quorums, {voter.node for voter in voters if voter.node == self._me or self._hears(voter)})
-
-    def _hears(self, voter: Voter) -> bool:
-        """Whether a voter is heard, with the disk that it votes with."""
-        return self._beats.reachable(voter.node) and self._beats.peers[voter.node].store == voter.store
+        return needs_witness(self._state.log.quorums, self._nodes.is_present)
 
     def successors(self) -> list[Voter]:
         """Who could lead in our place: voters that are heard and stay, or anybody who is up where no node has a vote.
@@ -203,10 +208,10 @@ class Leaving:
             voter
             for voter in voters or able
             if voter.node != self._me
-            and self._stays(voter.node)
+            and self._stays(voter)
             and voter.node in members
             and (members[voter.node].has_vote if voters else not members[voter.node].outside)
-            and (not needs_disk or self._beats.peers[voter.node].storage)
+            and (not needs_disk or self._nodes.storage_of(voter.node)[0])
         ]
 
     def hand_over(self) -> None:
@@ -252,11 +257,13 @@ class Leaving:
 
     @property
     def _votes_yet(self) -> bool:
-        """Whether a vote of this node counts that is about to be taken away, as from every node that is no member.
+        """Whether this node still has a vote that is about to be taken away.
 
         Until then the others may need it: of two votes, say, both.
         """
-        return self._settings.now.dynamic_quorum and self._state.votes
+        state = self._state
+        kept = self._planner.keeps_vote(Voter(self._me, state.store)) and state.log.configuration.witness
+        return self._settings.now.dynamic_quorum and state.votes and not kept
 
     def _yield(self) -> None:
         """A side with a higher force epoch exists: nothing that this life believes counts there."""

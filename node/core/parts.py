@@ -80,8 +80,8 @@ class Parts:
         self.beats = beats = heartbeats_for(node, incarnation, peers, timing, properties.connection_loss_detection, out)
         self.replication = replication = Replication(state, timing, out, replica.install)
         self.election = Election(state, replication, timing, self, out, hooks.won)
-        self.quorum = quorum = Quorum(state, beats, self.election, timing, out)
         self.node_status = node_status = NodeStatus(node, incarnation, state, beats)
+        self.quorum = quorum = Quorum(state, beats, node_status, self.election, timing, out)
         node_status.ignores = start is Start.IGNORING
         self.group_planner = group_planner = GroupPlanner(node_status, replica.get, definition, settings, timing, out)
         self.resiliency = resiliency = Resiliency(node, settings, timing, node_status, beats, out)
@@ -108,11 +108,11 @@ class Parts:
         self.isolation = Isolation(properties, quorum, self.groups, replica.get, out)
         patience_us = REQUEST_PATIENCE_DELAYS * timing.delay
         self.leaving = Leaving(
-            node, state, replication, replica, beats, self.groups, quorum, settings, patience_us, timing.detection,
-            definition.witness_lun is not None, out,
+            node, state, replication, replica, node_status, self.groups, quorum, self.planner, settings, patience_us,
+            timing.detection, definition.witness_lun is not None, out,
         )  # fmt: skip
         self.leaving.rules, self.leaving.can_leave = self._rules, self._can_leave
-        votes = QuorumRequests(node, state, beats, replica.get)
+        votes = QuorumRequests(state, node_status, replica.get)
         self.requests = Requests(node, state, replica.get, patience_us, out, votes, properties)
         self.requests.candidates = group_planner.candidates
         self.requests.blocked = group_planner.waits.blocked
@@ -126,8 +126,8 @@ class Parts:
             )  # fmt: skip
         elif definition.file_witness is not None:
             self.witness = FileWitness(
-                definition.file_witness, incarnation, state, replication, self.election, self.procedures, self.hears,
-                timing, out, hooks.witness_progress,
+                definition.file_witness, incarnation, state, replication, self.election, self.procedures,
+                node_status.is_present, timing, out, hooks.witness_progress,
             )  # fmt: skip
         self.election.witness = quorum.witness = self.planner.witness = votes.witness = self.witness
 
@@ -151,11 +151,9 @@ class Parts:
         """Whether any route to a node is up."""
         return self.beats.reachable(node)
 
-    def hears(self, voter: Voter) -> bool:
-        """Whether a voter is within reach, with the disk that it votes with: a wiped node is none any more."""
-        if voter.node == self.me:
-            return voter.store == self.state.store
-        return self.beats.reachable(voter.node) and self.beats.peers[voter.node].store == voter.store
+    def is_present(self, voter: Voter) -> bool:
+        """See `NodeStatus.is_present`."""
+        return self.node_status.is_present(voter)
 
     def life(self, node: NodeId) -> Incarnation | None:
         """Under which incarnation a peer is within reach; None: it is not."""

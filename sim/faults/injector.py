@@ -543,8 +543,9 @@ class FaultInjector:
         configuration = state.log.configuration
         if not any(voter.node == node for voter in configuration.voters):
             configuration = configuration.with_voter(Voter(node, machines[node].saved.store))
-        left = sum(1 for m in others if configuration.has(m.node, m.saved.store))
-        return left >= configuration.quorum and state.commit == state.log.last_index and len(state.log.quorums) == 1
+        intact = {Voter(m.node, m.saved.store) for m in others}
+        survives = configuration.is_quorum(lambda voter: voter in intact, witness=False)
+        return survives and state.commit == state.log.last_index and len(state.log.quorums) == 1
 
 
 LAST_LOSSES_US: Final = 30 * US_PER_S

@@ -14,13 +14,12 @@ from model.cluster.force_epochs import epoch_of
 from model.cluster.policy import AffinityRule
 from model.cluster.properties import knows_priorities, resiliency_us
 from model.cluster.vocabulary import US_PER_S, Generation, GroupState, LunId, NodeId, PathName
-from model.cluster.votes import Configuration
+from model.cluster.votes import Configuration, Quorums
 from model.history.facts import Fact, FactKind
 from model.storage.scsi import Nexus, Status
 from node.core.database.database import Group
 from node.core.interface.effects import CallResource, Save, Send, StartVm
 from node.core.node import NodeCore
-from node.core.raft.log import Quorums
 from san.core.interface import JournalEntry
 from sim.world.interface import Watcher
 

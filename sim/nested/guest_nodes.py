@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NOBODY, US_PER_MS, Generation, NodeId, PathName
+from model.cluster.votes import Quorums
 from model.storage.scsi import FullStatus, Nexus, Registration, Result
 from node.core.database.database import founded
 from node.core.interface import effects as ef
@@ -20,7 +21,6 @@ from node.core.interface.messages import Heartbeat
 from node.core.interface.saved_state import SavedState
 from node.core.node import NodeCore
 from node.core.quorum.force_quorum import Start
-from node.core.raft.log import Quorums
 from sim.judge.lab import Lab
 from sim.world.array import Link
 from sim.world.interface import Vm

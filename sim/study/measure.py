@@ -271,8 +271,8 @@ class _Play:
         """A host without which the cluster can form."""
         configuration = self._leader().core.state.log.configuration
         for node in self.world.machines:
-            votes = sum(1 for voter in configuration.voters if voter.node != node) + configuration.witness
-            if votes >= configuration.quorum:
+            others = {voter for voter in configuration.voters if voter.node != node}
+            if configuration.is_quorum(others.__contains__, witness=True):
                 return node
         raise Disagreement(f"{self._topology.name}, seed {self._seed}: no host is spare in {configuration}")
 

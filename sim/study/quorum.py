@@ -1,6 +1,6 @@
 """Whether a cluster keeps quorum while hosts come and go, by the arithmetic of `model/cluster/votes.py` alone.
 
-Every change of votes is one that `next_step` names, every count is held against `Configuration.quorum`. Nothing is
+Every change of votes is one that `next_step` names, quorum is decided by `Configuration.is_quorum`. Nothing is
 random, and no time passes: the caller says when a failure is noticed. Partitions are not part of a study; what is left
 of one is a cluster of which the others have failed (`cut`).
 """
@@ -78,14 +78,17 @@ class Membership:
 
     # counting
 
-    def _votes(self, configuration: Configuration) -> int:
-        nodes = sum(1 for voter in configuration.voters if voter.node in self.up)
-        return nodes + (configuration.witness and bool(self.up & self._reaching))
+    def is_up(self, voter: Voter) -> bool:
+        """Return True if the voter's host is up; a study wipes no store."""
+        return voter.node in self.up
+
+    def _has_quorum(self, configuration: Configuration) -> bool:
+        return configuration.is_quorum(self.is_up, witness=bool(self.up & self._reaching))
 
     @property
     def enough(self) -> bool:
         """Whether the votes that can be cast are a quorum of those that count."""
-        return self._votes(self.configuration) >= self.configuration.quorum
+        return self._has_quorum(self.configuration)
 
     def _candidate(self, waiting: set[NodeId]) -> NodeId:
         """Who would lead, NOBODY if nobody can.
@@ -96,9 +99,8 @@ class Membership:
         configuration = self.configuration
         if not self.enough:
             return NOBODY
-        nodes = sum(1 for voter in configuration.voters if voter.node in self.up)
         able = self.up - self._behind
-        if nodes < configuration.quorum or not able:
+        if not configuration.is_quorum(self.is_up, witness=False) or not able:
             able = self.up & self._reaching if configuration.witness else set()
         return min(able, key=lambda node: (node not in waiting, node), default=NOBODY)
 
@@ -176,7 +178,7 @@ class Membership:
         for _ in range(MAX_STEPS):
             step = next_step(self.configuration, self._electorate())
             # A quorum of the new votes must have answered before a leader commits to them (decision 0009).
-            if step is None or self._votes(step.configuration) < step.configuration.quorum:
+            if step is None or not self._has_quorum(step.configuration):
                 return
             self.configuration = step.configuration
             self.tell(step.reason)

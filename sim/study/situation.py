@@ -202,12 +202,12 @@ class Situation:
     def verdict(self) -> str:
         """Whether the cluster runs, and the count behind that."""
         configuration, members = self._members.configuration, self._members
-        there = configuration.cast_by(members.up)
-        witness = configuration.witness and self._witness_up and bool(members.up)
-        count = f"{there + witness} of {configuration.votes} votes are there, {configuration.quorum} are needed"
+        witness = self._witness_up and bool(members.up)
+        present = configuration.count(members.is_up, witness=witness)
+        count = f"{present} of {configuration.votes} votes are there, {configuration.quorum} are needed"
         if self.runs:
             return f"The cluster runs: {count}."
-        if there + witness >= configuration.quorum:
+        if configuration.is_quorum(members.is_up, witness=witness):
             return f"The cluster is stopped: {count}, but none of these nodes has the newest database."
         return f"The cluster is stopped: {count}."
 

@@ -10,6 +10,7 @@ from mmap import mmap
 
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import Generation, Instant, LunId, NodeId, PathName
+from model.cluster.votes import Quorums
 from model.history.facts import Fact
 from model.storage.scsi import Result
 from node.core.guest.guest import Guest
@@ -18,7 +19,6 @@ from node.core.interface.effects import CallResource, Save, Send, StartVm
 from node.core.interface.events import Event
 from node.core.interface.saved_state import SavedState
 from node.core.node import NodeCore
-from node.core.raft.log import Quorums
 from san.core.interface import JournalEntry
 
 

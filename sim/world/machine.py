@@ -11,6 +11,7 @@ from typing import Any
 
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import Incarnation, Instant, NodeId, PathName, StoreId
+from model.cluster.votes import Quorums
 from model.history.facts import Fact
 from model.storage.scsi import UNKNOWN, Result
 from node.core.database.database import wiped
@@ -21,7 +22,6 @@ from node.core.interface.effects import saved_after
 from node.core.interface.saved_state import SavedState
 from node.core.node import NodeCore
 from node.core.quorum.force_quorum import Start
-from node.core.raft.log import Quorums
 
 from .array import Link
 from .interface import Vm

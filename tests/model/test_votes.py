@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import fields, replace
-from itertools import chain, combinations, permutations
+from itertools import chain, combinations, permutations, product
 
 import pytest
 
 from model.cluster.vocabulary import NOBODY, NodeId, StoreId
-from model.cluster.votes import Configuration, Electorate, Voter, next_step
+from model.cluster.votes import Configuration, Electorate, Voter, needs_witness, next_step
 
 LEADER = NodeId(1)
 MODES = ((False, False), (True, False), (True, True))
@@ -301,3 +301,25 @@ def test_the_vote_of_who_is_silent_ends_first(dynamic: bool) -> None:
         assert {int(v.node) for v in votes.voters} == left
         assert "does not belong to the cluster" in step.reason
     assert next_step(votes, known) is None
+
+
+def test_quorum_counts_voters_by_store_and_only_an_available_witness() -> None:
+    """A wiped node, a dead witness and a witness without a vote each add nothing."""
+    pair = Configuration((voter(1), voter(2)), witness=True)
+    present = {voter(1), voter(2, disk=1)}.__contains__
+    assert pair.is_quorum(present, witness=True)
+    assert not pair.is_quorum(present, witness=False)
+    assert not pair.with_witness(False).is_quorum(present, witness=True)
+    assert needs_witness((pair,), present)
+    assert not needs_witness((pair, Configuration((voter(1),), witness=False)), present)
+
+
+@pytest.mark.parametrize("witness", [False, True])
+def test_quorum_value_is_the_highest_value_that_a_quorum_has(witness: bool) -> None:
+    """`quorum_value` agrees with `is_quorum` for every assignment of log indexes to four nodes and the witness."""
+    configuration = Configuration(tuple(map(voter, range(1, 5))), witness)
+    for on_witness, *indexes in product(range(3), repeat=5):
+        match = dict(zip(configuration.voters, indexes, strict=True))
+        holders = {index: {v for v in match if match[v] >= index} for index in range(3)}
+        held = [i for i in holders if configuration.is_quorum(holders[i].__contains__, witness=on_witness >= i)]
+        assert configuration.quorum_value(match.__getitem__, witness=on_witness) == max(held)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
-from model.cluster.votes import Configuration, Electorate, Step, next_step
+from model.cluster.votes import Configuration, Electorate, Step, Voter, next_step
 from node.core.interface.commands import Command, Noop
 from node.core.interface.effects import Effect, Save
 from node.core.interface.messages import AppendEntries, Entry, VoteReply
@@ -292,21 +292,14 @@ def the_lease_is_longer_than_the_election(patch: Patch) -> None:
 @breaks("a lease counts from when the heartbeat was sent (decision 0007)")
 def the_lease_counts_from_the_answer(patch: Patch) -> None:
     """A leader's lease counts from when it heard a follower, not from when it sent what the follower echoed."""
-    real = Quorum._echoes
 
-    def echoes(self: Quorum, configuration: Configuration) -> list[int]:
-        times: list[int] = []
-        for voter in configuration.voters:
-            peer = self._beats.peers.get(voter.node)
-            if voter.node == self._state.me:
-                times.append(self._out.now)
-            elif peer is None or peer.store != voter.store:
-                times.append(NEVER)
-            else:
-                times.append(peer.last_heard)
-        return times or real(self, configuration)
+    def echoed_at(self: Quorum, voter: Voter) -> int:
+        peer = self._beats.peers.get(voter.node)
+        if voter.node == self._state.me:
+            return self._out.now
+        return NEVER if peer is None or peer.store != voter.store else peer.last_heard
 
-    patch.set(Quorum, "_echoes", echoes)
+    patch.set(Quorum, "_echoed_at", echoed_at)
 
 
 @breaks("a leader that hands over has no lease any more")

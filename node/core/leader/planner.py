@@ -49,6 +49,7 @@ class Planner:
         "_counts_on_witness",
         "_database",
         "_definition",
+        "_drained_at",
         "_formed",
         "_group_planner",
         "_incarnation",
@@ -98,6 +99,7 @@ class Planner:
         self.witness: Witness | None = None
         self._counts_on_witness = Steadiness(timing.detection)
         self._asked: tuple[Configuration, Instant] | None = None  # votes being confirmed, and since when
+        self._drained_at: dict[NodeId, Instant] = {}  # for each leaving node: since when it has been drained
         self._formed = False
         self.steps_down = False
         """Votes are even, and an operator has named this node, which leads, as the one that goes without."""
@@ -105,6 +107,7 @@ class Planner:
     def start(self, now: Instant) -> None:
         """We lead a new term."""
         self._asked = None
+        self._drained_at = {}
         self._counts_on_witness.begin()
         self._formed = False
         self.steps_down = False
@@ -158,27 +161,43 @@ class Planner:
         return lost
 
     def _has_left(self, now: Instant, database: Database, member: Member, gone: Container[NodeId]) -> bool:
-        """A leaving node is out once it is drained (or nobody can take what it has) and its vote is not needed: with
-        dynamic quorum it has none any more, else the others have quorum without it and without those that are `gone`.
+        """Return True if a leaving node is drained (or no node can take its groups) and its vote is not needed.
+
+        With dynamic quorum its vote is removed first, unless it keeps it. If it keeps it, the other voters must have
+        quorum without it and without those that are `gone`.
         """
-        if not member.up or member.id == self._me or not self._node_status.is_leaving(member.id):
+        if not member.up or member.id == self._me or not self._drained_and_leaving(database, member):
+            self._drained_at.pop(member.id, None)
             return False
-        if self._may_be_needed(member) and (
-            self._properties.dynamic_quorum or not self._quorum_without(now, database, member, gone)
-        ):
+        self._drained_at.setdefault(member.id, now)
+        if not self._may_be_needed(member):
+            return True
+        if self._properties.dynamic_quorum and not self._is_kept(member):
             return False
-        return self._drained(database, member.id)
+        return self._quorum_without(now, database, member, gone)
 
     def _quorum_without(self, now: Instant, database: Database, member: Member, gone: Container[NodeId]) -> bool:
-        """Whether those who stay have the votes; nodes may have died since this one was allowed to leave."""
-        configuration = self._state.log.configuration
-        left = [
-            voter
-            for voter in configuration.voters
-            if voter.node != member.id and voter.node not in gone and database.members[voter.node].up
-        ]
-        witness = configuration.witness and self.witness is not None and self.witness.usable(now)
-        return len(left) + witness >= configuration.quorum
+        """Return True if the other voters have quorum; some may have failed since this node was allowed to leave.
+
+        The witness counts only if it has answered since the node was drained, because its failure is noticed late.
+        """
+
+        def remains(voter: Voter) -> bool:
+            stays = voter.node != member.id and voter.node not in gone and database.members[voter.node].up
+            return stays and self._node_status.is_present(voter)
+
+        answered = self.witness is not None and self.witness.defended_at >= self._drained_at[member.id]
+        return self._state.log.configuration.is_quorum(remains, witness=answered and self._witness_is_usable(now))
+
+    def _witness_is_usable(self, now: Instant) -> bool:
+        return self.witness is not None and self.witness.usable(now)
+
+    def witness_is_available(self, now: Instant) -> bool:
+        """As leader: return True if the witness is usable, is being acquired after an election, or was handed over."""
+        witness = self.witness
+        if witness is None:
+            return False
+        return witness.usable(now) or witness.given or (witness.coming and self._counts_on_witness.counted_on is None)
 
     def _has_been_evicted(self, member: Member) -> bool:
         """An evicted node is out once it leads no more, and has no vote that might be needed to take it away."""
@@ -188,7 +207,7 @@ class Planner:
 
     def _may_be_needed(self, member: Member) -> bool:
         """Whether a member votes, or still would if the change that takes its vote away came to nothing."""
-        return any(configuration.cast_by((member.id,)) for configuration in self._state.log.quorums)
+        return self._state.may_count(member.id, member.store)
 
     def _drained(self, database: Database, node: NodeId) -> bool:
         """Whether a node has nothing left that another one could take."""
@@ -235,8 +254,7 @@ class Planner:
         properties = self._properties
         members = [m for m in database.members.values() if m.has_vote]
         if database.forced:
-            present = sum(1 for m in members if self._node_status.lives_on(m))
-            ended = self._forced_ended(now, present, len(members), database)
+            ended = self._forced_ended(now, members, database)
             if ended is not None:
                 return [ended]
             if not self._node_status.leaving:
@@ -247,13 +265,7 @@ class Planner:
         steady = self._counts_on_witness
         if witness is not None and steady.look(now, witness.usable(now), witness.coming):
             return [Noop()]  # shows early whether we can commit without the witness, and save at all
-        entitled = tuple(
-            Voter(m.id, m.store)
-            for m in members
-            if self._resiliency.votes(m)
-            and (m.up or self._is_coming(m) or self._is_kept(m))
-            and (m.id == self._me or not self._drained_and_leaving(database, m))
-        )
+        entitled = tuple(Voter(m.id, m.store) for m in members if self._is_kept(m) or self._is_active(database, m))
         ready = tuple(voter for voter in entitled if self._is_ready(now, voter))
         if self._state.log.configuration.witness and witness is not None and witness.usable(now):
             steady.keeps_its_vote()
@@ -277,7 +289,7 @@ class Planner:
             tuple(Voter(m.id, m.store) for m in members),
             tuple(m.id for m in database.members.values() if not m.weight),
             tuple(m.id for m in database.members.values() if m.outside),
-            tuple(v.node for v in self._state.log.configuration.voters if not self._lives_on(v)),
+            tuple(v.node for v in self._state.log.configuration.voters if not self._node_status.is_present(v)),
             database.disk_only,
         )
         step = next_step(self._state.log.configuration, electorate)
@@ -317,15 +329,18 @@ class Planner:
         without = [v for v in away if v not in self._state.log.configuration.voters]
         return (without or away)[-1].node if away else NOBODY
 
-    def _forced_ended(self, now: Instant, present: int, configured: int, database: Database) -> EndForced | None:
-        """Enough of all configured votes are here: from now on they count again."""
-        witness = database.has_witness and self.witness is not None and self.witness.usable(now)
-        if database.disk_only:
-            present = configured = 0  # the disk has the only vote that is configured
-        votes = configured + database.has_witness
-        if present + witness <= votes // 2:
+    def _forced_ended(self, now: Instant, members: list[Member], database: Database) -> EndForced | None:
+        """End forced quorum once a majority of the configured votes has joined. `members`: those with NodeWeight 1."""
+        voters = () if database.disk_only else tuple(Voter(m.id, m.store) for m in members)
+        configured, witness = Configuration(voters, database.has_witness), self._witness_is_usable(now)
+
+        def joined(voter: Voter) -> bool:
+            return self._node_status.lives_on(database.members[voter.node])
+
+        if not configured.is_quorum(joined, witness=witness):
             return None
-        return EndForced(f"{present + witness} of {votes} configured votes are present; they count again")
+        present = configured.count(joined, witness=witness)
+        return EndForced(f"{present} of {configured.votes} configured votes are present; they count again")
 
     def _confirmed(self, now: Instant, configuration: Configuration) -> bool:
         """Whether a quorum of new votes has answered since they were first thought of; asks them, if not.
@@ -336,15 +351,11 @@ class Planner:
         if self._asked is None or self._asked[0] != configuration:
             self._asked = (configuration, now)
         since = self._asked[1]
-        votes = 0
+        answered = {v for v in configuration.voters if self._replication.answers_since(v.node, v.store, since)}
         for voter in configuration.voters:
-            if self._replication.answers_since(voter.node, voter.store, since):
-                votes += 1
-            elif self._lives_on(voter):
+            if voter not in answered and self._node_status.is_present(voter):
                 self._replication.send(now, voter.node, voter.store)
-        if configuration.witness and self.witness is not None:
-            votes += self.witness.usable(now)
-        return votes >= configuration.quorum
+        return configuration.is_quorum(lambda voter: voter in answered, witness=self._witness_is_usable(now))
 
     def _is_ready(self, now: Instant, voter: Voter) -> bool:
         """Its log has caught up, and it was heard a moment ago: a vote given to a dead node may be the one missing."""
@@ -354,25 +365,30 @@ class Planner:
         fresh = peer is not None and now - peer.last_heard < FRESH_DELAYS * self._timing.delay
         return fresh and self._caught_up(voter.node, voter.store)
 
-    def _is_coming(self, member: Member) -> bool:
-        """A voter that is heard, with the disk it voted with, but not yet taken in: it keeps the vote it has."""
-        return self._lives_on(Voter(member.id, member.store)) and not self._node_status.is_leaving(member.id)
+    def _is_active(self, database: Database, member: Member) -> bool:
+        """Return True if a member is entitled to a vote because it is up, or is present and about to join."""
+        status = self._node_status
+        joining = status.is_present(Voter(member.id, member.store)) and not status.is_leaving(member.id)
+        if not (self._resiliency.votes(member) and (member.up or joining)):
+            return False
+        return member.id == self._me or not self._drained_and_leaving(database, member)
+
+    def keeps_vote(self, voter: Voter) -> bool:
+        """Return True if a voter keeps its vote when it leaves, so that three votes remain with the witness.
+
+        This applies however it leaves: stopped, failed, isolated or quarantined. The last node then has quorum only
+        with the witness, so the witness knows of every commit. Either node can later form the cluster alone with a
+        disk witness, which has the whole log.
+        """
+        database = self._database()
+        member = database.members.get(voter.node)
+        if member is None or not member.has_vote or not database.has_witness:
+            return False
+        return self._properties.last_node_keeps_disk_witness and keeps_vote(self._state.log.configuration, voter)
 
     def _is_kept(self, member: Member) -> bool:
-        """Whether a dead node keeps its vote beside the last node and the witness: three votes are the fewest there.
-
-        The last node is then a quorum only with its witness, which therefore knows of everything that is committed. If
-        only one of the two nodes comes back, it may form the cluster with a disk witness, which has the whole log.
-        """
-        if not self._properties.last_node_keeps_disk_witness or self._node_status.is_leaving(member.id):
-            return False
-        voter = Voter(member.id, member.store)
-        return self._counts_on_witness.counted_on is not False and keeps_vote(self._state.log.configuration, voter)
-
-    def _lives_on(self, voter: Voter) -> bool:
-        """Whether a voter is heard, with the disk it votes with."""
-        alive = self._node_status.alive(voter.node)
-        return alive is not None and alive[1] == voter.store
+        """As leader: return True if a member keeps its vote and the witness has not failed."""
+        return self._counts_on_witness.counted_on is not False and self.keeps_vote(Voter(member.id, member.store))
 
     def _drained_and_leaving(self, database: Database, member: Member) -> bool:
         return self._node_status.is_leaving(member.id) and self._drained(database, member.id)

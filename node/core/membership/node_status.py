@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Container
 
 from model.cluster.vocabulary import Incarnation, Instant, NodeId, StoreId
+from model.cluster.votes import Voter
 from node.core.database.database import Database, Group, Member
 from node.core.raft.state import RaftState
 
@@ -40,6 +41,11 @@ class NodeStatus:
         if peer is None or peer.unreachable or peer.beat is None:
             return None
         return peer.incarnation, peer.store
+
+    def is_present(self, voter: Voter) -> bool:
+        """Return True if the voter's node is this node or is reachable, and still has the store that votes."""
+        alive = self.alive(voter.node)
+        return alive is not None and alive[1] == voter.store
 
     def lives_on(self, member: Member) -> bool:
         """Whether a member still lives the life under which it is up."""

@@ -14,7 +14,7 @@ from typing import TypeAlias
 from model.cluster.definition import FileWitnessKind
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId
-from model.cluster.votes import Configuration, Voter
+from model.cluster.votes import Configuration, VoterTest, has_quorum
 from model.formats.canonical_json import Malformed, dump, load
 from model.history.facts import FactKind
 from model.storage.witness_file import NO_FILE, ReadFile, ShareAnswer, ShareOutcome, WriteFile
@@ -244,7 +244,7 @@ class FileWitness(Witness):
     """One node's side of a witness that is a file."""
 
     __slots__ = (
-        "_failing", "_hears", "_kind", "_me", "_pause_until", "_refused_tag", "_restart", "_seen", "_stands_in",
+        "_failing", "_is_present", "_kind", "_me", "_pause_until", "_refused_tag", "_restart", "_seen", "_stands_in",
         "_timing", "_told", "_tried",
     )  # fmt: skip
 
@@ -256,7 +256,7 @@ class FileWitness(Witness):
         replication: Replication,
         election: Election,
         procedures: Procedures,
-        hears: Callable[[Voter], bool],
+        is_present: VoterTest,
         timing: Timing,
         out: Outbox,
         on_progress: Callable[[Instant], None],
@@ -266,7 +266,7 @@ class FileWitness(Witness):
         )
         self._kind = kind
         self._me = Owner(state.me, incarnation)
-        self._hears = hears
+        self._is_present = is_present
         self._timing = timing
         self._restart = timing.witness_restart
         self._seen: Seen | None = None
@@ -409,7 +409,7 @@ class FileWitness(Witness):
             index = state.commit
         if self._short(now):
             for configuration in state.log.quorums:
-                held = self._replication.held_by_nodes(configuration, configuration.quorum - 1)
+                held = self._replication.held_by_quorum(configuration, witness_match=state.log.last_index)
                 if configuration.witness and state.log.term_at(held) == state.term:
                     index = max(index, held)
         return state.log.term_at(index) or 0, index
@@ -425,13 +425,9 @@ class FileWitness(Witness):
         if replication.stalled(now, PATIENCE_DELAYS * self._timing.delay):
             self._stands_in = True
         elif self._stands_in:
-            held = max(replication.held_by_nodes(configuration, configuration.quorum) for configuration in quorums)
+            held = max(replication.held_by_quorum(configuration, witness_match=0) for configuration in quorums)
             self._stands_in = held < self._state.commit
-        return self._stands_in or not any(map(self._near, quorums))
-
-    def _near(self, configuration: Configuration) -> bool:
-        """Whether enough nodes are heard to be a quorum without the witness."""
-        return sum(map(self._hears, configuration.voters)) >= configuration.quorum
+        return self._stands_in or not has_quorum(quorums, self._is_present, witness=False)
 
     def _raised(self, now: Instant, seen: Seen, term: int) -> None:
         self._seen = seen

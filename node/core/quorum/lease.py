@@ -9,12 +9,12 @@ from __future__ import annotations
 from model.cluster.force_epochs import term_text
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import Instant, NodeId
-from model.cluster.votes import Configuration, Voter
+from model.cluster.votes import Configuration, Quorums, Voter, has_quorum, needs_witness
 from model.history.facts import FactKind
 from node.core.interface.outbox import Outbox
 from node.core.membership.heartbeats import NEVER, Heartbeats
+from node.core.membership.node_status import NodeStatus
 from node.core.raft.election import ELECTION_DELAYS, Election
-from node.core.raft.log import Quorums, needs_witness
 from node.core.raft.state import RaftState
 
 from .witness import HoldState, Witness
@@ -37,13 +37,17 @@ class Quorum:
         "_handed_over",
         "_held",
         "_lasts",
+        "_nodes",
         "_out",
         "_state",
         "_timing",
         "witness",
     )
 
-    def __init__(self, state: RaftState, beats: Heartbeats, election: Election, timing: Timing, out: Outbox) -> None:
+    def __init__(
+        self, state: RaftState, beats: Heartbeats, nodes: NodeStatus, election: Election, timing: Timing, out: Outbox
+    ) -> None:
+        self._nodes = nodes
         self._state = state
         self._election = election
         self._beats = beats
@@ -75,39 +79,25 @@ class Quorum:
         """As leader: we asked another node to lead, and have no lease any more while this term lasts."""
         return self._state.leads and self._handed_over == self._state.term
 
-    def _echoes(self, configuration: Configuration) -> list[int]:
-        """For each voter: when we sent what it last echoed in our term."""
+    def _echoed_at(self, voter: Voter) -> int:
+        """Return when we sent the last heartbeat that this voter echoed in our term, or NEVER."""
         state = self._state
-        times: list[int] = []
-        for voter in configuration.voters:
-            if voter.node == state.me:
-                times.append(self._out.now if voter.store == state.store else NEVER)
-                continue
-            peer = self._beats.peers.get(voter.node)
-            beat = peer.beat if peer is not None else None
-            if (
-                peer is None
-                or beat is None
-                or beat.term != state.term
-                or beat.leader != state.me
-                or peer.store != voter.store
-            ):
-                times.append(NEVER)
-            else:
-                times.append(self._beats.sent_at(peer.echo) or NEVER)
-        return times
+        if voter.node == state.me:
+            return self._out.now if voter.store == state.store else NEVER
+        peer = self._beats.peers.get(voter.node)
+        if peer is None or peer.beat is None or peer.store != voter.store:
+            return NEVER
+        if peer.beat.term != state.term or peer.beat.leader != state.me:
+            return NEVER
+        return self._beats.sent_at(peer.echo) or NEVER
 
     def lease_stands(self, now: Instant) -> bool:
         """As leader: no other leader can have been elected yet. Strict; shortened by the clocks' drift."""
-        if self.handed_over:
+        if self.handed_over or not self._state.leads:
             return False
-        return self._state.leads and any(self._leased_by(now, votes) for votes in self._state.log.quorums)
-
-    def _leased_by(self, now: Instant, configuration: Configuration) -> bool:
-        votes = sum(1 for at in self._echoes(configuration) if now < at + self._timing.lease)
-        if configuration.witness and self.witness is not None and self.witness.hold is HoldState.HELD:
-            votes += now < self.witness.lease_until()
-        return votes >= configuration.quorum
+        witness = self.witness is not None and self.witness.hold is HoldState.HELD and now < self.witness.lease_until()
+        since = now - self._timing.lease
+        return has_quorum(self._state.log.quorums, lambda voter: self._echoed_at(voter) > since, witness=witness)
 
     def _leader_evidence(self) -> Instant:
         newest = self._elected_at
@@ -117,11 +107,9 @@ class Quorum:
 
     def _evidence_by(self, configuration: Configuration) -> Instant:
         """Up to when a quorum of some votes is known to have followed us."""
-        times = self._echoes(configuration)
-        if configuration.witness:
-            held = self.witness is not None and self.witness.hold is HoldState.HELD
-            times.append(self.witness.defended_at if held and self.witness is not None else NEVER)
-        return Instant(configuration.reached(times, NEVER))
+        witness = self.witness
+        defended_at = witness.defended_at if witness is not None and witness.hold is HoldState.HELD else NEVER
+        return Instant(configuration.quorum_value(self._echoed_at, witness=defended_at, default=NEVER))
 
     def would_stand(self, now: Instant, configuration: Configuration) -> bool:
         """As leader: whether our evidence would stand by these votes as well.
@@ -190,19 +178,15 @@ class Quorum:
         What they echo tells: heartbeats that waited for a frozen node are no sign that somebody is there now.
         """
         recent = now - self._timing.detection
-        return any(
-            sum(self._hears_us(recent, voter) for voter in configuration.voters) >= configuration.quorum
-            for configuration in self._state.log.quorums
-        )
+        return has_quorum(self._state.log.quorums, lambda voter: self._hears_us(recent, voter), witness=False)
 
     def _hears_us(self, since: int, voter: Voter) -> bool:
         """Whether a voter has echoed what we sent after that instant."""
-        if voter.node == self._state.me:
-            return voter.store == self._state.store
-        peer = self._beats.peers.get(voter.node)
-        if peer is None or peer.store != voter.store or peer.unreachable:
+        if not self._nodes.is_present(voter):
             return False
-        return (self._beats.sent_at(peer.echo) or NEVER) > since
+        if voter.node == self._state.me:
+            return True
+        return (self._beats.sent_at(self._beats.peers[voter.node].echo) or NEVER) > since
 
     @property
     def _somebody_arbitrates(self) -> bool:
@@ -215,13 +199,10 @@ class Quorum:
     @property
     def _leader_needs_witness(self) -> bool:
         """As follower: whether a leader that is heard has quorum with the witness, and only with it."""
-        state, beats = self._state, self._beats
-        if state.leads or not beats.reachable(state.leader):
+        state = self._state
+        if state.leads or not self._beats.reachable(state.leader):
             return False
-        if not any(configuration.witness for configuration in state.log.quorums):
-            return False
-        near = {v.node for c in state.log.quorums for v in c.voters if v.node == state.me or beats.reachable(v.node)}
-        return needs_witness(state.log.quorums, near)
+        return needs_witness(state.log.quorums, self._nodes.is_present)
 
     @property
     def _won_the_witness(self) -> bool:

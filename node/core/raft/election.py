@@ -13,12 +13,11 @@ from typing import Protocol
 from model.cluster.force_epochs import epoch_of, term_text
 from model.cluster.properties import Timing, patience
 from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
-from model.cluster.votes import Voter
+from model.cluster.votes import Voter, has_quorum, needs_witness
 from model.history.facts import FactKind
 from node.core.interface.messages import Nominate, PreVote, PreVoteReply, RequestVote, TimeoutNow, VoteReply
 from node.core.interface.outbox import Outbox
 
-from .log import needs_witness
 from .replication import Replication
 from .state import TIMER, RaftState, Role
 
@@ -64,7 +63,7 @@ class Surroundings(Protocol):
     """What an election must know of this node's surroundings."""
 
     def reachable(self, node: NodeId) -> bool: ...
-    def hears(self, voter: Voter) -> bool: ...
+    def is_present(self, voter: Voter) -> bool: ...
     def life(self, node: NodeId) -> Incarnation | None: ...
     def known(self) -> tuple[NodeId, ...]: ...
     def lease_stands(self, now: Instant) -> bool: ...
@@ -93,6 +92,7 @@ class Election:
         "_stood_at",
         "_takes_over",
         "_timing",
+        "_witness_granted",
         "_won",
         "_yielded",
         "asks_beside",
@@ -117,8 +117,9 @@ class Election:
         self._out = out
         self._won = won
         self.witness: WitnessVote | None = None
-        self.granted: set[NodeId] = set()
-        """Whose pre-votes or votes this candidacy counts; NOBODY stands for the witness."""
+        self.granted: set[Voter] = set()
+        """The voters that granted this candidacy their pre-vote or vote."""
+        self._witness_granted = False  # our vote of this term is written on the witness
         self._answered: set[NodeId] = set()
         self._ends: dict[NodeId, tuple[int, int]] = {}  # of whoever answered our pre-vote
         self.asks_beside = False
@@ -264,17 +265,23 @@ class Election:
 
     def needs_no_witness(self) -> bool:
         """Whether the voters within reach, this node among them, can elect somebody by themselves."""
-        return any(
-            sum(map(self._around.hears, configuration.voters)) >= configuration.quorum
-            for configuration in self.state.log.quorums
-        )
+        return has_quorum(self.state.log.quorums, self._around.is_present, witness=False)
+
+    def _reset_votes(self) -> None:
+        """Start a new count, with only this node's own vote."""
+        state = self.state
+        self.granted = {Voter(state.me, state.store)} if state.votes else set()
+        self._witness_granted = False
+
+    def _has_granted(self, voter: Voter) -> bool:
+        return voter in self.granted
 
     def _ask(self, now: Instant, reason: str = "no leader is heard") -> None:
         """Begin a round of pre-votes."""
         state = self.state
         first = state.role is not Role.PRE_CANDIDATE
         state.role = Role.PRE_CANDIDATE
-        self.granted = {state.me} if state.votes else set()
+        self._reset_votes()
         self._answered = {state.me}
         self._ends = {}
         self._nominates = False
@@ -332,9 +339,7 @@ class Election:
 
     def _needs_witness(self) -> bool:
         """Whether all voters within reach are a quorum together with the witness's vote, and only with it."""
-        quorums = self.state.log.quorums
-        voters = {voter for configuration in quorums for voter in configuration.voters}
-        return needs_witness(quorums, {voter.node for voter in voters if self._around.hears(voter)})
+        return needs_witness(self.state.log.quorums, self._around.is_present)
 
     def backs_a_challenger(self, now: Instant) -> bool:
         """Whether a node that has our word may be winning the witness, and would have quorum with it.
@@ -350,10 +355,7 @@ class Election:
             or now >= since + self.witness.challenge + ELECTION_DELAYS * self._timing.delay
         ):
             return False
-        return any(
-            sum(map(self._around.hears, configuration.voters)) + configuration.witness >= configuration.quorum
-            for configuration in self.state.log.quorums
-        )
+        return has_quorum(self.state.log.quorums, self._around.is_present, witness=True)
 
     # answering
 
@@ -463,7 +465,7 @@ class Election:
             return
         self._answered.add(sender)
         if state.may_count(sender, store):
-            self.granted.add(sender)
+            self.granted.add(Voter(sender, store))
         self._count_pre_votes(now)
 
     def _count_pre_votes(self, now: Instant) -> None:
@@ -471,10 +473,10 @@ class Election:
         quorums = state.log.quorums
         if state.role is not Role.PRE_CANDIDATE:
             return
-        if any(configuration.cast_by(self.granted) >= configuration.quorum for configuration in quorums):
+        if has_quorum(quorums, self._has_granted, witness=False):
             self._stand(now)
             return
-        if self.witness is None or not needs_witness(quorums, self.granted):
+        if self.witness is None or not needs_witness(quorums, self._has_granted):
             return
         within_reach = {node for node in self._voters() if self._around.reachable(node)}
         if within_reach <= self._answered and not self.witness.arbitrating:
@@ -515,7 +517,7 @@ class Election:
         log = state.log
         reason = "the leader handed over" if asked else "the pre-vote was won"
         self._out.fact(FactKind.ELECTION_STARTED, reason, term=state.term, last_index=log.last_index)
-        self.granted = {state.me} if state.votes else set()
+        self._reset_votes()
         self._refused = {}
         self._be_patient(now)
         self._out.timer(TIMER, now + CANDIDACY_DELAYS * self._timing.delay + self._stagger())
@@ -527,8 +529,9 @@ class Election:
     def _ask_for_votes(self) -> None:
         """Ask every voter that has not answered this candidacy."""
         state, log = self.state, self.state.log
+        granted = {voter.node for voter in self.granted}
         for node in self._voters():
-            if node != state.me and node not in self.granted and node not in self._refused:
+            if node != state.me and node not in granted and node not in self._refused:
                 asked = self._takes_over == state.term - 1
                 self._out.send(node, RequestVote(state.term, log.last_index, log.last_term, asked))
 
@@ -559,34 +562,35 @@ class Election:
                 self._out.timer(TIMER, now + self._stagger())
             return
         if state.may_count(sender, store):
-            self.granted.add(sender)
+            self.granted.add(Voter(sender, store))
             self._count_votes(now)
 
     def _has_lost(self) -> bool:
         """Whether too many voters have refused this candidate. One that has won the witness keeps it for its time."""
-        if self.witness is not None and (self.witness.writing or NOBODY in self.granted):
+        if self.witness is not None and (self.witness.writing or self._witness_granted):
             return False
-        for configuration in self.state.log.quorums:
-            left = [v for v in configuration.voters if v.node not in self._refused and self._around.hears(v)]
-            if len(left) >= configuration.quorum:
-                return False
-        return True
+        return not has_quorum(
+            self.state.log.quorums,
+            lambda voter: voter.node not in self._refused and self._around.is_present(voter),
+            witness=False,
+        )
 
     def witness_voted(self, now: Instant, term: int) -> None:
         """The witness has our vote of `term` written on it."""
         if self.state.role is Role.CANDIDATE and term == self.state.term:
-            self.granted.add(NOBODY)
+            self._witness_granted = True
             self._count_votes(now)
 
     def _count_votes(self, now: Instant) -> None:
         state = self.state
         for configuration in state.log.quorums:
-            votes = configuration.cast_by(self.granted) + (configuration.witness and NOBODY in self.granted)
-            if votes >= configuration.quorum:
+            if configuration.is_quorum(self._has_granted, witness=self._witness_granted):
                 break
         else:
             return
-        voters = ", ".join("the witness" if node == NOBODY else f"node {node}" for node in sorted(self.granted))
+        votes = configuration.count(self._has_granted, witness=self._witness_granted)
+        names = [f"node {voter.node}" for voter in sorted(self.granted)]
+        voters = ", ".join(["the witness", *names] if self._witness_granted else names)
         state.lead()
         self._patience = 0
         reason = f"{votes} of {configuration.votes} votes ({configuration.quorum} needed): {voters}"

@@ -6,29 +6,15 @@ start. Every change goes through the outbox, so that memory and disk change toge
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
-from typing import TypeAlias
+from collections.abc import Iterable
 
-from model.cluster.vocabulary import NodeId
-from model.cluster.votes import Configuration
+from model.cluster.votes import Configuration, Quorums
 from node.core.interface.commands import Configure
 from node.core.interface.messages import Entry
 from node.core.interface.outbox import Outbox
 from node.core.interface.saved_state import SavedState, Snapshot
 
 NO_CONFIGURATION = Configuration((), False)
-
-Quorums: TypeAlias = tuple[Configuration, ...]
-"""The configurations that count, the newest first: a majority of any of them is a quorum. Two while a change of votes
-is provisional: they differ by one voter, so any two of their majorities share one."""
-
-
-def needs_witness(quorums: Quorums, nodes: Collection[NodeId]) -> bool:
-    """Whether the votes of some nodes are a quorum together with the witness's vote, and only with it."""
-    votes = [(configuration, configuration.cast_by(nodes)) for configuration in quorums]
-    if any(cast >= configuration.quorum for configuration, cast in votes):
-        return False
-    return any(configuration.witness and cast + 1 >= configuration.quorum for configuration, cast in votes)
 
 
 class Log:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from model.cluster.force_epochs import epoch_of
 from model.cluster.properties import Timing, patience
 from model.cluster.vocabulary import Instant, NodeId, StoreId
-from model.cluster.votes import Configuration, Voter
+from model.cluster.votes import Configuration, Voter, has_quorum
 from model.history.facts import FactKind
 from node.core.interface.commands import Command
 from node.core.interface.messages import AppendEntries, AppendReply, Entry, InstallSnapshot, Nominate
@@ -166,10 +166,7 @@ class Replication:
     def answered_lately(self, now: Instant, limit_us: int) -> bool:
         """Whether a quorum of nodes has answered something within that time, however late: its calls get through."""
         recent = now - limit_us
-        return any(
-            sum(self._heard_since(voter, recent) for voter in configuration.voters) >= configuration.quorum
-            for configuration in self.state.log.quorums
-        )
+        return has_quorum(self.state.log.quorums, lambda voter: self._heard_since(voter, recent), witness=False)
 
     def _heard_since(self, voter: Voter, since: int) -> bool:
         if voter.node == self.state.me:
@@ -177,17 +174,13 @@ class Replication:
         progress = self.progress.get(voter.node)
         return progress is not None and progress.store == voter.store and progress.heard_at > since
 
-    def held_by_nodes(self, configuration: Configuration, count: int) -> int:
-        """The index up to which so many voters, the witness not among them, are known to hold our log."""
-        copies = sorted((self.match(v.node, v.store) for v in configuration.voters), reverse=True)
-        return copies[count - 1] if 0 < count <= len(copies) else 0
+    def held_by_quorum(self, configuration: Configuration, witness_match: int | None = None) -> int:
+        """Return the index up to which a majority of these votes is known to hold our log.
 
-    def held_by_quorum(self, configuration: Configuration) -> int:
-        """The index up to which a majority of these votes is known to hold our log."""
-        copies = [self.match(voter.node, voter.store) for voter in configuration.voters]
-        if configuration.witness:
-            copies.append(self.witness_match)
-        return configuration.reached(copies)
+        `witness_match` replaces the index that the witness is known to hold.
+        """
+        witness = self.witness_match if witness_match is None else witness_match
+        return configuration.quorum_value(lambda voter: self.match(voter.node, voter.store), witness=witness)
 
     def advance(self) -> bool:
         """Commit what a quorum holds. True when the commit index moved."""

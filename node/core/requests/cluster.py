@@ -11,11 +11,11 @@ from collections.abc import Callable
 
 from model.cluster.properties import CHANGEABLE, LIMITS, Properties, changed, problems
 from model.cluster.vocabulary import Instant, NodeId
-from model.cluster.votes import Configuration
+from model.cluster.votes import Configuration, Voter
 from node.core.database.database import Database
 from node.core.interface.commands import SetProperty, SetWeight, UseWitness
 from node.core.interface.operator_requests import SetClusterProperty, SetNodeWeight, SetQuorum
-from node.core.membership.heartbeats import Heartbeats
+from node.core.membership.node_status import NodeStatus
 from node.core.quorum.witness import Witness
 from node.core.raft.state import RaftState
 
@@ -27,12 +27,11 @@ _WEIGHTS = (0, 1)
 class QuorumRequests:
     """The leader's decisions about requests for other votes."""
 
-    __slots__ = ("_beats", "_database", "_me", "_state", "witness")
+    __slots__ = ("_database", "_nodes", "_state", "witness")
 
-    def __init__(self, me: NodeId, state: RaftState, beats: Heartbeats, database: Callable[[], Database]) -> None:
-        self._me = me
+    def __init__(self, state: RaftState, nodes: NodeStatus, database: Callable[[], Database]) -> None:
         self._state = state
-        self._beats = beats
+        self._nodes = nodes
         self._database = database
         self.witness: Witness | None = None
 
@@ -93,8 +92,8 @@ class QuorumRequests:
         return "quorum is forced, and votes stay as they are until enough nodes have joined"
 
     def _too_few_without(self, now: Instant, database: Database, node: NodeId) -> str | None:
-        others = [m.id for m in database.members.values() if m.id != node and m.has_vote and m.up]
-        if not any(self._here(other) for other in others):
+        others = [Voter(m.id, m.store) for m in database.members.values() if m.id != node and m.has_vote and m.up]
+        if not any(map(self._nodes.is_present, others)):
             return f"node {node} has the last vote; give one to another node that is up first"
         configuration = self._state.log.configuration
         left = configuration
@@ -107,14 +106,11 @@ class QuorumRequests:
         """Why quorum would be lost with these votes, or None."""
         if not left.voters:
             return None  # the disk has the only vote: those who are up get theirs first
-        present = sum(1 for voter in left.voters if self._here(voter.node))
-        present += left.witness and self.witness is not None and self.witness.usable(now)
-        if present >= left.quorum:
+        witness = self.witness is not None and self.witness.usable(now)
+        if left.is_quorum(self._nodes.is_present, witness=witness):
             return None
+        present = left.count(self._nodes.is_present, witness=witness)
         return f"quorum would be lost: {present} of {left.votes} votes would be present, and {left.quorum} are needed"
-
-    def _here(self, node: NodeId) -> bool:
-        return node == self._me or self._beats.reachable(node)
 
 
 def set_property(database: Database, made: Properties, request: SetClusterProperty) -> Decision:

@@ -65,6 +65,7 @@ def check(file: Path) -> None:
 
     Also lists the file's commands, outside paths and outside addresses, for which `hvc up` and `hvc run` need --trust.
     """
+    from model.cluster.votes import majority
     from orchestrator.lab.host_access import host_access
     from orchestrator.lab.lab import count, votes_at_start
 
@@ -74,7 +75,7 @@ def check(file: Path) -> None:
     beside = "" if lab.witness_lun is None else "AndDisk"
     if tag is not None:
         beside = f"And{''.join(word.capitalize() for word in tag.value.split('-'))}"
-    quorum = f"{votes // 2 + 1} of {votes} votes needed, Node{beside}Majority"
+    quorum = f"{majority(votes)} of {votes} votes needed, Node{beside}Majority"
     if lab.witness_lun is not None:
         quorum += f", witness LUN {lab.witness_lun} (vote {witness})"
     elif tag is not None:

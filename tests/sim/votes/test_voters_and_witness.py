@@ -1,0 +1,108 @@
+"""Quorum counts voters by store and the witness only while it is usable; with a witness, three votes remain."""
+
+from __future__ import annotations
+
+import pytest
+
+from model.cluster.definition import FileWitnessKind
+from model.cluster.vocabulary import NodeId
+from model.history.facts import FactKind
+from model.scenario.faults import Fault, FaultWord
+from node.core.interface import events as ev
+from sim.faults.injector import FaultInjector
+from sim.faults.labs import Plan
+from sim.judge.lab import Lab
+from sim.world.machine import Machine
+from tests.sim.lab import asked, leader, running, since, votes, wait
+
+SHARE = FileWitnessKind.FILE_SHARE
+STATIC = (("dynamic_quorum", False), ("dynamic_witness", False))
+
+
+def followers(world: Lab) -> list[Machine]:
+    """Return the machines that do not lead, in order of their ids."""
+    return [machine for machine in world.machines.values() if machine is not leader(world)]
+
+
+def restart_wiped(world: Lab, machine: Machine) -> None:
+    """Restart a node with an empty store."""
+    for kind in (FaultWord.KILL, FaultWord.WIPE, FaultWord.START):
+        FaultInjector(world).inject(Fault(kind, machine.name))
+
+
+@pytest.mark.parametrize("witness", [None, SHARE])
+@pytest.mark.parametrize("stop_leader", [False, True])
+def test_stopped_node_keeps_the_third_vote(witness: FileWitnessKind | None, stop_leader: bool) -> None:
+    """One of two nodes stops gracefully; both nodes and the witness still have a vote."""
+    world = running(Plan(nodes=2, vms=2, file_witness=witness))
+    stopped = leader(world) if stop_leader else followers(world)[0]
+    assert asked(world, ev.StopNode(stopped.node), node=stopped.node, seconds=30).ok
+    assert stopped.exited
+    assert votes(world) == ({1, 2}, True)
+
+
+def test_two_of_three_nodes_that_stop_together_leave_three_votes() -> None:
+    """The witness has no vote at first. It gets one before the second node's vote could be removed."""
+    world = running(Plan(nodes=3, vms=0))
+    stopped = followers(world)
+    for machine in stopped:
+        machine.deliver(ev.Requested(9, ev.StopNode(machine.node)))
+    wait(world, 30)
+    assert [machine.replies[9].ok for machine in stopped] == [True, True]
+    nodes, witness = votes(world)
+    assert (len(nodes), witness) == (2, True)
+
+
+def test_isolated_node_keeps_the_third_vote() -> None:
+    """With compute resiliency a failed node is first isolated. That must not remove the vote either."""
+    world = running(Plan(nodes=2, vms=2, profile="ws2016"), 1, 2)
+    failed = followers(world)[0]
+    failed.kill()
+    wait(world, 60)
+    assert leader(world).core.replica.database.members[failed.node].isolated
+    assert votes(world) == ({1, 2}, True)
+
+
+@pytest.mark.parametrize("dead_for_s", [0, 5, 60])
+def test_stop_with_dynamic_quorum_succeeds_without_the_witness(dead_for_s: int) -> None:
+    """Once the witness has failed, its vote and the stopped node's are removed; the last node keeps quorum."""
+    world = running(Plan(nodes=2, vms=0, file_witness=SHARE))
+    began, stopped = world.now, followers(world)[0]
+    FaultInjector(world).inject(Fault(FaultWord.WITNESS_KILL))
+    wait(world, dead_for_s)
+    reply = asked(world, ev.StopNode(stopped.node), node=stopped.node, seconds=130)
+    assert reply.ok
+    assert since(world, began, FactKind.QUORUM_LOST) == []
+    assert votes(world) == ({leader(world).node}, False)
+
+
+@pytest.mark.parametrize("stop_leader", [False, True])
+def test_stop_with_static_quorum_is_refused_when_the_witness_is_dead(stop_leader: bool) -> None:
+    """The refusal is immediate, and names status 5925 and the remedy."""
+    world = running(Plan(nodes=2, vms=2, file_witness=SHARE, properties=STATIC))
+    FaultInjector(world).inject(Fault(FaultWord.WITNESS_KILL))
+    wait(world, 60)
+    began, node = world.now, (leader(world) if stop_leader else followers(world)[0]).node
+    reply = asked(world, ev.StopNode(node), node=node, seconds=1)
+    assert (reply.ok, reply.code) == (False, "quorum")
+    assert "restore the witness first (status 5925)" in reply.text
+    assert since(world, began, FactKind.NODE_LEAVING) == []
+
+
+@pytest.mark.parametrize("kind", ["stop", "weight", "evict"])
+def test_request_is_refused_when_quorum_would_rest_on_a_wiped_voter(kind: str) -> None:
+    """The wiped node is reachable, but cannot cast the vote of its lost store."""
+    world = running(Plan(nodes=3, vms=0, witness=False, properties=STATIC))
+    wiped, other = followers(world)
+    restart_wiped(world, wiped)
+    peer = leader(world).core.beats.peers[wiped.node]
+    while peer.store != wiped.saved.store:
+        wait(world, 0.001)
+    node = NodeId(other.node)
+    requests: dict[str, ev.Request] = {
+        "stop": ev.StopNode(node),
+        "weight": ev.SetNodeWeight(node, 0),
+        "evict": ev.EvictNode(node),
+    }
+    reply = asked(world, requests[kind], node=node, seconds=1)
+    assert (reply.ok, reply.code) == (False, "quorum")
