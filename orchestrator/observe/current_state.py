@@ -17,16 +17,24 @@ def describe(snapshot: Snapshot, name: str) -> str:
     row = snapshot.group(name)
     if row is None:
         return f"The state of {name} is unknown: no node that knows it answers."
-    state = group_state(snapshot, row)
-    where = f" on {snapshot.node_name(row.owner)}" if row.owner else ""
-    head = f"{name} is {'in an unknown state' if state == 'UNKNOWN' else state.lower().replace('_', ' ')}{where}"
+    if not snapshot.quorum:
+        return f"{name} is {_without_quorum(snapshot, name)}: the cluster has no quorum."
+    state = group_state(snapshot, row).lower().replace("_", " ")
     cause = named(_cause(snapshot, row), snapshot.definition)
-    return f"{head}, generation {row.generation}{': ' if cause else ''}{cause}."
+    return f"{name} is {state} on {snapshot.node_name(row.owner)}, generation {row.generation}{cause and f': {cause}'}."
+
+
+def _without_quorum(snapshot: Snapshot, name: str) -> str:
+    """Return the state from what each node runs. Without quorum, a node's copy of the database may be out of date."""
+    for node, answer in sorted(snapshot.answers.items()):
+        if any(run.group == name for run in answer.vms):
+            return f"unmonitored on {snapshot.node_name(node)}"
+    return (
+        "offline" if len(snapshot.answers) == len(snapshot.definition.nodes) else "offline on every node that answers"
+    )
 
 
 def _cause(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
-    if not snapshot.quorum:
-        return "the cluster has no quorum"
     if row.unmonitored:
         return "its owner is isolated, and it fails over when the resiliency period ends"
     if not row.desired_online:

@@ -199,9 +199,9 @@ class Requests:
                 decision = Decision(
                     Outcome(True, "leave", "") if refusal is None else Outcome(False, "quorum", refusal)
                 )
-        return self._carry_out(now, asker, ticket, decision)
+        return self._execute(now, asker, ticket, decision)
 
-    def _carry_out(self, now: Instant, asker: NodeId, ticket: int, decision: Decision) -> Sequence[Command]:
+    def _execute(self, now: Instant, asker: NodeId, ticket: int, decision: Decision) -> Sequence[Command]:
         """Reply now or start watching the database. Return the commands to propose."""
         if decision.outcome is not None:
             self._answer(asker, ticket, decision.outcome)
