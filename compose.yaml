@@ -81,7 +81,8 @@ services:
       - --no-power-loss-safe
       - --port=7200
       - --lun=1:131072
-      - --lun=2:131072
+      - --lun=2:33554432
+      - --keep-sizes
       - --unmask=1-2:iqn.1991-05.com.microsoft:hyperv-1
       - --unmask=1-2:iqn.1991-05.com.microsoft:hyperv-2
       - --unmask=1-2:iqn.1991-05.com.microsoft:hyperv-3

@@ -18,8 +18,9 @@ services:
       - --no-power-loss-safe
       - --port=7200
       - --lun=1:131072
-      - --lun=2:131072
-      - --lun=3:131072
+      - --lun=2:33554432
+      - --lun=3:33554432
+      - --keep-sizes
       - --unmask=1-3:iqn.1991-05.com.microsoft:hyperv-1
       - --unmask=1-3:iqn.1991-05.com.microsoft:hyperv-2
       - --unmask=1-3:iqn.1991-05.com.microsoft:hyperv-3

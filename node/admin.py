@@ -198,6 +198,7 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
                 group=run.group,
                 generation=run.generation,
                 phase=run.phase,
+                disk_full=run.disk_full,
                 address=self._vms.address(run.group, run.generation) or "",
             )
             for run in view.runs
@@ -248,6 +249,7 @@ def _group(row: GroupView) -> node_pb2.GroupRow:
             for r in row.resources
         ],
         unmonitored=row.unmonitored,
+        drained_from=row.drained_from,
         problem=_reason(row.problem),
         retry_in_ms=_retry_ms(row.problem),
     )  # fmt: skip

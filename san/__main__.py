@@ -79,6 +79,9 @@ def _parser() -> argparse.ArgumentParser:
         help="a further iSCSI target, which shows these LUNs alone",
     )  # fmt: skip
     parser.add_argument(
+        "--keep-sizes", action="store_true", help="never let an existing LUN grow: its VHD would lose its footer"
+    )
+    parser.add_argument(
         "--removable", type=int, action="append", default=[], metavar="ID", help="this LUN has a removable medium"
     )
     parser.add_argument(
@@ -151,6 +154,8 @@ async def _make_luns(target: Target, media: Media, options: argparse.Namespace) 
             raise SetupError(f"{what}: {error.value}")
 
     for lun, blocks in options.lun:
+        if lun in media.images and options.keep_sizes:
+            continue
         make = ResizeLun if lun in media.images else CreateLun
         check(f"--lun {lun}:{blocks}", await target.administer(_sized(make, lun, blocks)))
     for lun, name in ((lun, name) for luns, name in options.unmask for lun in luns):

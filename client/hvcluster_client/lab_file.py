@@ -7,7 +7,9 @@ from typing import Final, Literal
 
 Witness = Literal["disk", "file-share", "cloud"]
 Vms = int | Sequence[str]
-SIZE: Final = "64 MiB"
+WITNESS_SIZE: Final = "64 MiB"
+VM_SIZE: Final = "16 GiB"
+"""Sparse: only written blocks take space. It holds a week of 50 writes per second."""
 BOOT_MS: Final = 200
 """Of a VM; a tenth of that, as every time in a lab of this kind."""
 
@@ -34,10 +36,10 @@ def _lines(nodes: int, vms: Sequence[str], profile: str, witness: Witness | None
     for number in range(1, nodes + 1):
         yield from ("[[node]]", f'name = "HyperV-{number}"')
     if witness == "disk":
-        yield from ("[[lun]]", "id = 1", f'size = "{SIZE}"', "[witness]", "lun = 1")
+        yield from ("[[lun]]", "id = 1", f'size = "{WITNESS_SIZE}"', "[witness]", "lun = 1")
     elif witness is not None:
         yield from ("[witness]", f'kind = "{witness}"')
     for lun, vm in enumerate(vms, 2):
-        yield from ("[[lun]]", f"id = {lun}", f'size = "{SIZE}"')
+        yield from ("[[lun]]", f"id = {lun}", f'size = "{VM_SIZE}"')
         yield from ("[[vm]]", f'name = "{vm}"', f"lun = {lun}", f"boot_delay_ms = {BOOT_MS}")
     yield ""

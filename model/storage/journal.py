@@ -37,6 +37,9 @@ MAX_GROUP: Final = 64
 
 FIRST_SEQUENCE: Final = 1
 
+BOOT_RESERVE: Final = 1024
+"""Records kept free for boots when a journal is full (at most an eighth of it), so that failover still works."""
+
 MAGIC: Final = b"HVCJRNL1"
 
 ANEW: Final = 0x80
@@ -146,6 +149,12 @@ def lba_of(sequence: int) -> int:
 def capacity(lun_blocks: int) -> int:
     """How many records a LUN can hold: all blocks from JOURNAL_LBA to the one before the VHD footer. May be 0."""
     return max(0, lun_blocks - 1 - JOURNAL_LBA)
+
+
+def client_capacity(lun_blocks: int) -> int:
+    """Return the highest sequence number that a client's record can get: the capacity minus the boot reserve."""
+    records = capacity(lun_blocks)
+    return max(0, records - min(BOOT_RESERVE, max(1, records // 8)))
 
 
 def size_problem(lun_blocks: int) -> str | None:

@@ -108,7 +108,7 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
         routes=_routes(core, now),
         paths=tuple(core.up_paths.items()),
         runs=tuple(
-            RunView(run.group, run.generation, PAUSED if run.paused else _phase(run.phase))
+            RunView(run.group, run.generation, PAUSED if run.paused else _phase(run.phase), run.disk_full)
             for run in core.groups.runs.values()
         ),
         forced=database.forced,
@@ -201,6 +201,7 @@ def _group(
         _resources(group, state, problems),
         group.runs and group.owner in unmonitored,
         problem,
+        group.home,
     )
 
 
@@ -221,16 +222,18 @@ def shown_state(group: Group) -> GroupState:
 def _resources(group: Group, state: ResourceState, problems: Mapping[str, Problem | None]) -> tuple[ResourceView, ...]:
     """The disk first; then what depends on it. `problems`: of those that have failed here, by name."""
     name, disk = group.name, disk_name(group.definition.lun)
+    # A Cluster Shared Volume belongs to no VM's group: its owner is the coordinator (`hvc get sharedvolume`).
+    disks = (ResourceView(disk, PHYSICAL_DISK, state),) if group.definition.extent is None else ()
     if not group.definition.resources:
         configuration, machine = "Virtual Machine Configuration", "Virtual Machine"
         return (
-            ResourceView(disk, PHYSICAL_DISK, state),
-            ResourceView(f"{configuration} {name}", configuration, state, f"[{disk}]"),
+            *disks,
+            ResourceView(f"{configuration} {name}", configuration, state, f"[{disk}]" if disks else ""),
             ResourceView(f"{machine} {name}", machine, state, f"[{configuration} {name}]"),
         )
     states = {each.name: each.state for each in group.resources}
     return (
-        ResourceView(disk, PHYSICAL_DISK, state),
+        *disks,
         *(
             ResourceView(each.name, each.type, states.get(each.name, state), each.depends, problems.get(each.name))
             for each in group.definition.resources

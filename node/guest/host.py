@@ -110,10 +110,6 @@ class VmHost:
         lend = partial(self._lend, group, generation, lun) if extent is None else str
         before = 0 if image is None else image.tail.generation
         machine = VirtualMachine(self, group, guest, self._placement, self._programs.get(group), lend, before)
-        if extent is not None:
-            machine.blocks = extent.disk_blocks
-        elif image is not None:
-            machine.blocks = image.lun_blocks
         self._machines[key] = machine
         machine.feed(Boot())
 

@@ -3,7 +3,8 @@
 Translates requests into guest events and their answers into JSON, errors included. What is acknowledged, refused or
 read is decided by the guest core.
 
-    GET /                          {vm, node, node_name, generation, sequence, boots, most}: `most` records fit
+    GET /                          {vm, node, node_name, generation, sequence, boots, most}; the disk is full
+                                   when `sequence` reaches `most`
     POST /append                   {sequence, generation} once the LUN has it; 400 empty, 413 more than 400 bytes,
                                    503 not known or not possible now, 507 journal or disk full
     GET /records?from=N&limit=M    [{sequence, generation, node, kind, boots, payload, encoding, previous, checksum,

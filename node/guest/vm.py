@@ -12,8 +12,7 @@ from collections.abc import Callable
 from typing import assert_never
 
 from model.cluster.vocabulary import US_PER_S
-from model.storage.journal import capacity
-from model.storage.scsi import Capacity, Result
+from model.storage.scsi import Result
 from node.core.guest.guest import Guest
 from node.core.guest.health import InjectedFaults
 from node.core.guest.interface import (
@@ -86,8 +85,6 @@ class VirtualMachine:
         self._service = GuestService(self._describe, self._append, self._fetch, reached)
         self.address: str | None = None
         self._disk_port = 0
-        self.blocks = 0
-        """Of the VM's disk; 0 until that is known."""
         self.resumed = False
         self.restored = False
 
@@ -166,8 +163,6 @@ class VirtualMachine:
                 assert_never(effect)
 
     def _answered(self, token: int, result: Result) -> None:
-        if isinstance(result.payload, Capacity):
-            self.blocks = self.blocks or result.payload.blocks
         if not self._off:
             self.feed(ScsiAnswered(token, result))
 
@@ -241,7 +236,7 @@ class VirtualMachine:
             "generation": self._guest.generation,
             "sequence": self._guest.sequence,
             "boots": self._guest.boots,
-            "most": capacity(self.blocks),
+            "most": self._guest.max_sequence,
         }
 
     def _append(self, payload: bytes) -> asyncio.Future[Answer]:

@@ -7,38 +7,37 @@ the journal for ever.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
+import math
 import secrets
 import time
+from collections import deque
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, field
-from typing import Final, TypedDict
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
 
 import aiohttp
 
 from orchestrator.driver.driver import Address
+
+from .journal_check import MAX_PROBLEMS, JournalCheck, RecordJson, Verdict
 
 INTERVAL_S: Final = 0.02
 REQUEST_S: Final = 5.0
 """A request to a frozen owner hangs until the switch resets it; no client waits for ever."""
 ASKED_S: Final = 1.0
 """How long a VM may take to answer when it is asked once whether it serves."""
+STALL_S: Final = 0.5
+"""A request takes milliseconds. `hvc probe` counts one that takes this long as a gap: the VM or its disk stalled."""
 PAGE: Final = 128
-MAX_RECORDS: Final = 1_000_000
-"""Guards the verification against a service that never comes to its last page."""
-
-
-class RecordJson(TypedDict):
-    """A journal record as the guest service shows it."""
-
-    sequence: int
-    generation: int
-    node: int
-    kind: str
-    payload: str
-    previous: str
-    checksum: str
-    anew: bool
+HISTORY: Final = 10_000
+"""Records before the first acknowledged write that are verified too. A journal may hold tens of millions."""
+WINDOW: Final = 10_000
+"""Acknowledged writes that `Probe.run` keeps in memory before it verifies and forgets them."""
+MAX_GAPS: Final = 10_000
+"""Gaps that are listed: the newest ones. The longest is kept regardless."""
+NO_REPLY: Final = (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError, TypeError)
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,68 +55,91 @@ class Gap:
 
 @dataclass(slots=True)
 class Seen:
-    """What a client saw of one VM. `acknowledged`: payload -> the sequence it was told.
+    """What a client saw of one VM. `acknowledged`: payload -> sequence number, for the writes not yet forgotten.
 
-    `sequence`: that of the VM's last record, as a client that only reads was told last.
+    `sequence`: that of the VM's last record, as last reported to a client that only reads. `stall_s`: a successful
+    request that takes this long is a gap too. `gaps`: those that have ended. `open_gap`: the one that had not ended
+    when the client stopped. `error`: why the last request failed.
     """
 
     vm: str
+    stall_s: float = math.inf
     answers: int = 0
     failures: int = 0
     acknowledged: dict[str, int] = field(default_factory=dict)
-    gaps: list[Gap] = field(default_factory=list)
+    gaps: deque[Gap] = field(default_factory=lambda: deque(maxlen=MAX_GAPS))
+    open_gap: Gap | None = None
     last_s: float | None = None
     failed_since: bool = False
+    error: str = ""
     sequence: int = 0
+    _served_s: float | None = None  # the last answer, or the start
+    _sent_s: float | None = None  # of the request in flight
+    _longest: Gap | None = None
+
+    def started(self, now_s: float) -> None:
+        """Record that requests begin, or continue after a pause. A pause is no gap, and does not end one."""
+        self.open_gap = None
+        if not self.failed_since:
+            self._served_s = now_s
+
+    def sent(self, now_s: float) -> None:
+        """Record that a request was sent."""
+        self._sent_s = now_s
 
     def answer(self, now_s: float) -> None:
-        """A request was answered."""
-        if self.failed_since and self.last_s is not None:
-            self.gaps.append(Gap(self.last_s, now_s))
+        """Record that the request succeeded."""
+        if (gap := self._gap_until(now_s)) is not None:
+            self.gaps.append(gap)
+            self._longest = _longer(self._longest, gap)
         self.answers += 1
-        self.last_s = now_s
+        self.last_s = self._served_s = now_s
+        self._sent_s = None
         self.failed_since = False
+        self.error = ""
 
-    def failure(self) -> None:
-        """A request was not answered, or not with success."""
+    def failure(self, error: str = "") -> None:
+        """Record that the request failed or timed out."""
         self.failures += 1
         self.failed_since = True
+        self.error = error
 
-    def rested(self, now_s: float) -> None:
-        """Nothing was asked until now: who was served before that has missed nothing."""
-        if self.last_s is not None and not self.failed_since:
-            self.last_s = now_s
+    def stopped(self, now_s: float) -> None:
+        """Record that requests end, possibly during an outage."""
+        self.open_gap = self._gap_until(now_s)
+        self._sent_s = None
 
     @property
     def longest(self) -> Gap | None:
-        """The longest gap."""
-        return max(self.gaps, key=lambda gap: gap.seconds, default=None)
+        """The longest gap, including the open one."""
+        return _longer(self._longest, self.open_gap)
+
+    def _gap_until(self, now_s: float) -> Gap | None:
+        stalled = self._sent_s is not None and now_s - self._sent_s >= self.stall_s
+        if self._served_s is None or not (self.failed_since or stalled):
+            return None
+        return Gap(self._served_s, now_s)
 
 
-@dataclass(frozen=True, slots=True)
-class Verdict:
-    """What the journal of one VM says after the run. `problems` is empty when every promise held.
-
-    `lost`: the acknowledged writes among them.
-    """
-
-    vm: str
-    records: int
-    acknowledged: int
-    generations: tuple[int, ...]
-    problems: tuple[str, ...]
-    lost: frozenset[str] = frozenset()
+def _longer(*gaps: Gap | None) -> Gap | None:
+    return max(filter(None, gaps), key=lambda gap: gap.seconds, default=None)
 
 
 class Probe:
     """Clients of several VMs. Use as an async context manager; they run until it is left."""
 
-    def __init__(self, vms: Mapping[str, Address], interval_s: float = INTERVAL_S, write: bool = True) -> None:
+    def __init__(
+        self, vms: Mapping[str, Address], interval_s: float = INTERVAL_S, write: bool = True, stall_s: float = math.inf
+    ) -> None:
+        """`stall_s`: a request that takes this long is a gap even if it succeeds."""
         self._vms = dict(vms)
         self._interval_s = interval_s
         self._write = write
         self._run = secrets.token_hex(4)
-        self.seen = {vm: Seen(vm) for vm in vms}
+        self.seen = {vm: Seen(vm, stall_s) for vm in vms}
+        self._verified: dict[str, tuple[Verdict, RecordJson | None]] = {
+            vm: (Verdict(vm, 0, 0, (), ()), None) for vm in vms
+        }
         self._session: aiohttp.ClientSession | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._numbers = itertools.count()
@@ -137,6 +159,8 @@ class Probe:
 
     async def pause(self) -> None:
         """Stop asking; what was seen stays."""
+        for seen in self.seen.values() if self._tasks else ():
+            seen.stopped(time.monotonic())
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -147,7 +171,7 @@ class Probe:
         if self._tasks:
             return
         for seen in self.seen.values():
-            seen.rested(time.monotonic())
+            seen.started(time.monotonic())
         self._tasks = [asyncio.create_task(self._client(vm), name=f"client of {vm}") for vm in self._vms]
 
     async def until_acknowledged(self, vm: str, after_s: float, deadline_s: float) -> bool:
@@ -168,36 +192,35 @@ class Probe:
 
     async def _client(self, vm: str) -> None:
         loop = asyncio.get_running_loop()
+        seen = self.seen[vm]
         while True:
             due = loop.time() + self._interval_s
-            done = await self._ask(vm, f"probe-{self._run}-{next(self._numbers)}")
-            seen = self.seen[vm]
-            if done:
-                seen.answer(time.monotonic())
+            seen.sent(time.monotonic())
+            if error := await self._request(vm, f"probe-{self._run}-{next(self._numbers)}"):
+                seen.failure(error)
             else:
-                seen.failure()
+                seen.answer(time.monotonic())
             async with self._changed:
                 self._changed.notify_all()
             await asyncio.sleep(max(0.0, due - loop.time()))
 
-    async def _ask(self, vm: str, payload: str) -> bool:
+    async def _request(self, vm: str, payload: str) -> str:
+        """Send one request. Return why it failed, or "" if it succeeded."""
         assert self._session is not None
         url = f"http://{self._vms[vm]}"
         try:
-            if not self._write:
-                async with self._session.get(f"{url}/") as response:
-                    if response.status != 200:
-                        return False
-                    self.seen[vm].sequence = int((await response.json())["sequence"])
-                    return True
-            async with self._session.post(f"{url}/append", data=payload.encode()) as response:
+            request = self._session.post(f"{url}/append", data=payload) if self._write else self._session.get(f"{url}/")
+            async with request as response:
                 body = await response.json()
-                if response.status != 200:
-                    return False
+            if response.status != 200 or "sequence" not in body:
+                return f"HTTP {response.status}: {body['reason']}"
+            if self._write:
                 self.seen[vm].acknowledged[payload] = int(body["sequence"])
-                return True
-        except (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError, TypeError):
-            return False
+            else:
+                self.seen[vm].sequence = int(body["sequence"])
+        except NO_REPLY as error:
+            return _error_text(error)
+        return ""
 
     async def describe(self, vm: str) -> dict[str, int | str] | None:
         """`GET /`: what the VM says of itself, None when it does not answer."""
@@ -209,43 +232,71 @@ class Probe:
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError):
             return None
 
-    async def verify(self, vm: str) -> Verdict:
-        """Read the whole journal back and compare it with what was acknowledged until now."""
-        promised = dict(self.seen[vm].acknowledged)
-        try:
-            return judge(vm, await self._records(vm), promised)  # an infected VM answers with something else
-        except (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError, TypeError) as error:
-            return Verdict(vm, 0, len(promised), (), (f"the journal cannot be read: {error!r}",))
+    async def run(self, seconds: float) -> None:
+        """Let the clients run for `seconds` in bounded memory, then pause them.
 
-    async def _records(self, vm: str) -> list[RecordJson]:
-        """All records, over a new connection each time: those of the clients may lead to a host that has died. A VM may
-        move just then: what lies on its disk does not depend on how often somebody begins to read it.
+        Every WINDOW acknowledged writes are verified and forgotten; `verify` includes those results.
         """
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while True:
+                    await asyncio.sleep(ASKED_S)
+                    for vm, seen in self.seen.items():
+                        if len(seen.acknowledged) >= WINDOW:
+                            await self._verify_and_forget(vm)
+        await self.pause()
+
+    async def _verify_and_forget(self, vm: str) -> None:
+        pending = self.seen[vm].acknowledged
+        batch = dict(pending)
+        verdict, last = await self._check(vm, batch)
+        if not verdict.complete and len(batch) < 2 * WINDOW:
+            return  # try again after the outage; only a VM that takes writes but serves no reads gets past the limit
+        self._verified[vm] = verdict, last
+        for payload in batch:
+            del pending[payload]
+
+    async def verify(self, vm: str) -> Verdict:
+        """Read the journal back, from HISTORY records before the first acknowledged write, and check it."""
+        return (await self._check(vm, dict(self.seen[vm].acknowledged)))[0]
+
+    async def _check(self, vm: str, acknowledged: Mapping[str, int]) -> tuple[Verdict, RecordJson | None]:
+        """Return the result for the records since the last pass, and the last record read."""
+        earlier, last = self._verified[vm]
+        check = JournalCheck(acknowledged, earlier, last)
+        # A new connection for each request: those of the clients may lead to a host that has died.
+        connector, timeout = aiohttp.TCPConnector(force_close=True), aiohttp.ClientTimeout(total=REQUEST_S)
+        try:
+            async with aiohttp.ClientSession(connector=connector, timeout=timeout, trust_env=False) as session:
+                end = int((await self._get(session, vm, "/"))["sequence"])
+                oldest = min(acknowledged.values(), default=end)
+                first = max(1, oldest - HISTORY) if last is None else min(oldest, last["sequence"])
+                for at in range(first, end + 1, PAGE):
+                    for record in await self._get(session, vm, f"/records?from={at}&limit={PAGE}"):
+                        check.feed(record)  # an infected VM replies with something else
+        except NO_REPLY as error:
+            problems = (*earlier.problems[: MAX_PROBLEMS - 1], f"the journal cannot be read: {_error_text(error)}")
+            total = earlier.acknowledged + len(acknowledged)
+            return replace(earlier, acknowledged=total, problems=problems, complete=False), None
+        return check.finish(), check.last
+
+    async def _get(self, session: aiohttp.ClientSession, vm: str, path: str) -> Any:
+        """Return the JSON at `path`, retrying for REQUEST_S because the VM may be moving. Raises one of NO_REPLY."""
         give_up = time.monotonic() + REQUEST_S
         while True:
-            connector = aiohttp.TCPConnector(force_close=True)
-            timeout = aiohttp.ClientTimeout(total=REQUEST_S)
             try:
-                async with aiohttp.ClientSession(connector=connector, timeout=timeout, trust_env=False) as session:
-                    return await self._read(session, vm)
+                async with session.get(f"http://{self._vms[vm]}{path}", raise_for_status=True) as response:
+                    return await response.json()
             except (aiohttp.ClientError, TimeoutError, OSError):
                 if time.monotonic() >= give_up:
                     raise
-                await asyncio.sleep(self._interval_s)
+                await asyncio.sleep(INTERVAL_S)
 
-    async def _read(self, session: aiohttp.ClientSession, vm: str) -> list[RecordJson]:
-        records: list[RecordJson] = []
-        first = 1
-        while len(records) < MAX_RECORDS:
-            url = f"http://{self._vms[vm]}/records?from={first}&limit={PAGE}"
-            async with session.get(url) as response:
-                response.raise_for_status()
-                page: list[RecordJson] = await response.json()
-            records += page
-            if len(page) < PAGE:
-                break
-            first = page[-1]["sequence"] + 1
-        return records
+
+def _error_text(error: Exception) -> str:
+    if isinstance(error, aiohttp.ClientResponseError):
+        return f"HTTP {error.status}"
+    return "unexpected reply" if isinstance(error, ValueError | KeyError | TypeError) else "no reply"
 
 
 async def unserved(vms: Mapping[str, Address], asked: Collection[str]) -> frozenset[str]:
@@ -263,30 +314,3 @@ async def unserved(vms: Mapping[str, Address], asked: Collection[str]) -> frozen
     async with aiohttp.ClientSession(timeout=timeout, trust_env=False) as session:
         answers = await asyncio.gather(*(served(session, name) for name in names))
     return frozenset(name for name, answer in zip(names, answers, strict=True) if not answer)
-
-
-def judge(vm: str, records: list[RecordJson], acknowledged: Mapping[str, int]) -> Verdict:
-    """Check that the chain is unbroken, that generations fall on a restored disk only, and that no write is lost."""
-    problems: list[str] = []
-    for before, record in itertools.pairwise(records):
-        at = record["sequence"]
-        if at != before["sequence"] + 1:
-            problems.append(f"record {at} follows record {before['sequence']}")
-        if record["previous"] != before["checksum"]:
-            problems.append(f"record {at} does not continue the chain")
-        if record["generation"] < before["generation"] and not record["anew"]:
-            problems.append(
-                f"the generation falls from {before['generation']} to {record['generation']} at record {at}"
-            )
-    by_sequence = {record["sequence"]: record for record in records}
-    lost = set()
-    for payload, sequence in acknowledged.items():
-        found = by_sequence.get(sequence)
-        if found is None or found["payload"] != payload:
-            lost.add(payload)
-            problems.append(f"acknowledged write {payload} is not at record {sequence}: lost")
-    payloads = [record["payload"] for record in records if record["payload"] in acknowledged]
-    if len(payloads) != len(set(payloads)):
-        problems.append("an acknowledged write is in the journal twice")
-    generations = tuple(sorted({record["generation"] for record in records}))
-    return Verdict(vm, len(records), len(acknowledged), generations, tuple(problems), frozenset(lost))

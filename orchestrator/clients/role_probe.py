@@ -19,7 +19,8 @@ from xml.etree import ElementTree
 import aiohttp
 from aiohttp import ClientSession
 
-from .probe import INTERVAL_S, REQUEST_S, Seen, Verdict
+from .journal_check import Verdict
+from .probe import INTERVAL_S, REQUEST_S, Seen
 
 FOLDER: Final = "probe"
 _IPP: Final = {"Content-Type": "application/ipp"}
@@ -192,6 +193,7 @@ class RoleProbe:
 
     async def __aenter__(self) -> RoleProbe:
         self._session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=REQUEST_S))
+        self.seen.started(time.monotonic())
         self._task = asyncio.create_task(self._write(), name=f"client of {self.seen.vm}")
         return self
 
@@ -201,7 +203,8 @@ class RoleProbe:
 
     async def pause(self) -> None:
         """Write no more; what was seen stays."""
-        if self._task is not None:
+        if self._task is not None and not self._task.done():
+            self.seen.stopped(time.monotonic())
             self._task.cancel()
             await asyncio.wait((self._task,))
 
@@ -221,13 +224,14 @@ class RoleProbe:
         try:
             found = await self._client.read(self._session, self._url)
         except NO_ANSWER as error:
-            return Verdict(self.seen.vm, 0, len(promised), (), (f"it cannot be read: {error!r}",))
-        problems = [f"acknowledged word {word} is lost" for word in promised if word not in set(found)]
+            return Verdict(self.seen.vm, 0, len(promised), (), (f"it cannot be read: {error!r}",), complete=False)
+        lost = frozenset(promised.keys() - found)
+        problems = [f"acknowledged word {word} is lost" for word in promised if word in lost]
         ours = [word for word in found if word.startswith(self._run)]
         if len(ours) != len(set(ours)):
             problems.append("a word is there twice")
         problems += [f"{word} is there, and nobody wrote it" for word in ours if word not in self._asked]
-        return Verdict(self.seen.vm, len(found), len(promised), (), tuple(problems))
+        return Verdict(self.seen.vm, len(found), len(promised), (), tuple(problems), lost)
 
     async def _write(self) -> None:
         loop = asyncio.get_running_loop()

@@ -34,7 +34,7 @@ size = "64 MiB"
 
 [[lun]]
 id = 2
-size = "64 MiB"
+size = "16 GiB"
 
 [[vm]]
 name = "D1"
@@ -64,11 +64,11 @@ size = "16 MiB"
 _DISKS: Final = """
 [[lun]]
 id = 2                          # the VM G1
-size = "64 MiB"
+size = "16 GiB"
 
 [[lun]]
 id = 3                          # the VM G2
-size = "64 MiB"
+size = "16 GiB"
 """
 _GUESTS: Final = """
 [[guest_cluster]]

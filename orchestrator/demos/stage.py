@@ -20,7 +20,8 @@ from rich.table import Table
 from model.cluster.properties import Properties, Timing
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
-from orchestrator.clients.probe import Gap, Probe, Verdict
+from orchestrator.clients.journal_check import Verdict
+from orchestrator.clients.probe import Gap, Probe
 from orchestrator.driver.state import LabDir
 from orchestrator.errors import Failure
 from orchestrator.lab import guest_clusters

@@ -2,6 +2,8 @@
 
 The VM must be offline: a copy of a disk that is still written to would mix several moments.
 
+Only allocated blocks are copied, so the time depends on the data and not on the size of the disk. Files are sparse.
+
 The reservations on the LUN hold for an import too. It registers under a key of generation 0, which is older than that
 of any owner: a node that brings the VM online removes it, and from then on no more blocks are written. A host that
 is down may only be frozen, with the VM still in it: the import removes its key first, as a new owner would. It never
@@ -10,6 +12,7 @@ releases a reservation. Until the last block is written, a VM finds no VHD on it
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 from collections.abc import AsyncIterator, Callable
@@ -18,9 +21,12 @@ from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId, ReservationKey
 from model.storage import vhd
+from model.storage.journal import is_blank
 from model.storage.scsi import (
     Command,
+    GetLbaStatus,
     Keys,
+    Mapping,
     PersistentReserveIn,
     PersistentReserveOut,
     Read,
@@ -29,6 +35,7 @@ from model.storage.scsi import (
     ReserveOut,
     Status,
     SynchronizeCache,
+    Unmap,
     Write,
 )
 from orchestrator.driver.initiator import Session
@@ -61,7 +68,6 @@ async def fill(observer: Observer, vm: str, descriptor: int, tell: Callable[[int
     if footer is None:
         raise Failure(Exit.REFUSED, f"{disk.vm} has no VHD yet", "let it run once: `hvc online`")
     size = -(-(disk.blocks - 1) * BLOCK_BYTES // MIB) * MIB
-    os.ftruncate(descriptor, (disk.blocks - 1) * BLOCK_BYTES)  # without the disk's own footer
     os.ftruncate(descriptor, size)
     os.pwrite(descriptor, vhd.make_footer(size // BLOCK_BYTES, footer.unique_id, footer.created_s), size)
     os.fsync(descriptor)
@@ -70,18 +76,48 @@ async def fill(observer: Observer, vm: str, descriptor: int, tell: Callable[[int
 
 async def _copy(session: Session, disk: VmDisk, descriptor: int, tell: Callable[[int], None]) -> bytes:
     """Copy blocks; what is zero becomes a hole. Returns the last block. Raises Failure."""
-    last, told = b"", -1
-    for at in range(0, disk.blocks, CHUNK_BLOCKS):
-        count = min(CHUNK_BLOCKS, disk.blocks - at)
+    progress = _Progress(disk.blocks, tell)
+    async for at, count in _mapped(session, disk, 0, disk.blocks - 1, CHUNK_BLOCKS):
         data = await read(session, disk, at, count)
-        if data.strip(b"\0"):
+        if not is_blank(data):
             os.pwrite(descriptor, data, at * BLOCK_BYTES)
-        last = data[-BLOCK_BYTES:]
-        done = 100 * (at + count) // disk.blocks
-        if done != told:
-            told = done
-            tell(done)
-    return last
+        progress.reached(at + count)
+    footer = await read(session, disk, disk.blocks - 1, 1)
+    progress.reached(disk.blocks)
+    return footer
+
+
+class _Progress:
+    """Reports the position in a disk of `blocks` blocks as a percentage: 0 immediately, then each change."""
+
+    def __init__(self, blocks: int, report: Callable[[int], None]) -> None:
+        self._blocks = blocks
+        self._report = report
+        self._percent = 0
+        report(0)
+
+    def reached(self, block: int) -> None:
+        percent = 100 * block // self._blocks
+        if percent != self._percent:
+            self._percent = percent
+            self._report(percent)
+
+
+async def _mapped(session: Session, disk: VmDisk, at: int, end: int, limit: int) -> AsyncIterator[tuple[int, int]]:
+    """Yield the allocated parts of blocks `at` to `end` (exclusive) as (first block, count), `limit` blocks at most.
+
+    Raises Failure if the array does not answer GET LBA STATUS.
+    """
+    while at < end:
+        result = await session.do(disk.lun, GetLbaStatus(disk.first + at))
+        if not isinstance(result.payload, Mapping) or not result.payload.blocks:
+            text = f"GET LBA STATUS failed on LUN {disk.lun}: {result.sense or result.status.value}"
+            raise Failure(Exit.REFUSED, text, "see `hvc san luns`; restart an array of an older version")
+        stop = min(end, at + result.payload.blocks)
+        if result.payload.mapped:
+            for first in range(at, stop, limit):
+                yield first, min(limit, stop - first)
+        at = stop
 
 
 async def read(session: Session, disk: VmDisk, at: int, count: int) -> bytes:
@@ -97,6 +133,8 @@ KEY: Final = ReservationKey(Generation(0), NodeId(0)).encode()
 UNFINISHED: Final = b"hvcluster: a VHD was being imported here, and not all of it came".ljust(BLOCK_BYTES, b"\0")
 """Written where the footer will be, which must not be blank: where all is blank, a node makes a new disk."""
 MIB: Final = 1 << 20
+UNMAP_BLOCKS: Final = 32 * MIB // BLOCK_BYTES
+"""Blocks per UNMAP. The array serves no other command while it frees them, so one command must stay short."""
 
 
 async def load(observer: Observer, vm: str, file: Path, tell: Callable[[int], None]) -> int:
@@ -158,24 +196,24 @@ async def fence(observer: Observer, session: Session, disk: VmDisk) -> None:
 
 
 async def write(session: Session, disk: VmDisk, image: Image, tell: Callable[[int], None]) -> None:
-    """Everything but the footer, and then the footer. What is zero on both sides is left alone. Raises Failure.
+    """Everything but the footer, and then the footer. What is zero in the image is unmapped. Raises Failure.
 
     `tell` hears 0 before anything is written: until then, the disk is as it was.
     """
     end = disk.blocks - 1
-    told = 0
-    tell(told)
+    progress = _Progress(disk.blocks, tell)
     await _do(session, disk, Write(disk.first + end, UNFINISHED))
-    for at in range(0, end, CHUNK_BLOCKS):
-        count = min(CHUNK_BLOCKS, end - at)
-        there = max(0, min(count, image.blocks - at))
-        data = image.read(at, there) + bytes((count - there) * BLOCK_BYTES)
-        if data.strip(b"\0") or (await read(session, disk, at, count)).strip(b"\0"):
-            await _do(session, disk, Write(disk.first + at, data, fua=False))
-        done = 100 * (at + count) // end
-        if done != told:
-            told = done
-            tell(done)
+    async for at, count in _mapped(session, disk, 0, end, UNMAP_BLOCKS):
+        await _do(session, disk, Unmap(((disk.first + at, count),)))
+    for first, stop in image.allocated(min(end, image.blocks)):
+        for at in range(first, stop, CHUNK_BLOCKS):
+            data = image.read(at, min(CHUNK_BLOCKS, stop - at))
+            if is_blank(data):
+                await asyncio.sleep(0)  # a file that is not sparse has gigabytes of zeros: stay interruptible
+            else:
+                await _do(session, disk, Write(disk.first + at, data, fua=False))
+            progress.reached(at)
+    progress.reached(disk.blocks)
     await _do(session, disk, SynchronizeCache())
     footer = vhd.make_footer(end, image.footer.unique_id, image.footer.created_s)
     await _do(session, disk, Write(disk.first + end, vhd.restored(footer)))

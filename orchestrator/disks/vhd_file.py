@@ -7,6 +7,7 @@ Microsoft, Virtual Hard Disk Image Format Specification 1.0.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import re
 import shlex
@@ -236,6 +237,29 @@ class Image:
             first, count = first + some, count - some
         return b"".join(pieces)
 
+    def allocated(self, end: int) -> Iterator[tuple[int, int]]:
+        """Yield the ranges below block `end` that may hold data, as (first, stop); all other blocks read as zeros.
+
+        Raises OSError.
+        """
+        if self.footer.kind != vhd.FIXED:
+            each = self.block_bytes // BLOCK_BYTES
+            for first, sector in zip(range(0, end, each), self.table, strict=False):
+                if sector != UNUSED:
+                    yield first, min(end, first + each)
+            return
+        stop = 0
+        while stop < end:
+            try:
+                data = os.lseek(self.descriptor, stop * BLOCK_BYTES, os.SEEK_DATA)
+                first, stop = data // BLOCK_BYTES, -(-os.lseek(self.descriptor, data, os.SEEK_HOLE) // BLOCK_BYTES)
+            except OSError as error:
+                if error.errno == errno.ENXIO:  # the footer is data, so the file was truncated
+                    raise OSError(0, "it was truncated while it was read") from None
+                first, stop = stop, end  # the file system cannot find holes
+            if first < end:
+                yield first, min(end, stop)
+
     def _piece(self, sector: int, at: int, count: int) -> bytes:
         """Part of one block. A sector whose bit is not set was never written: it reads as zeros."""
         if sector == UNUSED:
@@ -276,8 +300,10 @@ def opened(file: Path) -> Iterator[Image]:
     with _descriptor(file) as descriptor:
         read, problems = _look(descriptor)
         if read is None or problems:
-            remedy = found.remedy(file) if found.kind == DIFFERENCING else _DAMAGED
-            raise Failure(Exit.REFUSED, f"{file} is no VHD to read from: {problems[0]}", remedy)
+            raise Failure(Exit.REFUSED, f"{file} is no VHD to read from: {problems[0]}", _DAMAGED)
+        if found.kind == DIFFERENCING:
+            text = f"{file} is a differencing disk and cannot be read without its parent {found.parent}"
+            raise Failure(Exit.REFUSED, text.strip(), found.remedy(file))
         yield read
 
 
@@ -455,8 +481,6 @@ def _look_dynamic(image: Image, last: int) -> tuple[Image, list[str]]:
     table = struct.unpack(f">{entries}I", os.pread(image.descriptor, 4 * entries, header.table_at))
     found = Image(image.descriptor, image.file_bytes, footer, each, table)
     wrong += _table_problems(table, _bitmap_bytes(each) + each, header.table_at + 4 * entries, last)
-    if footer.kind == vhd.DIFFERENCING:
-        wrong.append("it is a differencing disk, which is read with its parent")
     return found, wrong
 
 

@@ -431,7 +431,7 @@ size = "64 MiB"
 
 [[lun]]
 id = 2                     # holds D1.vhd
-size = "64 MiB"
+size = "16 GiB"            # sparse: only written blocks take space; `hvc probe` fills it in 7.7 days
 
 [witness]
 lun = 1                    # leave [witness] out for Node Majority

@@ -148,6 +148,7 @@ def _array(lab: Lab) -> list[str]:
         *(f"--port={compose.SAN_PORT + at}" for at in range(len(lab.san_ports))),
         *(f"--iscsi-port={compose.ISCSI_PORT + at}" for at in range(len(lab.paths)) if lab.speaks_iscsi),
         *(f"--lun={lun.id}:{lun.blocks}" for lun in lab.luns),
+        "--keep-sizes",
         *storage.unmasked([lun.id for lun in lab.luns], lab.initiators()),
         *((f"--metrics-port={lab.metrics_port}",) if lab.metrics_port else ()),
         *(("--write-cache=on",) if lab.write_cache else ()),

@@ -10,7 +10,7 @@ from typing import Annotated, Final, Literal
 
 from hvcluster.v1 import node_pb2
 from model.cluster.definition import NodeDefinition
-from model.cluster.vocabulary import NOBODY, Failback, NodeId
+from model.cluster.vocabulary import NOBODY, NodeId
 from orchestrator.driver.driver import How, member
 from orchestrator.driver.state import Life, Role
 from orchestrator.errors import Exit, Failure
@@ -54,13 +54,35 @@ async def resume(
         Literal["none", "immediate", "policy"],
         "What a drain moved away: stays, returns at once, or as its policy says.",
     ] = "none",
+    wait_s: Wait = None,
 ) -> Done:
-    """Let a paused node take VMs again."""
+    """Let a paused node take VMs again, and wait for the failback, if there is one.
+
+    Fails if an immediate failback leaves a VM on another node; the node is resumed all the same.
+    """
     found = await member(observer.driver, name, Role.NODE)
     word = {"none": "NO_FAILBACK"}.get(failback, failback.upper())
     request = node_pb2.SetNodePausedRequest(node=found.node, paused=False, failback=word)
+    before = (await observer.look()).best
+    rows = before.groups if before is not None else ()
+    drained = [row.name for row in rows if row.drained_from == found.node and row.desired_online]
     await observer.insist(node_pb2.OperatorRequest(set_node_paused=request))
-    return Done(f"{found.name} is resumed")
+    resumed = f"{found.name} is resumed"
+    if failback == "none":
+        return Done(resumed)
+    snapshot = await requests.failback(observer, found.node, drained, wait_s)
+    if snapshot is None:
+        return Done(f"{resumed}; the failback is not complete yet", "follow it", "hvc status")
+    states = {name: snapshot.group(name) or node_pb2.GroupRow(name=name) for name in drained}
+    back = [name for name, row in states.items() if row.owner == found.node and row.state.endswith("ONLINE")]
+    away = [row for name, row in states.items() if name not in back]
+    parts = [resumed, *([f"failed back: {', '.join(back)}"] if back else [])]
+    parts += [f"{row.name} is {row.state.lower()} on {snapshot.node_name(row.owner)}" for row in away]
+    if away and failback == "immediate":
+        first = away[0].name
+        remedy = f"see `hvc why {first}`; then `hvc move {first} {found.name}`"
+        raise Failure(Exit.FAILED, f"the failback is incomplete: {'; '.join(parts)}", remedy)
+    return Done("; ".join(parts))
 
 
 async def set_node(observer: Observer, name: Node, weight: Literal[0, 1]) -> Done:
@@ -174,25 +196,28 @@ async def update(
     """
     wanted = await planned(observer, nodes)
     for at, node in enumerate(wanted):
-        left = ", ".join(each.name for each in wanted[at:])
+        left, remedy = wanted[at:], f"see `hvc status`; then `hvc resume {node.name}`"
         try:
-            await _one(observer, node, tell)
+            await _drain_and_restart(observer, node, tell)
+            left, remedy = wanted[at + 1 :], ""
+            await resume(observer, node.name, "immediate")
+            tell(f"{node.name}: resumed")
+            await observer.until_healthy(REJOIN_S)
         except Failure as error:
-            text = f"{error.text}; not updated: {left}"
-            raise Failure(error.status, text, f"see `hvc status`; then `hvc resume {node.name}`") from None
+            text = f"{error.text}; not updated: {', '.join(each.name for each in left)}" if left else error.text
+            raise Failure(error.status, text, remedy or error.remedy) from None
     return Done(f"{len(wanted)} nodes updated")
 
 
-async def _one(observer: Observer, node: NodeDefinition, tell: Tell) -> None:
+async def _drain_and_restart(observer: Observer, node: NodeDefinition, tell: Tell) -> None:
     driver = observer.driver
     snapshot = await observer.look()
     missing = snapshot.unhealthy()
     if missing:
         raise Failure(Exit.REFUSED, f"the cluster is not healthy: {'; '.join(missing[:3])}")
     before = snapshot.answers[node.id].incarnation
-    tell(f"{node.name}: drained")
     await drain(observer, node.id)
-    tell(f"{node.name}: restarted")
+    tell(f"{node.name}: drained")
     await faults.leave(observer, node.name)
     if (await member(driver, node.name)).life is Life.DEAD:  # the hosts of a guest node may have been faster
         await driver.start(node.name)
@@ -204,7 +229,4 @@ async def _one(observer: Observer, node: NodeDefinition, tell: Tell) -> None:
         return newer and row is not None and row.state == "PAUSED"
 
     await observer.until(back, f"{node.name} back in the cluster", REJOIN_S)
-    tell(f"{node.name}: resumed")
-    wanted = node_pb2.SetNodePausedRequest(node=node.id, paused=False, failback=Failback.IMMEDIATE.name)
-    await observer.insist(node_pb2.OperatorRequest(set_node_paused=wanted))
-    await observer.until_healthy(REJOIN_S)
+    tell(f"{node.name}: restarted")

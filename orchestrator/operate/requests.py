@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from typing import Any, Final
 
 from hvcluster.v1 import node_pb2
@@ -93,6 +93,38 @@ async def drain(
             raise Failure(Exit.REFUSED, text, remedy)
         case _:
             raise Failure(Exit.REFUSED, f"{name} was resumed while it was drained", "see `hvc log`")
+
+
+async def failback(observer: Observer, node: NodeId, drained: Collection[str], wait_s: float | None) -> Snapshot | None:
+    """Wait until no group is on its way to a resumed node. Return the cluster's state then, or None after `wait_s`.
+
+    `drained`: the groups that a drain moved off the node. Raises Failure if the cluster loses quorum.
+    """
+    loop = asyncio.get_running_loop()
+    end = math.inf if wait_s is None else loop.time() + wait_s
+    had_quorum = loop.time()
+
+    def busy(row: node_pb2.GroupRow) -> bool:
+        changing = bool(row.moving_to) or (row.state == "PENDING" and not row.problem)
+        return changing and (row.name in drained or node in (row.owner, row.moving_to))
+
+    def settled(snapshot: Snapshot) -> bool:
+        # Only the leader's view counts, and only without uncommitted entries: one of them may begin a move.
+        best = snapshot.best
+        if best is None or not best.quorum or best.leader != best.node or best.commit != best.last_index:
+            return False
+        return not any(map(busy, best.groups))
+
+    def over(snapshot: Snapshot) -> bool:
+        nonlocal had_quorum
+        if snapshot.quorum:
+            had_quorum = loop.time()
+        elif loop.time() - had_quorum > REQUEST_S:
+            raise Failure(Exit.UNREACHABLE, "the cluster lost quorum during the failback", "see `hvc status`")
+        return settled(snapshot) or loop.time() >= end
+
+    snapshot = await observer.until(over, "the failback", math.inf)
+    return snapshot if settled(snapshot) else None
 
 
 def _row(snapshot: Snapshot, node: NodeId) -> node_pb2.NodeRow:

@@ -18,6 +18,7 @@ from model.storage.scsi import (
     Command,
     CompareAndWrite,
     FullStatus,
+    GetLbaStatus,
     Keys,
     Mapping,
     Nexus,
@@ -38,6 +39,7 @@ from model.storage.scsi import (
     SynchronizeCache,
     TestUnitReady,
     Unit,
+    Unmap,
     Write,
 )
 
@@ -114,6 +116,11 @@ def command_to_wire(tag: int, lun: LunId, command: Command) -> san_pb2.ScsiComma
         case PersistentReserveIn():
             ask = san_pb2.ScsiPersistentReserveIn(action=command.action)
             return san_pb2.ScsiCommand(tag=tag, lun=lun, reserve_in=ask)
+        case GetLbaStatus():
+            return san_pb2.ScsiCommand(tag=tag, lun=lun, get_lba_status=san_pb2.ScsiGetLbaStatus(lba=command.lba))
+        case Unmap():
+            extents = [san_pb2.ScsiUnmap.Extent(lba=lba, blocks=blocks) for lba, blocks in command.extents]
+            return san_pb2.ScsiCommand(tag=tag, lun=lun, unmap=san_pb2.ScsiUnmap(extents=extents))
 
 
 def _reserve_out_to_wire(command: PersistentReserveOut) -> san_pb2.ScsiPersistentReserveOut:
@@ -154,6 +161,10 @@ def command_from_wire(wire: san_pb2.ScsiCommand) -> Command | Result:
         case "reserve_in":
             action = _RESERVE_IN.get(wire.reserve_in.action)
             return INVALID_FIELD if action is None else PersistentReserveIn(action)
+        case "get_lba_status":
+            return GetLbaStatus(wire.get_lba_status.lba)
+        case "unmap":
+            return Unmap(tuple((extent.lba, extent.blocks) for extent in wire.unmap.extents))
         case None:
             return INVALID_OPCODE
 
@@ -207,7 +218,10 @@ def result_to_wire(tag: int, result: Result) -> san_pb2.ScsiResult:
             wire.capabilities.aptpl_capable = payload.ptpl_capable
             wire.capabilities.aptpl_active = payload.ptpl_active
             wire.capabilities.types.extend(payload.types)
-        case Mapping() | Unit():  # nodes ask for neither
+        case Mapping():
+            wire.lba_status.blocks = payload.blocks
+            wire.lba_status.mapped = payload.mapped
+        case Unit():  # only iSCSI initiators request it
             pass
     return wire
 
@@ -267,6 +281,8 @@ def _payload_from_wire(kind: str, wire: san_pb2.ScsiResult) -> Payload:
         return wire.data
     if kind == "capacity":
         return Capacity(wire.capacity.blocks)
+    if kind == "lba_status":
+        return Mapping(wire.lba_status.blocks, wire.lba_status.mapped)
     if kind == "keys":
         return Keys(wire.keys.pr_generation, tuple(wire.keys.keys))
     if kind == "reservation":

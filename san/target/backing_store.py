@@ -246,12 +246,13 @@ class Media:
 
     def mapped(self, lun: LunId, lba: int) -> tuple[int, bool]:
         """How many blocks from `lba` on are alike: all with room in the file (True), or all without (False)."""
+        self.flush(lun)  # blocks in the write cache are mapped too, but the file does not show them yet
         file, at = self._files[lun], lba * BLOCK_BYTES
         end = self.images[lun].blocks * BLOCK_BYTES
         try:
             data = os.lseek(file, at, os.SEEK_DATA)
-        except OSError:  # nothing but a hole
-            return (end - at) // BLOCK_BYTES, False
+        except OSError as error:  # ENXIO: only a hole follows. After any other error, assume data.
+            return (end - at) // BLOCK_BYTES, error.errno != errno.ENXIO
         if data > at:
             return max(1, (min(data, end) - at) // BLOCK_BYTES), False
         hole = os.lseek(file, at, os.SEEK_HOLE)

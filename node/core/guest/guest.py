@@ -22,6 +22,7 @@ from model.storage.journal import (
     Kind,
     TailSearch,
     capacity,
+    client_capacity,
     encode,
     genesis,
     is_blank,
@@ -66,9 +67,6 @@ CONTACTS: Final = 6
 
 MAX_WAITING: Final = 4096
 """Appends that may wait for the disk: 64 full groups, more than a disk with 100 ms a write clears in six seconds."""
-
-BOOT_RESERVE: Final = 1024
-"""Records kept free for boots when a journal is full (at most an eighth of it), so that failover still works."""
 
 BOOT_TIMER: Final = "boot"
 VIRUS_TIMER: Final = "virus"
@@ -187,6 +185,11 @@ class Guest:
     def sequence(self) -> int:
         """Number of the last record that is surely on the LUN; 0 when there is none."""
         return self._tail.sequence
+
+    @property
+    def max_sequence(self) -> int:
+        """The highest sequence number that a client's record can get; 0 until the size of the disk is known."""
+        return self._last_data
 
     @property
     def boots(self) -> int:
@@ -372,8 +375,7 @@ class Guest:
 
     def _sized_as(self, lun_blocks: int) -> None:
         self._lun_blocks = lun_blocks
-        records = capacity(lun_blocks)
-        self._last_data = records - min(BOOT_RESERVE, max(1, records // 8))
+        self._last_data = client_capacity(lun_blocks)
 
     def _footer_read(self, now: Instant, footer: bytes, out: list[GuestEffect]) -> None:
         problem = footer_problem(footer, self._lun_blocks)
@@ -496,7 +498,7 @@ class Guest:
             sequence += 1
             out.append(Acknowledge(ticket, sequence))
         self._flight.clear()
-        before, self._tail = self._tail.damage, self._next_tail
+        before, self._tail = self._damage(), self._next_tail
         self._damaged(now, before, out)
         if self._held and self._state is GuestState.ONLINE:
             out.append(Paused(self._held, GuestImage(self._tail, self._lun_blocks)))
@@ -600,9 +602,13 @@ class Guest:
         self._disk.begin(now, Write(lba_of(self._next_tail.sequence), block, fua=True), self._paths, out)
         return True
 
+    def _damage(self) -> int:
+        """Return the damage recorded on the disk, plus DISK_FULL if the journal has no room for a client's record."""
+        return self._tail.damage | (int(Damage.DISK_FULL) if self._tail.sequence >= self._last_data else 0)
+
     def _damaged(self, now: Instant, before: int, out: list[GuestEffect]) -> None:
         """A record was written: tell what is broken since. Without an operating system nothing runs."""
-        damage = self._tail.damage
+        damage = self._damage()
         if damage != before:
             out.append(Damaged(damage))
             if damage & ~before & Damage.VIRUS:

@@ -84,6 +84,7 @@ class GroupView:
     resources: tuple[ResourceView, ...]
     unmonitored: bool
     problem: Problem | None  # known to the leader
+    drained_from: NodeId  # the node to which a failback would return it
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +101,7 @@ class RunView:
     group: str
     generation: Generation
     phase: str
+    disk_full: bool
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,7 @@ class Run:
     __slots__ = (
         "assigned",
         "boot_delay_us",
+        "disk_full",
         "dropped",
         "extent",
         "format_blank",
@@ -64,6 +65,7 @@ class Run:
         self.paths: set[PathName] = set()  # on which its VM may write
         self.dropped: set[PathName] = set()  # that went down while its disk was being brought online
         self.paused = False  # its VM is frozen, for its disk does not answer (Paused-Critical)
+        self.disk_full = False  # its VM refuses every write for lack of space
         self.planned = False  # it ends because a move or an operator wants it offline
         self.image: GuestImage | None = None  # it goes on from this memory, of node `source`
         self.source = NOBODY

@@ -13,7 +13,7 @@ from functools import partial
 from model.cluster.properties import Properties, Timing, watches_applications
 from model.cluster.vocabulary import NOBODY, US_PER_MS, Generation, Incarnation, Instant, NodeId, PathName
 from model.history.facts import FactKind, Value
-from model.storage.damage import sentence
+from model.storage.damage import Damage, sentence
 from node.core.database.database import Database, Group
 from node.core.fencing.disk_online import DiskOutcome, bring_online, join_path, keep, told
 from node.core.fencing.reservation import Seen
@@ -358,6 +358,7 @@ class Groups:
         """Something in the VM of a run is broken for good. Nobody but the administrator is told."""
         run = self.runs.get(event.group)
         if run is not None and run.generation == event.generation and event.damage:
+            run.disk_full = bool(event.damage & Damage.DISK_FULL)
             reason = sentence(event.damage)
             self._out.fact(FactKind.VM_HARMED, reason, group=event.group, generation=event.generation)
 

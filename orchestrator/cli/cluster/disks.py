@@ -136,7 +136,7 @@ def inspect(file: Path, form: str) -> None:
 def check(file: Path) -> None:
     """Check that a VHD file is whole: footer, sizes and, of a dynamic one, header and block table.
 
-    Exit status 1: it is not.
+    Exit status 1: it is not. The parent of a differencing disk is not checked.
     """
     from orchestrator.disks import vhd_file
 
@@ -144,9 +144,16 @@ def check(file: Path) -> None:
     if found.name != "VHD":
         raise Failure(Exit.FAILED, f"{file} is no VHD, but of format {found.name}", found.remedy(file))
     wrong = vhd_file.problems(file, minor=True)
+    if wrong == [vhd_file.COPIED]:
+        remedy = "convert the original again with `qemu-img convert -f vpc`; `hvc vhd import` accepts it as it is"
+        raise Failure(Exit.FAILED, f"{file}: {vhd_file.COPIED}", remedy)
     if wrong:
         raise Failure(Exit.FAILED, f"{file}: {'; '.join(wrong)}", "copy it anew from where it came")
-    click.echo(f"{file}: a whole VHD")
+    if found.kind == vhd_file.DIFFERENCING:
+        click.echo(f"{file}: an intact differencing VHD; its parent {found.parent or '(not named)'} was not checked")
+        click.echo(f"to import it, {found.remedy(file)}")
+    else:
+        click.echo(f"{file}: a whole VHD")
 
 
 # ----------------------------------------------------------------------------------------------------------------------

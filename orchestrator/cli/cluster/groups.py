@@ -7,13 +7,17 @@ from __future__ import annotations
 
 import asyncio
 import json
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from orchestrator.cli.terminal import complete
 from orchestrator.cli.terminal.options import SECONDS, WAIT, Choice, lab_options, operate, progress
 from orchestrator.errors import Exit, Failure
+
+if TYPE_CHECKING:
+    from orchestrator.clients.journal_check import Verdict
+    from orchestrator.clients.probe import Gap, Seen
 
 
 @click.command()
@@ -178,12 +182,16 @@ def pause(node: str, drain: bool, force: bool, target: str | None, wait_s: float
     show_default=True,
     help="What a drain moved away: stays, returns at once, or as its policy says.",
 )
+@WAIT
 @lab_options
-def resume(node: str, failback: Any, choice: Choice) -> None:
-    """Let a paused node take VMs again."""
+def resume(node: str, failback: Any, wait_s: float | None, choice: Choice) -> None:
+    """Let a paused node take VMs again.
+
+    A failback is complete when this returns, however long it takes; with --wait it may not be.
+    """
     from orchestrator.operate import nodes
 
-    operate(choice, lambda observer: nodes.resume(observer, node, failback))
+    operate(choice, lambda observer: nodes.resume(observer, node, failback, wait_s))
 
 
 @click.command()
@@ -198,14 +206,18 @@ def probe(
 ) -> int:
     """Be a client of VMs (all if none is named): measure downtime, then verify every acknowledged write.
 
-    Exit status 1 if an acknowledged write is lost, the chain is broken or a generation falls.
+    A gap is a time in which requests fail, or one request takes half a second or more. A gap that has not ended when
+    the probe does is reported too. Of the records that were there before the probe, the last 10,000 are verified.
+
+    Exit status 1 if an acknowledged write is lost, the chain is broken, a generation falls, the journal cannot be read,
+    or no request succeeded.
 
     \b
     hvc probe D1 --seconds 30        and in another terminal: hvc kill HyperV-1
     """
 
     async def work() -> int:
-        from orchestrator.clients.probe import Probe
+        from orchestrator.clients.probe import STALL_S, Probe
         from orchestrator.operate.groups import group_name
 
         driver = choice.driver()
@@ -217,37 +229,45 @@ def probe(
             some = ", ".join(list(addresses)[:10])
             there = f"ask {some}" if some else "ask the roles of a guest cluster, which `hvc labs` names"
             raise Failure(Exit.REFUSED, f"{text} journal that clients reach", there)
-        async with Probe({name: addresses[name] for name in names}, interval_ms / 1000, not read_only) as client:
-            await asyncio.sleep(seconds)
-            await client.pause()
+        targets = {name: addresses[name] for name in names}
+        async with Probe(targets, interval_ms / 1000, write=not read_only, stall_s=STALL_S) as client:
+            await client.run(seconds)
             broken = False
             for name in names:
-                seen = client.seen[name]
-                verdict = None if read_only else await client.verify(name)
-                problems = () if verdict is None else verdict.problems
-                broken = broken or bool(problems) or not seen.answers
-                longest = seen.longest
-                row = {
-                    "vm": name,
-                    "answers": seen.answers,
-                    "failures": seen.failures,
-                    "acknowledged": len(seen.acknowledged),
-                    "gaps_ms": [round(gap.seconds * 1000, 1) for gap in seen.gaps],
-                    "longest_gap_ms": None if longest is None else round(longest.seconds * 1000, 1),
-                    "records": None if verdict is None else verdict.records,
-                    "generations": None if verdict is None else list(verdict.generations),
-                    "problems": list(problems),
-                }
+                row = _probe_row(client.seen[name], None if read_only else await client.verify(name))
+                broken = broken or bool(row["problems"]) or not row["answers"]
                 click.echo(json.dumps(row) if as_json else _probe_line(row))
         return Exit.FAILED if broken else Exit.OK
 
     return asyncio.run(work())
 
 
-def _probe_line(row: dict[str, object]) -> str:
+def _probe_row(seen: Seen, verdict: Verdict | None) -> dict[str, Any]:
+    def ms(gap: Gap | None) -> float | None:
+        return None if gap is None else round(gap.seconds * 1000, 1)
+
+    checked = verdict if verdict is not None and verdict.complete else None
+    return {
+        "vm": seen.vm,
+        "answers": seen.answers,
+        "failures": seen.failures,
+        "acknowledged": 0 if verdict is None else verdict.acknowledged,
+        "gaps_ms": [ms(gap) for gap in (*seen.gaps, seen.open_gap) if gap is not None],
+        "longest_gap_ms": ms(seen.longest),
+        "open_gap_ms": ms(seen.open_gap),
+        "error": None if seen.open_gap is None else seen.error or "no reply",
+        "records": None if checked is None else checked.records,
+        "generations": None if checked is None else list(checked.generations),
+        "problems": [] if verdict is None else list(verdict.problems),
+    }
+
+
+def _probe_line(row: dict[str, Any]) -> str:
     gap = "no gap" if row["longest_gap_ms"] is None else f"longest gap {row['longest_gap_ms']} ms"
-    chain = "" if row["records"] is None else f", {row['records']} records in generations {row['generations']}"
-    problems = row["problems"]
-    verdict = f" BROKEN: {problems}" if problems else ""
+    if row["open_gap_ms"] is not None:
+        gap += f", still not served after {row['open_gap_ms']} ms ({row['error']})"
+    checked = row["records"] is not None
+    chain = f", {row['records']} records in generations {row['generations']}" if checked else ""
+    verdict = f" {'BROKEN' if checked else 'NOT VERIFIED'}: {'; '.join(row['problems'][:5])}" if row["problems"] else ""
     counts = f"{row['answers']} answers, {row['failures']} failures, {row['acknowledged']} acknowledged"
     return f"{row['vm']}: {counts}, {gap}{chain}{verdict}"

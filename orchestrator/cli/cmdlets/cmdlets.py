@@ -183,7 +183,7 @@ _NODES: Final[dict[str, Cmdlet]] = {
         ),
         ("Name", "Failback"),
         noun="node",
-        until="until it may take VMs; those of -Failback come after that",
+        until="until it may take VMs, and those of -Failback are back",
     ),
     "Add-ClusterNode": Cmdlet(
         ("add", "node"),

@@ -328,6 +328,7 @@ class GroupRow(_message.Message):
     QUEUED_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
     RETRY_IN_MS_FIELD_NUMBER: _builtins.int
+    DRAINED_FROM_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     state: _builtins.str
     """GroupState name"""
@@ -352,6 +353,8 @@ class GroupRow(_message.Message):
     """why it is not online now although it should be; the leader knows"""
     retry_in_ms: _builtins.int
     """until it is tried again; 0: once the problem is gone; not set: only by an operator"""
+    drained_from: _builtins.int
+    """the node that a drain moved it away from and a failback returns it to; 0: none"""
     @_builtins.property
     def preferred(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -379,10 +382,11 @@ class GroupRow(_message.Message):
         queued: _builtins.bool = ...,
         problem: _builtins.str = ...,
         retry_in_ms: _builtins.int | None = ...,
+        drained_from: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_retry_in_ms", b"_retry_in_ms", "retry_in_ms", b"retry_in_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_retry_in_ms", b"_retry_in_ms", "desired_online", b"desired_online", "generation", b"generation", "lun", b"lun", "migration", b"migration", "move_type", b"move_type", "moving_to", b"moving_to", "name", b"name", "owner", b"owner", "policy", b"policy", "possible", b"possible", "preferred", b"preferred", "problem", b"problem", "queued", b"queued", "reason", b"reason", "resources", b"resources", "retry_in_ms", b"retry_in_ms", "state", b"state", "unmonitored", b"unmonitored"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_retry_in_ms", b"_retry_in_ms", "desired_online", b"desired_online", "drained_from", b"drained_from", "generation", b"generation", "lun", b"lun", "migration", b"migration", "move_type", b"move_type", "moving_to", b"moving_to", "name", b"name", "owner", b"owner", "policy", b"policy", "possible", b"possible", "preferred", b"preferred", "problem", b"problem", "queued", b"queued", "reason", b"reason", "resources", b"resources", "retry_in_ms", b"retry_in_ms", "state", b"state", "unmonitored", b"unmonitored"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__retry_in_ms: _TypeAlias = _typing.Literal["retry_in_ms"]  # noqa: Y015
     _WhichOneofArgType__retry_in_ms: _TypeAlias = _typing.Literal["_retry_in_ms", b"_retry_in_ms"]  # noqa: Y015
@@ -535,11 +539,14 @@ class VmRow(_message.Message):
     GENERATION_FIELD_NUMBER: _builtins.int
     PHASE_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
+    DISK_FULL_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     generation: _builtins.int
     phase: _builtins.str
     """ARBITRATING, BOOTING, RUNNING, PAUSED (Paused-Critical), STOPPING"""
     address: _builtins.str
+    disk_full: _builtins.bool
+    """the VM refuses every write"""
     def __init__(
         self,
         *,
@@ -547,10 +554,11 @@ class VmRow(_message.Message):
         generation: _builtins.int = ...,
         phase: _builtins.str = ...,
         address: _builtins.str = ...,
+        disk_full: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "generation", b"generation", "group", b"group", "phase", b"phase"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "disk_full", b"disk_full", "generation", b"generation", "group", b"group", "phase", b"phase"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

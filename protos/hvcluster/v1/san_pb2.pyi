@@ -157,6 +157,8 @@ class ScsiCommand(_message.Message):
     COMPARE_AND_WRITE_FIELD_NUMBER: _builtins.int
     RESERVE_OUT_FIELD_NUMBER: _builtins.int
     RESERVE_IN_FIELD_NUMBER: _builtins.int
+    GET_LBA_STATUS_FIELD_NUMBER: _builtins.int
+    UNMAP_FIELD_NUMBER: _builtins.int
     tag: _builtins.int
     """the initiator's, unique among its outstanding commands"""
     lun: _builtins.int
@@ -177,6 +179,10 @@ class ScsiCommand(_message.Message):
     def reserve_out(self) -> Global___ScsiPersistentReserveOut: ...
     @_builtins.property
     def reserve_in(self) -> Global___ScsiPersistentReserveIn: ...
+    @_builtins.property
+    def get_lba_status(self) -> Global___ScsiGetLbaStatus: ...
+    @_builtins.property
+    def unmap(self) -> Global___ScsiUnmap: ...
     def __init__(
         self,
         *,
@@ -190,12 +196,14 @@ class ScsiCommand(_message.Message):
         compare_and_write: Global___ScsiCompareAndWrite | None = ...,
         reserve_out: Global___ScsiPersistentReserveOut | None = ...,
         reserve_in: Global___ScsiPersistentReserveIn | None = ...,
+        get_lba_status: Global___ScsiGetLbaStatus | None = ...,
+        unmap: Global___ScsiUnmap | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "compare_and_write", b"compare_and_write", "read", b"read", "read_capacity", b"read_capacity", "reserve_in", b"reserve_in", "reserve_out", b"reserve_out", "synchronize_cache", b"synchronize_cache", "test_unit_ready", b"test_unit_ready", "write", b"write"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "compare_and_write", b"compare_and_write", "get_lba_status", b"get_lba_status", "read", b"read", "read_capacity", b"read_capacity", "reserve_in", b"reserve_in", "reserve_out", b"reserve_out", "synchronize_cache", b"synchronize_cache", "test_unit_ready", b"test_unit_ready", "unmap", b"unmap", "write", b"write"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "compare_and_write", b"compare_and_write", "lun", b"lun", "read", b"read", "read_capacity", b"read_capacity", "reserve_in", b"reserve_in", "reserve_out", b"reserve_out", "synchronize_cache", b"synchronize_cache", "tag", b"tag", "test_unit_ready", b"test_unit_ready", "write", b"write"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "compare_and_write", b"compare_and_write", "get_lba_status", b"get_lba_status", "lun", b"lun", "read", b"read", "read_capacity", b"read_capacity", "reserve_in", b"reserve_in", "reserve_out", b"reserve_out", "synchronize_cache", b"synchronize_cache", "tag", b"tag", "test_unit_ready", b"test_unit_ready", "unmap", b"unmap", "write", b"write"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["test_unit_ready", "read_capacity", "read", "write", "synchronize_cache", "compare_and_write", "reserve_out", "reserve_in"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["test_unit_ready", "read_capacity", "read", "write", "synchronize_cache", "compare_and_write", "reserve_out", "reserve_in", "get_lba_status", "unmap"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_command) -> _WhichOneofReturnType_command | None: ...
 
@@ -324,6 +332,67 @@ class ScsiCompareAndWrite(_message.Message):
 Global___ScsiCompareAndWrite: _TypeAlias = ScsiCompareAndWrite  # noqa: Y015
 
 @_typing.final
+class ScsiGetLbaStatus(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LBA_FIELD_NUMBER: _builtins.int
+    lba: _builtins.int
+    def __init__(
+        self,
+        *,
+        lba: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lba", b"lba"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScsiGetLbaStatus: _TypeAlias = ScsiGetLbaStatus  # noqa: Y015
+
+@_typing.final
+class ScsiUnmap(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Extent(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        LBA_FIELD_NUMBER: _builtins.int
+        BLOCKS_FIELD_NUMBER: _builtins.int
+        lba: _builtins.int
+        blocks: _builtins.int
+        def __init__(
+            self,
+            *,
+            lba: _builtins.int = ...,
+            blocks: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["blocks", b"blocks", "lba", b"lba"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    EXTENTS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def extents(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScsiUnmap.Extent]:
+        """they read as zeros afterwards"""
+
+    def __init__(
+        self,
+        *,
+        extents: _abc.Iterable[Global___ScsiUnmap.Extent] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["extents", b"extents"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScsiUnmap: _TypeAlias = ScsiUnmap  # noqa: Y015
+
+@_typing.final
 class ScsiNexus(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -424,6 +493,7 @@ class ScsiResult(_message.Message):
     RESERVATION_FIELD_NUMBER: _builtins.int
     FULL_STATUS_FIELD_NUMBER: _builtins.int
     CAPABILITIES_FIELD_NUMBER: _builtins.int
+    LBA_STATUS_FIELD_NUMBER: _builtins.int
     tag: _builtins.int
     status: Global___ScsiStatus.ValueType
     data: _builtins.bytes
@@ -441,6 +511,8 @@ class ScsiResult(_message.Message):
     def full_status(self) -> Global___ScsiFullStatus: ...
     @_builtins.property
     def capabilities(self) -> Global___ScsiCapabilities: ...
+    @_builtins.property
+    def lba_status(self) -> Global___ScsiLbaStatus: ...
     def __init__(
         self,
         *,
@@ -453,12 +525,13 @@ class ScsiResult(_message.Message):
         reservation: Global___ScsiReservation | None = ...,
         full_status: Global___ScsiFullStatus | None = ...,
         capabilities: Global___ScsiCapabilities | None = ...,
+        lba_status: Global___ScsiLbaStatus | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "capacity", b"capacity", "data", b"data", "full_status", b"full_status", "keys", b"keys", "payload", b"payload", "reservation", b"reservation", "sense", b"sense"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "capacity", b"capacity", "data", b"data", "full_status", b"full_status", "keys", b"keys", "lba_status", b"lba_status", "payload", b"payload", "reservation", b"reservation", "sense", b"sense"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "capacity", b"capacity", "data", b"data", "full_status", b"full_status", "keys", b"keys", "payload", b"payload", "reservation", b"reservation", "sense", b"sense", "status", b"status", "tag", b"tag"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "capacity", b"capacity", "data", b"data", "full_status", b"full_status", "keys", b"keys", "lba_status", b"lba_status", "payload", b"payload", "reservation", b"reservation", "sense", b"sense", "status", b"status", "tag", b"tag"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["data", "capacity", "keys", "reservation", "full_status", "capabilities"]  # noqa: Y015
+    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["data", "capacity", "keys", "reservation", "full_status", "capabilities", "lba_status"]  # noqa: Y015
     _WhichOneofArgType_payload: _TypeAlias = _typing.Literal["payload", b"payload"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_payload) -> _WhichOneofReturnType_payload | None: ...
 
@@ -507,6 +580,29 @@ class ScsiCapacity(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ScsiCapacity: _TypeAlias = ScsiCapacity  # noqa: Y015
+
+@_typing.final
+class ScsiLbaStatus(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BLOCKS_FIELD_NUMBER: _builtins.int
+    MAPPED_FIELD_NUMBER: _builtins.int
+    blocks: _builtins.int
+    """from the requested block on, all mapped or all deallocated"""
+    mapped: _builtins.bool
+    def __init__(
+        self,
+        *,
+        blocks: _builtins.int = ...,
+        mapped: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocks", b"blocks", "mapped", b"mapped"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScsiLbaStatus: _TypeAlias = ScsiLbaStatus  # noqa: Y015
 
 @_typing.final
 class ScsiKeys(_message.Message):

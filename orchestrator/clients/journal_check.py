@@ -1,0 +1,110 @@
+"""Checks the records of a VM's journal against the writes that were acknowledged to a client. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final, TypedDict
+
+MAX_PROBLEMS: Final = 100
+"""Problems that are kept; a journal that was rolled back has one for every lost write."""
+MAX_GENERATIONS: Final = 1_000
+"""Generations that are listed: the newest ones."""
+
+
+class RecordJson(TypedDict):
+    """A journal record as the guest service shows it."""
+
+    sequence: int
+    generation: int
+    node: int
+    kind: str
+    payload: str
+    previous: str
+    checksum: str
+    anew: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The result of a verification. `problems` is empty if it passed.
+
+    `records`: how many were checked. `lost`: the acknowledged writes that the last pass did not find. `complete`: False
+    if the data could not be read; that is a problem, but no evidence of loss.
+    """
+
+    vm: str
+    records: int
+    acknowledged: int
+    generations: tuple[int, ...]
+    problems: tuple[str, ...]
+    lost: frozenset[str] = frozenset()
+    complete: bool = True
+
+
+class JournalCheck:
+    """Checks consecutive records, one at a time, so that memory does not depend on the length of the journal.
+
+    The chain must be unbroken, generations may fall only on a restored disk, and every acknowledged write must be at
+    its sequence number, once.
+    """
+
+    def __init__(self, acknowledged: Mapping[str, int], earlier: Verdict, last: RecordJson | None = None) -> None:
+        """`acknowledged`: payload -> sequence number. `earlier`: the result up to record `last`, which is fed again.
+
+        Each record holds the checksum of its predecessor, so an unchanged `last` shows that the journal has been
+        neither rolled back nor forked since.
+        """
+        self._acknowledged = acknowledged
+        self._earlier = earlier
+        self._anchor = last
+        self._missing = set(acknowledged)
+        self._seen: set[str] = set()
+        self._generations = set(earlier.generations)
+        self._problems = list(earlier.problems)
+        self._records = earlier.records
+        self.last: RecordJson | None = None
+
+    def feed(self, record: RecordJson) -> None:
+        """Check the next record. Raises KeyError or TypeError if it is malformed."""
+        before, self.last = self.last, record
+        at, payload, generation = record["sequence"], record["payload"], record["generation"]
+        if record == self._anchor:
+            self._anchor = None
+        else:
+            self._records += 1
+        self._generations.add(generation)
+        if payload in self._acknowledged:
+            if payload in self._seen:
+                self._report(f"acknowledged write {payload} is in the journal twice")
+            self._seen.add(payload)
+            if self._acknowledged[payload] == at:
+                self._missing.discard(payload)
+        if before is None:
+            return
+        if at != before["sequence"] + 1:
+            self._report(f"record {at} follows record {before['sequence']}")
+        if record["previous"] != before["checksum"]:
+            self._report(f"record {at} does not continue the chain")
+        if generation < before["generation"] and not record["anew"]:
+            self._report(f"the generation falls from {before['generation']} to {generation} at record {at}")
+
+    def finish(self) -> Verdict:
+        """Return the result, including the earlier one. Call it once, after the last record."""
+        if self._anchor is not None:
+            self._report(f"record {self._anchor['sequence']} was verified earlier and is now lost")
+        for payload, sequence in self._acknowledged.items():
+            if payload in self._missing:
+                self._report(f"acknowledged write {payload} is not at record {sequence}: lost")
+        return Verdict(
+            self._earlier.vm,
+            self._records,
+            self._earlier.acknowledged + len(self._acknowledged),
+            tuple(sorted(self._generations)[-MAX_GENERATIONS:]),
+            tuple(self._problems),
+            frozenset(self._missing),
+        )
+
+    def _report(self, problem: str) -> None:
+        if len(self._problems) < MAX_PROBLEMS:
+            self._problems.append(problem)
