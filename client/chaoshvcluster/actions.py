@@ -162,14 +162,22 @@ def pause(
 
 
 def resume(
-    name: str, *, failback: Literal["none", "immediate", "policy"] = "none", configuration: Configuration = None
+    name: str,
+    *,
+    failback: Literal["none", "immediate", "policy"] = "none",
+    wait_s: float | None = None,
+    configuration: Configuration = None,
 ) -> Answer:
-    """Let a paused node take VMs again.
+    """Let a paused node take VMs again, and wait for the failback, if there is one.
+
+    Fails if an immediate failback leaves a VM on another node; the node is resumed all the same.
 
     `name`: A node: its name in any case, or its number.
     `failback`: What a drain moved away: stays, returns at once, or as its policy says.
+    `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
+    done.
     """
-    return lab(configuration).resume(name=name, failback=failback)
+    return lab(configuration).resume(name=name, failback=failback, wait_s=wait_s)
 
 
 def set_node(name: str, *, weight: int, configuration: Configuration = None) -> Answer:

@@ -397,13 +397,21 @@ class Calls(ABC):
             ),
         )
 
-    def resume(self, name: str, *, failback: Literal["none", "immediate", "policy"] = "none") -> Answer:
-        """Let a paused node take VMs again.
+    def resume(
+        self, name: str, *, failback: Literal["none", "immediate", "policy"] = "none", wait_s: float | None = None
+    ) -> Answer:
+        """Let a paused node take VMs again, and wait for the failback, if there is one.
+
+        Fails if an immediate failback leaves a VM on another node; the node is resumed all the same.
 
         `name`: A node: its name in any case, or its number.
         `failback`: What a drain moved away: stays, returns at once, or as its policy says.
+        `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
+        done.
         """
-        return cast("Answer", self._send("POST", "/resume", body={"name": name, "failback": failback}))
+        return cast(
+            "Answer", self._send("POST", "/resume", body={"name": name, "failback": failback, "wait_s": wait_s})
+        )
 
     def set_node(self, name: str, *, weight: int) -> Answer:
         """Give a node a vote (NodeWeight 1) or take it away (0); it stays a member and keeps its VMs.
@@ -782,13 +790,21 @@ class AsyncCalls(ABC):
             ),
         )
 
-    async def resume(self, name: str, *, failback: Literal["none", "immediate", "policy"] = "none") -> Answer:
-        """Let a paused node take VMs again.
+    async def resume(
+        self, name: str, *, failback: Literal["none", "immediate", "policy"] = "none", wait_s: float | None = None
+    ) -> Answer:
+        """Let a paused node take VMs again, and wait for the failback, if there is one.
+
+        Fails if an immediate failback leaves a VM on another node; the node is resumed all the same.
 
         `name`: A node: its name in any case, or its number.
         `failback`: What a drain moved away: stays, returns at once, or as its policy says.
+        `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
+        done.
         """
-        return cast("Answer", await self._send("POST", "/resume", body={"name": name, "failback": failback}))
+        return cast(
+            "Answer", await self._send("POST", "/resume", body={"name": name, "failback": failback, "wait_s": wait_s})
+        )
 
     async def set_node(self, name: str, *, weight: int) -> Answer:
         """Give a node a vote (NodeWeight 1) or take it away (0); it stays a member and keeps its VMs.

@@ -9,7 +9,8 @@ A lab is healthy when:
 - the cluster has quorum, and that quorum is not forced;
 - every node of the cluster is Up, in the database and by its own report, and has the vote it is entitled to;
 - the witness, if there is one, has its vote when the number of nodes is even;
-- every group that should be online is Online, runs on its owner and nowhere else, and serves a client.
+- every group that should be online is Online, runs on its owner and nowhere else, serves a client, and has
+  room on its disk.
 
 Evicted nodes, and groups that an operator took offline, are not required. State names are those of `vocabulary`.
 """
@@ -82,10 +83,14 @@ class ClusterView:
 
 @dataclass(frozen=True, slots=True)
 class NodeReport:
-    """What a node reports about itself. `service`: a `ServiceState` name; `running`: the groups that run on it."""
+    """What a node reports about itself. `service`: a `ServiceState` name; `running`: the groups that run on it.
+
+    `full_disks`: its VMs that refuse writes because their disk is full.
+    """
 
     service: str
     running: frozenset[str] = frozenset()
+    full_disks: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,6 +176,9 @@ def _group_problems(lab: LabState, view: ClusterView) -> Iterator[HealthProblem]
         name = group.name
         if text := _group_problem(records.get(name), hosts.get(name, []), lab.client_errors.get(name)):
             yield HealthProblem(name, f"{'group' if group.resources else 'VM'} {name} {text}")
+        if any(name in report.full_disks for report in lab.reports.values()):
+            remedy = "restore an earlier checkpoint, or restore a new one in a lab with a larger disk"
+            yield HealthProblem(name, f"the disk of VM {name} is full ({remedy})")
 
 
 def _group_problem(group: GroupRecord | None, hosts: list[str], client_error: str | None) -> str:

@@ -128,7 +128,9 @@ class Snapshot:
             self.definition,
             view=None if best is None else self._cluster_view(best),
             reports={
-                self.node_name(node): health.NodeReport(answer.service, self.running(node))
+                self.node_name(node): health.NodeReport(
+                    answer.service, self.running(node), frozenset(vm.group for vm in answer.vms if vm.disk_full)
+                )
                 for node, answer in sorted(self.answers.items())
             },
             stopped={m.name: m.condition for m in self.members if m.life is not Life.RUNNING},

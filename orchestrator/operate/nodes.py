@@ -80,7 +80,7 @@ async def resume(
     parts += [f"{row.name} is {row.state.lower()} on {snapshot.node_name(row.owner)}" for row in away]
     if away and failback == "immediate":
         first = away[0].name
-        remedy = f"see `hvc why {first}`; then `hvc move {first} {found.name}`"
+        remedy = f"see `hvc why {first}`; then `hvc move {first} --to {found.name}`"
         raise Failure(Exit.FAILED, f"the failback is incomplete: {'; '.join(parts)}", remedy)
     return Done("; ".join(parts))
 

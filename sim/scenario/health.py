@@ -17,7 +17,9 @@ def lab_state(world: Lab) -> health.LabState:
     best = max(running, key=lambda machine: _rank(machine, views[machine]), default=None)
     reports = {
         machine.name: health.NodeReport(
-            view.service.name, frozenset(run.group for run in view.runs if run.phase == "RUNNING")
+            view.service.name,
+            frozenset(run.group for run in view.runs if run.phase == "RUNNING"),
+            frozenset(run.group for run in view.runs if run.disk_full),
         )
         for machine, view in views.items()
     }

@@ -266,8 +266,8 @@ def test_a_node_is_drained_and_gets_its_vm_back_by_its_policy(lab: Lab) -> None:
     assert "already" in lab.ok("set", "group", "D1", "auto_failback=true")
     assert lab.ok("pause", owner, "--drain").strip() == f"{owner} is drained and paused"
     assert lab.d1()["owner"] != owner
-    lab.ok("resume", owner, "--failback", "policy")
-    lab.until(lambda d1: d1["owner"] == owner and d1["state"] == "ONLINE")
+    assert lab.ok("resume", owner, "--failback", "policy").strip() == f"{owner} is resumed; failed back: D1"
+    assert (lab.d1()["owner"], lab.d1()["state"]) == (owner, "ONLINE")
     lab.ok("set", "group", "D1", "auto_failback=default", "anti_affinity_class_names=default")
 
 
@@ -282,8 +282,7 @@ def test_an_update_goes_round_the_nodes_and_loses_nobody(lab: Lab) -> None:
     assert [line.split(":")[0] for line in told.splitlines() if line.endswith("drained")] == order
     after = json.loads(lab.ok("status", "--json"))["nodes"]
     assert all(new["incarnation"] > old["incarnation"] for new, old in zip(after, rows, strict=True))
-    home = (before["owner"], "ONLINE")  # the last node is resumed, and D1 may still be on its way there
-    lab.until(lambda d1: (d1["owner"], d1["state"]) == home or lab.fell_silent(before))
+    assert (lab.d1()["owner"], lab.d1()["state"]) == (before["owner"], "ONLINE") or lab.fell_silent(before)
     lab.ok("kill", order[0])
     refused = lab.run("update")
     assert (refused.returncode, "not updated: " in refused.stderr) == (Exit.REFUSED, True)

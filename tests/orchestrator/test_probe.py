@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from hvcluster.v1 import node_pb2
-from orchestrator.clients.probe import RecordJson, Seen, judge
+from orchestrator.clients import probe
+from orchestrator.clients.journal_check import JournalCheck, RecordJson, Verdict
+from orchestrator.clients.probe import Gap, Probe, Seen
+from orchestrator.driver.driver import Address
 from orchestrator.observe.narrator import cut
 
 
@@ -24,6 +31,14 @@ def chain(*generations: int) -> list[RecordJson]:
         )
         for at, generation in enumerate(generations, start=1)
     ]
+
+
+def judge(vm: str, records: list[RecordJson], acknowledged: dict[str, int]) -> Verdict:
+    """Check a whole journal."""
+    check = JournalCheck(acknowledged, Verdict(vm, 0, 0, (), ()))
+    for record in records:
+        check.feed(record)
+    return check.finish()
 
 
 def test_a_good_journal_has_no_problem() -> None:
@@ -67,11 +82,97 @@ def test_a_pause_is_no_downtime_and_does_not_shorten_one() -> None:
         seen.answer(1.0)
     gone.failure()
     for seen in (served, gone):
-        seen.rested(60.0)
+        seen.started(60.0)
         seen.failure()
         seen.answer(61.0)
     assert [gap.seconds for gap in served.gaps] == [1.0]
     assert [gap.seconds for gap in gone.gaps] == [60.0]
+
+
+def test_outages_at_the_start_and_at_the_end_are_gaps() -> None:
+    """A gap needs no answer before it or after it."""
+    seen = Seen("D1")
+    seen.started(1.0)
+    seen.failure()
+    seen.answer(2.0)
+    seen.failure()
+    seen.stopped(5.0)
+    assert (list(seen.gaps), seen.open_gap, seen.longest) == ([Gap(1.0, 2.0)], Gap(2.0, 5.0), Gap(2.0, 5.0))
+
+
+def test_a_stalled_request_is_a_gap_although_it_does_not_fail() -> None:
+    """A VM whose array is down, or whose host is frozen, holds requests; a short request in flight is no gap."""
+    seen = Seen("D1", stall_s=0.5)
+    seen.started(1.0)
+    seen.sent(1.0)
+    seen.answer(4.0)
+    seen.sent(4.0)
+    seen.stopped(4.1)
+    assert (list(seen.gaps), seen.open_gap) == ([Gap(1.0, 4.0)], None)
+    seen.started(9.0)
+    seen.sent(9.0)
+    seen.stopped(11.0)
+    assert seen.open_gap == Gap(9.0, 11.0)
+
+
+class LongJournal:
+    """The HTTP service of a VM whose journal already holds a week of records; it counts the records that are read."""
+
+    WEEK = 50 * 7 * 86_400
+
+    def __init__(self) -> None:
+        self.payloads: list[str] = []
+        self.read = 0
+        self.address = Address("127.0.0.1", 0)
+
+    async def handle(self, request: web.BaseRequest) -> web.Response:
+        """Serve /, /append and /records."""
+        if request.path == "/append":
+            self.payloads.append(await request.text())
+        end = self.WEEK + len(self.payloads)
+        if request.path != "/records":
+            return web.json_response({"sequence": end})
+        first = int(request.query["from"])
+        page = [
+            {**chain(1)[0], "sequence": at, "previous": f"c{at - 1}", "checksum": f"c{at}"}
+            | ({"payload": self.payloads[at - self.WEEK - 1]} if at > self.WEEK else {})
+            for at in range(first, min(end + 1, first + probe.PAGE))
+        ]
+        self.read += len(page)
+        return web.json_response(page)
+
+
+@pytest.fixture
+async def journal() -> AsyncIterator[LongJournal]:
+    """A LongJournal that listens on a free port."""
+    service = LongJournal()
+    async with RawTestServer(service.handle) as server:
+        assert server.port is not None
+        service.address = Address("127.0.0.1", server.port)
+        yield service
+
+
+async def test_probe_forgets_verified_writes_and_still_finds_a_rollback(
+    journal: LongJournal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Neither memory nor the number of records read depends on the length of the run or of the journal."""
+    monkeypatch.setattr(probe, "WINDOW", 20)
+    monkeypatch.setattr(probe, "HISTORY", 200)
+    monkeypatch.setattr(probe, "ASKED_S", 0.01)
+    async with Probe({"D1": journal.address}, interval_s=0.001) as client:
+        seen = client.seen["D1"]
+        for _ in range(300):
+            client.resume()
+            await client.run(0.2)
+            if seen.answers - len(seen.acknowledged) >= 100:
+                break
+        verdict = await client.verify("D1")
+        assert seen.answers - len(seen.acknowledged) >= 100
+        assert (verdict.problems, verdict.acknowledged) == ((), seen.answers)
+        assert journal.read < 10_000
+        seen.acknowledged.clear()
+        del journal.payloads[10:]
+        assert "verified earlier and is now lost" in (await client.verify("D1")).problems[0]
 
 
 def test_downtime_is_cut_by_recorded_facts() -> None:

@@ -13,7 +13,7 @@ import aiohttp
 import pytest
 
 from model.cluster.vocabulary import Generation, LunId, NodeId, PathName
-from model.storage.journal import JOURNAL_LBA
+from model.storage.journal import JOURNAL_LBA, client_capacity
 from model.storage.scsi import UNKNOWN, Command, Nexus, PersistentReserveOut, ReserveOut, Result, TestUnitReady
 from node.guest.host import VmHost
 from node.guest.interface import Placement
@@ -185,7 +185,7 @@ async def test_a_vm_serves_what_the_lun_has() -> None:
                 "generation": 1,
                 "sequence": 3,
                 "boots": 1,
-                "most": LUN_BLOCKS - JOURNAL_LBA - 1,
+                "most": client_capacity(LUN_BLOCKS),
             },
         )
         _, records = await get(f"{base}/records?from=2")

@@ -12,9 +12,11 @@ from pathlib import Path
 from uuid import UUID
 
 import pytest
+from click.testing import CliRunner
 
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.storage import vhd
+from orchestrator.cli.cluster.disks import check
 from orchestrator.disks import vhd_file
 from orchestrator.disks.vhd_file import DIFFERENCING, DYNAMIC, FIXED
 from orchestrator.errors import Failure
@@ -91,6 +93,10 @@ def test_a_differencing_vhd_names_its_parent_and_how_to_merge(tmp_path: Path) ->
         contents(file)
     assert f"Convert-VHD {file} {tmp_path / 'child-whole.vhd'} -VHDType Fixed" in refused.value.remedy
     assert vhd_file.row(file)["ParentPath"] == "parent.vhd"
+    assert vhd_file.row(file)["Problems"] == []
+    checked = CliRunner().invoke(check, [str(file)])
+    assert checked.exit_code == 0
+    assert "an intact differencing VHD; its parent parent.vhd was not checked" in checked.output
 
 
 def vhdx(parent: str) -> bytes:

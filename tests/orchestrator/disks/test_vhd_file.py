@@ -175,7 +175,7 @@ def test_each_damage_is_told_by_name(tmp_path: Path) -> None:
     file.write_bytes(whole)
     for at in (0, -BLOCK_BYTES):
         changed(file, at, 60, struct.pack(">I", vhd.DIFFERENCING))
-    told("read with its parent")
+    assert vhd_file.problems(file) == []
     file.write_bytes(whole[-BLOCK_BYTES * 9 :])
     changed(file, -BLOCK_BYTES, 60, struct.pack(">I", vhd.FIXED))
     told("and there are 4096")

@@ -1,0 +1,123 @@
+"""Commands report what happened, on one lab: a full disk, a failback, an outage, a shared volume, a large disk."""
+
+from __future__ import annotations
+
+import http.client
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from model.storage.journal import client_capacity
+from orchestrator.clients.probe import INTERVAL_S
+from orchestrator.errors import Exit
+from orchestrator.lab import lab_file
+from tests.orchestrator.cli.test_cli import Hvc
+from tests.orchestrator.test_lab_end_to_end import Lab
+
+ROOT = Path(__file__).parents[2]
+LAB = """
+cluster = { name = "REPORTS", timing = "lab" }
+node = [{ name = "HyperV-1" }, { name = "HyperV-2" }]
+lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1024 GiB" }, { id = 3, size = "16 MiB" }]
+witness = { lun = 1 }
+volume = [{ name = "Volume1", lun = 3 }]
+vm = [
+    { name = "D1", lun = 2, owner = "HyperV-1", memory_mb = 4096, active_mb = 2048 },
+    { name = "Small", volume = "Volume1", size = "128 KiB", owner = "HyperV-2" },
+    { name = "Other", volume = "Volume1", owner = "HyperV-1" },
+]
+"""
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+    """A running lab; every test leaves it healthy."""
+    made = Lab(Hvc(tmp_path_factory.mktemp("lab")), "REPORTS")
+    (made.hvc.folder / "REPORTS.toml").write_text(LAB)
+    try:
+        made.up()
+        yield made
+    finally:
+        made.run("down", "--purge")
+
+
+def group(lab: Lab, name: str) -> Any:
+    """Return the row of a group in `hvc get group`."""
+    return next(row for row in json.loads(lab.ok("get", "group", "-o", "json")) if row["Name"] == name)
+
+
+@pytest.mark.parametrize("file", ["", "compose/lab.toml", "compose/four-nodes.toml"])
+def test_default_vm_disks_hold_a_week_of_probe_writes(file: str) -> None:
+    """The lab of `hvc new lab`, and those of the compose project."""
+    made = lab_file.load(ROOT / file) if file else lab_file.parse(lab_file.render("A", "lab.toml"))
+    blocks = {lun.id: lun.blocks for lun in made.luns}
+    assert min(client_capacity(blocks[vm.lun]) for vm in made.vms) > 7 * 86_400 / INTERVAL_S
+
+
+def test_full_disk_is_reported_until_it_is_restored(lab: Lab, tmp_path: Path) -> None:
+    """A client reaches `most` exactly; status, log and probe name the cause, on the next host too."""
+    file = str(tmp_path / "Small.vhd")
+    lab.ok("checkpoint", "vm", "Small", file)
+    lab.ok("status", "--wait", "30")
+    client = http.client.HTTPConnection(group(lab, "Small")["Address"].removeprefix("http://"), timeout=10)
+    for _ in range(256):
+        client.request("POST", "/append", b"x")
+        reply = client.getresponse()
+        reply.read()
+    client.request("GET", "/")
+    about = json.load(client.getresponse())
+    client.close()
+    assert (reply.status, about["sequence"]) == (507, about["most"])
+    assert "its disk is full" in lab.ok("log", "-k", "VM_HARMED")
+    lab.ok("move", "Small", "--type", "shutdown")
+    checked = lab.run("status", "--check")
+    assert (checked.returncode, "the disk of VM Small is full" in checked.stdout) == (1, True)
+    probed = lab.run("probe", "Small", "--seconds", "1")
+    assert (probed.returncode, "no gap" in probed.stdout) == (Exit.FAILED, False)
+    assert "HTTP 507: its disk is full" in probed.stdout
+    lab.ok("restore", "vm", "Small", file)
+    lab.ok("status", "--wait", "30")
+
+
+def test_checkpoint_and_restore_of_a_large_disk_copy_only_its_data(lab: Lab, tmp_path: Path) -> None:
+    """Reading every block of 1 TiB would take an hour. Records written after the checkpoint are gone."""
+    file = tmp_path / "D1.vhd"
+    kept = json.loads(lab.ok("checkpoint", "vm", "D1", str(file), "--json"))
+    assert (file.stat().st_size > 1 << 40, file.stat().st_blocks * 512 < 1 << 20) == (True, True)
+    lab.ok("probe", "D1", "--seconds", "0.5", "--interval-ms", "1")
+    restored = json.loads(lab.ok("restore", "vm", "D1", str(file), "--json"))
+    file.unlink()
+    assert restored["records_after"] == kept["records_after"] < restored["records_before"]
+    lab.ok("probe", "D1", "--seconds", "0.2")
+
+
+def test_shared_volume_is_not_a_resource_of_its_vms(lab: Lab) -> None:
+    """As on Windows Server, it is listed once, by Get-ClusterSharedVolume, with its coordinator."""
+    rows = json.loads(lab.ok("get", "resource", "-o", "json"))
+    disks = [row["Name"] for row in rows if row["ResourceType"] == "Physical Disk"]
+    assert disks == ["Cluster Disk 2", "Cluster Disk 1"]
+    assert "Cluster Disk 3" not in lab.ok("get", "resourcedependency") + lab.ok("get", "ownernode")
+    assert [row["Lun"] for row in json.loads(lab.ok("get", "sharedvolume", "-o", "json"))] == [3]
+
+
+def test_update_returns_when_the_vms_are_back(lab: Lab) -> None:
+    """The live migration of 2 GiB takes seconds."""
+    owner = group(lab, "D1")["OwnerNode"]
+    lab.ok("update", owner)
+    after = group(lab, "D1")
+    assert (after["OwnerNode"], after["State"], after["MovingTo"]) == (owner, "Online", None)
+
+
+def test_resume_fails_when_a_vm_cannot_fail_back(lab: Lab) -> None:
+    """The node is resumed, and the error names the VM that stayed away."""
+    owner = group(lab, "D1")["OwnerNode"]
+    lab.ok("pause", owner, "--drain")
+    other = group(lab, "D1")["OwnerNode"]
+    lab.ok("set", "group", "D1", f"possible={other}")
+    resumed = lab.run("resume", owner, "--failback", "immediate")
+    lab.ok("set", "group", "D1", "possible=HyperV-1,HyperV-2")
+    assert (resumed.returncode, f"D1 is online on {other}" in resumed.stderr) == (Exit.FAILED, True)
+    lab.ok("status", "--wait", "30")
