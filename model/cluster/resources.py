@@ -249,6 +249,10 @@ class ResourceDefinition:
             return NOTHING
 
 
+HEALTH_PATH: Final = "/.well-known/hvcluster-health"
+"""A role's service replies 507 here while its disk is full, and 200 otherwise."""
+
+
 def disk_name(lun: LunId) -> str:
     """How the Physical Disk of a group is called."""
     return f"Cluster Disk {lun}"

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from http import HTTPStatus
 from typing import Final
 
+from model.cluster.resources import HEALTH_PATH
 from orchestrator.driver.driver import Address, Addresses
 
 TIMEOUT_S: Final = 2.0
@@ -29,11 +30,13 @@ async def client_errors(addresses: Addresses, groups: Iterable[str]) -> dict[str
         address = addresses.vms[name] if is_vm else addresses.services[name]
         try:
             async with limit, asyncio.timeout(TIMEOUT_S):
-                status, body = await _get(address, EMPTY_PAGE if is_vm else "/")
+                status, body = await _get(address, EMPTY_PAGE if is_vm else HEALTH_PATH)
         except TimeoutError:
             return f"no reply from {address} within {TIMEOUT_S:g} s"
         except (OSError, ValueError):
             return f"the connection to {address} failed"
+        if status == HTTPStatus.INSUFFICIENT_STORAGE:
+            return "its disk is full"
         if not is_vm:
             return ""  # each type of service has its own protocol on top of HTTP; any reply shows that it is reached
         if status != HTTPStatus.OK:

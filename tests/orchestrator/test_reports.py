@@ -11,9 +11,12 @@ from typing import Any
 import pytest
 
 from model.storage.journal import client_capacity
+from orchestrator.cli.terminal.options import Choice
 from orchestrator.clients.probe import INTERVAL_S
 from orchestrator.errors import Exit
 from orchestrator.lab import lab_file
+from orchestrator.observe.observer import Observer
+from orchestrator.operate import nodes
 from tests.orchestrator.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import Lab
 
@@ -25,7 +28,7 @@ lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1024 GiB" }, { id = 3, siz
 witness = { lun = 1 }
 volume = [{ name = "Volume1", lun = 3 }]
 vm = [
-    { name = "D1", lun = 2, owner = "HyperV-1", memory_mb = 4096, active_mb = 2048 },
+    { name = "D1", lun = 2, owner = "HyperV-1", memory_mb = 1024, active_mb = 256 },
     { name = "Small", volume = "Volume1", size = "128 KiB", owner = "HyperV-2" },
     { name = "Other", volume = "Volume1", owner = "HyperV-1" },
 ]
@@ -103,12 +106,14 @@ def test_shared_volume_is_not_a_resource_of_its_vms(lab: Lab) -> None:
     assert [row["Lun"] for row in json.loads(lab.ok("get", "sharedvolume", "-o", "json"))] == [3]
 
 
-def test_update_returns_when_the_vms_are_back(lab: Lab) -> None:
-    """The live migration of 2 GiB takes seconds."""
-    owner = group(lab, "D1")["OwnerNode"]
-    lab.ok("update", owner)
-    after = group(lab, "D1")
-    assert (after["OwnerNode"], after["State"], after["MovingTo"]) == (owner, "Online", None)
+async def test_update_returns_when_the_vms_are_back(lab: Lab) -> None:
+    """Called in this process, so that no migration can finish between its return and the next look."""
+    async with Observer(Choice(lab.name, lab.folder.parent, False, "").driver()) as observer:
+        before = await observer.until_healthy(30)
+        owner = (before.group("D1") or pytest.fail("no D1")).owner
+        await nodes.update(observer, [before.node_name(owner)])
+        after = (await observer.look()).group("D1") or pytest.fail("no D1")
+    assert (after.owner, after.state, after.moving_to) == (owner, "ONLINE", 0)
 
 
 def test_resume_fails_when_a_vm_cannot_fail_back(lab: Lab) -> None:

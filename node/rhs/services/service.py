@@ -15,6 +15,7 @@ from typing import Any, ClassVar, Final, TypeAlias
 import apsw
 from cheroot import wsgi
 
+from model.cluster.resources import HEALTH_PATH
 from node.rhs.lun import DiskGone, Lun
 from node.rhs.types import CannotRun
 from runtime.process import origin
@@ -66,8 +67,8 @@ class Service(ABC):
             self._lun = Lun(self._disk)
             self._store = Store(LunFiles(self._lun), self.SCHEMA)
             server = wsgi.Server(
-                self._at, _guarded(self.app(self._store), self._lun), THREADS, "hvcluster", timeout=IDLE_S,
-                request_queue_size=BACKLOG, accepted_queue_size=BACKLOG, shutdown_timeout=1,
+                self._at, _guarded(self.app(self._store), self._lun, self._store), THREADS, "hvcluster",
+                timeout=IDLE_S, request_queue_size=BACKLOG, accepted_queue_size=BACKLOG, shutdown_timeout=1,
             )  # fmt: skip
             server.max_request_body_size = MAX_BODY
             server.prepare()
@@ -113,8 +114,11 @@ class Service(ABC):
         return self.looks_alive() and self._store is not None and bool(self._store.ask("select 1"))
 
 
-def _guarded(app: App, lun: Lun) -> App:
-    """Answer failures too. After a disk is lost, the answer says that what was asked for may have been done."""
+def _guarded(app: App, lun: Lun, store: Store) -> App:
+    """Answer failures too. After a disk is lost, the answer says that what was asked for may have been done.
+
+    Also serves HEALTH_PATH, for every type of service.
+    """
 
     def answer(environ: Environ, start: Start) -> Iterable[bytes]:
         if origin.is_foreign(environ.get("HTTP_ORIGIN"), environ.get("HTTP_HOST")):
@@ -122,6 +126,10 @@ def _guarded(app: App, lun: Lun) -> App:
         try:
             if lun.lost:
                 raise DiskGone(lun.lost)
+            if environ["PATH_INFO"] == HEALTH_PATH:
+                if store.full:
+                    raise apsw.FullError
+                return reply(start, {})
             return app(environ, start)
         except apsw.FullError:
             status, reason = "507 Insufficient Storage", "the disk is full"

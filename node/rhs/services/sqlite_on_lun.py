@@ -239,6 +239,8 @@ class Store:
     def __init__(self, files: LunFiles, schema: str) -> None:
         """`schema`: statements that make what is not there. Raises CannotRun."""
         self._lock = threading.RLock()
+        self.full = False
+        """Whether a write has failed for lack of space, and none has succeeded since."""
         self._name = f"lun{next(_NAMES)}"
         self._vfs = _Vfs(self._name, files)
         try:
@@ -257,15 +259,28 @@ class Store:
         except (apsw.Error, OSError) as error:
             raise CannotRun(f"its database cannot be opened: {error}") from None
 
+    @contextmanager
+    def _locked(self) -> Iterator[None]:
+        """Hold the lock, and keep `full` up to date."""
+        with self._lock:
+            before = self._connection.total_changes()
+            try:
+                yield
+            except apsw.FullError:
+                self.full = True
+                raise
+            if self._connection.total_changes() > before and not self._connection.in_transaction:
+                self.full = False
+
     def ask(self, statement: str, values: Sequence[Any] = ()) -> list[Row]:
         """The rows of one statement, which is committed then unless it is part of a `together`."""
-        with self._lock:
+        with self._locked():
             return self._connection.execute(statement, values).fetchall()
 
     @contextmanager
     def together(self) -> Iterator[None]:
         """All statements within, or none of them. They do not contain each other."""
-        with self._lock:
+        with self._locked():
             self._connection.execute("begin")
             try:
                 yield

@@ -183,7 +183,8 @@ _NODES: Final[dict[str, Cmdlet]] = {
         ),
         ("Name", "Failback"),
         noun="node",
-        until="until it may take VMs, and those of -Failback are back",
+        until="until it may take VMs; those of -Failback come after that",
+        always=("--wait", "0"),
     ),
     "Add-ClusterNode": Cmdlet(
         ("add", "node"),

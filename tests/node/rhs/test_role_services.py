@@ -23,6 +23,8 @@ from node.rhs.services.print_spooler import Group, Message, Tag, read, some, wri
 from node.rhs.services.service import Service
 from node.rhs.types import CannotRun, Resource
 from orchestrator.clients.role_probe import OfPrintSpooler, RoleProbe
+from orchestrator.driver.driver import Address, Addresses
+from orchestrator.observe.client_check import client_errors
 from runtime.process import ports
 from tests.node.array.test_disk_export import BLOCK, NEW, OLD, Owner, blank, in_thread
 from tests.node.array.test_disk_export import owner as _owner
@@ -56,6 +58,27 @@ async def test_a_service_whose_disk_stands_still_is_ended_at_once(owner: Owner, 
             assert not service.serves
         finally:
             san.signal(SIGCONT)
+
+
+async def test_full_role_disk_fails_the_client_check_until_a_write_succeeds(owner: Owner) -> None:
+    await blank(owner)
+    service = TYPES["Database"]({"disk": owner.address})
+    assert isinstance(service, Service)
+    await in_thread(service.online)
+    host, _, port = service.serves.partition(":")
+    addresses = Addresses(services={"Shop": Address(host, int(port))})
+
+    async def after(sql: str) -> tuple[int, dict[str, str]]:
+        async with aiohttp.request("POST", f"http://{service.serves}/", json={"sql": sql}) as response:
+            return response.status, await client_errors(addresses, ["Shop"])
+
+    try:
+        assert await after("create table t (x)") == (200, {})
+        assert await after("insert into t values (zeroblob(30000000))") == (507, {"Shop": "its disk is full"})
+        assert await after("select * from t") == (200, {"Shop": "its disk is full"})
+        assert await after("insert into t values (1)") == (200, {})
+    finally:
+        await in_thread(service.terminate)
 
 
 async def test_a_service_that_is_ended_while_it_logs_in_anew_writes_no_more(owner: Owner) -> None:
