@@ -76,7 +76,7 @@ def test_a_verb_with_a_noun_is_the_plain_command(line: str, expected: str) -> No
         ("Suspend-ClusterNode HyperV-1, HyperV-2 -Wait", "pause HyperV-1; pause HyperV-2"),
         ("Resume-ClusterNode -InputObject HyperV-1", "resume HyperV-1 --wait 0"),
         ("Resume-ClusterNode HyperV-1", "resume HyperV-1 --wait 0"),
-        ("Resume-ClusterNode HyperV-1 -Failback NoFailback", "resume HyperV-1 --wait 0 --failback none"),
+        ("Resume-ClusterNode HyperV-1 -Failback NoFailback", "resume HyperV-1 --failback none --wait 0"),
         ("Get-ClusterLog -UseLocalTime -TimeSpan 5 -Dest . -Node A,B",
          "get log --use-local-time --time-span 5 --destination . --node A --node B"),
         ("Get-ClusterLog -UseLocalTime:$false", "get log"),
@@ -142,7 +142,7 @@ def test_what_a_parameter_asks_for_and_nothing_here_can_do_is_refused_with_the_r
 def test_a_cmdlet_returns_the_object_that_it_was_about() -> None:
     """After the commands comes a look at it, in the lab and the form that were asked for; some return nothing."""
     resumed = call("Resume-ClusterNode HyperV-1,HyperV-2 -Cluster TWO -o json")
-    assert resumed.lines == (("resume", "HyperV-1", "--lab", "TWO"), ("resume", "HyperV-2", "--lab", "TWO"))
+    assert resumed.lines == tuple(("resume", f"HyperV-{n}", "--wait", "0", "--lab", "TWO") for n in (1, 2))
     assert (resumed.returns, " ".join(resumed.looks)) == (True, "get node HyperV-1 HyperV-2 --lab TWO -o json")
     assert not call("Set-ClusterOwnerNode -Group D1 -Owners HyperV-1").returns
     assert not call("Set-ClusterAffinityRule apart -RuleType SameNode").returns
