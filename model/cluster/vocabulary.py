@@ -64,6 +64,10 @@ class ReservationKey:
         return ReservationKey(Generation(key >> 32), NodeId((key >> 16) & 0xFFFF))
 
 
+IMPORT_KEY: Final = ReservationKey(Generation(0), NodeId(0)).encode()
+"""The key under which a restore writes a VM's disk. It is older than any owner's, so starting the VM preempts it."""
+
+
 class NodeState(IntEnum):
     """State of a node as the cluster database has it; numbers as in clusapi.h."""
 

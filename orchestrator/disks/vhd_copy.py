@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Final
 
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, IMPORT_KEY, ReservationKey
 from model.storage import vhd
 from model.storage.journal import is_blank
 from model.storage.scsi import (
@@ -129,7 +129,6 @@ async def read(session: Session, disk: VmDisk, at: int, count: int) -> bytes:
     return data
 
 
-KEY: Final = ReservationKey(Generation(0), NodeId(0)).encode()
 UNFINISHED: Final = b"hvcluster: a VHD was being imported here, and not all of it came".ljust(BLOCK_BYTES, b"\0")
 """Written where the footer will be, which must not be blank: where all is blank, a node makes a new disk."""
 MIB: Final = 1 << 20
@@ -168,13 +167,13 @@ def fit(disk: VmDisk, image: Image, file: Path) -> None:
 @contextlib.asynccontextmanager
 async def registered(session: Session, disk: VmDisk) -> AsyncIterator[None]:
     """Register the key of an import on the disk's LUN for as long as the block lasts. Raises Failure."""
-    await _do(session, disk, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=KEY))
+    await _do(session, disk, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=IMPORT_KEY))
     try:
         yield
     finally:
         held = (await session.do(disk.lun, PersistentReserveIn(ReserveIn.READ_RESERVATION))).payload
-        if isinstance(held, Reservation) and held.key != KEY:  # else the key stays until the next owner preempts it
-            await session.do(disk.lun, PersistentReserveOut(ReserveOut.REGISTER, key=KEY, service_key=0))
+        if isinstance(held, Reservation) and held.key != IMPORT_KEY:  # a holder stays until the next owner preempts it
+            await session.do(disk.lun, PersistentReserveOut(ReserveOut.REGISTER, key=IMPORT_KEY, service_key=0))
 
 
 async def fence(observer: Observer, session: Session, disk: VmDisk) -> None:
@@ -192,7 +191,7 @@ async def fence(observer: Observer, session: Session, disk: VmDisk) -> None:
     for key in sorted(set(found.keys)):
         parts = ReservationKey.decode(key)
         if parts is not None and parts.node in down and not (shared and parts.generation == down[parts.node]):
-            await _do(session, disk, PersistentReserveOut(ReserveOut.PREEMPT, KEY, key))
+            await _do(session, disk, PersistentReserveOut(ReserveOut.PREEMPT, IMPORT_KEY, key))
 
 
 async def write(session: Session, disk: VmDisk, image: Image, tell: Callable[[int], None]) -> None:

@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Final
 from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import (
     BLOCK_BYTES,
+    IMPORT_KEY,
     NOBODY,
     US_PER_MS,
     US_PER_S,
-    Generation,
     GroupState,
     LunId,
     NodeId,
@@ -161,9 +161,8 @@ class Checkpoints:
             if parts is None or member is None:
                 continue
             if not member.up or (member.isolated and not (shared and parts.generation == member.admission)):
-                mine = ReservationKey(Generation(0), NOBODY).encode()
-                register = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=mine)
-                array.from_operator(lun, register, PersistentReserveOut(ReserveOut.PREEMPT, mine, key))
+                register = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=IMPORT_KEY)
+                array.from_operator(lun, register, PersistentReserveOut(ReserveOut.PREEMPT, IMPORT_KEY, key))
                 return False
         return True
 

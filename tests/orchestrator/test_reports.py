@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,10 +14,11 @@ import pytest
 from model.storage.journal import client_capacity
 from orchestrator.cli.terminal.options import Choice
 from orchestrator.clients.probe import INTERVAL_S
+from orchestrator.disks import vhd_copy, vhd_file
 from orchestrator.errors import Exit
 from orchestrator.lab import lab_file
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import nodes
+from orchestrator.operate import nodes, vm
 from tests.orchestrator.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import Lab
 
@@ -57,7 +59,7 @@ def test_default_vm_disks_hold_a_week_of_probe_writes(file: str) -> None:
     """The lab of `hvc new lab`, and those of the compose project."""
     made = lab_file.load(ROOT / file) if file else lab_file.parse(lab_file.render("A", "lab.toml"))
     blocks = {lun.id: lun.blocks for lun in made.luns}
-    assert min(client_capacity(blocks[vm.lun]) for vm in made.vms) > 7 * 86_400 / INTERVAL_S
+    assert min(client_capacity(blocks[each.lun]) for each in made.vms) > 7 * 86_400 / INTERVAL_S
 
 
 def test_full_disk_is_reported_until_it_is_restored(lab: Lab, tmp_path: Path) -> None:
@@ -95,6 +97,17 @@ def test_checkpoint_and_restore_of_a_large_disk_copy_only_its_data(lab: Lab, tmp
     file.unlink()
     assert restored["records_after"] == kept["records_after"] < restored["records_before"]
     lab.ok("probe", "D1", "--seconds", "0.2")
+
+
+async def test_running_vms_do_not_fence_a_long_restore_on_their_volume(lab: Lab, tmp_path: Path) -> None:
+    """Their hosts remove stale keys at every LooksAlive poll, which is 0.5 s here."""
+    file = tmp_path / "blank.vhd"
+    vhd_file.create(file, 64 << 10)
+    async with Observer(Choice(lab.name, lab.folder.parent, False, "").driver()) as observer:
+        await vm.take_offline(observer, "Small")
+        await vhd_copy.load(observer, "Small", file, lambda percent: time.sleep(0 if percent else 1.5))
+        await vm.bring_online(observer, "Small")
+        await observer.until_healthy(30)
 
 
 def test_shared_volume_is_not_a_resource_of_its_vms(lab: Lab) -> None:

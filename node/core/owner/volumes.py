@@ -12,6 +12,7 @@ from functools import partial
 
 from model.cluster.definition import VolumeDefinition
 from model.cluster.vocabulary import (
+    IMPORT_KEY,
     NOBODY,
     Generation,
     GroupState,
@@ -276,12 +277,18 @@ class Volumes:
             kind = self._judge(key)
             if kind is not Whose.STALE and not (kind is Whose.LATE and self._left_behind(key, run.lun, keys)):
                 continue
+            if key == IMPORT_KEY and self._may_be_restored(run.lun):
+                continue
             at, parts = self.standing(run.lun), ReservationKey.decode(key)
             if at is None or parts is None or parts.node == self._me:
                 continue
             if (yield from preempt(at.paths[0], run.lun, at.key, key)) is Status.GOOD:
                 removed(self._out, run.group, run.lun, key, OVER if kind is Whose.STALE else _REPLACED)
         return keys
+
+    def _may_be_restored(self, lun: LunId) -> bool:
+        """Return True if an operator has taken a VM on the volume offline, as every restore does first."""
+        return any(group.definition.lun == lun and not group.desired for group in self._database().groups.values())
 
     def _left_behind(self, key: int, lun: LunId, keys: tuple[int, ...]) -> bool:
         """Whether an older key of a member stands beside its current one, on a volume where it runs nothing.

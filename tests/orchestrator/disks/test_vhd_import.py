@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from hvcluster.v1 import node_pb2
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, IMPORT_KEY, Generation, NodeId, ReservationKey
 from model.storage import vhd
 from model.storage.scsi import PersistentReserveOut, Read, ReserveOut, Status, Write
 from orchestrator.disks import vhd_copy, vhd_file
@@ -37,7 +37,7 @@ async def test_who_brings_the_vm_online_ends_the_import(tmp_path: Path) -> None:
                 for command in (
                     PersistentReserveOut(ReserveOut.REGISTER, service_key=mine),
                     PersistentReserveOut(ReserveOut.RESERVE, key=mine),
-                    PersistentReserveOut(ReserveOut.PREEMPT, key=mine, service_key=vhd_copy.KEY),
+                    PersistentReserveOut(ReserveOut.PREEMPT, key=mine, service_key=IMPORT_KEY),
                 ):
                     assert (await owner.ask(command)).status is Status.GOOD
                 with pytest.raises(Failure, match="was brought online") as refused:
