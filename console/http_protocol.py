@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from typing import cast
 
-from uvicorn.protocols.http.h11_impl import H11Protocol
+from uvicorn.protocols.http.h11_impl import H11Protocol, RequestResponseCycle
 
 from runtime.process import connections
 
@@ -17,7 +18,8 @@ def limited_protocol(max_connections: int) -> type[asyncio.Protocol]:
         @property
         def busy(self) -> bool:
             """True while a complete request waits for its reply, or the reply is streamed."""
-            return self.cycle is not None and not self.cycle.more_body and not self.cycle.response_complete
+            cycle = cast("RequestResponseCycle | None", self.cycle)  # None until the first request
+            return cycle is not None and not cycle.more_body and not cycle.response_complete
 
         def evict(self) -> None:
             connections.reset(self.transport)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
 from fastapi import FastAPI
-from nicegui import ui
+from nicegui import Client, ui
 from starlette.responses import RedirectResponse
+from starlette.types import ASGIApp, Receive, Scope, Send
 
 from orchestrator.driver.driver import Driver
 
@@ -24,6 +26,21 @@ ICON: Final = """<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><pa
 
 AWAY_S: Final = 20.0
 """A page that was without its server for so long, as on a busy machine, goes on where it was; later it begins anew."""
+MAX_UNCONNECTED_PAGES: Final = 32
+"""NiceGUI keeps each page that it served for a minute, waiting for a websocket that curl and wrk never open."""
+
+
+class _LimitUnconnectedPages:
+    """Middleware that deletes the oldest pages without a websocket, so that memory does not grow with the load."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        self._app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        created = sorted(page.created for page in Client.instances.values() if not page.has_socket_connection)
+        if len(created) > MAX_UNCONNECTED_PAGES:
+            Client.prune_instances(client_age_threshold=time.time() - created[-MAX_UNCONNECTED_PAGES - 1])
+        await self._app(scope, receive, send)
 
 
 def application(
@@ -54,6 +71,7 @@ def with_pages(app: FastAPI, source: Source[Shown]) -> FastAPI:
     what_if.add(source)
     quorum.add(source)
     quorum_page.add(app)
+    app.add_middleware(_LimitUnconnectedPages)
     ui.run_with(
         app, title="hvcluster", dark=None, tailwind=False, show_welcome_message=False, favicon=ICON,
         reconnect_timeout=AWAY_S,

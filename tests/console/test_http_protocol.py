@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 
 import pytest
 from fastapi import FastAPI
@@ -41,3 +43,28 @@ async def test_silent_clients_are_evicted_and_a_half_closed_client_gets_its_repl
     finally:
         server.cancel()
         await asyncio.wait((server,))
+
+
+PAGES = """
+import asyncio, aiohttp, fastapi, nicegui
+from console import server, service
+
+async def main():
+    app = server.with_pages(fastapi.FastAPI(), server.Watch(lambda: None))
+    address = asyncio.get_running_loop().create_future()
+    serving = asyncio.create_task(service.serve(app, "127.0.0.1", 0, address.set_result))
+    async with aiohttp.ClientSession(await address, raise_for_status=True) as session:
+        for _ in range(10):
+            await (await session.get("/timeline")).read()
+    print(len(nicegui.Client.instances))
+    serving.cancel()
+
+server.MAX_UNCONNECTED_PAGES = 3
+asyncio.run(main())
+"""
+
+
+def test_pages_that_no_browser_connects_to_do_not_accumulate() -> None:
+    """After ten requests, only the limit and the newest page remain. NiceGUI's state is global, hence the process."""
+    done = subprocess.run([sys.executable, "-c", PAGES], capture_output=True, text=True, check=False)
+    assert done.stdout.split() == ["4"], done.stderr
