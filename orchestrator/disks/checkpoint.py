@@ -58,13 +58,18 @@ async def checkpoint(observer: Observer, vm: str, file: Path, percent: Percent, 
     Raises Failure: no such VM, a file that cannot be made, an array or a cluster that does not answer.
     """
     group = known(observer, vm)
-    if file.exists() and not force:
-        raise Failure(Exit.REFUSED, f"{file} is there already", "name another file, or replace it with --force")
+
+    def require_free() -> None:
+        if file.exists() and not force:
+            raise Failure(Exit.REFUSED, f"{file} is there already", "name another file, or replace it with --force")
+
+    require_free()
     await place(observer, group)
     part = file.with_name(f"{file.name}.{secrets.token_hex(4)}.part")
     with new(part) as descriptor:
         async with _away(observer, group.name) as absence:
             size = await vhd_copy.fill(observer, group.name, descriptor, percent)
+            require_free()  # again: the copy can take minutes
             part.replace(file)  # now: what keeps the VM from coming back is no reason to lose its checkpoint
     return size, absence
 

@@ -11,6 +11,7 @@ Missing or unreadable state raises `Unreadable`. It is never treated as a new la
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from dataclasses import dataclass, fields, is_dataclass
 from pathlib import Path
@@ -21,6 +22,7 @@ from model.formats import canonical_json
 from orchestrator.errors import Exit, Failure
 from orchestrator.lab.lab import Lab, size_text
 from runtime.process import durable_files
+from runtime.witness import witness_file
 
 from .state import LabDir, Unreadable, labs
 
@@ -65,6 +67,7 @@ def check(lab: Lab, directory: LabDir) -> None:
         raise Unreadable(directory.definition, "the file is missing, but the lab has data", _RESTORE)
     if directory.hosts is None:
         check_array(directory)
+    _check_witness((lab.witness_directory or directory.data("witness")) / known.id / witness_file.FILE)
     # A VHD that fills its LUN has its footer in the last block, so a LUN cannot be resized.
     changes = [
         f"LUN {lun.id} from {size_text(sizes[lun.id])} to {size_text(lun.size_bytes)}"
@@ -84,6 +87,18 @@ def check_array(directory: LabDir) -> None:
     database = directory.data("array") / "array.sqlite"
     if not database.exists() and any((directory.path / "genesis").glob("*")):
         raise Unreadable(database, "the file is missing, but the lab has data", _RESTORE)
+
+
+def _check_witness(path: Path) -> None:
+    """Raise Unreadable for a damaged witness file, which the nodes would only see as a witness that is offline."""
+    try:
+        file = witness_file.load(path)
+        if file.version:
+            json.loads(file.data)
+    except OSError:
+        return  # a share that is unreachable is a fault that the cluster handles
+    except (witness_file.NotAWitness, ValueError):
+        raise Unreadable(path, "it is not a witness file", "remove the file: the cluster writes a new one") from None
 
 
 def cluster(directory: LabDir) -> ClusterDefinition | None:

@@ -30,7 +30,7 @@ from orchestrator.driver.state import RECORD, LabDir, labs, marked, start_time
 from orchestrator.errors import Exit, Failure
 from orchestrator.lab import lab_file
 from orchestrator.launch import launcher
-from runtime.process import logs
+from runtime.process import logs, termination
 from san.target.backing_store import Media, MediaError
 from san.target.command_journal import Journal
 from tests.conftest import WHOLE
@@ -205,6 +205,32 @@ def test_a_missing_array_directory_is_not_a_new_array(hvc: Hvc) -> None:
     shutil.rmtree(directory_of(hvc).data("array"))
     with pytest.raises(Failure, match=r"array\.sqlite cannot be used: the file is missing"):
         stored.check(lab_file.parse(LAB), directory_of(hvc))
+
+
+@pytest.mark.parametrize("content", [b"", b'3\n{"challenger":'])
+def test_a_damaged_witness_file_is_named(hvc: Hvc, content: bytes) -> None:
+    """Otherwise the cluster would run without its witness, and no message would name the file."""
+    directory = directory_of(hvc)
+    definition = stored.cluster(directory)
+    assert definition is not None
+    file = directory.data("witness") / definition.id / "witness.log"
+    file.parent.mkdir(parents=True)
+    file.write_bytes(content)
+    with pytest.raises(Failure, match=r"witness\.log cannot be used"):
+        stored.check(lab_file.parse(LAB), directory)
+
+
+def test_a_process_without_file_descriptors_still_reports_why_it_exits(tmp_path: Path) -> None:
+    """An uncaught exception becomes the termination message, and writing it opens no file."""
+    file = tmp_path / "exit"
+    termination.prepare(file)
+    code = (
+        "import pathlib, resource, sys; from runtime.process import termination\n"
+        "termination.install(pathlib.Path(sys.argv[1]))\n"
+        "resource.setrlimit(resource.RLIMIT_NOFILE, (0, 0)); open(sys.argv[1])"
+    )
+    subprocess.run([sys.executable, "-c", code, file], capture_output=True, check=False)
+    assert "Too many open files" in termination.read(file)
 
 
 def test_a_failed_node_reports_why_and_the_others_run(hvc: Hvc) -> None:
