@@ -9,7 +9,8 @@ from dataclasses import replace
 from nicegui import ui
 
 from console.feed.shown import Shown, Source
-from sim.study.situation import MOST, MOST_NODES, WITNESSES, Setup, Situation, replayed
+from sim.study.situation import MAX_NODES, WITNESSES, Setup, Situation, replay
+from sim.study.situation_table import MAX_TABLE_NODES
 
 from .frame import frame
 from .quorum_page import ADDRESS
@@ -20,7 +21,7 @@ class Calculator:
     """One visitor's calculator. Its address always holds the whole situation."""
 
     def __init__(self, code: str) -> None:
-        self._situation = replayed(code)
+        self._situation = replay(code)
         self._marked: set[int] = set()
         self._drawn: Setup | None = None
         self._nodes_seats: list[_Chair] = []
@@ -28,7 +29,9 @@ class Calculator:
         setup = self._situation.setup
         with ui.element("section").classes("panel").props('aria-label="The cluster"'):
             with ui.element("div").classes("buttons"):
-                self._nodes = ui.number("Nodes", value=setup.nodes, min=1, max=MOST, step=1, on_change=self._changed)
+                self._nodes = ui.number(
+                    "Nodes", value=setup.nodes, min=1, max=MAX_NODES, step=1, on_change=self._changed
+                )
                 self._witness = ui.select(
                     list(WITNESSES), label="Witness", value=setup.witness, on_change=self._changed
                 )
@@ -50,7 +53,7 @@ class Calculator:
 
     def _changed(self) -> None:
         """Another cluster: what happened to the last one is forgotten."""
-        count = int(min(max(self._nodes.value or 1, 1), MOST))
+        count = int(min(max(self._nodes.value or 1, 1), MAX_NODES))
         weightless = tuple(node for node in self._situation.setup.weightless if node <= count)
         self._show(Situation(Setup(count, str(self._witness.value), str(self._version.value), weightless)))
 
@@ -87,7 +90,7 @@ class Calculator:
         self._situation = situation
         if renew:
             ui.navigate.history.replace(f"/quorum?at={situation.code()}")
-        self._page.set_enabled(situation.setup.nodes <= MOST_NODES)
+        self._page.set_enabled(situation.setup.nodes <= MAX_TABLE_NODES)
         tone = "good" if situation.runs else "bad"
         self._verdict.set_content(
             f'<h2 class="{tone}">{html.escape(situation.verdict())}</h2><p>{html.escape(situation.smallest_loss())}</p>'
@@ -95,7 +98,7 @@ class Calculator:
         self._draw_seats(situation)
         told = "".join(
             f"<li><b>{html.escape(what)}</b><ul>{''.join(f'<li>{html.escape(why)}</li>' for why in then)}</ul></li>"
-            for what, then in situation.told
+            for what, then in situation.history
         )
         self._told.set_content(f"<ol>{told}</ol>" if told else "<p>Nothing yet. Click a node: then it is lost.</p>")
 
@@ -110,7 +113,7 @@ class Calculator:
                 self._nodes_seats = [self._node_seat(number) for number in range(1, setup.nodes + 1)]
                 self._witness_seat = None if setup.witness == "none" else _Chair(lambda: self._play("w"))
         for seat, chair in zip(situation.seats(), self._nodes_seats, strict=True):
-            chair.show(f"Node {seat.node}: {seat.state}{', leads' if seat.leads else ''}", seat.votes, seat.here)
+            chair.show(f"Node {seat.node}: {seat.state}{', leads' if seat.leads else ''}", seat.votes, seat.reachable)
         if self._witness_seat is not None:
             there = situation.witness_up
             self._witness_seat.show(f"Witness: {'there' if there else 'lost'}", situation.witness_votes, there)
@@ -125,7 +128,7 @@ class Calculator:
         return chair
 
     def _here(self, number: int) -> bool:
-        return self._situation.seats()[number - 1].here
+        return self._situation.seats()[number - 1].reachable
 
 
 class _Chair:

@@ -12,7 +12,8 @@ from typing import Final
 from fastapi import FastAPI
 from fastapi.responses import HTMLResponse, PlainTextResponse, Response
 
-from sim.study.situation import MOST_NODES, Setup, replayed, table
+from sim.study.situation import Setup, replay
+from sim.study.situation_table import MAX_TABLE_NODES, table
 
 from .frame import STYLE
 from .widgets import VERSIONS
@@ -26,7 +27,7 @@ def page(setup: Setup) -> str:
     made = table(setup)
     witness = "no witness" if setup.witness == "none" else f"a {setup.witness} witness"
     title = f"{setup.nodes} node{'s' if setup.nodes > 1 else ''} and {witness}, {VERSIONS[setup.version]}"
-    values = {"looks": made.looks, "texts": made.texts, "witness": setup.witness != "none"}
+    values = {"looks": made.entries, "texts": made.texts, "witness": setup.witness != "none"}
     said = json.dumps(values, separators=(",", ":")).replace("<", "\\u003c")
     return Template(PAGE.read_text()).substitute(title=html.escape(title), style=STYLE.read_text(), table=said)
 
@@ -36,10 +37,10 @@ def add(app: FastAPI) -> None:
 
     @app.get(ADDRESS, include_in_schema=False)
     async def exported(at: str = "") -> Response:
-        situation = replayed(at)
+        situation = replay(at)
         setup = situation.setup
-        if setup.nodes > MOST_NODES:
-            return PlainTextResponse(f"One page holds clusters of at most {MOST_NODES} nodes.", 422)
+        if setup.nodes > MAX_TABLE_NODES:
+            return PlainTextResponse(f"One page holds clusters of at most {MAX_TABLE_NODES} nodes.", 422)
         name = f"quorum-{setup.code()}.html"
         headers = {"Content-Disposition": f'attachment; filename="{name}"'}
         return HTMLResponse(await asyncio.to_thread(page, setup), headers=headers)

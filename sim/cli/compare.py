@@ -15,14 +15,15 @@ from pathlib import Path
 from typing import Final
 
 from model.formats.diagnostics import NotToml, toml
-from sim.study.compare import Cell, Topology, Trouble, play
+from sim.study.compare import Cell, FaultCase, ServiceTopology, measure_cell
 from sim.study.compare_report import TABLE_MARKS, YEARS_MARKS, cells_json, cells_text, draw, years_json, years_text
-from sim.study.compare_years import NAMES, SHORT_S, years
-from sim.study.report import SUFFIXES, NoPlots, into, library, unusable
-from sim.study.study_file import MAX_YEARS, Question, StudyError, read_question
-from sim.study.worker_pool import WorkersLost, spread
+from sim.study.compare_years import RATE_NAMES, SHORT_S, estimate_availability
+from sim.study.plot import SUFFIXES, PlottingUnavailable, load_pyplot
+from sim.study.report import format_problems, replace_section
+from sim.study.study_file import MAX_YEARS, RatesFile, StudyError, read_rates
+from sim.study.worker_pool import WorkersLost, parallel_map
 
-UNTIL_MENDED: Final = "until mended"
+UNTIL_REPAIRED: Final = "until repaired"
 
 DESCRIPTION = """\
 Every fault against a single VM, a host cluster, guest clusters, and both: how long a client is not served, and whether
@@ -45,9 +46,9 @@ A file of rates has for each fault the mean hours until it happens, and the mean
   mttr_h = 4
 
 A file of expectations has a table for each fault, and in it for each topology the seconds within which the service is
-back, or "until mended":
+back, or "until repaired":
   ["host killed"]
-  none = "until mended"
+  none = "until repaired"
   hosts = 20
 
 Exit status 0: played, and as expected; 1: some cell is not, or workers died for good; 2: usage, or a file that cannot
@@ -55,41 +56,43 @@ be used. `hvc sim compare` is the same.
 """
 
 
-def cell_of(part: tuple[Trouble, Topology]) -> Cell:
+def cell_of(part: tuple[FaultCase, ServiceTopology]) -> Cell:
     """One cell, in whatever process this is."""
     trouble, topology = part
-    return play(topology, trouble)
+    return measure_cell(topology, trouble)
 
 
-def expectations(path: Path) -> dict[tuple[Trouble, Topology], float | None]:
+def expectations(path: Path) -> dict[tuple[FaultCase, ServiceTopology], float | None]:
     """What a file says: seconds, or None for a service that waits until somebody mends it. Raises ValueError."""
     try:
         _, document = toml(path.read_bytes())
     except (OSError, NotToml) as error:
         raise ValueError(f"{path}: {error}") from None
-    found: dict[tuple[Trouble, Topology], float | None] = {}
-    for trouble in Trouble:
+    found: dict[tuple[FaultCase, ServiceTopology], float | None] = {}
+    for trouble in FaultCase:
         row = document.get(trouble.value)
-        for topology in Topology:
+        for topology in ServiceTopology:
             value = row.get(topology.name.lower()) if isinstance(row, dict) else None
-            if value != UNTIL_MENDED and (not isinstance(value, int | float) or isinstance(value, bool)):
+            if value != UNTIL_REPAIRED and (not isinstance(value, int | float) or isinstance(value, bool)):
                 raise ValueError(
                     f'{path}: ["{trouble.value}"] {topology.name.lower()} is {value!r}; write the seconds within which '
-                    f'the service is back, or "{UNTIL_MENDED}"'
+                    f'the service is back, or "{UNTIL_REPAIRED}"'
                 )
-            found[trouble, topology] = None if value == UNTIL_MENDED else float(value)
+            found[trouble, topology] = None if value == UNTIL_REPAIRED else float(value)
     return found
 
 
 def unmet(cell: Cell, within_s: float | None) -> str:
     """Why a cell is not as expected; empty when it is. Back in less than half of the time is not as expected either."""
     if within_s is None:
-        return "" if cell.away_s is None else f"it was back after {cell.away_s:g} s by itself"
-    if cell.away_s is None:
-        return "it was not back before somebody mended it"
-    if cell.away_s > within_s:
-        return f"it was away for {cell.away_s:g} s"
-    return "" if cell.away_s >= within_s / 2 or within_s <= SHORT_S else f"it was away for {cell.away_s:g} s only"
+        return "" if cell.downtime_s is None else f"it was back after {cell.downtime_s:g} s by itself"
+    if cell.downtime_s is None:
+        return "the service stayed down until it was repaired"
+    if cell.downtime_s > within_s:
+        return f"it was away for {cell.downtime_s:g} s"
+    return (
+        "" if cell.downtime_s >= within_s / 2 or within_s <= SHORT_S else f"it was away for {cell.downtime_s:g} s only"
+    )
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -109,13 +112,13 @@ def _parser() -> argparse.ArgumentParser:
     return made
 
 
-def _question(asked: argparse.Namespace) -> Question | None:
+def _question(asked: argparse.Namespace) -> RatesFile | None:
     """The rates, if years are to pass. Raises OSError, ValueError, StudyError."""
     if asked.rates is None:
         if asked.years is not None:
             raise ValueError("--years needs --rates FILE: how often things fail; studies/faults.toml is one")
         return None
-    question = read_question(str(asked.rates), asked.rates.read_bytes(), NAMES)
+    question = read_rates(str(asked.rates), asked.rates.read_bytes(), RATE_NAMES)
     if asked.years is None:
         return question
     if not 1 <= asked.years <= MAX_YEARS:
@@ -130,11 +133,11 @@ def _check(asked: argparse.Namespace) -> None:
     if asked.plot is not None:
         if asked.plot.suffix not in SUFFIXES:
             raise ValueError(f"--plot {asked.plot}: choose a name that ends in {' or '.join(SUFFIXES)}")
-        library()
+        load_pyplot()
     if asked.into is not None:
         document = asked.into.read_text(encoding="utf-8")
         for marks in (TABLE_MARKS, YEARS_MARKS)[: 1 if asked.rates is None else 2]:
-            into(document, "", marks)
+            replace_section(document, "", marks)
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -146,16 +149,18 @@ def main(arguments: list[str] | None = None) -> int:
         question = _question(asked)
         expected = expectations(asked.expect) if asked.expect else {}
     except StudyError as error:
-        print(unusable(error), file=sys.stderr)
+        print(format_problems(error), file=sys.stderr)
         return 2
     except OSError as error:
         parser.error(f"{error.filename}: {error.strerror}")
-    except (ValueError, NoPlots) as error:
+    except (ValueError, PlottingUnavailable) as error:
         parser.error(str(error))
-    parts = [(trouble, topology) for trouble in Trouble for topology in Topology]
+    parts = [(trouble, topology) for trouble in FaultCase for topology in ServiceTopology]
     try:
-        cells = dict(zip(parts, spread(cell_of, parts, asked.workers, lambda _: None, lambda _: None), strict=True))
-        outlooks = years(question, cells, asked.workers) if question is not None else []
+        cells = dict(
+            zip(parts, parallel_map(cell_of, parts, asked.workers, lambda _: None, lambda _: None), strict=True)
+        )
+        outlooks = estimate_availability(question, cells, asked.workers) if question is not None else {}
     except WorkersLost as error:
         print(f"hvc: {error}", file=sys.stderr)
         return 1
@@ -176,7 +181,7 @@ def main(arguments: list[str] | None = None) -> int:
     if asked.into is not None:
         document = asked.into.read_text(encoding="utf-8")
         for marks, text in tables.items():
-            document = into(document, text, marks)
+            document = replace_section(document, text, marks)
         asked.into.write_text(document, encoding="utf-8")
     for line in wrong:
         print(f"not as expected: {line}", file=sys.stderr)

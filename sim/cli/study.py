@@ -14,10 +14,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from model.formats.diagnostics import NotToml, toml
-from sim.study.measure import Disagreement
-from sim.study.report import SUFFIXES, NoPlots, as_json, draw, into, library, text, unusable
-from sim.study.study import SEEDS, Answer, MeasurePart, YearsPart, run
+from sim.study.measure import ModelMismatch
+from sim.study.plot import SUFFIXES, PlottingUnavailable, draw, load_pyplot
+from sim.study.report import as_json, format_problems, replace_section, text
+from sim.study.study import SEEDS, TopologyResult, run
 from sim.study.study_file import MAX_YEARS, Study, StudyError, read
 from sim.study.worker_pool import WorkersLost
 
@@ -103,17 +103,17 @@ def main(arguments: list[str] | None = None) -> int:
     _check(parser, asked)
     try:
         if asked.plot:
-            library()
+            load_pyplot()
         if asked.into is not None:
-            into(asked.into.read_text(encoding="utf-8"), "")
-        study = _study(asked.file)
+            replace_section(asked.into.read_text(encoding="utf-8"), "")
+        study = read(str(asked.file), asked.file.read_bytes())
     except StudyError as error:
-        print(unusable(error), file=sys.stderr)
+        print(format_problems(error), file=sys.stderr)
         return 2
     except (FileNotFoundError, IsADirectoryError) as error:
         what = "there is no file" if isinstance(error, FileNotFoundError) else "this is a directory:"
         return _fail(f"{what} {error.filename}; docs/studies.md describes a study's file, studies/ has one", 2)
-    except (NoPlots, OSError, ValueError) as error:
+    except (PlottingUnavailable, OSError, ValueError) as error:
         return _fail(f"{asked.into}: {error}" if type(error) is ValueError else str(error), 2)
     if asked.years is not None:
         study = replace(study, years=asked.years)
@@ -122,20 +122,11 @@ def main(arguments: list[str] | None = None) -> int:
     try:
         answers = run(study, asked.samples, asked.workers, _progress, _lost)
         _hand_out(asked, study, answers)
-    except (Disagreement, WorkersLost) as error:
+    except (ModelMismatch, WorkersLost) as error:
         return _fail(str(error), 1)
     except OSError as error:
         return _fail(str(error), 2)
     return 0
-
-
-def _study(file: Path) -> Study:
-    """The study in a file. Raises StudyError, OSError."""
-    try:
-        text, _ = toml(file.read_bytes())
-    except NotToml as error:
-        raise StudyError(str(file), [str(error)]) from None
-    return read(str(file), text.encode())
 
 
 def _check(parser: argparse.ArgumentParser, asked: argparse.Namespace) -> None:
@@ -157,7 +148,7 @@ def _check(parser: argparse.ArgumentParser, asked: argparse.Namespace) -> None:
         parser.error("; ".join(wrong))
 
 
-def _hand_out(asked: argparse.Namespace, study: Study, answers: Sequence[Answer]) -> None:
+def _hand_out(asked: argparse.Namespace, study: Study, answers: Sequence[TopologyResult]) -> None:
     if asked.json:
         print(json.dumps(as_json(study, answers)))
     else:
@@ -167,7 +158,9 @@ def _hand_out(asked: argparse.Namespace, study: Study, answers: Sequence[Answer]
         print(f"wrote {file}", file=sys.stderr)
     if asked.into is not None:
         document = asked.into.read_text(encoding="utf-8")
-        asked.into.write_text(into(document, text(study, answers, markdown=True, measured=False)), encoding="utf-8")
+        asked.into.write_text(
+            replace_section(document, text(study, answers, markdown=True, measured=False)), encoding="utf-8"
+        )
         print(f"wrote {asked.into}", file=sys.stderr)
 
 
@@ -176,7 +169,7 @@ def _progress(what: str, done: int, of: int) -> None:
         status_line.show(f"{what}: {done} of {of}", end="\n" if done == of else "\r")
 
 
-def _lost(parts: Sequence[MeasurePart] | Sequence[YearsPart]) -> None:
+def _lost(parts: Sequence[object]) -> None:
     names = "; ".join(str(part) for part in parts[:SHOWN])
     more = f"; and {len(parts) - SHOWN} more" if len(parts) > SHOWN else ""
     print(f"hvc: a worker died; what was unfinished is run again: {names}{more}", file=sys.stderr)

@@ -1,1 +1,1 @@
-"""Questions about availability: which topology helps against which fault, over virtual years."""
+"""Availability studies and the quorum calculator: how each topology copes with each fault."""

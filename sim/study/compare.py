@@ -1,7 +1,7 @@
-"""Plays every fault of the catalogue on every topology: how long the service is away, and what of its data is lost.
+"""Runs every fault on every topology and measures the service's downtime and data loss.
 
-Each cell is played with the real cores in the simulator, and nothing is estimated. What a client was told and what it
-reads decides. Data counts as lost when it was acknowledged and is gone once an operator has mended the lab.
+Each combination runs the real cores in the simulator and is measured from the client's side. A record counts as lost if
+it was acknowledged and is missing after an operator has repaired the lab.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ from sim.judge.lab import Lab
 from sim.nested.labs import NestedPlan
 from sim.nested.world import NestedLab
 
-ASK_EVERY_US: Final = US_PER_S // 4
-"""How often the client writes."""
-LOOK_EVERY_US: Final = US_PER_S // 10
+WRITE_INTERVAL_US: Final = US_PER_S // 4
+"""Interval between the client's writes."""
+POLL_INTERVAL_US: Final = US_PER_S // 10
 SETTLE_S: Final = 120
 CHECKPOINT_S: Final = 30
-"""For how long the client writes between the last checkpoint and the fault."""
+"""How long the client keeps writing between the last checkpoint and the fault."""
 WATCH_S: Final = 180
-"""A service that is not back by then waits for somebody to mend it."""
+"""A service that is still down after this long needs a manual repair."""
 
 
-class Topology(Enum):
-    """What the service runs on, as the table says it."""
+class ServiceTopology(Enum):
+    """The infrastructure under the service. The value is its label in tables."""
 
     NONE = "one VM on one host"
     HOSTS = "host cluster"
@@ -43,27 +43,27 @@ class Topology(Enum):
 
     @property
     def hosts(self) -> int:
-        """How many hosts it has."""
-        return 1 if self in (Topology.NONE, Topology.ONE_HOST) else 2
+        """The number of hosts."""
+        return 1 if self in (ServiceTopology.NONE, ServiceTopology.ONE_HOST) else 2
 
     @property
     def vms(self) -> int:
-        """How many VMs the service can run in."""
+        """The number of VMs that can run the service."""
         return 2 if self.nested else 1
 
     @property
     def nested(self) -> bool:
-        """Whether the service belongs to a cluster of guests."""
-        return self not in (Topology.NONE, Topology.HOSTS)
+        """True if the service is a role of a guest cluster."""
+        return self not in (ServiceTopology.NONE, ServiceTopology.HOSTS)
 
     @property
     def fails_over(self) -> bool:
-        """Whether a host cluster looks after its VMs."""
-        return self in (Topology.HOSTS, Topology.BOTH)
+        """True if a host cluster manages the VMs."""
+        return self in (ServiceTopology.HOSTS, ServiceTopology.BOTH)
 
 
-class Trouble(Enum):
-    """What goes wrong, as the table says it."""
+class FaultCase(Enum):
+    """A fault to inject. The value is its label in tables."""
 
     HOST_KILLED = "host killed"
     HOST_FROZEN = "host frozen"
@@ -78,54 +78,55 @@ class Trouble(Enum):
     DISK_FULL = "disk full"
 
 
-_IN_THE_VM: Final = {
-    Trouble.VM_CRASHED: FaultWord.CRASH_VM,
-    Trouble.GUEST_HANGS: FaultWord.HANG_VM,
-    Trouble.OS_CORRUPTED: FaultWord.CORRUPT_OS,
-    Trouble.APP_CORRUPTED: FaultWord.CORRUPT_APP,
-    Trouble.VIRUS: FaultWord.INFECT,
-    Trouble.DISK_FULL: FaultWord.FILL_DISK,
+_VM_FAULTS: Final = {
+    FaultCase.VM_CRASHED: FaultWord.CRASH_VM,
+    FaultCase.GUEST_HANGS: FaultWord.HANG_VM,
+    FaultCase.OS_CORRUPTED: FaultWord.CORRUPT_OS,
+    FaultCase.APP_CORRUPTED: FaultWord.CORRUPT_APP,
+    FaultCase.VIRUS: FaultWord.INFECT,
+    FaultCase.DISK_FULL: FaultWord.FILL_DISK,
 }
-ON_DISK: Final = frozenset({Trouble.OS_CORRUPTED, Trouble.APP_CORRUPTED, Trouble.VIRUS, Trouble.DISK_FULL})
-"""What only a restored disk mends."""
+DISK_FAULTS: Final = frozenset({FaultCase.OS_CORRUPTED, FaultCase.APP_CORRUPTED, FaultCase.VIRUS, FaultCase.DISK_FULL})
+"""Faults that can only be repaired by restoring the VM's disk."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """What came of one fault. `away_s`: None when the service was not back before somebody mended it.
+    """The result of one fault on one topology.
 
-    `lost`: how many records that a client was told are safe were gone in the end.
+    `downtime_s` is None if the service stayed down until it was repaired manually. `lost` is the number of acknowledged
+    records that were missing at the end.
     """
 
-    away_s: float | None
+    downtime_s: float | None
     lost: int
 
 
 class Service:
-    """A service on one topology, and a client that writes to it all the time."""
+    """A service on one topology, with a client that writes to it continuously."""
 
-    def __init__(self, topology: Topology, seed: int) -> None:
+    def __init__(self, topology: ServiceTopology, seed: int) -> None:
         self.topology = topology
         self.nested: NestedLab | None = None
         if topology.nested:
             plan = NestedPlan(Plan(nodes=topology.hosts, vms=2), Plan(nodes=2, vms=1), pinned=not topology.fails_over)
             self.nested = NestedLab(
-                self._looked_after(plan.host_definition()), plan.guest_definition(), seed, ASK_EVERY_US
+                self._with_restart_policy(plan.host_definition()), plan.guest_definition(), seed, WRITE_INTERVAL_US
             )
             self.hosts: Lab = self.nested.hosts
-            self.served: Lab = self.nested.guests
+            self.service_lab: Lab = self.nested.guests
         else:
-            definition = self._looked_after(Plan(nodes=topology.hosts, vms=1).definition())
-            self.hosts = self.served = Lab(definition, seed, append_every_us=ASK_EVERY_US)
+            definition = self._with_restart_policy(Plan(nodes=topology.hosts, vms=1).definition())
+            self.hosts = self.service_lab = Lab(definition, seed, append_every_us=WRITE_INTERVAL_US)
             self.hosts.lun_blocks *= 2
-        self.name = self.served.definition.groups[0].name
-        self.on_hosts, self.on_served = FaultInjector(self.hosts), FaultInjector(self.served)
+        self.name = self.service_lab.definition.groups[0].name
+        self.host_faults, self.service_faults = FaultInjector(self.hosts), FaultInjector(self.service_lab)
         self._seen, self._last_us = 0, 0
-        self.fewest = 0
-        """Records on its disk when there were fewest since this was set."""
+        self.min_records = 0
+        """The lowest record count seen on disk since this attribute was last assigned."""
 
-    def _looked_after(self, definition: ClusterDefinition) -> ClusterDefinition:
-        """The hosts; without a host cluster nobody watches their VMs, or starts them again."""
+    def _with_restart_policy(self, definition: ClusterDefinition) -> ClusterDefinition:
+        """Return `definition`, with VM monitoring and restarts disabled if the topology has no host cluster."""
         if self.topology.fails_over:
             return definition
         groups = tuple(
@@ -144,7 +145,7 @@ class Service:
         return replace(definition, groups=groups)
 
     def start(self) -> None:
-        """Switch everything on, and wait until all is well."""
+        """Start the lab and wait until it is healthy."""
         if self.nested is not None:
             self.nested.start()
         else:
@@ -153,101 +154,99 @@ class Service:
             self.wait(1)
             if not self.problems():
                 break
-        assert not self.problems(), f"{self.topology.value} does not become healthy: {self.problems()}"
+        assert not self.problems(), f"{self.topology.value} did not become healthy: {self.problems()}"
 
     def problems(self) -> list[str]:
-        """Why not all is well."""
+        """Return the reasons why the lab is unhealthy, if any."""
         return self.nested.problems() if self.nested is not None else self.hosts.judge.problems()
 
     def vm(self) -> str:
-        """The VM that serves now."""
-        return self.on_served.machine(OWNER_OF + self.name).name if self.nested is not None else self.name
+        """Return the name of the VM that currently runs the service."""
+        return self.service_faults.machine(OWNER_OF + self.name).name if self.nested is not None else self.name
 
-    def _wrong(self) -> bool:
-        """Whether the VM that serves answers wrongly."""
+    def _is_infected(self) -> bool:
+        """Return True if the VM that runs the service has a virus and returns wrong results."""
         if self.nested is None:
-            return False  # a VM with a virus refuses its clients, so that nothing is counted
-        body = self.nested.guests.nodes[self.vm()].body if self.on_served.leader() is not None else None
+            return False  # a single infected VM refuses its clients, so no writes are acknowledged anyway
+        body = self.nested.guests.nodes[self.vm()].body if self.service_faults.leader() is not None else None
         return body is not None and bool(body.injected.damage & Damage.VIRUS)
 
     def wait(self, seconds: float) -> float:
-        """Let time pass; returns the longest time in which the client was not served, the present one included."""
+        """Advance the simulation and return the longest outage in seconds, including one in progress."""
         longest = 0
-        for _ in range(int(seconds * US_PER_S / LOOK_EVERY_US)):
-            self.served.run_until(self.hosts.now + LOOK_EVERY_US)
-            count = self.served.clients.acknowledged_count
-            if count > self._seen and not self._wrong():
+        for _ in range(int(seconds * US_PER_S / POLL_INTERVAL_US)):
+            self.service_lab.run_until(self.hosts.now + POLL_INTERVAL_US)
+            count = self.service_lab.clients.acknowledged_count
+            if count > self._seen and not self._is_infected():
                 longest = max(longest, self.hosts.now - self._last_us)
                 self._last_us = self.hosts.now
             self._seen = count
-            self.fewest = min(self.fewest, self.records())
+            self.min_records = min(self.min_records, self.records())
         return max(longest, self.hosts.now - self._last_us) / US_PER_S
 
     @property
-    def silent_s(self) -> float:
-        """For how long the client has not been served."""
+    def current_outage_s(self) -> float:
+        """Seconds since the client's last successful write."""
         return (self.hosts.now - self._last_us) / US_PER_S
 
     def records(self) -> int:
-        """How many records the service has on its disk."""
-        return self.served.judge.records(self.name)
+        """Return the number of records on the service's disk."""
+        return self.service_lab.judge.records(self.name)
 
-    # faults
-
-    def inject(self, trouble: Trouble) -> None:
-        """Let it happen to whatever serves now."""
+    def inject(self, fault: FaultCase) -> None:
+        """Inject the fault into the host or VM that currently runs the service."""
         vm = self.vm()
-        host = self.on_hosts.machine(OWNER_OF + vm)
-        match trouble:
-            case Trouble.HOST_KILLED:
-                self.on_hosts.inject(Fault(FaultWord.KILL, host.name))
-            case Trouble.HOST_FROZEN:
-                self.on_hosts.inject(Fault(FaultWord.FREEZE, host.name))
-            case Trouble.PATH_LOST:
-                self.on_hosts.inject(Fault(FaultWord.CUT_ARRAY, host.name))
-                self._each_guest_on(host.node, lambda name: Fault(FaultWord.CUT_ARRAY, name))
-            case Trouble.ARRAY_KILLED:
-                self._array(FaultWord.SAN_KILL)
-            case Trouble.APP_CRASHED:
-                self.on_served.inject(Fault(FaultWord.CRASH_APP, self.name))
+        host = self.host_faults.machine(OWNER_OF + vm)
+        match fault:
+            case FaultCase.HOST_KILLED:
+                self.host_faults.inject(Fault(FaultWord.KILL, host.name))
+            case FaultCase.HOST_FROZEN:
+                self.host_faults.inject(Fault(FaultWord.FREEZE, host.name))
+            case FaultCase.PATH_LOST:
+                self.host_faults.inject(Fault(FaultWord.CUT_ARRAY, host.name))
+                self._inject_into_guests(host.node, lambda name: Fault(FaultWord.CUT_ARRAY, name))
+            case FaultCase.ARRAY_KILLED:
+                self._inject_array_fault(FaultWord.SAN_KILL)
+            case FaultCase.APP_CRASHED:
+                self.service_faults.inject(Fault(FaultWord.CRASH_APP, self.name))
             case _:
-                self.on_hosts.inject(Fault(_IN_THE_VM[trouble], vm))
+                self.host_faults.inject(Fault(_VM_FAULTS[fault], vm))
 
-    def _each_guest_on(self, host: NodeId, fault: Callable[[str], Fault]) -> None:
+    def _inject_into_guests(self, host: NodeId, fault: Callable[[str], Fault]) -> None:
         for node in self.nested.guests.nodes.values() if self.nested is not None else ():
             if node.body is not None and node.body.machine.node == host:
-                self.on_served.inject(fault(node.name))
+                self.service_faults.inject(fault(node.name))
 
-    def _array(self, word: FaultWord) -> None:
-        self.on_hosts.inject(Fault(word))
+    def _inject_array_fault(self, kind: FaultWord) -> None:
+        self.host_faults.inject(Fault(kind))
         if self.nested is not None:
-            self.on_served.inject(Fault(word))
+            self.service_faults.inject(Fault(kind))
 
-    def mend(self, trouble: Trouble, vm: str) -> None:
-        """An operator mends it; what is broken on the disk of a single VM, by restoring its last checkpoint."""
-        if trouble in ON_DISK and self.nested is None:
-            self.on_hosts.inject(Fault(FaultWord.RESTORE_VM, vm))
-        elif trouble not in ON_DISK:
-            self.on_hosts.inject(Fault(FaultWord.MEND))
+    def repair(self, fault: FaultCase, vm: str) -> None:
+        """Repair the fault as an operator would. A single VM with a damaged disk is restored from its checkpoint."""
+        if fault in DISK_FAULTS and self.nested is None:
+            self.host_faults.inject(Fault(FaultWord.RESTORE_VM, vm))
+        elif fault not in DISK_FAULTS:
+            self.host_faults.inject(Fault(FaultWord.MEND))
             if self.nested is not None:
-                self.on_served.inject(Fault(FaultWord.MEND))
+                self.service_faults.inject(Fault(FaultWord.MEND))
             self.wait(SETTLE_S)
-            self.on_hosts.inject(Fault(FaultWord.ONLINE, vm))
+            self.host_faults.inject(Fault(FaultWord.ONLINE, vm))
 
 
-def play(topology: Topology, trouble: Trouble, seed: int = 1) -> Cell:
-    """One cell of the table. Raises Broken when an invariant does not hold at either level."""
+def measure_cell(topology: ServiceTopology, fault: FaultCase, seed: int = 1) -> Cell:
+    """Simulate one fault on one topology. Raises Broken if an invariant fails in the host or guest cluster."""
     service = Service(topology, seed)
     service.start()
     if service.nested is None:
-        service.on_hosts.inject(Fault(FaultWord.CHECKPOINT_VM, service.name))
+        service.host_faults.inject(Fault(FaultWord.CHECKPOINT_VM, service.name))
         service.wait(CHECKPOINT_S)
     service.wait(CHECKPOINT_S)
-    vm, had = service.vm(), service.records()
-    service.inject(trouble)
-    away = service.wait(WATCH_S)
-    back = service.silent_s < 2 * ASK_EVERY_US / US_PER_S + 1
-    service.fewest = had
-    service.mend(trouble, vm)
+    vm, records_before = service.vm(), service.records()
+    service.inject(fault)
+    downtime_s = service.wait(WATCH_S)
+    recovered = service.current_outage_s < 2 * WRITE_INTERVAL_US / US_PER_S + 1
+    service.min_records = records_before
+    service.repair(fault, vm)
     service.wait(SETTLE_S)
-    return Cell(round(away, 1) if back else None, had - service.fewest)
+    return Cell(round(downtime_s, 1) if recovered else None, records_before - service.min_records)

@@ -1,269 +1,165 @@
-"""Virtual years of the comparison's topologies: faults happen and are mended, and the service is away meanwhile.
+"""The service model of `hvc study compare --rates`: one service on up to two hosts and two VMs.
 
-A discrete-event Monte Carlo simulation. How long a takeover lasts is what `compare` played out; whether a cluster still
-has quorum is what `quorum` says. When things fail, and how long mending takes, is drawn from the file's rates. Each
-thing that fails has a seeded generator of its own, so that all topologies meet the same failures.
+Failover times come from the table that `compare` measures. Failure and repair times are drawn from the rates file.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
 from enum import Enum
 from functools import partial
-from heapq import heappop, heappush
 from random import Random
-from typing import Any, Final
+from typing import Final
 
-from .compare import Cell, Topology, Trouble
-from .study import MINUTES_A_YEAR, REPLICATIONS, Interval
-from .study_file import Question, Rate
-from .worker_pool import spread
-from .years import YEAR_S
+from .compare import Cell, FaultCase, ServiceTopology
+from .monte_carlo import BINS_S, Estimate, Part, Simulation, replicate
+from .study_file import Rate, RatesFile
 
-OF_HOSTS: Final = frozenset({Trouble.HOST_KILLED, Trouble.HOST_FROZEN, Trouble.PATH_LOST})
-OF_ALL: Final = frozenset({Trouble.ARRAY_KILLED, Trouble.VIRUS})
-"""One array for all, and one network of VMs over which a virus spreads."""
+HOST_FAULTS: Final = frozenset({FaultCase.HOST_KILLED, FaultCase.HOST_FROZEN, FaultCase.PATH_LOST})
+SHARED_FAULTS: Final = frozenset({FaultCase.ARRAY_KILLED, FaultCase.VIRUS})
+"""All hosts share one array, and a virus spreads to all VMs over their network."""
+SHORT_S: Final = BINS_S[0]
+"""A client that writes four times a second does not notice an outage shorter than this."""
+RATE_NAMES: Final = tuple(fault.name.lower() for fault in FaultCase)
+"""The keys of the [rates] table."""
 
-SHORT_S: Final = 1.0
-"""The shortest interruption that a client notices which writes four times a second."""
 
-
-class Kind(Enum):
-    """What is out of order."""
+class Scope(Enum):
+    """The extent of a failure."""
 
     HOST = "one host"
     VM = "one VM"
-    ALL = "what all hosts or all VMs need"
-    APPLICATION = "an application that its guest cluster starts again"
+    ALL = "all hosts or all VMs"
+    APPLICATION = "an application that its guest cluster restarts"
 
 
-Place = tuple[Kind, int]
-"""What is out of order, and the number of the host or VM."""
-
-NAMES: Final = tuple(trouble.name.lower() for trouble in Trouble)
-"""What the rates of a file are called."""
-
-Cells = Mapping[tuple[Trouble, Topology], Cell]
+Target = tuple[Scope, int]
+"""A scope and the number of the affected host or VM."""
+Cells = Mapping[tuple[FaultCase, ServiceTopology], Cell]
 
 
-@dataclass(frozen=True, slots=True)
-class Part:
-    """One thing that a fault can hit, with its own generator. `at`: the host's or VM's number, 0 for what all share."""
+class TwoNodeQuorum:
+    """A fast shortcut for `quorum.Membership` with two nodes, dynamic quorum and a disk witness.
 
-    trouble: Trouble
-    at: int
-    rate: Rate
-    random: Random
-
-
-@dataclass(frozen=True, slots=True)
-class Away:
-    """What one replication came to: seconds without service and number of incidents, by what began them."""
-
-    seconds: Mapping[Trouble, float]
-    incidents: int
-
-
-@dataclass(frozen=True, slots=True)
-class Outlook:
-    """What the years of one topology came to."""
-
-    topology: Topology
-    unavailability: Interval
-    incidents_a_year: float
-    minutes_by_trouble: Mapping[Trouble, float]
-    """Downtime minutes a year by what began the incident."""
-
-    @property
-    def minutes_a_year(self) -> Interval:
-        """Downtime a year."""
-        return self.unavailability.times(MINUTES_A_YEAR)
-
-
-class Pair:
-    """Quorum of two nodes with dynamic votes and a disk witness: what `quorum` says of them, without its steps.
-
-    Whoever is left has the only vote that counts. So after both were away, one of those that were left last has to
-    return. A test holds this against the votes themselves.
+    The last surviving node holds the only vote, so after a total outage the cluster waits for that node to return.
+    A test checks this against `Membership`.
     """
 
-    __slots__ = ("_left",)
-
     def __init__(self) -> None:
-        self._left = {1, 2}
+        self._last_members = {1, 2}
 
-    def among(self, well: set[int]) -> set[int]:
-        """Who of those that are well can work now."""
-        if not well & self._left:
+    def update(self, healthy: set[int]) -> set[int]:
+        """Record the healthy nodes. Return them if they have quorum, otherwise an empty set."""
+        if not healthy & self._last_members:
             return set()
-        self._left = well
-        return well
+        self._last_members = healthy
+        return healthy
 
 
-class ServiceYears:
-    """One service on one topology, from all well on to the horizon. Times are seconds."""
+class ServiceModel(Simulation[FaultCase]):
+    """One service on one topology."""
 
-    def __init__(self, topology: Topology, cells: Cells, rates: Mapping[str, Rate], seed: str, years: float) -> None:
+    def __init__(
+        self, topology: ServiceTopology, cells: Cells, rates: Mapping[str, Rate], seed: str, years: float
+    ) -> None:
+        super().__init__([fault.value for fault in FaultCase], 1, years)
         self._topology = topology
         self._cells = cells
-        self._horizon = years * YEAR_S
-        self._heap: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
-        self._order = 0
-        self._now = 0.0
         self._hosts, self._vms = range(1, topology.hosts + 1), range(1, topology.vms + 1)
-        self._out: Counter[Place] = Counter()
-        """By how many faults each is out of order."""
-        self._host_quorum = Pair() if topology.fails_over else None
-        self._guest_quorum = Pair() if topology.nested else None
-        self._home = {vm: 1 + (vm - 1) % topology.hosts for vm in self._vms}
-        """On which host each VM is."""
+        self._active_faults: Counter[Target] = Counter()
+        self._host_quorum = TwoNodeQuorum() if topology.fails_over else None
+        self._guest_quorum = TwoNodeQuorum() if topology.nested else None
+        self._host_of = {vm: 1 + (vm - 1) % topology.hosts for vm in self._vms}
         self._serving = 1
-        self._down_since: float | None = None
-        self._begun_by = Trouble.HOST_KILLED
-        self._takeover = 0
-        """The number of the takeover that is under way; 0 if none is."""
-        self._takeovers = 0
-        self._seconds = dict.fromkeys(Trouble, 0.0)
-        self._incidents = 0
-        for trouble in Trouble:
-            for at in self._hit_by(trouble):
-                rate = rates[trouble.name.lower()]
-                self._work(Part(trouble, at, rate, Random(f"{seed}/{trouble.name}/{at}")))
+        self._failover: object | None = None
+        """Identifies the failover in progress, so that an interrupted failover never completes."""
+        for fault in FaultCase:
+            for index in self._indexes(fault):
+                random = Random(f"{seed}/{fault.name}/{index}")
+                self._schedule_failure(Part(fault, index, rates[fault.name.lower()], random))
 
-    def run(self) -> Away:
-        """Let the years pass."""
-        heap = self._heap
-        while heap[0][0] < self._horizon:
-            self._now, _, act, arguments = heappop(heap)
-            act(*arguments)
-        self._now = self._horizon
-        if self._down_since is not None:
-            self._serves()
-        return Away(self._seconds, self._incidents)
-
-    def _after(self, seconds: float, act: Callable[..., None], *arguments: Any) -> None:
-        self._order += 1
-        heappush(self._heap, (self._now + seconds, self._order, act, arguments))
-
-    # what fails and is mended
-
-    def _hit_by(self, trouble: Trouble) -> Sequence[int]:
-        """The numbers of all hosts or VMs that it may be for; 0 for what there is once."""
-        if trouble in OF_HOSTS:
+    def _indexes(self, fault: FaultCase) -> Sequence[int]:
+        """Return the numbers of the hosts or VMs that can have this fault, or (0,) if it is not tied to one."""
+        if fault in HOST_FAULTS:
             return self._hosts
-        return (0,) if trouble in OF_ALL or trouble is Trouble.APP_CRASHED else self._vms
+        return (0,) if fault in SHARED_FAULTS or fault is FaultCase.APP_CRASHED else self._vms
 
-    def _place(self, part: Part) -> Place:
-        if part.trouble in OF_HOSTS:
-            return Kind.HOST, part.at
-        if part.trouble in OF_ALL:
-            return Kind.ALL, 0
-        if part.trouble is Trouble.APP_CRASHED:
-            return (Kind.APPLICATION, 0) if self._topology.nested else (Kind.VM, self._serving)
-        return Kind.VM, part.at
+    def _target(self, part: Part[FaultCase]) -> Target:
+        if part.kind in HOST_FAULTS:
+            return Scope.HOST, part.index
+        if part.kind in SHARED_FAULTS:
+            return Scope.ALL, 0
+        if part.kind is FaultCase.APP_CRASHED:
+            return (Scope.APPLICATION, 0) if self._topology.nested else (Scope.VM, self._serving)
+        return Scope.VM, part.index
 
-    def _hits(self, place: Place) -> bool:
-        """Whether the service is on what fails."""
-        kind, at = place
-        return kind in (Kind.ALL, Kind.APPLICATION) or at == (
-            self._serving if kind is Kind.VM else self._home[self._serving]
-        )
-
-    def _work(self, part: Part) -> None:
-        self._after(part.rate.failure.draw(part.random), self._fails, part)
-
-    def _fails(self, part: Part) -> None:
-        if part.trouble is Trouble.APP_CRASHED and self._down_since is not None:
-            self._work(part)  # what does not run does not crash
+    def _fails(self, part: Part[FaultCase]) -> None:
+        if part.kind is FaultCase.APP_CRASHED and self._outages:
+            self._schedule_failure(part)  # an application that is not running cannot crash
             return
-        place = self._place(part)
-        hit = self._hits(place)
-        self._out[place] += 1
-        self._after(self._lasts(part, place[0]), self._mended, part, place)
-        able = self._able()
-        if hit or self._serving not in able:
-            self._interrupted(part.trouble, able)
+        scope, index = target = self._target(part)
+        in_use = self._serving if scope is Scope.VM else self._host_of[self._serving]
+        self._active_faults[target] += 1
+        self._after(self._repair_time(part, scope), self._repaired, part, target)
+        usable = self._usable_vms()
+        if scope in (Scope.ALL, Scope.APPLICATION) or index == in_use or self._serving not in usable:
+            self._interrupt(part.kind, usable)
 
-    def _lasts(self, part: Part, kind: Kind) -> float:
-        """Until it is in order again: by itself, where a cluster sees to that, or else by somebody who mends it."""
-        by_hand = part.rate.repair.draw(part.random)
-        by_itself = None
-        if kind is Kind.APPLICATION:
-            by_itself = self._cells[part.trouble, self._topology].away_s
-        elif kind is Kind.VM and self._topology.fails_over:
-            by_itself = self._cells[part.trouble, Topology.HOSTS].away_s
-        return by_hand if by_itself is None else by_itself
+    def _repair_time(self, part: Part[FaultCase], scope: Scope) -> float:
+        """Return the measured recovery time if a cluster recovers from the fault, else a manual repair time."""
+        manual = part.rate.repair.draw(part.random)
+        automatic = None
+        if scope is Scope.APPLICATION:
+            automatic = self._cells[part.kind, self._topology].downtime_s
+        elif scope is Scope.VM and self._topology.fails_over:
+            automatic = self._cells[part.kind, ServiceTopology.HOSTS].downtime_s
+        return manual if automatic is None else automatic
 
-    def _mended(self, part: Part, place: Place) -> None:
-        self._out[place] -= 1
-        self._work(part)
-        able = self._able()
-        if self._down_since is not None and not self._takeover and able:
-            self._serving = self._serving if self._serving in able else min(able)
-            self._serves()
+    def _repaired(self, part: Part[FaultCase], target: Target) -> None:
+        self._active_faults[target] -= 1
+        self._schedule_failure(part)
+        usable = self._usable_vms()
+        if self._outages and self._failover is None and usable:
+            self._serving = self._serving if self._serving in usable else min(usable)
+            self._end_outage(self)
 
-    # the service
-
-    def _able(self) -> set[int]:
-        """The VMs in which the service could run now."""
-        if self._out[Kind.ALL, 0]:
+    def _usable_vms(self) -> set[int]:
+        """Update quorum and VM placement, and return the VMs that can run the service."""
+        faults = self._active_faults
+        if faults[Scope.ALL, 0]:
             return set()
-        hosts = {host for host in self._hosts if not self._out[Kind.HOST, host]}
+        hosts = {host for host in self._hosts if not faults[Scope.HOST, host]}
         if self._host_quorum is not None:
-            hosts = self._host_quorum.among(hosts)
-        for vm, home in self._home.items():
-            if self._topology.fails_over and home not in hosts and hosts:
-                self._home[vm] = min(hosts)
-        well = {vm for vm, home in self._home.items() if home in hosts and not self._out[Kind.VM, vm]}
-        return well if self._guest_quorum is None else self._guest_quorum.among(well)
+            hosts = self._host_quorum.update(hosts)
+        for vm, host in self._host_of.items():
+            if self._topology.fails_over and host not in hosts and hosts:
+                self._host_of[vm] = min(hosts)
+        healthy = {vm for vm, host in self._host_of.items() if host in hosts and not faults[Scope.VM, vm]}
+        return healthy if self._guest_quorum is None else self._guest_quorum.update(healthy)
 
-    def _interrupted(self, trouble: Trouble, able: set[int]) -> None:
-        """The service is away; where another place can have it, for as long as that took when it was played."""
-        if self._down_since is None:
-            self._down_since, self._begun_by = self._now, trouble
-        self._takeover = 0
-        away_s = self._cells[trouble, self._topology].away_s
-        if able and away_s is not None:
-            self._serving = min(able - {self._serving}, default=self._serving)
-            self._takeovers += 1
-            self._takeover = self._takeovers
-            self._after(away_s, self._taken_over, self._takeover)
+    def _interrupt(self, fault: FaultCase, usable: set[int]) -> None:
+        """Begin an outage, and start a failover if the topology can recover from this fault."""
+        self._begin_outage(self, fault.value)
+        self._failover = None
+        failover_s = self._cells[fault, self._topology].downtime_s
+        if usable and failover_s is not None:
+            self._serving = min(usable - {self._serving}, default=self._serving)
+            self._failover = object()
+            self._after(failover_s, self._complete_failover, self._failover)
 
-    def _taken_over(self, number: int) -> None:
-        if number == self._takeover:
-            self._serves()
-
-    def _serves(self) -> None:
-        assert self._down_since is not None, "only what was away comes back"
-        away_s = self._now - self._down_since
-        self._seconds[self._begun_by] += away_s
-        self._incidents += away_s >= SHORT_S
-        self._down_since, self._takeover = None, 0
+    def _complete_failover(self, failover: object) -> None:
+        if failover is self._failover:
+            self._failover = None
+            self._end_outage(self)
 
 
-def _replication(part: tuple[Topology, int], cells: Cells, question: Question) -> Away:
-    topology, number = part
-    seed = f"{question.seed}/{number}"
-    return ServiceYears(topology, cells, question.rates, seed, question.years / REPLICATIONS).run()
+def estimate_availability(rates_file: RatesFile, cells: Cells, workers: int) -> dict[ServiceTopology, Estimate]:
+    """Estimate the service's availability on each topology. Raises WorkersLost."""
+    models = {topology.value: partial(ServiceModel, topology, cells, rates_file.rates) for topology in ServiceTopology}
+    return dict(zip(ServiceTopology, replicate(models, rates_file.seed, rates_file.years, workers), strict=True))
 
 
-def years(question: Question, cells: Cells, workers: int) -> list[Outlook]:
-    """What the years make of each topology. Raises WorkersLost."""
-    parts = [(topology, number) for topology in Topology for number in range(REPLICATIONS)]
-    work = partial(_replication, cells=cells, question=question)
-    found = spread(work, parts, workers, lambda _: None, lambda _: None)
-    each_s = question.years / REPLICATIONS * YEAR_S
-    outlooks = []
-    for at, topology in enumerate(Topology):
-        runs = found[at * REPLICATIONS : (at + 1) * REPLICATIONS]
-        outlooks.append(
-            Outlook(
-                topology,
-                Interval.of([sum(run.seconds.values()) / each_s for run in runs]),
-                sum(run.incidents for run in runs) / question.years,
-                {trouble: sum(run.seconds[trouble] for run in runs) / 60 / question.years for trouble in Trouble},
-            )
-        )
-    return outlooks
+def noticed_incidents(estimate: Estimate) -> float:
+    """Return the number of outages per year that last at least SHORT_S."""
+    return sum(sum(bins[1:]) for bins in estimate.histogram.values())

@@ -1,4 +1,4 @@
-"""Whether a cluster keeps quorum while hosts come and go, by the arithmetic of `model/cluster/votes.py` alone.
+"""A model of quorum as hosts fail and return, built on the vote rules in `model/cluster/votes.py`.
 
 Every change of votes is one that `next_step` names, quorum is decided by `Configuration.is_quorum`. Nothing is
 random, and no time passes: the caller says when a failure is noticed. Partitions are not part of a study; what is left
@@ -14,26 +14,35 @@ from model.cluster.properties import Properties
 from model.cluster.vocabulary import NOBODY, NodeId, StoreId
 from model.cluster.votes import Configuration, Electorate, Voter, keeps_vote, next_step
 
-MAX_STEPS = 200  # every node and the witness may change a few times; more would be an endless loop
+MAX_STEPS = 200  # each vote changes at most a few times; more steps mean an endless loop
 
 
 def _voter(node: int) -> Voter:
     return Voter(NodeId(node), StoreId(node))
 
 
-def untold(_: str) -> None:
-    """Tell nobody why votes change."""
+def _ignore(_: str) -> None:
+    """Discard the reason for a vote change."""
 
 
 class Membership:
-    """Hosts, votes and leader of one cluster. `leader` is NOBODY while there is no quorum.
+    """The hosts, votes and leader of one cluster. `leader` is NOBODY while there is no quorum.
 
-    `weightless`: hosts whose NodeWeight is 0. `tell` is given the reason of each change of votes.
+    `weightless` lists the hosts whose NodeWeight is 0. `on_change` is called with the reason for each vote change.
     """
 
     __slots__ = (
-        "_all", "_behind", "_noticed", "_properties", "_reaching", "_weightless", "_witness", "configuration", "leader",
-        "tell", "up",
+        "_all",
+        "_believed_up",
+        "_properties",
+        "_reaching",
+        "_stale",
+        "_weightless",
+        "_witness",
+        "configuration",
+        "leader",
+        "on_change",
+        "up",
     )  # fmt: skip
 
     def __init__(
@@ -43,156 +52,152 @@ class Membership:
         properties: Properties,
         leader: int = 1,
         weightless: Collection[int] = (),
-        tell: Callable[[str], None] = untold,
+        on_change: Callable[[str], None] = _ignore,
     ) -> None:
         nodes = [NodeId(node) for node in range(1, hosts + 1)]
-        self.tell = tell
+        self.on_change = on_change
         self._weightless = frozenset(map(NodeId, weightless))
         self._witness = witness
         self._properties = properties
         self._all = frozenset(nodes)
         self.up = set(nodes)
         self._reaching = set(nodes)
-        self._noticed = set(nodes)
-        """Hosts that the leader takes to be up."""
-        self._behind: set[NodeId] = set()
-        """Hosts whose log lacks something that is committed."""
+        self._believed_up = set(nodes)
+        """Hosts that the leader believes to be up."""
+        self._stale: set[NodeId] = set()
+        """Hosts whose log is missing committed entries."""
         self.leader = NodeId(leader)
         voters = tuple(_voter(node) for node in nodes if node not in self._weightless)
         self.configuration = Configuration(voters, witness and (len(voters) % 2 == 0 or not properties.dynamic_witness))
         self._settle()
 
-    def copied(self, tell: Callable[[str], None] = untold) -> Membership:
-        """The same hosts and votes, to go on from apart."""
-        made = copy.copy(self)
-        made.up, made._reaching, made._noticed, made._behind = map(
-            set, (self.up, self._reaching, self._noticed, self._behind)
+    def clone(self, on_change: Callable[[str], None] = _ignore) -> Membership:
+        """Return an independent copy that reports vote changes to `on_change`."""
+        clone = copy.copy(self)
+        clone.up, clone._reaching, clone._believed_up, clone._stale = map(
+            set, (self.up, self._reaching, self._believed_up, self._stale)
         )
-        made.tell = tell
-        return made
+        clone.on_change = on_change
+        return clone
 
     def state(self) -> Hashable:
-        """Everything that what comes next depends on."""
-        hosts = tuple(map(frozenset, (self.up, self._reaching, self._noticed, self._behind)))
+        """Return a key that is equal for two memberships that will behave the same from now on."""
+        hosts = tuple(map(frozenset, (self.up, self._reaching, self._believed_up, self._stale)))
         return hosts, self.leader, self.configuration
 
-    # counting
-
     def is_up(self, voter: Voter) -> bool:
-        """Return True if the voter's host is up; a study wipes no store."""
+        """Return True if the voter's host is up. Stores are never wiped in a study."""
         return voter.node in self.up
 
-    def _has_quorum(self, configuration: Configuration) -> bool:
+    def _is_quorum(self, configuration: Configuration) -> bool:
         return configuration.is_quorum(self.is_up, witness=bool(self.up & self._reaching))
 
     @property
-    def enough(self) -> bool:
-        """Whether the votes that can be cast are a quorum of those that count."""
-        return self._has_quorum(self.configuration)
+    def has_quorum(self) -> bool:
+        """True if the available votes form a quorum of the current configuration."""
+        return self._is_quorum(self.configuration)
 
     def _candidate(self, waiting: set[NodeId]) -> NodeId:
-        """Who would lead, NOBODY if nobody can.
+        """Return the node that would win an election, or NOBODY.
 
-        A log that is behind gets no vote, unless the witness is won and read first. Who was waiting already stands
-        before who has just started; among equals the lowest id is first.
+        A node with a stale log can win only by acquiring the witness and reading it first. Nodes in `waiting` campaign
+        before nodes that have just started; ties go to the lowest id.
         """
         configuration = self.configuration
-        if not self.enough:
+        if not self.has_quorum:
             return NOBODY
-        able = self.up - self._behind
-        if not configuration.is_quorum(self.is_up, witness=False) or not able:
-            able = self.up & self._reaching if configuration.witness else set()
-        return min(able, key=lambda node: (node not in waiting, node), default=NOBODY)
-
-    # what happens
+        eligible = self.up - self._stale
+        if not configuration.is_quorum(self.is_up, witness=False) or not eligible:
+            eligible = self.up & self._reaching if configuration.witness else set()
+        return min(eligible, key=lambda node: (node not in waiting, node), default=NOBODY)
 
     def fail(self, node: NodeId) -> None:
-        """A host is gone, and nobody has noticed yet."""
+        """Mark a host as down. The leader does not detect this until `notice` is called."""
         self.up.discard(node)
-        self._check(node)
+        self._update_leader(node)
 
     def reach(self, nodes: set[NodeId]) -> None:
-        """Which hosts can use the array, and so the witness on it, from now on."""
+        """Set the hosts that can reach the array, and with it the disk witness."""
         self._reaching = set(nodes)
-        self._check(NOBODY)
+        self._update_leader(NOBODY)
 
-    def _check(self, gone: NodeId) -> None:
+    def _update_leader(self, gone: NodeId) -> None:
         if self.leader == NOBODY:
             return
-        if not self.enough:
+        if not self.has_quorum:
             self.leader = NOBODY
         elif self.leader == gone:
             self.leader = self._candidate(set())
 
     def cut(self, side: set[NodeId]) -> set[NodeId]:
-        """The network breaks between these hosts and the others. Returns the side that goes on, empty for none.
+        """Partition `side` from the other hosts. Return the side that keeps quorum, or an empty set.
 
-        Whoever leads defends the witness; the other side gets it only where the leader's has no quorum any more.
+        The leader defends the witness, so the other side wins it only if the leader's side has lost quorum.
         """
         here = side if self.leader in side else self.up - side
         before = set(self.up)
         for survivors in (here, self.up - here):
             self.up = set(survivors)
-            if survivors and self.enough:
-                self._check(self.leader if self.leader not in survivors else NOBODY)
+            if survivors and self.has_quorum:
+                self._update_leader(self.leader if self.leader not in survivors else NOBODY)
                 if self.leader != NOBODY:
                     return survivors
         self.up, self.leader = before, NOBODY
         return set()
 
     def notice(self, *nodes: NodeId) -> None:
-        """The leader has found out about some hosts at once, gone or back; votes follow."""
+        """Let the leader detect that these hosts have failed or returned, and adjust the votes."""
         if self.leader == NOBODY:
             return
         for node in nodes:
             if node in self.up:
-                self._noticed.add(node)
-                self._behind.discard(node)
+                self._believed_up.add(node)
+                self._stale.discard(node)
             else:
-                self._noticed.discard(node)
-                self._behind.add(node)
+                self._believed_up.discard(node)
+                self._stale.add(node)
         self._settle()
 
     def restore(self, node: NodeId) -> None:
-        """A host is back. With quorum it must still be noticed; without, see whether the cluster `forms`."""
+        """Mark a host as up. Call `notice` next if the cluster has quorum, otherwise `try_form`."""
         self.up.add(node)
 
-    def forms(self, waiting: set[NodeId]) -> bool:
-        """Form again, if the hosts that are up can; `waiting`: those that were up before the last change."""
+    def try_form(self, waiting: set[NodeId]) -> bool:
+        """Form the cluster if possible, and return True if it formed. `waiting`: the hosts that were already up."""
         if self.leader != NOBODY:
             return False
         self.leader = self._candidate(waiting)
         if self.leader == NOBODY:
             return False
-        self._noticed = set(self.up)
-        self._behind = set(self._all - self.up)
+        self._believed_up = set(self.up)
+        self._stale = set(self._all - self.up)
         self._settle()
         return True
 
     def settle(self) -> None:
-        """Bring the votes to where they belong, as far as that can be committed."""
+        """Apply every pending vote change that can be committed."""
         if self.leader != NOBODY:
             self._settle()
 
     def _settle(self) -> None:
         for _ in range(MAX_STEPS):
             step = next_step(self.configuration, self._electorate())
-            # A quorum of the new votes must have answered before a leader commits to them (decision 0009).
-            if step is None or not self._has_quorum(step.configuration):
+            # A leader commits a new configuration only after a quorum of it has replied (decision 0009).
+            if step is None or not self._is_quorum(step.configuration):
                 return
             self.configuration = step.configuration
-            self.tell(step.reason)
-        raise AssertionError(f"votes do not settle: {self.configuration}")
+            self.on_change(step.reason)
+        raise AssertionError(f"votes did not converge: {self.configuration}")
 
     def _electorate(self) -> Electorate:
         usable = self._witness and self.leader in self._reaching
         kept = {v.node for v in self.configuration.voters if usable and keeps_vote(self.configuration, v)}
         if not self._properties.last_node_keeps_disk_witness:
             kept = set()
-        entitled = tuple(_voter(node) for node in sorted((self._noticed | kept) - self._weightless))
+        entitled = tuple(_voter(node) for node in sorted((self._believed_up | kept) - self._weightless))
         lower_priority = NodeId(self._properties.lower_quorum_priority_node_id)
         if not (lower_priority or self._properties.dynamic_witness):
-            lower_priority = min(self._noticed, default=NOBODY)
+            lower_priority = min(self._believed_up, default=NOBODY)
         return Electorate(
             leader=self.leader,
             entitled=entitled,

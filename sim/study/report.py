@@ -1,35 +1,29 @@
-"""Writes a study's answer as tables, in plain text or Markdown, as one JSON document, and as a picture.
-
-Adds words and columns only; every figure comes from the answer.
-"""
+"""Formats study results as plain-text tables, Markdown or JSON."""
 
 from __future__ import annotations
 
-import importlib
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from pathlib import Path
+from collections.abc import Sequence
 from statistics import fmean
-from typing import Any, Final
 
-from .study import REPLICATIONS, Answer, Interval, nines
+from .monte_carlo import BINS_S, REPLICATIONS, Interval, nines
+from .study import TopologyResult
 from .study_file import Study, StudyError
-from .years import BINS_S, CAUSES
+from .years import CAUSES
 
 BIN_NAMES = ("< 1 s", "< 10 s", "< 1 min", "< 5 min", "< 15 min", "< 1 h", "< 4 h", "< 24 h", "longer")
 CAUSE_NAMES = {cause: cause.replace("_", " ") for cause in CAUSES}
 assert len(BIN_NAMES) == len(BINS_S) + 1
 BEGIN, END = "<!-- begin study -->", "<!-- end study -->"
 
+INTERVALS = f"The 95 % intervals use Student's t over {REPLICATIONS} independent replications."
 METHOD = (
-    f"Intervals: 95 %, Student's t over {REPLICATIONS} independent replications. Figures are those of one VM. An "
-    "incident is one time that it did not serve, and belongs to whatever began it; `quorum` is a host's failure after "
-    "which another host could have run the VM, but had not the votes."
+    f"{INTERVALS} Figures are per VM. An incident is one outage, attributed to the failure that started it. "
+    "`quorum` counts host failures where another host could have run the VM but lacked the votes."
 )
 
 
-def duration(seconds: float | None) -> str:
-    """A duration with two or three figures and the unit that fits."""
+def format_duration(seconds: float | None) -> str:
+    """Format a duration in a suitable unit, or "-" for None."""
     if seconds is None:
         return "-"
     for unit, size in (("d", 86400.0), ("h", 3600.0), ("min", 60.0)):
@@ -38,21 +32,21 @@ def duration(seconds: float | None) -> str:
     return f"{seconds:.1f} s"
 
 
-def nines_in_words(unavailability: Interval) -> str:
-    """The nines with their interval."""
+def format_nines(unavailability: Interval) -> str:
+    """Format the number of nines and its confidence interval."""
     values = (nines(each) for each in (unavailability.mean, unavailability.high, unavailability.low))
     return "{} ({} to {})".format(*("-" if value is None else f"{value:.2f}" for value in values))
 
 
-def unusable(error: StudyError) -> str:
-    """What is wrong with a file, a line for each thing."""
+def format_problems(error: StudyError) -> str:
+    """Format the problems in a study file, one per line."""
     count = len(error.problems)
     lines = [f"hvc: {error.file} has {count} problem{'s' * (count > 1)}; nothing was run"]
     return "\n".join([*lines, *(f"  {error.file}:{problem}" for problem in error.problems)])
 
 
 def table(head: Sequence[str], rows: Sequence[Sequence[str]], markdown: bool) -> str:
-    """Columns under their heads; the first to the left, the others to the right."""
+    """Format a table with the first column left-aligned and the others right-aligned."""
     if markdown:
         rule = ["---", *["--:"] * (len(head) - 1)]
         return "\n".join("| " + " | ".join(row) + " |" for row in (head, rule, *rows))
@@ -64,107 +58,115 @@ def table(head: Sequence[str], rows: Sequence[Sequence[str]], markdown: bool) ->
     return "\n".join(line.rstrip() for line in lines)
 
 
-def _main_rows(answers: Sequence[Answer]) -> list[list[str]]:
+def _main_rows(results: Sequence[TopologyResult]) -> list[list[str]]:
     rows = []
-    for answer in answers:
-        u, minutes = answer.unavailability, answer.minutes_a_year
+    for result in results:
+        u, minutes = result.estimate.unavailability, result.estimate.minutes_per_year
         rows.append(
             [
-                answer.topology.name,
+                result.topology.name,
                 f"{100 * (1 - u.mean):.4f} %",
-                nines_in_words(u),
+                format_nines(u),
                 f"{minutes.mean:.1f} ({minutes.low:.1f} to {minutes.high:.1f})",
-                f"{answer.incidents_a_year.mean:.2f}",
-                duration(answer.mean_incident_s),
-                duration(answer.longest_s) if answer.longest_s else "-",
+                f"{result.estimate.incidents_per_year.mean:.2f}",
+                format_duration(result.estimate.mean_incident_s),
+                format_duration(result.estimate.longest_s) if result.estimate.longest_s else "-",
             ]
         )
     return rows
 
 
-def figure(value: float) -> str:
-    """A number in a table, where nothing at all looks different from very little."""
+def format_number(value: float) -> str:
+    """Format a number so that zero ("-") is distinguishable from a very small value."""
     if not value:
         return "-"
     return f"{value:.2f}" if value >= 0.005 else f"{value:.4f}" if value >= 0.00005 else "< 0.0001"
 
 
-def _histogram_rows(answers: Sequence[Answer]) -> list[list[str]]:
+def _histogram_rows(results: Sequence[TopologyResult]) -> list[list[str]]:
     bins = range(len(BIN_NAMES))
     return [
-        [answer.topology.name, *(figure(sum(answer.histogram[cause][at] for cause in CAUSES)) for at in bins)]
-        for answer in answers
+        [
+            result.topology.name,
+            *(format_number(sum(result.estimate.histogram[cause][at] for cause in CAUSES)) for at in bins),
+        ]
+        for result in results
     ]
 
 
-def _measured_rows(answers: Sequence[Answer]) -> list[list[str]]:
+def _measured_rows(results: Sequence[TopologyResult]) -> list[list[str]]:
     return [
         [
-            f"{answer.topology.name}: {situation}",
+            f"{result.topology.name}: {incident}",
             str(len(times)),
             f"{min(times):.1f}",
             f"{fmean(times):.1f}",
             f"{max(times):.1f}",
         ]
-        for answer in answers
-        for situation, times in answer.samples.items()
+        for result in results
+        for incident, times in result.samples.items()
     ]
 
 
-def text(study: Study, answers: Sequence[Answer], *, markdown: bool = False, measured: bool = True) -> str:
-    """Everything there is to say, a table for each question."""
-    years = f"{study.years:g} virtual years for each topology, seed {study.seed}"
+def text(study: Study, results: Sequence[TopologyResult], *, markdown: bool = False, measured: bool = True) -> str:
+    """Return the full report. `measured` adds the table of times measured in the simulator."""
+    years = f"{study.years:g} simulated years per topology, seed {study.seed}"
     causes = [
-        [answer.topology.name, *(figure(answer.minutes_by_cause[cause]) for cause in CAUSES)] for answer in answers
+        [result.topology.name, *(format_number(result.estimate.minutes_by_cause[cause]) for cause in CAUSES)]
+        for result in results
     ]
-    head = ["topology", "availability", "nines (95 %)", "downtime, min a year (95 %)", "incidents a year", "each"]
+    head = ["topology", "availability", "nines (95 %)", "downtime, min per year (95 %)", "incidents per year", "mean"]
     parts = [
         f"{study.name}: {study.why}" if not markdown else "",
         f"{years}. {METHOD}",
-        table([*head, "longest"], _main_rows(answers), markdown),
-        "Downtime in minutes a year, by cause:",
+        table([*head, "longest"], _main_rows(results), markdown),
+        "Downtime in minutes per year, by cause:",
         table(["topology", *CAUSE_NAMES.values()], causes, markdown),
-        "Incidents a year, by duration:",
-        table(["topology", *BIN_NAMES], _histogram_rows(answers), markdown),
+        "Incidents per year, by duration:",
+        table(["topology", *BIN_NAMES], _histogram_rows(results), markdown),
     ]
     if measured:
         parts.append("Measured with the real cores in the simulator, in seconds:")
-        parts.append(table(["situation", "samples", "least", "mean", "most"], _measured_rows(answers), markdown))
-    substituted = sum(answer.substituted for answer in answers)
+        parts.append(table(["incident", "samples", "min", "mean", "max"], _measured_rows(results), markdown))
+    substituted = sum(result.estimate.substituted for result in results)
     if substituted:
-        parts.append(f"{substituted} waiting times came from the nearest situation that was measured.")
+        parts.append(f"{substituted} recovery times were taken from the most similar measured incident.")
     return "\n\n".join(part for part in parts if part) + "\n"
 
 
-def into(document: str, tables: str, marks: tuple[str, str] = (BEGIN, END)) -> str:
-    """A document with everything between its two marks replaced. Raises ValueError when it has not both, in order."""
+def replace_section(document: str, tables: str, marks: tuple[str, str] = (BEGIN, END)) -> str:
+    """Return `document` with `tables` between the two markers. Raises ValueError if a marker is missing."""
     begin, end = marks
     before, found, rest = document.partition(begin)
     _, found_end, after = rest.partition(end)
     if not (found and found_end):
-        raise ValueError(f"the lines {begin} and {end} are not both in it")
+        raise ValueError(f"the document must contain the marker {begin} followed by {end}")
     return f"{before}{begin}\n\n{tables}\n{end}{after}"
 
 
-def as_json(study: Study, answers: Sequence[Answer]) -> dict[str, object]:
-    """The same for programs; durations in seconds, rates per year and VM."""
+def as_json(study: Study, results: Sequence[TopologyResult]) -> dict[str, object]:
+    """Return the report as a JSON-serializable dict. Durations are in seconds; rates are per VM and year."""
     return {
         "study": study.name,
         "years": study.years,
         "seed": study.seed,
         "replications": REPLICATIONS,
         "bins_s": list(BINS_S),
-        "topologies": [_topology(answer) for answer in answers],
+        "topologies": [_topology(result) for result in results],
     }
 
 
-def _topology(answer: Answer) -> dict[str, object]:
-    u, minutes, incidents = answer.unavailability, answer.minutes_a_year, answer.incidents_a_year
+def _topology(result: TopologyResult) -> dict[str, object]:
+    u, minutes, incidents = (
+        result.estimate.unavailability,
+        result.estimate.minutes_per_year,
+        result.estimate.incidents_per_year,
+    )
     return {
-        "name": answer.topology.name,
-        "hosts": answer.topology.hosts,
-        "witness": answer.topology.witness,
-        "dynamic_quorum": answer.topology.properties.dynamic_quorum,
+        "name": result.topology.name,
+        "hosts": result.topology.hosts,
+        "witness": result.topology.witness,
+        "dynamic_quorum": result.topology.properties.dynamic_quorum,
         "availability": 1 - u.mean,
         "availability_95": [1 - u.high, 1 - u.low],
         "nines": nines(u.mean),
@@ -173,99 +175,10 @@ def _topology(answer: Answer) -> dict[str, object]:
         "downtime_min_a_year_95": [minutes.low, minutes.high],
         "incidents_a_year": incidents.mean,
         "incidents_a_year_95": [incidents.low, incidents.high],
-        "mean_incident_s": answer.mean_incident_s,
-        "longest_s": answer.longest_s,
-        "downtime_min_a_year_by_cause": dict(answer.minutes_by_cause),
-        "incidents_a_year_by_cause_and_bin": {cause: list(bins) for cause, bins in answer.histogram.items()},
-        "substituted": answer.substituted,
-        "measured_s": {str(situation): list(times) for situation, times in answer.samples.items()},
+        "mean_incident_s": result.estimate.mean_incident_s,
+        "longest_s": result.estimate.longest_s,
+        "downtime_min_a_year_by_cause": dict(result.estimate.minutes_by_cause),
+        "incidents_a_year_by_cause_and_bin": {cause: list(bins) for cause, bins in result.estimate.histogram.items()},
+        "substituted": result.estimate.substituted,
+        "measured_s": {str(incident): list(times) for incident, times in result.samples.items()},
     }
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# Draws a study's answer: downtime by cause, and how long incidents last, for each topology.
-#
-# The drawing library is an extra of the package. It is loaded by name only when a picture is asked for, so that nothing
-# else needs it.
-
-SUFFIXES: Final = (".svg", ".png")
-COLOURS: Final = ("#0072b2", "#d55e00", "#777777", "#cc79a7", "#009e73", "#e69f00")
-"""One for each cause; they stay apart for colour-blind readers."""
-
-REMEDY: Final = "install the extra: pip install 'hvcluster[study]', or in this tree: make setup-dev"
-
-
-class NoPlots(Exception):
-    """The library that draws is not there; the text says the remedy."""
-
-
-def library() -> Any:
-    """The drawing library without a screen. Raises NoPlots."""
-    try:
-        matplotlib = importlib.import_module("matplotlib")
-        matplotlib.use("Agg")
-        return importlib.import_module("matplotlib.pyplot")
-    except ImportError as error:
-        raise NoPlots(f"plots need matplotlib ({error}); {REMEDY}") from None
-
-
-@contextmanager
-def picture(file: Path, size: tuple[float, float]) -> Iterator[Any]:
-    """A figure of so many inches, written once it is drawn. Raises NoPlots and OSError."""
-    plot = library()
-    # Text stays text, and no date or random name goes in: one answer, one file.
-    with plot.rc_context({"svg.fonttype": "none", "svg.hashsalt": "study", "font.size": 9}):
-        figure = plot.figure(figsize=size, layout="constrained")
-        try:
-            yield figure
-            figure.savefig(file, metadata={"Date": None} if file.suffix == ".svg" else None, dpi=130)
-        finally:
-            plot.close(figure)
-
-
-def draw(study: Study, answers: Sequence[Answer], file: Path) -> None:
-    """Write the picture; the suffix of `file` says in which format. Raises NoPlots and OSError."""
-    rows = len(answers)
-    with picture(file, (11, 2.2 + 0.75 * rows)) as figure:
-        grid = figure.add_gridspec(rows, 2, width_ratios=(3, 2))
-        _downtime(figure.add_subplot(grid[:, 0]), answers)
-        first = None
-        for at, answer in enumerate(answers):
-            first = _histogram(figure, grid[at, 1], answer, first, last=at == rows - 1)
-        figure.suptitle(f"{study.why}\n{study.years:g} virtual years each, seed {study.seed}", fontsize=10)
-
-
-def _downtime(axes: Any, answers: Sequence[Answer]) -> None:
-    """Downtime a year by cause."""
-    parts = {CAUSE_NAMES[cause]: [answer.minutes_by_cause[cause] for answer in answers] for cause in CAUSES}
-    stacked(axes, [answer.topology.name for answer in answers], parts, [answer.minutes_a_year for answer in answers])
-    axes.set_xlabel("downtime of a VM, minutes a year (bar: 95 % interval)")
-
-
-def stacked(axes: Any, names: Sequence[str], parts: Mapping[str, Sequence[float]], minutes: Sequence[Interval]) -> None:
-    """A bar for each name, of what began the downtime, with the interval of the whole. At most as many as COLOURS."""
-    ends = [0.0] * len(names)
-    for (part, widths), colour in zip(parts.items(), COLOURS, strict=False):
-        axes.barh(names, widths, left=ends, color=colour, label=part, height=0.6)
-        ends = [end + width for end, width in zip(ends, widths, strict=True)]
-    errors = [[max(0.0, m.mean - m.low) for m in minutes], [m.high - m.mean for m in minutes]]
-    axes.errorbar([m.mean for m in minutes], names, xerr=errors, fmt="none", ecolor="black", capsize=3, linewidth=1)
-    for m, name in zip(minutes, names, strict=True):
-        axes.annotate(f"{m.mean:.0f}", (m.high, name), textcoords="offset points", xytext=(4, -3))
-    axes.invert_yaxis()
-    axes.margins(x=0.08)
-    axes.legend(loc="lower right", title="begun by")
-
-
-def _histogram(figure: Any, place: Any, answer: Answer, first: Any, *, last: bool) -> Any:
-    """Incidents a year by duration; all topologies share the axes of the first."""
-    axes = figure.add_subplot(place, sharex=first, sharey=first)
-    heights = [sum(answer.histogram[cause][at] for cause in CAUSES) for at in range(len(BIN_NAMES))]
-    axes.bar(BIN_NAMES, heights, color="#444444", width=0.7)
-    axes.set_yscale("log")
-    axes.text(0.99, 0.78, answer.topology.name, transform=axes.transAxes, fontsize=8, ha="right")
-    axes.tick_params(axis="y", labelsize=7)
-    axes.tick_params(axis="x", labelrotation=35, labelsize=8, labelbottom=last)
-    if last:
-        axes.set_xlabel("incidents a year and VM, by downtime per incident")
-    return first or axes

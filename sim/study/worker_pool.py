@@ -1,7 +1,4 @@
-"""Runs work in parts on several processes; the results are those of one process, in the order of the parts.
-
-Knows nothing of studies. When a worker dies, its caller is told what is unfinished, and that is run again.
-"""
+"""A parallel map over worker processes that retries unfinished work when a worker dies."""
 
 from __future__ import annotations
 
@@ -14,23 +11,24 @@ P = TypeVar("P")
 R = TypeVar("R")
 
 MAX_DEATHS: Final = 3
-"""Workers may die this often without one part being finished in between; then the parts themselves are to blame."""
+"""Give up after this many consecutive worker deaths without progress; the work itself is then the likely cause."""
 
 
 class WorkersLost(Exception):
-    """Workers die again and again."""
+    """Worker processes keep dying without making progress."""
 
 
-def spread(
+def parallel_map(
     work: Callable[[P], R],
     parts: Sequence[P],
     workers: int,
     progress: Callable[[int], None],
     lost: Callable[[list[P]], None],
 ) -> list[R]:
-    """The result of each part. `progress` hears how many are finished, `lost` what has to be run again.
+    """Return `work(part)` for each part, in order, using up to `workers` processes.
 
-    Raises WorkersLost, and whatever `work` raises.
+    `progress` is called with the number of finished parts. After a worker dies, `lost` is called with the parts that
+    will be retried. Raises WorkersLost, and any exception raised by `work`.
     """
     results: dict[int, R] = {}
     if workers == 1:
@@ -46,7 +44,7 @@ def spread(
             break
         deaths = deaths + 1 if len(results) == before else 1
         if deaths >= MAX_DEATHS:
-            raise WorkersLost(f"{deaths} workers in a row died before they finished anything; {len(left)} parts left")
+            raise WorkersLost(f"{deaths} workers in a row died without finishing any work; {len(left)} parts left")
         lost(left)
     return [results[at] for at in range(len(parts))]
 
@@ -58,7 +56,7 @@ def _round(
     results: dict[int, R],
     progress: Callable[[int], None],
 ) -> None:
-    """Run what is unfinished on a new pool, until it is done or a worker dies."""
+    """Run the unfinished parts on a new pool until all are done or a worker dies."""
     with ProcessPoolExecutor(min(workers, len(parts))) as pool:
         try:
             futures = {pool.submit(work, part): at for at, part in enumerate(parts) if at not in results}

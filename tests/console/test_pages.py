@@ -90,7 +90,7 @@ def test_the_timeline_goes_back_to_any_fact_and_explains_a_vm_as_it_was_then(con
 def test_the_quorum_calculator_needs_no_lab_and_its_address_holds_everything(console: Console, page: Page) -> None:
     """B4: click nodes away, read who lives and why; a link holds the situation."""
     page.goto(f"{console.address}quorum?at=4-none-ws2008r2")
-    expect(page.get_by_text("4 of 4 votes are there, 3 are needed")).to_be_visible()
+    expect(page.get_by_text("4 of 4 votes available, 3 needed")).to_be_visible()
     page.get_by_role("button", name="Node 1: up, leads").click()
     expect(page.get_by_role("heading", name=re.compile("The cluster runs: 3 of 4"))).to_be_visible()
     page.get_by_role("button", name="Node 2: up").click()
@@ -105,7 +105,7 @@ def test_the_quorum_calculator_needs_no_lab_and_its_address_holds_everything(con
     for node in (3, 4):
         page.get_by_role("checkbox", name="mark").nth(node - 1).click()
     page.get_by_role("button", name="Lose the marked at once").click()
-    expect(page.get_by_text("Node 3 and node 4 are lost at once.")).to_be_visible()
+    expect(page.get_by_text("Node 3 and node 4 are lost simultaneously.")).to_be_visible()
 
 
 def test_branches_of_a_running_lab_are_laid_side_by_side(console: Console, page: Page) -> None:

@@ -8,7 +8,8 @@ import pytest
 
 from model.cluster.vocabulary import NodeId
 from sim.faults.labs import Plan
-from sim.study.situation import MOST_NODES, Setup, Situation, parsed, replayed, table
+from sim.study.situation import Setup, Situation, parse_setup, replay
+from sim.study.situation_table import MAX_TABLE_NODES, table
 from tests.sim.lab import running, wait
 
 NOTICED_S = 40
@@ -24,7 +25,7 @@ NOTICED_S = 40
 def test_the_cluster_lives_exactly_where_the_calculator_says(code: str) -> None:
     """B4: it uses the real vote code."""
     head, *steps = code.split("_")
-    setup = parsed(head)
+    setup = parse_setup(head)
     situation = Situation(setup)
     world = running(Plan(nodes=setup.nodes, vms=1, witness=setup.witness != "none", profile=setup.version))
     leader = next(machine for machine in world.machines.values() if machine.core.state.leads)
@@ -34,7 +35,7 @@ def test_the_cluster_lives_exactly_where_the_calculator_says(code: str) -> None:
         for node in step.split("+"):
             world.machines[NodeId(swap.get(int(node), int(node)))].kill()
         wait(world, NOTICED_S)
-        assert any(m.alive and m.core.state.leads for m in world.machines.values()) == situation.runs, situation.told
+        assert any(m.alive and m.core.state.leads for m in world.machines.values()) == situation.runs, situation.history
 
 
 def test_a_link_holds_the_whole_situation() -> None:
@@ -42,16 +43,16 @@ def test_a_link_holds_the_whole_situation() -> None:
     situation = Situation(Setup(5, "file share", "ws2019", (4, 5)))
     for step in ("1", "w", "|2", "-1", "9", "x"):
         situation.play(step)
-    again = replayed(situation.code())
-    assert (again.code(), again.told, again.seats()) == (situation.code(), situation.told, situation.seats())
-    assert parsed("99-nothing-at-all") == Setup()
+    again = replay(situation.code())
+    assert (again.code(), again.history, again.seats()) == (situation.code(), situation.history, situation.seats())
+    assert parse_setup("99-nothing-at-all") == Setup()
 
 
 def test_the_smallest_loss_is_named() -> None:
     """B4: three of five at once; two of three votes; and the one node that votes while there is no witness."""
-    assert "3 at once" in Situation(Setup(5, "none", "ws2022")).smallest_loss()
-    assert "2 at once" in Situation(Setup(2, "disk", "ws2008r2")).smallest_loss()
-    assert "1 at once, such as node 1." in Situation(Setup(2, "none", "ws2022")).smallest_loss()
+    assert "cluster: 3," in Situation(Setup(5, "none", "ws2022")).smallest_loss()
+    assert "cluster: 2," in Situation(Setup(2, "disk", "ws2008r2")).smallest_loss()
+    assert "cluster: 1, such as node 1." in Situation(Setup(2, "none", "ws2022")).smallest_loss()
 
 
 @pytest.mark.parametrize("setup", [Setup(3, "disk", "ws2022"), Setup(3, "none", "ws2008r2", (2,))], ids=Setup.code)
@@ -61,11 +62,11 @@ def test_a_table_says_what_the_calculator_says(setup: Setup) -> None:
     for _ in range(40):
         situation, at = Situation(setup), 0
         for _ in range(8):
-            step, (then, what, why) = draw.choice(sorted(made.looks[at]["steps"].items()))
+            step, (then, what, why) = draw.choice(sorted(made.entries[at]["steps"].items()))
             situation.play(step)
             at = then
-            assert situation.told[-1] == (made.texts[what], [made.texts[each] for each in why])
-            look = made.looks[at]
+            assert situation.history[-1] == (made.texts[what], [made.texts[each] for each in why])
+            look = made.entries[at]
             assert [made.texts[each] for each in look["texts"]] == [situation.verdict(), situation.smallest_loss()]
             assert look["seats"] == [(seat.state, seat.votes, seat.leads) for seat in situation.seats()]
             assert look["witness"] == (situation.witness_up, situation.witness_votes)
@@ -73,8 +74,8 @@ def test_a_table_says_what_the_calculator_says(setup: Setup) -> None:
 
 def test_a_table_ends_where_it_would_grow_too_large() -> None:
     """B4: no step leads out of a table that was cut short; too large a cluster has none."""
-    made = table(Setup(5, "disk", "ws2022"), most=100)
-    assert len(made.looks) == 100
-    assert all(then < 100 for look in made.looks for then, _, _ in look["steps"].values())
+    made = table(Setup(5, "disk", "ws2022"), limit=100)
+    assert len(made.entries) == 100
+    assert all(then < 100 for look in made.entries for then, _, _ in look["steps"].values())
     with pytest.raises(ValueError, match="at most 5 nodes, not 6"):
-        table(Setup(MOST_NODES + 1))
+        table(Setup(MAX_TABLE_NODES + 1))

@@ -1,4 +1,4 @@
-"""Studies for the tests: rates in one line, and clusters whose waiting times are given instead of measured."""
+"""Helpers that build small studies with fixed recovery times instead of measured ones."""
 
 from __future__ import annotations
 
@@ -6,43 +6,44 @@ import math
 from dataclasses import replace
 
 from model.cluster.properties import defaults
-from sim.study.measure import Kind, Samples, situations
-from sim.study.study_file import Component, Law, Rate, Spread, Study, Topology
-from sim.study.years import Tally, Years
+from sim.study.measure import IncidentKind, Samples, incidents
+from sim.study.monte_carlo import Tally
+from sim.study.study_file import Component, Distribution, RandomDuration, Rate, Study, Topology
+from sim.study.years import ClusterModel
 
 HOUR = 3600.0
-NEVER = Rate(Spread(math.inf), Spread(1.0))
+NEVER = Rate(RandomDuration(math.inf), RandomDuration(1.0))
 
 
-def rate(mttf_h: float, mttr_h: float, law: Law = Law.EXPONENTIAL) -> Rate:
-    """A rate in hours."""
-    return Rate(Spread(mttf_h * HOUR, law), Spread(mttr_h * HOUR, law))
+def rate(mttf_h: float, mttr_h: float, distribution: Distribution = Distribution.EXPONENTIAL) -> Rate:
+    """Return a rate with the given mean times to failure and repair, in hours."""
+    return Rate(RandomDuration(mttf_h * HOUR, distribution), RandomDuration(mttr_h * HOUR, distribution))
 
 
 def study(years: float, crews: int | None = None, **rates: Rate) -> Study:
-    """A study in which everything that is not named never fails."""
+    """Return a study in which only the named components fail."""
     table = {component: rates.get(component.value, NEVER) for component in Component}
-    return Study("bench", "a test asks", years, 1, table, (), crews)
+    return Study("bench", "test study", years, 1, table, (), crews)
 
 
 def topology(hosts: int, witness: bool = False, dynamic: bool = True, vms: int = 1, boot_s: float = 1.0) -> Topology:
-    """A cluster of today's profile, or of the one with static votes and nothing else changed."""
+    """Return a ws2012r2 cluster, optionally with dynamic quorum turned off."""
     properties = defaults("ws2012r2")
     if not dynamic:
         properties = replace(properties, dynamic_quorum=False, dynamic_witness=False)
     return Topology(f"{hosts} hosts", hosts, witness, properties, vms=vms, boot_s=boot_s)
 
 
-def given(topology: Topology, wait_s: float) -> Samples:
-    """Every incident costs the same; a host that returns disturbs nobody."""
-    return {s: (0.0 if s.kind is Kind.RETURN else wait_s,) for s in situations(topology)}
+def fixed_samples(topology: Topology, wait_s: float) -> Samples:
+    """Return samples in which every incident takes `wait_s` and a rejoining host causes no downtime."""
+    return {s: (0.0 if s.kind is IncidentKind.RETURN else wait_s,) for s in incidents(topology)}
 
 
 def run(study: Study, topology: Topology, wait_s: float, seed: str = "1") -> Tally:
-    """All the years in one go."""
-    return Years(study, topology, given(topology, wait_s), seed, study.years).run()
+    """Simulate all of the study's years in a single replication."""
+    return ClusterModel(study, topology, fixed_samples(topology, wait_s), seed, study.years).run()
 
 
 def unavailability(tally: Tally) -> float:
-    """The share of time that a VM was away."""
+    """Return the fraction of time that a VM was down."""
     return sum(tally.down_s.values()) / tally.vm_s

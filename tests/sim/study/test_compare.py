@@ -1,4 +1,4 @@
-"""Which cluster helps against what: every cell of the table in docs/guest-clusters.md, with the real cores."""
+"""Checks the comparison table in docs/guest-clusters.md against the real cores."""
 
 from __future__ import annotations
 
@@ -7,30 +7,30 @@ from pathlib import Path
 import pytest
 
 from sim.cli.compare import expectations, main, unmet
-from sim.study.compare import ON_DISK, Topology, Trouble, play
-from sim.study.compare_report import TABLE_MARKS, said
-from sim.study.report import into
+from sim.study.compare import DISK_FAULTS, FaultCase, ServiceTopology, measure_cell
+from sim.study.compare_report import TABLE_MARKS, format_cell
+from sim.study.report import replace_section
 from tests.conftest import sample
 from tests.house import tree
 
 EXPECTED = expectations(tree.ROOT / "studies" / "compare.toml")
 DOCUMENT = (tree.ROOT / "docs" / "guest-clusters.md").read_text(encoding="utf-8")
-CELLS = [(trouble, topology) for trouble in Trouble for topology in sample(list(Topology), 2)]
-"""Every fault, on two of the topologies in each run."""
+CELLS = [(trouble, topology) for trouble in FaultCase for topology in sample(list(ServiceTopology), 2)]
+"""Every fault, on a sample of two topologies per run."""
 
 
 @pytest.mark.parametrize(("trouble", "topology"), CELLS, ids=lambda each: each.name.lower())
-def test_each_fault_does_to_each_topology_what_the_table_says(trouble: Trouble, topology: Topology) -> None:
-    """Issue 6: the matrix of faults and topologies, each cell asserted, and the document says what came out."""
-    cell = play(topology, trouble)
+def test_measured_cell_matches_expectation_and_documentation(trouble: FaultCase, topology: ServiceTopology) -> None:
+    """The downtime is as studies/compare.toml expects, and the documented table shows the same result."""
+    cell = measure_cell(topology, trouble)
     assert unmet(cell, EXPECTED[trouble, topology]) == ""
-    assert (cell.lost > 0) is (trouble in ON_DISK and not topology.nested), "only a restored disk is an older one"
+    assert (cell.lost > 0) is (trouble in DISK_FAULTS and not topology.nested), "only a restore loses data"
     row = next(line for line in DOCUMENT.splitlines() if line.startswith(f"| {trouble.value} |"))
-    assert row.split(" | ")[1 + list(Topology).index(topology)].removesuffix(" |") == said(cell)
+    assert row.split(" | ")[1 + list(ServiceTopology).index(topology)].removesuffix(" |") == format_cell(cell)
 
 
-def test_expectations_that_lack_a_cell_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Bad input: what is missing is named, before anything is played."""
+def test_invalid_expectations_file_is_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """The error names the bad cell before any simulation starts."""
     file = tmp_path / "some.toml"
     file.write_text('["host killed"]\nnone = "soon"\n', encoding="utf-8")
     with pytest.raises(SystemExit):
@@ -38,7 +38,7 @@ def test_expectations_that_lack_a_cell_are_refused(tmp_path: Path, capsys: pytes
     assert "[\"host killed\"] none is 'soon'" in capsys.readouterr().err
 
 
-def test_a_document_without_the_marks_is_left_alone() -> None:
-    """Bad input: a table is written between its marks, or nowhere."""
-    with pytest.raises(ValueError, match="are not both in it"):
-        into("# A document\n", "| |", TABLE_MARKS)
+def test_document_without_markers_is_rejected() -> None:
+    """A table is only ever written between its markers."""
+    with pytest.raises(ValueError, match="must contain the marker"):
+        replace_section("# A document\n", "| |", TABLE_MARKS)

@@ -1,4 +1,4 @@
-"""`hvc study` from file to tables and pictures, and the processes that share the work."""
+"""`hvc study` end to end, and its worker pool."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 from sim.cli import study as study_cli
-from sim.study.report import BEGIN, END, into
-from sim.study.study import REPLICATIONS, run
-from sim.study.worker_pool import MAX_DEATHS, WorkersLost, spread
+from sim.study.monte_carlo import REPLICATIONS
+from sim.study.report import BEGIN, END, replace_section
+from sim.study.study import run
+from sim.study.worker_pool import MAX_DEATHS, WorkersLost, parallel_map
 from tests.sim.study.study_bench import rate, study, topology
 
 FILE = """\
@@ -40,27 +41,27 @@ witness = true
 
 @pytest.fixture
 def file(tmp_path: Path) -> str:
-    """A small study."""
+    """Write a small study file and return its path."""
     path = tmp_path / "small.toml"
     path.write_text(FILE, encoding="utf-8")
     return str(path)
 
 
-def test_an_answer_does_not_depend_on_the_number_of_workers() -> None:
-    """Deterministic for a seed and independent of the number of workers."""
+def test_result_does_not_depend_on_the_number_of_workers() -> None:
+    """The result depends only on the study and its seed."""
     pair = topology(2, witness=True)
-    asked = replace(study(40, host=rate(300, 4), guest_os=rate(500, 1)), topologies=(topology(1), pair))
-    heard: list[tuple[str, int, int]] = []
-    alone = run(asked, 1, 1, lambda *said: heard.append(said), lambda parts: pytest.fail(f"lost {parts}"))
-    many = run(asked, 1, 3, lambda *said: None, lambda parts: pytest.fail(f"lost {parts}"))
+    small = replace(study(40, host=rate(300, 4), guest_os=rate(500, 1)), topologies=(topology(1), pair))
+    reports: list[tuple[str, int, int]] = []
+    alone = run(small, 1, 1, lambda *args: reports.append(args), lambda parts: pytest.fail(f"lost {parts}"))
+    many = run(small, 1, 3, lambda *args: None, lambda parts: pytest.fail(f"lost {parts}"))
     assert alone == many
-    assert heard[-1] == ("replications run", 2 * REPLICATIONS, 2 * REPLICATIONS)
-    other = run(replace(asked, seed=2), 1, 1, lambda *said: None, lambda parts: None)
+    assert reports[-1] == ("replications run", 2 * REPLICATIONS, 2 * REPLICATIONS)
+    other = run(replace(small, seed=2), 1, 1, lambda *args: None, lambda parts: None)
     assert other != alone
 
 
 def dies_once(part: tuple[Path, int]) -> int:
-    """Work that ends its process the first time it is asked for number 3."""
+    """Square the number, but kill the process on the first attempt at number 3."""
     folder, number = part
     if number == 3 and not (folder / "died").exists():
         (folder / "died").touch()
@@ -69,39 +70,39 @@ def dies_once(part: tuple[Path, int]) -> int:
 
 
 def always_dies(part: int) -> int:
-    """Work that nobody survives."""
+    """Kill the worker process."""
     os._exit(1)
 
 
-def test_a_worker_that_dies_is_reported_and_its_part_is_run_again(tmp_path: Path) -> None:
-    """A worker that dies is reported, with what it had not finished, and that is run again."""
+def test_work_of_a_dead_worker_is_reported_and_retried(tmp_path: Path) -> None:
+    """The caller learns which parts were unfinished and still gets every result."""
     lost: list[list[tuple[Path, int]]] = []
-    results = spread(dies_once, [(tmp_path, number) for number in range(6)], 2, lambda done: None, lost.append)
+    results = parallel_map(dies_once, [(tmp_path, number) for number in range(6)], 2, lambda done: None, lost.append)
     assert results == [number * number for number in range(6)]
     assert len(lost) == 1
     assert (tmp_path, 3) in lost[0]
 
 
-def test_workers_that_die_again_and_again_are_given_up() -> None:
-    """Limits: a part that kills every worker ends the study with an error, not with an endless loop."""
+def test_pool_gives_up_when_workers_keep_dying() -> None:
+    """A part that kills every worker raises an error instead of being retried forever."""
     lost: list[list[int]] = []
     with pytest.raises(WorkersLost, match="4 parts left"):
-        spread(always_dies, [1, 2, 3, 4], 2, lambda done: None, lost.append)
+        parallel_map(always_dies, [1, 2, 3, 4], 2, lambda done: None, lost.append)
     assert len(lost) == MAX_DEATHS - 1
 
 
-def test_an_error_in_the_work_is_the_callers() -> None:
-    """What a part raises is not taken for a death."""
+def test_exception_in_work_reaches_the_caller() -> None:
+    """An exception is not treated as a worker's death."""
     with pytest.raises(ZeroDivisionError):
-        spread(lambda part: 1 // part, [1, 0], 1, lambda done: None, lambda parts: None)
+        parallel_map(lambda part: 1 // part, [1, 0], 1, lambda done: None, lambda parts: None)
 
 
 def test_tables_json_and_pictures(file: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Output: a table for each question, one JSON document, pictures as SVG and PNG, a document brought up to date."""
+    """The command prints tables or JSON, saves SVG and PNG plots, and updates a Markdown document."""
     document = tmp_path / "page.md"
     document.write_text(f"before\n{BEGIN}\nold\n{END}\nafter\n", encoding="utf-8")
     pictures = [tmp_path / "out.svg", tmp_path / "out.png"]
-    plots = [word for picture in pictures for word in ("--plot", str(picture))]
+    plots = [arg for picture in pictures for arg in ("--plot", str(picture))]
     assert study_cli.main([file, "--samples", "1", "--workers", "1", *plots, "--into", str(document)]) == 0
     printed = capsys.readouterr().out
     for part in ("availability", "nines (95 %)", "by cause", "by duration", "Measured with the real cores", "Student"):
@@ -116,9 +117,9 @@ def test_tables_json_and_pictures(file: str, tmp_path: Path, capsys: pytest.Capt
     assert "| two | " in page
     first = pictures[0].read_bytes()
     assert study_cli.main([file, "--samples", "1", "--workers", "2", "--json", "--plot", str(pictures[0])]) == 0
-    assert pictures[0].read_bytes() == first, "one answer, one picture"
-    answer = json.loads(capsys.readouterr().out)
-    one, two = answer["topologies"]
+    assert pictures[0].read_bytes() == first, "the plot is reproducible"
+    result = json.loads(capsys.readouterr().out)
+    one, two = result["topologies"]
     assert one["availability_95"][0] <= one["availability"] <= one["availability_95"][1]
     assert two["availability"] > one["availability"]
     assert sum(two["downtime_min_a_year_by_cause"].values()) == pytest.approx(two["downtime_min_a_year"])
@@ -126,23 +127,23 @@ def test_tables_json_and_pictures(file: str, tmp_path: Path, capsys: pytest.Capt
     assert bins == pytest.approx(two["incidents_a_year"])
 
 
-def test_a_bad_file_and_bad_usage_run_nothing(
+def test_invalid_file_or_usage_fails_before_simulating(
     file: str, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Exit status 2 with every problem and its remedy, before any time is spent."""
+    """The command exits with status 2 and lists every problem with its remedy."""
     bad = tmp_path / "bad.toml"
     bad.write_text(FILE.replace("array =", "tape ="), encoding="utf-8")
     assert study_cli.main([str(bad)]) == 2
-    said = capsys.readouterr().err
-    assert "has 2 problems; nothing was run" in said
-    assert "the rates of `array` are missing" in said
+    output = capsys.readouterr().err
+    assert "has 2 problems; nothing was run" in output
+    assert "the rates of `array` are missing" in output
     assert study_cli.main([str(tmp_path / "none.toml")]) == 2
     assert "none.toml" in capsys.readouterr().err
     with pytest.raises(SystemExit) as ended:
         study_cli.main([file, "--plot", "out.pdf", "--workers", "0", "--years", "0"])
     assert ended.value.code == 2
-    said = capsys.readouterr().err
-    assert all(part in said for part in ("out.pdf", "--workers", "--years"))
+    output = capsys.readouterr().err
+    assert all(part in output for part in ("out.pdf", "--workers", "--years"))
     plain = tmp_path / "plain.md"
     plain.write_text("no marks\n", encoding="utf-8")
     assert study_cli.main([file, "--into", str(plain)]) == 2
@@ -160,18 +161,18 @@ def test_a_bad_file_and_bad_usage_run_nothing(
     assert not (tmp_path / "out.svg").exists()
 
 
-def test_help_teaches(capsys: pytest.CaptureFixture[str]) -> None:
-    """`--help` shows a whole file and the commands one begins with."""
+def test_help_shows_an_example_file_and_commands(capsys: pytest.CaptureFixture[str]) -> None:
+    """`--help` is enough to write a first study."""
     with pytest.raises(SystemExit) as ended:
         study_cli.main(["--help"])
     assert ended.value.code == 0
-    said = capsys.readouterr().out
-    assert "[[topology]]" in said
-    assert "--plot out.svg" in said
+    output = capsys.readouterr().out
+    assert "[[topology]]" in output
+    assert "--plot out.svg" in output
 
 
-def test_a_document_without_both_marks_is_left_alone() -> None:
-    """Nothing is written where nobody asked for it."""
+def test_document_without_both_markers_is_rejected() -> None:
+    """Both markers must be present, in the right order."""
     for text in ("", BEGIN, f"{END}{BEGIN}"):
-        with pytest.raises(ValueError, match="not both"):
-            into(text, "table")
+        with pytest.raises(ValueError, match="must contain the marker"):
+            replace_section(text, "table")
