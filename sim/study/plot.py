@@ -86,7 +86,7 @@ def stacked_bars(
         axes.annotate(f"{m.mean:.0f}", (m.high, name), textcoords="offset points", xytext=(4, -3))
     axes.invert_yaxis()
     axes.margins(x=0.08)
-    axes.legend(loc="cause", title="begun by")
+    axes.legend(loc="lower right", title="cause")
 
 
 def _histogram(figure: Any, place: Any, result: TopologyResult, first: Any, *, last: bool) -> Any:
