@@ -18,7 +18,7 @@ from model.formats import canonical_json
 from model.storage.scsi import Transport
 from runtime.iscsi import chap_secrets
 from runtime.iscsi.chap import Credentials
-from runtime.iscsi.isid import MAX_SPELLED, can_spell
+from runtime.iscsi.isid import MAX_PATH_NAME, is_encodable
 from runtime.process import logs, loop, parent, ports, ready, termination
 from runtime.witness import blob_account
 
@@ -259,11 +259,11 @@ def checked(arguments: argparse.Namespace) -> Options:
     buses = _unique("--bus", arguments.bus, problems)
     paths = _unique("--path", arguments.path, problems)
     peers = _peers(_unique("--peer", arguments.peer, problems), node, definition, problems)
-    longest = MAX_SPELLED if arguments.system_disk is None else 1  # a guest node's port tells its life as well
+    longest = MAX_PATH_NAME if arguments.system_disk is None else 1  # a guest node's port tells its life as well
     problems.extend(
         f"--path: {name!r} is no name for iSCSI: letters, digits and hyphens, {longest} at most"
         for name, (transport, _) in paths.items()
-        if transport is Transport.ISCSI and (not can_spell(name) or len(name) > longest)
+        if transport is Transport.ISCSI and (not is_encodable(name) or len(name) > longest)
     )
     problems.extend(f"--bus: {name!r} must not contain / + #" for name in buses if set("/+#") & set(name))
     problems.extend(

@@ -36,9 +36,9 @@ from tests.san.iscsi.commands import (
     WE,
     WE_AR,
     WE_RO,
-    ask,
     out,
     read,
+    reserve_in,
     write,
 )  # fmt: skip
 from tests.san.iscsi.libiscsi import Broken, Initiator, initiator
@@ -168,7 +168,7 @@ class Registrar:
 
         Without APTPL nothing may be left of either.
         """
-        keys, held = ask(array, OTHER_LUN, KEYS)[8:], ask(array, OTHER_LUN, RESERVATION)[8:]
+        keys, held = reserve_in(array, OTHER_LUN, KEYS)[8:], reserve_in(array, OTHER_LUN, RESERVATION)[8:]
         found = (int.from_bytes(keys, "big"), held[13] if held else 0)
         if found not in [(key, type) if aptpl else (0, 0) for key, type, aptpl in (self._stands, self._under_way)]:
             raise Lost(f"the unit stands at {found}, and should at {self._stands} or {self._under_way}")
@@ -210,14 +210,14 @@ def _reserve(port: int, writers: list[Writer]) -> bytes:
         with initiator(port, writer.name, lun=LUN) as array:
             assert out(array, LUN, IGNORE, 0, writer.key, flags=1).status == GOOD
             assert out(array, LUN, RESERVE, writer.key, type=WE_AR).status == GOOD
-            status = ask(array, LUN, FULL_STATUS)[4:]  # PRgeneration counts from power on
+            status = reserve_in(array, LUN, FULL_STATUS)[4:]  # PRgeneration counts from power on
     return status
 
 
 def _check(port: int, writers: list[Writer], registrar: Registrar, before: bytes) -> None:
     with initiator(port, "iqn.2026-01.lab:stranger", lun=LUN) as array:
         array.attentions(OTHER_LUN)
-        if ask(array, LUN, FULL_STATUS)[4:] != before:
+        if reserve_in(array, LUN, FULL_STATUS)[4:] != before:
             raise Lost("registrations or the reservation of the writers' unit are not as they were")
         if array.run(LUN, write(0, 1), data=bytes(512)).status != CONFLICT:
             raise Lost("a stranger may write")

@@ -13,7 +13,7 @@ from typing import Final
 from model.cluster.vocabulary import LunId
 from model.storage.scsi import UNKNOWN, Command, Result
 from node.iscsi.connection import Connection
-from node.iscsi.login import Who
+from node.iscsi.login import LoginOptions
 
 from .path import COMMAND_TIMEOUT_S
 
@@ -38,7 +38,7 @@ class DiskSession:
     def __init__(
         self,
         address: tuple[str, int],
-        who: Who,
+        who: LoginOptions,
         login_s: float = LOGIN_S,
         command_s: float = COMMAND_TIMEOUT_S,
     ) -> None:

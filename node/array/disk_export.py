@@ -23,7 +23,8 @@ from model.storage.scsi import Transport
 from node.core.fencing.disk_online import join_path
 from node.core.fencing.reservation import enrol
 from node.core.interface.procedure import Answers, Ask, Steps
-from node.iscsi.login import FORBIDDEN, UNAVAILABLE, Introduction, Who, introduced, refusal, text_bytes
+from node.iscsi.login import LoginOptions
+from node.iscsi.login_proxy import FORBIDDEN, UNAVAILABLE, RewrittenLogin, refusal, rewrite_login, text_bytes
 from runtime.iscsi.isid import path_of
 from runtime.iscsi.pdu import BHS
 from runtime.process.logs import Logger
@@ -69,7 +70,7 @@ def let_out(line: Line, isid: bytes, claim: Claim) -> None:
 
 
 def _as(line: Line, isid: bytes) -> DiskSession:
-    return DiskSession(line.address, Who(line.initiator, line.target, isid, line.credentials))
+    return DiskSession(line.address, LoginOptions(line.initiator, line.target, isid, line.credentials))
 
 
 def _take_back(claim: Claim) -> Steps[Answers]:
@@ -190,7 +191,7 @@ class _Lent:
             writer.close()
 
     async def _carry(
-        self, who: Introduction, way: Way, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self, who: RewrittenLogin, way: Way, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         """Register the program, then pass on what both sides say until one of them ends."""
         me = self._newest[who.isid] = asyncio.current_task()
@@ -226,10 +227,10 @@ class _Lent:
                 await asyncio.to_thread(let_out, way.line, isid, self._claim)
 
 
-async def _introduction(reader: asyncio.StreamReader, name: str) -> Introduction | None:
+async def _introduction(reader: asyncio.StreamReader, name: str) -> RewrittenLogin | None:
     header = await reader.readexactly(BHS)
     size = text_bytes(header)
-    return None if size < 0 else introduced(header, await reader.readexactly(size), name)
+    return None if size < 0 else rewrite_login(header, await reader.readexactly(size), name)
 
 
 async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, lost: Callable[[], bool]) -> None:

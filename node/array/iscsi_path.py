@@ -16,7 +16,7 @@ from typing import cast
 from model.cluster.vocabulary import LunId, PathName
 from model.storage.scsi import Command
 from node.iscsi.connection import Connection
-from node.iscsi.login import Who
+from node.iscsi.login import LoginOptions
 from runtime.iscsi.isid import isid_of
 from runtime.process import logs
 
@@ -34,7 +34,7 @@ class IscsiPath(Path):
         patience: Patience,
     ) -> None:
         super().__init__(name, line, on_path, patience)
-        self._who = Who(line.initiator, line.target, isid_of(name, line.life), line.credentials)
+        self._who = LoginOptions(line.initiator, line.target, isid_of(name, line.life), line.credentials)
         self._wire: _Wire | None = None
         self._queue: deque[tuple[int, LunId, Command, float]] = deque()  # the float: when it leaves
         self._timer: asyncio.TimerHandle | None = None

@@ -133,7 +133,7 @@ class Path(ABC):
         return replace(status, registrations=tuple(rows))
 
     def _row(self, row: Registration) -> Registration:
-        path, life = isid.read(row.nexus.port)
+        path, life = isid.parse_port(row.nexus.port)
         if row.nexus.initiator != self.line.initiator or life != self.line.life:
             return row
         return replace(row, nexus=Nexus(row.nexus.initiator, path))

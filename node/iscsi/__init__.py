@@ -1,1 +1,1 @@
-"""The initiator's side of iSCSI: login, connections and CDBs, as bytes in and bytes out. No sockets."""
+"""The node's iSCSI initiator: login, connections and CDB encoding. No sockets."""

@@ -1,7 +1,6 @@
-"""A node's SCSI commands as CDBs with their data (SPC-4, SBC-3), and the array's answers as typed results.
+"""Encodes a node's SCSI commands as CDBs (SPC-4, SBC-3) and decodes the array's responses into typed results.
 
-Nothing that an array answers makes this raise. An answer that makes no sense is UNKNOWN: the command may well have been
-executed.
+A malformed response never raises an exception. It becomes UNKNOWN, because the command may have been executed.
 """
 
 from __future__ import annotations
@@ -53,8 +52,8 @@ _HEAD: Final = struct.Struct(">II")
 _FULL_STATUS_ROW: Final = struct.Struct(">Q4xBB4xHI")
 
 
-def result(command: Command, status: int, sense: bytes, data: bytes) -> Result:
-    """The result of a command that the array has ended."""
+def decode_result(command: Command, status: int, sense: bytes, data: bytes) -> Result:
+    """Decode the status, sense data and Data-In of a completed command."""
     if status == 0:
         return _good(command, data)
     if status == _CHECK_CONDITION:
@@ -64,7 +63,7 @@ def result(command: Command, status: int, sense: bytes, data: bytes) -> Result:
 
 
 def sense_of(data: bytes) -> Sense | None:
-    """Sense data in fixed or descriptor format (SPC-4 4.5); None where they say nothing."""
+    """Decode fixed or descriptor format sense data (SPC-4 4.5). Return None if it is missing or invalid."""
     if len(data) >= 14 and data[0] & 0x7F in (0x70, 0x71):
         key, asc, ascq = data[2] & 0x0F, data[12], data[13]
     elif len(data) >= 4 and data[0] & 0x7F in (0x72, 0x73):
@@ -96,7 +95,7 @@ def _capacity(data: bytes) -> Capacity | None:
 
 
 def _reserve_in(action: ReserveIn, data: bytes) -> Payload:
-    """Parameter data of PERSISTENT RESERVE IN (SPC-4 6.15). None where they are cut short or make no sense."""
+    """Decode PERSISTENT RESERVE IN parameter data (SPC-4 6.15). Return None if it is truncated or invalid."""
     if len(data) < 8:
         return None
     if action is ReserveIn.REPORT_CAPABILITIES:
@@ -141,7 +140,7 @@ def _full_status(generation: int, data: bytes) -> FullStatus | None:
 
 
 def nexus_of(identifier: bytes, group: int) -> Nexus | None:
-    """The port that a TransportID names, as the array's own journal does: its ISID and the portal group."""
+    """Decode a TransportID into a nexus, with the port named as in the array's journal: ISID and portal group."""
     if len(identifier) < 4 or identifier[0] & 0x0F != 0x05:
         return None
     try:
@@ -160,7 +159,7 @@ _LISTS: Final[dict[ReserveIn, Callable[[int, bytes], Payload]]] = {
 
 
 ALLOCATION: Final = 65_532
-"""Bytes of parameter data that we take: PERSISTENT RESERVE IN counts them in two bytes."""
+"""The allocation length for PERSISTENT RESERVE IN, whose field is two bytes wide."""
 _FUA: Final = 0x08
 _APTPL: Final = 0x01
 _UNREGISTER: Final = 0x02
@@ -169,11 +168,11 @@ _COMPARE: Final = struct.Struct(">BBQ3xBxx")
 _CAPACITY: Final = struct.Struct(">BB8xIxx")
 _RESERVE_IN: Final = struct.Struct(">BB5xH7x")
 _RESERVE_OUT: Final = struct.Struct(">BBB2xI7x")
-_TRANSPORT_ID_ISCSI: Final = 0x45  # with the ISID
+_TRANSPORT_ID_ISCSI: Final = 0x45  # iSCSI, in the format that includes the ISID
 
 
 class Request(NamedTuple):
-    """One command as it travels: its CDB of 16 bytes, the data sent with it, and how many bytes may come back."""
+    """An encoded command: its 16-byte CDB, its Data-Out, and the maximum Data-In length in bytes."""
 
     cdb: bytes
     data: bytes = b""
@@ -185,12 +184,12 @@ _READ_CAPACITY: Final = Request(_CAPACITY.pack(0x9E, 0x10, 32), returns=32)
 _SYNCHRONIZE_CACHE: Final = Request(_BLOCKS.pack(0x91, 0, 0, 0))
 
 
-def request(command: Command) -> Request:
-    """A command for the wire. Data are whole blocks, those of COMPARE AND WRITE of equal length."""
+def encode_command(command: Command) -> Request:
+    """Encode a command. Data must be whole blocks, and both halves of COMPARE AND WRITE must have the same length."""
     match command:
         case Write():
             blocks, rest = divmod(len(command.data), BLOCK_BYTES)
-            assert not rest, "nodes write whole blocks"
+            assert not rest, "write data must be whole blocks"
             return Request(_BLOCKS.pack(0x8A, _FUA if command.fua else 0, command.lba, blocks), command.data)
         case Read():
             return Request(_BLOCKS.pack(0x88, 0, command.lba, command.blocks), returns=command.blocks * BLOCK_BYTES)
@@ -202,8 +201,8 @@ def request(command: Command) -> Request:
             return _SYNCHRONIZE_CACHE
         case CompareAndWrite():
             blocks, rest = divmod(len(command.data), BLOCK_BYTES)
-            assert not rest, "nodes write whole blocks"
-            assert len(command.expected) == len(command.data), "what is compared is what is replaced"
+            assert not rest, "write data must be whole blocks"
+            assert len(command.expected) == len(command.data), "compare and write data must have the same length"
             return Request(_COMPARE.pack(0x89, _FUA, command.lba, blocks), command.expected + command.data)
         case PersistentReserveIn():
             return Request(_RESERVE_IN.pack(0x5E, command.action, ALLOCATION), returns=ALLOCATION)
@@ -213,18 +212,18 @@ def request(command: Command) -> Request:
 
 
 def _parameters(command: PersistentReserveOut) -> bytes:
-    """The parameter list of PERSISTENT RESERVE OUT (SPC-4 6.16.3), or that of REGISTER AND MOVE (6.16.4)."""
+    """Encode the parameter list of PERSISTENT RESERVE OUT (SPC-4 6.16.3) or of REGISTER AND MOVE (6.16.4)."""
     keys = struct.pack(">QQ", command.key, command.service_key)
     if command.action is not ReserveOut.REGISTER_AND_MOVE:
         return keys + struct.pack(">4xB3x", _APTPL if command.aptpl else 0)
-    assert command.move_to is not None, "a registration moves to somebody"
+    assert command.move_to is not None, "REGISTER AND MOVE needs a destination"
     identifier, group = _transport_id(command.move_to)
     flags = (_APTPL if command.aptpl else 0) | (_UNREGISTER if command.unregister else 0)
     return keys + struct.pack(">xBHI", flags, group, len(identifier)) + identifier
 
 
 def _transport_id(nexus: Nexus) -> tuple[bytes, int]:
-    """The TransportID of another port of iSCSI (SPC-4 7.6.4.6), and the portal group through which it is reached."""
+    """Return the TransportID of an iSCSI initiator port (SPC-4 7.6.4.6) and its target portal group."""
     isid, _, group = nexus.port.partition(",")
     name = f"{nexus.initiator},i,0x{isid}\0".encode()
     name = name.ljust(max(20, -(-len(name) // 4) * 4), b"\0")

@@ -16,7 +16,8 @@ from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.storage.scsi import MAX_TRANSFER_BLOCKS, Capacity, Command, Payload, Read, ReadCapacity, Status, Write
 from node.array.blocking_session import CannotLogIn, DiskSession
 from node.core.interface.procedure import again
-from node.iscsi.login import FORBIDDEN, Who
+from node.iscsi.login import LoginOptions
+from node.iscsi.login_proxy import FORBIDDEN
 
 PATIENCE_S: Final = 30.0
 """An array that was killed is back within seconds; a VM waits as long for its disk."""
@@ -37,7 +38,7 @@ class Lun:
         self._address = (where.hostname or "", where.port or 3260)
         self._lun = LunId(int(lun))
         # A port of its own: behind 0x80, the last bytes of a node's path are never zero.
-        self._who = Who("iqn.2026-01.lab.hvcluster:role", target, b"\x80" + os.urandom(3) + b"\0\0")
+        self._who = LoginOptions("iqn.2026-01.lab.hvcluster:role", target, b"\x80" + os.urandom(3) + b"\0\0")
         self._session: DiskSession | None = None
         self._lock = threading.Lock()
         self.lost = ""

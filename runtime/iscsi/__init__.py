@@ -1,1 +1,1 @@
-"""What both ends of iSCSI share: PDUs, text keys, session ids, CHAP. No sockets."""
+"""iSCSI code shared by the initiator and the target: PDUs, text keys, ISIDs and CHAP. No sockets."""

@@ -1,7 +1,7 @@
-"""CHAP as iSCSI uses it (RFC 7143 12.1.3), for both sides: a target asks who an initiator is, and may be asked itself.
+"""One-way and mutual CHAP authentication for iSCSI (RFC 7143 12.1.3), for both target and initiator.
 
-Does no I/O, and gets its random bytes from the caller. Responses are compared in constant time, and no message shows a
-secret.
+This module does no I/O and takes its random bytes from the caller. Responses are compared in constant time, and error
+messages never include a secret.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ MAX_BYTES: Final = 1_024
 
 @dataclass(frozen=True, slots=True)
 class Secrets:
-    """Who may log in: user names with their secrets; and the name and secret of the target, empty: it has none."""
+    """A target's CHAP secrets by user name, plus its own name and secret for mutual CHAP (empty if unused)."""
 
     users: Mapping[str, str] = field(repr=False)
     own_name: str = ""
@@ -32,11 +32,11 @@ class Secrets:
 
 
 class Refused(Exception):
-    """Authentication failed; the message says why, for the log alone."""
+    """Authentication failed. The message is meant for the log and is not sent to the peer."""
 
 
-class Chap:
-    """One exchange as the target sees it. `challenge` makes that many random bytes."""
+class TargetChap:
+    """The target side of one CHAP exchange. `challenge(n)` must return n random bytes."""
 
     def __init__(self, secrets: Secrets, challenge: Callable[[int], bytes]) -> None:
         self._secrets = secrets
@@ -47,12 +47,12 @@ class Chap:
         self.done = False
 
     def step(self, keys: Mapping[str, str]) -> list[tuple[str, str]]:
-        """The answer to one set of keys. Raises Refused."""
+        """Return the reply to the initiator's CHAP keys. Raises Refused."""
         if not self._algorithm:
-            return self._ask(keys)
+            return self._send_challenge(keys)
         return self._check(keys)
 
-    def _ask(self, keys: Mapping[str, str]) -> list[tuple[str, str]]:
+    def _send_challenge(self, keys: Mapping[str, str]) -> list[tuple[str, str]]:
         offered = keys.get("CHAP_A", "").split(",")
         self._algorithm = next((each for each in _ORDER if each in offered), "")
         if not self._algorithm:
@@ -66,15 +66,15 @@ class Chap:
         secret = self._secrets.users.get(name)
         expected = self._response(self._id, secret or "", self._challenge)
         if response is None or secret is None or not hmac.compare_digest(expected, response):
-            raise Refused(f"wrong name or secret for {name[:60]!r}")
+            raise Refused(f"wrong CHAP name or secret for {name[:60]!r}")
         self.done = True
         if "CHAP_I" not in keys and "CHAP_C" not in keys:
             return []
         theirs, number = _binary(keys.get("CHAP_C", "")), keys.get("CHAP_I", "")
         if theirs is None or theirs == self._challenge or not (number.isdecimal() and len(number) <= 3):
-            raise Refused("a challenge that makes no sense, or our own")
+            raise Refused("the initiator's CHAP challenge is invalid or repeats the target's")
         if not self._secrets.own_secret:
-            raise Refused("the initiator wants to know who we are, and nobody gave us a secret")
+            raise Refused("the initiator requested mutual CHAP, but the target has no secret")
         mine = self._response(int(number) & 0xFF, self._secrets.own_secret, theirs)
         return [("CHAP_N", self._secrets.own_name), ("CHAP_R", "0x" + mine.hex())]
 
@@ -84,7 +84,7 @@ class Chap:
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """With what an initiator proves who it is; and, unless they are empty, what the target has to prove in turn."""
+    """An initiator's CHAP name and secret, plus the target's for mutual CHAP (empty if unused)."""
 
     name: str
     secret: str = field(repr=False)
@@ -92,11 +92,11 @@ class Credentials:
     target_secret: str = field(default="", repr=False)
 
 
-class Proof:
-    """One exchange as the initiator sees it. `challenge` makes that many random bytes."""
+class InitiatorChap:
+    """The initiator side of one CHAP exchange. `challenge(n)` must return n random bytes."""
 
     def __init__(self, credentials: Credentials, challenge: Callable[[int], bytes]) -> None:
-        self._mine = credentials
+        self._credentials = credentials
         self._random = challenge
         self._algorithm = ""
         self._id = 0
@@ -105,33 +105,33 @@ class Proof:
 
     @staticmethod
     def offer() -> list[tuple[str, str]]:
-        """What the exchange begins with."""
+        """Return the keys that open the exchange by offering algorithms."""
         return [("CHAP_A", ",".join(_ORDER))]
 
-    def answer(self, keys: Mapping[str, str]) -> list[tuple[str, str]]:
-        """The answer to a challenge, with one of ours where the target has to prove itself. Raises Refused."""
+    def respond(self, keys: Mapping[str, str]) -> list[tuple[str, str]]:
+        """Return the response to the target's challenge, plus our own challenge for mutual CHAP. Raises Refused."""
         self._algorithm, number = keys.get("CHAP_A", ""), keys.get("CHAP_I", "")
         theirs = _binary(keys.get("CHAP_C", ""))
         if self._algorithm not in _ALGORITHMS or theirs is None or not number.isdecimal() or int(number) > 0xFF:
-            raise Refused("the target's challenge makes no sense")
-        response = _response(self._algorithm, int(number), self._mine.secret, theirs)
-        answers = [("CHAP_N", self._mine.name), ("CHAP_R", "0x" + response.hex())]
-        if not self._mine.target_secret:
+            raise Refused("the target's CHAP challenge is invalid")
+        response = _response(self._algorithm, int(number), self._credentials.secret, theirs)
+        reply = [("CHAP_N", self._credentials.name), ("CHAP_R", "0x" + response.hex())]
+        if not self._credentials.target_secret:
             self.done = True
-            return answers
+            return reply
         self._id, self._challenge = self._random(1)[0], self._random(16)
         if self._challenge == theirs:
-            raise Refused("the target asks what we were about to ask")
-        return [*answers, ("CHAP_I", str(self._id)), ("CHAP_C", "0x" + self._challenge.hex())]
+            raise Refused("the target's CHAP challenge equals the initiator's")
+        return [*reply, ("CHAP_I", str(self._id)), ("CHAP_C", "0x" + self._challenge.hex())]
 
     def check(self, keys: Mapping[str, str]) -> None:
-        """Who the target says it is. Raises Refused."""
+        """Verify the target's response in mutual CHAP. Raises Refused."""
         if self.done:
             return
-        expected = _response(self._algorithm, self._id, self._mine.target_secret, self._challenge)
+        expected = _response(self._algorithm, self._id, self._credentials.target_secret, self._challenge)
         response = _binary(keys.get("CHAP_R", "")) or b""
-        if keys.get("CHAP_N") != self._mine.target_name or not hmac.compare_digest(expected, response):
-            raise Refused("the target is not who it should be")
+        if keys.get("CHAP_N") != self._credentials.target_name or not hmac.compare_digest(expected, response):
+            raise Refused("the target failed mutual CHAP authentication")
         self.done = True
 
 
@@ -140,7 +140,7 @@ def _response(algorithm: str, number: int, secret: str, challenge: bytes) -> byt
 
 
 def _binary(text: str) -> bytes | None:
-    """A large binary value: hexadecimal or base64 (RFC 7143 6.1)."""
+    """Decode a hexadecimal or base64 binary value (RFC 7143 6.1). Return None if it is invalid."""
     try:
         if text[:2].lower() == "0x":
             data = bytes.fromhex(text[2:].rjust(len(text[2:]) + len(text) % 2, "0"))

@@ -1,6 +1,6 @@
-"""Reads a file of CHAP secrets: a line `NAME SECRET` for each initiator, and one `=NAME SECRET` for the array itself.
+"""Reads a CHAP secrets file: one `NAME SECRET` line per initiator, and `=NAME SECRET` for the array itself.
 
-No error about a file shows a secret.
+Error messages never include a secret.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from .chap import Credentials, Secrets
 
 
 class BadChapFile(Exception):
-    """What is wrong with a file, with its name."""
+    """A CHAP secrets file is unreadable or invalid. The message names the file."""
 
 
 def load(file: Path) -> Secrets:
-    """The secrets, as the array needs them. Empty lines and those with a # do not count. Raises BadChapFile."""
+    """Return the array's secrets. Blank lines and lines that start with # are ignored. Raises BadChapFile."""
     users: dict[str, str] = {}
     own = ("", "")
     try:
@@ -23,13 +23,13 @@ def load(file: Path) -> Secrets:
     except OSError as error:
         raise BadChapFile(f"{file}: {error.strerror}") from None
     except UnicodeDecodeError:
-        raise BadChapFile(f"{file} is no text") from None
+        raise BadChapFile(f"{file} is not UTF-8 text") from None
     for number, line in enumerate(lines, 1):
         name, _, secret = line.strip().partition(" ")
         if not name or name.startswith("#"):
             continue
         if not secret:
-            raise BadChapFile(f"{file}, line {number}: write a name and a secret")
+            raise BadChapFile(f"{file}, line {number}: expected a name and a secret")
         if name.startswith("="):
             own = (name[1:], secret)
         else:
@@ -38,9 +38,9 @@ def load(file: Path) -> Secrets:
 
 
 def credentials(file: Path) -> Credentials:
-    """The same, as one initiator needs it: its own line, and the array's where that has to prove itself in turn."""
+    """Return an initiator's credentials, including the array's secret if the file has one. Raises BadChapFile."""
     secrets = load(file)
     if len(secrets.users) != 1:
-        raise BadChapFile(f"{file}: {len(secrets.users)} names with a secret; an initiator has one")
+        raise BadChapFile(f"{file}: expected exactly one initiator secret, found {len(secrets.users)}")
     ((name, secret),) = secrets.users.items()
     return Credentials(name, secret, secrets.own_name, secrets.own_secret)

@@ -1,11 +1,10 @@
-"""The initiator session identifier (ISID) of a node's path: six bytes that spell the path's name (RFC 7143 11.12.5).
+"""Encodes the name of a node's storage path as a six-byte initiator session identifier (ISID, RFC 7143 11.12.5).
 
-The same name gives the same ISID for ever. An array knows an initiator port by the initiator's name and this
-identifier: so registrations outlive a node's process, and a login takes the place of the session that the path had
-before.
+An array identifies an initiator port by initiator name and ISID. Because a path always has the same ISID, its
+registrations survive a restart of the node, and a new login replaces the path's previous session.
 
-A guest node may live twice at once, in its VM and as a stale node on a host that has lost the VM. So each life has
-ports of its own, or the stale node would write under its successor's registration.
+A guest node can run twice at the same time: in its VM, and as a stale copy on a host that has lost the VM. Each run of
+the VM therefore gets its own ISIDs. Otherwise the stale copy could write under its successor's registration.
 """
 
 from __future__ import annotations
@@ -16,35 +15,35 @@ from typing import Final
 
 from model.cluster.vocabulary import PathName
 
-MAX_SPELLED: Final = 6
-"""Characters: six bits for each of them, in the 40 bits that an ISID of the random format leaves to us."""
+MAX_PATH_NAME: Final = 6
+"""The longest path name: each character takes 6 of the 40 free bits in a random-format ISID."""
 _RANDOM_FORMAT: Final = 0x80
 _ALPHABET: Final = string.ascii_letters + string.digits + "-"
 _PORT: Final = re.compile(r"([0-9a-f]{12}),[0-9]+")
 
 
-def can_spell(path: str) -> bool:
-    """Whether a path of this name can have an ISID."""
-    return 0 < len(path) <= MAX_SPELLED and all(each in _ALPHABET for each in path)
+def is_encodable(path: str) -> bool:
+    """Return True if the path name can be encoded as an ISID."""
+    return 0 < len(path) <= MAX_PATH_NAME and all(each in _ALPHABET for each in path)
 
 
-def isid_of(path: PathName, life: int = 0) -> bytes:
-    """The ISID of a path for whose name `can_spell` is true.
+def isid_of(path: PathName, run: int = 0) -> bytes:
+    """Return the ISID of a path whose name satisfies `is_encodable`.
 
-    `life`: which life of its VM a guest node is, 0 for a host. The name of a guest node's path is one character.
+    `run` numbers the run of a guest node's VM, and is 0 for a host. A guest node's path name must be one character.
     """
-    assert can_spell(path), "names are checked where they are given"
-    assert not life or len(path) == 1, "names are checked where they are given"
+    assert is_encodable(path), "the path name does not fit in an ISID"
+    assert not run or len(path) == 1, "a guest node's path name must be one character"
     number = 0
     for each in path:
         number = number << 6 | _ALPHABET.index(each) + 1
-    if life:  # the path goes where the random format has zeros, which tells it from the ports of all others
-        return bytes((_RANDOM_FORMAT | number,)) + life.to_bytes(4, "big") + b"\0"
+    if run:  # put the path in bits that are zero in the random format, so it cannot collide with other ports
+        return bytes((_RANDOM_FORMAT | number,)) + run.to_bytes(4, "big") + b"\0"
     return bytes((_RANDOM_FORMAT,)) + number.to_bytes(5, "big")
 
 
 def path_of(isid: bytes) -> PathName | None:
-    """The name that an ISID spells, in whichever life; None for one that no path of a node has."""
+    """Return the path name encoded in an ISID, or None if the ISID does not belong to a node."""
     guest = isid[0] ^ _RANDOM_FORMAT
     if guest:
         return PathName(_ALPHABET[guest - 1]) if guest <= len(_ALPHABET) and not isid[5] else None
@@ -55,25 +54,25 @@ def path_of(isid: bytes) -> PathName | None:
             return None
         name = _ALPHABET[(number & 63) - 1] + name
         number >>= 6
-    return PathName(name) if can_spell(name) else None
+    return PathName(name) if is_encodable(name) else None
 
 
-def port_name(path: PathName, life: int) -> PathName:
-    """The name of a path's port over gRPC, where ports have names and no ISIDs."""
-    return PathName(f"{path}@{life}") if life else path
+def port_name(path: PathName, run: int) -> PathName:
+    """Return the port name of a path over gRPC, which has no ISIDs."""
+    return PathName(f"{path}@{run}") if run else path
 
 
 def path_of_port(port: PathName) -> PathName:
-    """The path behind a port's name at the array (over iSCSI, ISID and portal group); other names stay as they are."""
-    return read(port)[0]
+    """Return the path name for one of the array's port names. A port that is not a node's is returned unchanged."""
+    return parse_port(port)[0]
 
 
-def read(port: PathName) -> tuple[PathName, int]:
-    """The path behind the name that an array gives to a port, and the life; (port, 0) for a port of no node."""
+def parse_port(port: PathName) -> tuple[PathName, int]:
+    """Return the path name and VM run for one of the array's port names, or (port, 0) if it is not a node's."""
     found = _PORT.fullmatch(port)
     if found is None:
-        path, _, life = port.partition("@")
-        return (PathName(path), int(life)) if life.isdecimal() else (port, 0)
+        path, _, run = port.partition("@")
+        return (PathName(path), int(run)) if run.isdecimal() else (port, 0)
     isid = bytes.fromhex(found[1])
     known = path_of(isid)
     if known is None:

@@ -1,24 +1,23 @@
-"""Text keys of an iSCSI login (RFC 7143 13): reads them, and finds the answer to each.
+"""Parses and negotiates the text keys of an iSCSI login (RFC 7143 13).
 
-`_RULES` holds what is offered for each key. A key that is not there is answered with NotUnderstood, a value that makes
-no sense with Reject.
+`_RULES` has the target's rule for each key. An unknown key gets NotUnderstood, and an invalid value gets Reject.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 MAX_SEGMENT: Final = 262_144
-"""Bytes of the data segments that we take (MaxRecvDataSegmentLength)."""
+"""Our MaxRecvDataSegmentLength, in bytes."""
 MAX_KEYS: Final = 128
-_LEAST, _MOST = 512, 2**24 - 1
+_MIN_LENGTH, _MAX_LENGTH = 512, 2**24 - 1
 
 
 @dataclass(slots=True)
 class Negotiated:
-    """What holds on a connection once it is logged in; until then the defaults of RFC 7143."""
+    """A connection's negotiated parameters. The defaults are those of RFC 7143."""
 
     header_digest: bool = False
     data_digest: bool = False
@@ -26,17 +25,16 @@ class Negotiated:
     immediate_data: bool = True
     max_burst: int = 262_144
     first_burst: int = 65_536
-    their_segment: int = 8_192
-    """Bytes of the data segments that the initiator takes."""
-    answered: set[str] = field(default_factory=set)
+    peer_segment: int = 8_192
+    """The peer's MaxRecvDataSegmentLength, in bytes."""
 
 
 class BadText(Exception):
-    """A data segment that is not key=value pairs."""
+    """A data segment is not a valid list of key=value pairs."""
 
 
-def read(data: bytes) -> list[tuple[str, str]]:
-    """Keys and values in their order. Raises BadText."""
+def parse(data: bytes) -> list[tuple[str, str]]:
+    """Parse a data segment into (key, value) pairs, in order. Raises BadText."""
     pairs = []
     for part in data.split(b"\0"):
         if not part:
@@ -44,17 +42,17 @@ def read(data: bytes) -> list[tuple[str, str]]:
         try:
             key, equals, value = part.decode("utf-8").partition("=")
         except UnicodeDecodeError:
-            raise BadText("text that is not UTF-8") from None
+            raise BadText("text keys are not valid UTF-8") from None
         if not equals or not 0 < len(key) <= 63:
-            raise BadText(f"no key=value: {key[:40]!r}")
+            raise BadText(f"expected key=value, got {key[:40]!r}")
         pairs.append((key, value))
         if len(pairs) > MAX_KEYS:
             raise BadText("too many keys")
     return pairs
 
 
-def written(pairs: Iterable[tuple[str, str]]) -> bytes:
-    """Pairs as a data segment."""
+def encode(pairs: Iterable[tuple[str, str]]) -> bytes:
+    """Encode (key, value) pairs as a data segment."""
     return b"".join(f"{key}={value}\0".encode() for key, value in pairs)
 
 
@@ -65,28 +63,28 @@ def _number(value: str) -> int | None:
         return None
 
 
-def _least(ours: int, low: int, high: int, keep: Callable[[Negotiated, int], None]) -> _Rule:
+def _minimum(ours: int, low: int, high: int, keep: Callable[[Negotiated, int], None]) -> _Rule:
     def rule(value: str, agreed: Negotiated) -> str:
-        asked = _number(value)
-        if asked is None or not low <= asked <= high:
+        offered = _number(value)
+        if offered is None or not low <= offered <= high:
             return "Reject"
-        result = min(ours, asked)
+        result = min(ours, offered)
         keep(agreed, result)
         return str(result)
 
     return rule
 
 
-def _most(ours: int, low: int, high: int) -> _Rule:
+def _maximum(ours: int, low: int, high: int) -> _Rule:
     def rule(value: str, _agreed: Negotiated) -> str:
-        asked = _number(value)
-        return "Reject" if asked is None or not low <= asked <= high else str(max(ours, asked))
+        offered = _number(value)
+        return "Reject" if offered is None or not low <= offered <= high else str(max(ours, offered))
 
     return rule
 
 
 def _either(ours: bool, keep: Callable[[Negotiated, bool], None]) -> _Rule:
-    """The result is Yes where either says so."""
+    """Return a rule with the OR result function: Yes if either side offers Yes."""
 
     def rule(value: str, agreed: Negotiated) -> str:
         if value not in ("Yes", "No"):
@@ -120,16 +118,16 @@ def _digest(keep: Callable[[Negotiated, bool], None]) -> _Rule:
     return rule
 
 
-def _always(answer: str) -> _Rule:
-    return lambda _value, _agreed: answer
+def _always(response: str) -> _Rule:
+    return lambda _value, _agreed: response
 
 
 def _their_segment(value: str, agreed: Negotiated) -> str | None:
-    """A declaration: it is not answered, but ours is told once."""
-    asked = _number(value)
-    if asked is None or not _LEAST <= asked <= _MOST:
+    """Record the peer's MaxRecvDataSegmentLength. It is declarative, so a valid value gets no response."""
+    offered = _number(value)
+    if offered is None or not _MIN_LENGTH <= offered <= _MAX_LENGTH:
         return "Reject"
-    agreed.their_segment = asked
+    agreed.peer_segment = offered
     return None
 
 
@@ -140,26 +138,26 @@ def _keep(name: str) -> Callable[[Negotiated, int], None]:
     return lambda agreed, value: setattr(agreed, name, value)
 
 
-def _nothing(_agreed: Negotiated, _value: int) -> None:
+def _discard(_agreed: Negotiated, _value: int) -> None:
     return None
 
 
 _RULES: Final[dict[str, _Rule]] = {
     "HeaderDigest": _digest(_keep("header_digest")),
     "DataDigest": _digest(_keep("data_digest")),
-    "MaxConnections": _least(1, 1, 65_535, _nothing),
+    "MaxConnections": _minimum(1, 1, 65_535, _discard),
     "InitialR2T": _either(False, _keep("initial_r2t")),
     "ImmediateData": _both(True, _keep("immediate_data")),
     "MaxRecvDataSegmentLength": _their_segment,
-    "MaxBurstLength": _least(1_048_576, _LEAST, _MOST, _keep("max_burst")),
-    "FirstBurstLength": _least(262_144, _LEAST, _MOST, _keep("first_burst")),
-    "DefaultTime2Wait": _most(0, 0, 3_600),
-    "DefaultTime2Retain": _least(0, 0, 3_600, _nothing),
-    "MaxOutstandingR2T": _least(1, 1, 65_535, _nothing),
-    "DataPDUInOrder": _either(True, _nothing),
-    "DataSequenceInOrder": _either(True, _nothing),
-    "ErrorRecoveryLevel": _least(0, 0, 2, _nothing),
-    "iSCSIProtocolLevel": _least(1, 0, 31, _nothing),
+    "MaxBurstLength": _minimum(1_048_576, _MIN_LENGTH, _MAX_LENGTH, _keep("max_burst")),
+    "FirstBurstLength": _minimum(262_144, _MIN_LENGTH, _MAX_LENGTH, _keep("first_burst")),
+    "DefaultTime2Wait": _maximum(0, 0, 3_600),
+    "DefaultTime2Retain": _minimum(0, 0, 3_600, _discard),
+    "MaxOutstandingR2T": _minimum(1, 1, 65_535, _discard),
+    "DataPDUInOrder": _either(True, _discard),
+    "DataSequenceInOrder": _either(True, _discard),
+    "ErrorRecoveryLevel": _minimum(0, 0, 2, _discard),
+    "iSCSIProtocolLevel": _minimum(1, 0, 31, _discard),
     "TaskReporting": _always("RFC3720"),
     "IFMarker": _always("No"),
     "OFMarker": _always("No"),
@@ -168,9 +166,9 @@ _RULES: Final[dict[str, _Rule]] = {
 }
 
 
-def answer(key: str, value: str, agreed: Negotiated) -> str | None:
-    """The answer to one operational key; None where a declaration needs none."""
-    if value in ("NotUnderstood", "Irrelevant", "Reject"):  # an answer to ours, or nonsense: neither is answered
+def negotiate(key: str, value: str, agreed: Negotiated) -> str | None:
+    """Apply one operational key to `agreed` and return the response value, or None if no response is due."""
+    if value in ("NotUnderstood", "Irrelevant", "Reject"):  # reserved for responses, so never replied to
         return None
     rule = _RULES.get(key)
     return "NotUnderstood" if rule is None else rule(value, agreed)

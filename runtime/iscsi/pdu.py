@@ -1,6 +1,6 @@
-"""iSCSI PDUs as bytes (RFC 7143 11): cuts a stream of them apart, and writes ours.
+"""iSCSI PDU framing (RFC 7143 11): splits a byte stream into PDUs and encodes outgoing ones.
 
-Does no I/O. Lengths are checked before anything is kept, and digests are checked nowhere else.
+This module does no I/O. It checks lengths before buffering anything, and is the only place that verifies digests.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ FINAL: Final = 0x80
 
 
 class Opcode(IntEnum):
-    """RFC 7143 11.2.1.2."""
+    """PDU opcodes (RFC 7143 11.2.1.2)."""
 
     NOP_OUT = 0x00
     SCSI_COMMAND = 0x01
@@ -41,9 +41,9 @@ class Opcode(IntEnum):
 
 
 class Pdu(NamedTuple):
-    """One PDU as it came: its basic header segment and its data, without padding and digests.
+    """A received PDU: its basic header segment and data, without padding or digests.
 
-    `damaged`: its data did not match their digest.
+    `damaged` is True if the data digest did not match.
     """
 
     header: bytes
@@ -60,38 +60,41 @@ class Pdu(NamedTuple):
 
 
 class ProtocolError(Exception):
-    """The stream cannot be cut any more; the connection ends. The message is for the log."""
+    """The peer violated the protocol and the connection must be closed. The message is meant for the log."""
 
 
 def crc(data: bytes | memoryview) -> bytes:
-    """A CRC32C digest as it stands on the wire."""
+    """Return the CRC32C digest of `data` in wire byte order."""
     return struct.pack("<I", google_crc32c.value(bytes(data)))
 
 
 class Framer:
-    """Cuts one connection's bytes into PDUs.
+    """Splits one connection's byte stream into PDUs.
 
-    `most`: the longest data segment that is taken. Digests are checked once they have been negotiated.
+    `max_segment` is the largest data segment accepted, in bytes. Enable the digest checks once they are negotiated.
     """
 
-    __slots__ = ("_waiting", "_wanted", "data_digest", "header_digest", "most", "parts")
+    __slots__ = ("_waiting", "_wanted", "data_digest", "header_digest", "max_segment", "parts")
 
-    def __init__(self, most: int) -> None:
-        self.most = most
+    def __init__(self, max_segment: int) -> None:
+        self.max_segment = max_segment
         self.header_digest = False
         self.data_digest = False
         self.parts: list[bytes] = []
-        """The beginning of a PDU, as far as it came."""
+        """The bytes received so far of an incomplete PDU."""
         self._waiting = 0
         self._wanted = BHS
 
     def feed(self, chunk: bytes) -> Iterator[Pdu]:
-        """All PDUs that are whole now. Raises ProtocolError."""
+        """Add incoming bytes and yield each complete PDU. Raises ProtocolError."""
         for piece in self.gather(chunk):
-            yield from self.cut(piece)
+            yield from self.split(piece)
 
     def gather(self, chunk: bytes) -> list[bytes | memoryview]:
-        """The pieces that can be cut now. Each begins with a PDU, and only the last one may end within a PDU."""
+        """Join `chunk` to the buffered bytes and return the pieces that are ready for `split`.
+
+        Each piece starts at a PDU boundary. Only the last one may end inside a PDU.
+        """
         if not self.parts:
             return [chunk]
         missing = self._wanted - self._waiting
@@ -99,31 +102,35 @@ class Framer:
             self.parts.append(chunk)
             self._waiting += len(chunk)
             return []
-        if self._wanted == BHS:  # the header tells the length, and is complete only now
+        if self._wanted == BHS:  # the PDU's length is unknown until its header is complete
             missing = len(chunk)
         first = b"".join((*self.parts, memoryview(chunk)[:missing]))
         self.parts.clear()
         return [first] if missing == len(chunk) else [first, memoryview(chunk)[missing:]]
 
-    def cut(self, chunk: bytes | memoryview, at: int = 0) -> Iterator[Pdu]:
-        """The whole PDUs of a piece from an offset on; the rest is kept. Raises ProtocolError."""
+    def split(self, chunk: bytes | memoryview, at: int = 0) -> Iterator[Pdu]:
+        """Yield the complete PDUs in `chunk` from offset `at`, and buffer the remainder. Raises ProtocolError."""
         size = len(chunk)
         while size - at >= BHS:
             ahs, length = chunk[at + 4] * 4, int.from_bytes(chunk[at + 5 : at + 8], "big")
-            if length > self.most:
-                raise ProtocolError(f"a data segment of {length} bytes; {self.most} were declared")
+            if length > self.max_segment:
+                raise ProtocolError(
+                    f"a data segment of {length} bytes exceeds the declared limit of {self.max_segment}"
+                )
             start = at + BHS + ahs + (4 if self.header_digest else 0)
             end = start + length
-            whole = end + (-length & 3) + (4 if self.data_digest and length else 0)
-            if whole > size:
-                self._wanted = whole - at
+            pdu_end = end + (-length & 3) + (4 if self.data_digest and length else 0)
+            if pdu_end > size:
+                self._wanted = pdu_end - at
                 break
             if self.header_digest and crc(chunk[at : at + BHS + ahs]) != chunk[start - 4 : start]:
-                raise ProtocolError("a header does not match its digest")
+                raise ProtocolError("header digest mismatch")
             data: bytes | memoryview = memoryview(chunk)[start:end] if length else b""
-            damaged = bool(self.data_digest and length) and crc(chunk[start : whole - 4]) != chunk[whole - 4 : whole]
+            damaged = (
+                bool(self.data_digest and length) and crc(chunk[start : pdu_end - 4]) != chunk[pdu_end - 4 : pdu_end]
+            )
             yield Pdu(bytes(chunk[at : at + BHS]), data, damaged)
-            at = whole
+            at = pdu_end
         else:
             self._wanted = BHS
         if at < size:
@@ -134,10 +141,10 @@ class Framer:
 _PAD: Final = (b"", b"\0\0\0", b"\0\0", b"\0")
 
 
-def whole(
+def encode_pdu(
     header: bytes, data: bytes | memoryview, *, header_digest: bool, data_digest: bool
 ) -> list[bytes | memoryview]:
-    """A PDU of ours in the pieces that go onto the wire. `header` tells the length of `data` already."""
+    """Return the buffers to send for a PDU, with padding and digests. `header` must already hold the data length."""
     parts: list[bytes | memoryview] = [header]
     if header_digest:
         parts.append(crc(header))

@@ -1,1 +1,1 @@
-"""The array's side of iSCSI: login, connections, targets, and the portal, which alone has sockets."""
+"""The array's iSCSI target: login, connections and the portal. Only `portal` uses sockets."""

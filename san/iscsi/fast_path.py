@@ -1,7 +1,7 @@
-"""The short way through a connection: plain READ and WRITE (10) and (16) that came whole and in order.
+"""A fast path for plain READ and WRITE (10) and (16) commands that arrive complete and in order.
 
-Does no I/O, and is an optimization only. It stops at anything unusual, and `connection` goes on from there. What comes
-back is the same to the byte; `tests/san/iscsi/test_fast_path.py` compares the two.
+This is only an optimization. It stops at anything unusual and `connection` continues from there. Both produce identical
+bytes, which `tests/san/iscsi/test_fast_path.py` verifies.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ from model.cluster.vocabulary import LunId
 from san.scsi.device_server import lun_of
 
 WINDOW: Final = 128
-"""Commands that an initiator may send before it has an answer."""
+"""The command window: how many commands an initiator may have outstanding."""
 MASK: Final = 0xFFFF_FFFF
 _NO_TAG: Final = 0xFFFF_FFFF
 _BHS: Final = 48
-# Opcode, flags, length, LUN, task tag, expected length, CmdSN; of the CDB: opcode, bits, LBA, group, blocks, control.
+# BHS: opcode, flags, length, LUN, task tag, expected length, CmdSN. CDB: opcode, flags, LBA, group, blocks, control.
 _SHORT: Final = struct.Struct(">BBxxI8sIII4xBBIBHB")
 _LONG: Final = struct.Struct(">BQIBB")
 _DATA_IN: Final = struct.Struct(">BBxxI8xIIIII12x")
 _RESPONSE: Final = struct.Struct(">BBxxI8xI4xIII12x")
-_TURN: Final = 256 * 1024
-"""Bytes that are read before any leave, so that the initiator takes them while others are read."""
+_BATCH_BYTES: Final = 256 * 1024
+"""Bytes to read before pausing to send, so that the initiator can receive while the array keeps reading."""
 _SMALL: Final = 16 * 1024
-"""The longest data that are waited for here. What has come of them is copied again with every further piece."""
+"""The largest data segment to wait for. Partial data is copied again each time more arrives."""
 _COMMAND: Final = 0x01
 _TEN: Final = 0x28
 _SIXTEEN: Final = 0x88
@@ -35,13 +35,13 @@ _WRITES: Final = 0xA0  # final, write
 
 
 class Core(Protocol):
-    """The array's core as fast paths know it: a new `revision` ends every one."""
+    """The array's core. A change of `revision` invalidates every fast path."""
 
     revision: int
 
 
 class FastPath(Protocol):
-    """Plain reads and writes of a nexus on a unit, while the core's revision is that of this path."""
+    """Direct reads and writes by one nexus on one unit, valid while `revision` equals the core's."""
 
     @property
     def core(self) -> Core: ...
@@ -59,8 +59,8 @@ class FastPath(Protocol):
     def write(self, lba: int, blocks: int, data: memoryview) -> None: ...
 
 
-class Order:
-    """The numbers of a connection: of the next status that is sent, and of the next command that is due."""
+class SequenceNumbers:
+    """A connection's next StatSN to send and next CmdSN to expect."""
 
     __slots__ = ("exp_cmd_sn", "stat_sn")
 
@@ -70,26 +70,26 @@ class Order:
 
 
 class FastCommands:
-    """The short way of one connection without digests. `segment`: the longest data that its initiator takes in a PDU.
+    """The fast path of a connection without digests. `segment` is the initiator's MaxRecvDataSegmentLength.
 
-    `full`: it stopped because enough was read for one turn, and can go on from there.
-    `waits`: it stopped at a small command whose data are on their way. Initiators send a header and its data apart.
+    After `process`, `full` means that it paused to let the output be sent. `waits` means that it stopped at a small
+    command whose data has not arrived yet; initiators often send the header and the data separately.
     """
 
     __slots__ = ("_fast_paths", "_find", "_order", "_segment", "full", "waits")
 
-    def __init__(self, order: Order, segment: int, find: Callable[[LunId], FastPath | None]) -> None:
+    def __init__(self, order: SequenceNumbers, segment: int, find: Callable[[LunId], FastPath | None]) -> None:
         self._order = order
         self._segment = segment
         self._find = find
         self._fast_paths: dict[bytes, FastPath] = {}
         self.full = self.waits = False
 
-    def take(self, chunk: bytes | memoryview, out: list[bytes | memoryview]) -> int:
-        """Answer what can be answered; how many bytes of `chunk` that was."""
+    def process(self, chunk: bytes | memoryview, out: list[bytes | memoryview]) -> int:
+        """Execute the eligible commands at the start of `chunk`, respond into `out`, and return the bytes used."""
         order, fast_paths, segment = self._order, self._fast_paths, self._segment
         due, stat_sn = order.exp_cmd_sn, order.stat_sn
-        at, size, room = 0, len(chunk), _TURN
+        at, size, budget = 0, len(chunk), _BATCH_BYTES
         self.full = self.waits = False
         while size - at >= _BHS:
             opcode, flags, length, field, tag, expected, cmd_sn, code, bits, lba, group, blocks, control = (
@@ -101,7 +101,7 @@ class FastCommands:
             if end > size:
                 self.waits = length <= _SMALL
                 break
-            kind = code & 0xFD  # one bit tells WRITE from READ
+            kind = code & 0xFD  # READ and WRITE opcodes differ in one bit
             if kind == _SIXTEEN:
                 bits, lba, blocks, group, control = _LONG.unpack_from(chunk, at + 33)
             elif kind != _TEN:
@@ -121,7 +121,7 @@ class FastCommands:
                 data = fast_path.read(lba, expected)
                 if data is None:
                     break
-                room -= expected
+                budget -= expected
                 due = (due + 1) & MASK
                 out += (
                     _DATA_IN.pack(
@@ -136,7 +136,7 @@ class FastCommands:
                 out.append(_RESPONSE.pack(0x21, 0x80, 0, tag, stat_sn, due, (due + WINDOW - 1) & MASK))
             stat_sn = (stat_sn + 1) & MASK
             at = end
-            if room <= 0 and at < size:
+            if budget <= 0 and at < size:
                 self.full = True
                 break
         order.exp_cmd_sn, order.stat_sn = due, stat_sn

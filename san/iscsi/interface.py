@@ -1,4 +1,4 @@
-"""What iSCSI connections need from the array around them, as types. `portal` provides it."""
+"""The interface that iSCSI connections need from the array. `portal` implements it."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class LoginStatus(IntEnum):
 
 
 class Opened(Protocol):
-    """A normal session of the array, under one I_T nexus."""
+    """A normal (non-discovery) session for one I_T nexus."""
 
     @property
     def tsih(self) -> int:
@@ -41,32 +41,32 @@ class Opened(Protocol):
 
     @property
     def device_server(self) -> DeviceServer:
-        """Executes CDBs as this nexus."""
+        """The device server that executes this nexus's CDBs."""
 
     def fast_path(self, lun: LunId) -> FastPath | None:
-        """The short way for reads and writes of this nexus on a unit; None where each needs `device_server`."""
+        """Return the fast path to a unit, or None if commands must go through `device_server`."""
 
     def reset(self, lun: LunId | None) -> None:
-        """LOGICAL UNIT RESET, or with None TARGET RESET; tasks of other sessions on it are dropped."""
+        """Perform LOGICAL UNIT RESET, or TARGET RESET if `lun` is None. This also aborts other sessions' tasks."""
 
 
 class Host(Protocol):
-    """The array as a connection knows it."""
+    """The array, as seen by a connection."""
 
     def knows(self, target: str) -> bool:
-        """Whether a target of this name is here."""
+        """Return True if the array has a target with this name."""
 
     def group(self, target: str, portal: int) -> int:
-        """The tag that a target gives to the group of a portal, counted from 1."""
+        """Return the target portal group tag of a portal. Portals are numbered from 1."""
 
     def secrets(self, initiator: str) -> Secrets | None:
-        """With which CHAP secrets an initiator has to prove itself; None: it need not."""
+        """Return the CHAP secrets for an initiator, or None if it does not need to authenticate."""
 
     def addresses(self) -> list[tuple[str, list[tuple[str, int]]]]:
-        """Every target with the portals (host:port, group) where it is reached."""
+        """Return each target's name with its portals, as (host:port, portal group tag)."""
 
     def open(self, initiator: str, isid: bytes, group: int, target: str) -> Opened | LoginStatus:
-        """A session begins; an older one of the same nexus is dead from here on."""
+        """Open a session, replacing any earlier session of the same nexus. Return a status if the login is refused."""
 
     def random(self, size: int) -> bytes:
-        """Bytes nobody can guess."""
+        """Return `size` cryptographically secure random bytes."""

@@ -23,7 +23,7 @@ from runtime.iscsi.chap import Secrets
 from runtime.process import ports
 from runtime.process.connections import ConnectionLimit, enable_keepalive, raise_open_file_limit
 from runtime.process.logs import OncePerSender
-from san.scsi.device_server import NOWHERE, DeviceServer
+from san.scsi.device_server import NO_LUN, DeviceServer
 from san.scsi.operations import port_of
 from san.scsi.parameter_data import MAX_TRANSFER
 from san.target.counters import EVERY
@@ -51,7 +51,7 @@ class IscsiTarget:
 
     def lun(self, lun: LunId) -> LunId:
         """The LUN that a session of this target means."""
-        return lun if self.luns is None or lun in self.luns else NOWHERE
+        return lun if self.luns is None or lun in self.luns else NO_LUN
 
     def result(self, result: Result) -> Result:
         """What a session of this target may know of a result: no LUN that is not shown."""
@@ -119,7 +119,7 @@ class Session:
             self._portals.target.reset(self.number, each)
             for session in self._portals.sessions():
                 if session is not self:
-                    session.line.connection.drop(each)
+                    session.line.connection.abort_tasks(each)
 
 
 class Portals:
@@ -364,7 +364,7 @@ class Line(asyncio.Protocol):
             self._portals.report.report("iscsi", self.peer, why)
         connection = self.connection
         connection.out = []  # what has not left by now was not made durable
-        connection.take_leave()
+        connection.announce_close()
         connection.closing = connection.closing or why
         if self._transport is not None:
             self._transport.writelines(connection.out)

@@ -1,1 +1,1 @@
-"""SCSI as bytes: CDBs, parameter data and sense data, to and from the commands of `san/core`."""
+"""SCSI encoding: translates CDBs, parameter data and sense data to and from the commands of `san/core`."""

@@ -1,7 +1,7 @@
-"""Executes CDBs for one I_T nexus: a CDB and its data go in; status, sense data and parameter data come out.
+"""Executes CDBs for one I_T nexus and returns status, sense data and parameter data.
 
-`operations` decodes, the core decides and does, and `parameter_data` writes down what it said. The only state here is
-what `extended_copy` remembers.
+`operations` decodes the CDB, the array's core executes the command, and `parameter_data` encodes the result. The only
+state kept here is the copy status in `extended_copy`.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from san.core import sense
 
 from . import extended_copy
 from . import parameter_data as data_of
-from .operations import SENDS, Operation, find
+from .operations import DATA_OUT_LENGTH, Operation, find
 
 Perform: TypeAlias = Callable[[LunId, DeviceCommand], Result]
-"""Has the core execute a command of this nexus at once."""
+"""Executes a command for this nexus in the array's core, synchronously."""
 
 _STATUS: Final = {
     Status.GOOD: 0x00,
@@ -42,24 +42,23 @@ _STATUS: Final = {
     Status.RESERVATION_CONFLICT: 0x18,
     Status.UNKNOWN: 0x02,
 }
-NOWHERE: Final = LunId(1 << 16)
-"""A number that no LUN has."""
-_THERE: Final = Ask(Topic.REQUEST_SENSE)
+NO_LUN: Final = LunId(1 << 16)
+"""A number outside the range of valid LUNs."""
 
 
-class Answer(NamedTuple):
-    """What goes back for one CDB. `sense` is empty unless the status is CHECK CONDITION."""
+class ScsiResponse(NamedTuple):
+    """The response to one CDB. `sense` is empty unless the status is CHECK CONDITION."""
 
     status: int
     sense: bytes
     data: bytes
 
 
-_GOOD: Final = Answer(0, b"", b"")
+_GOOD: Final = ScsiResponse(0, b"", b"")
 
 
 def lun_of(field: bytes) -> LunId | None:
-    """The LUN of an 8-byte LUN field; None for an address that no unit has (SAM-4 4.6)."""
+    """Decode an 8-byte LUN field (SAM-4 4.6). Return None if its addressing method is not supported."""
     if field[2:] != b"\0\0\0\0\0\0":
         return None
     method, high = field[0] >> 6, field[0] & 0x3F
@@ -83,7 +82,7 @@ class DeviceServer:
         *,
         volatile: bool = False,
     ) -> None:
-        """`volatile`: writes without FUA are lost with the power until SYNCHRONIZE CACHE; initiators are told."""
+        """`volatile` advertises a write cache: writes without FUA are not durable until SYNCHRONIZE CACHE."""
         self._perform = perform
         self._array = array
         self._target = target
@@ -93,50 +92,47 @@ class DeviceServer:
         self._copier = extended_copy.Copier(perform)
 
     @staticmethod
-    def wants(cdb: bytes) -> int | None:
-        """How many bytes of data the CDB says that come with it; None for one that takes none."""
-        sends = SENDS.get(cdb[0])
+    def data_out_length(cdb: bytes) -> int | None:
+        """Return the number of Data-Out bytes that the CDB specifies, or None if the operation takes no data."""
+        sends = DATA_OUT_LENGTH.get(cdb[0])
         return None if sends is None else sends(cdb)
 
-    def run(self, lun: LunId | None, cdb: bytes, data: bytes | memoryview = b"") -> Answer:
-        """Execute one CDB of 16 bytes with the data that came with it."""
+    def run(self, lun: LunId | None, cdb: bytes, data: bytes | memoryview = b"") -> ScsiResponse:
+        """Execute one CDB, padded to 16 bytes, with its Data-Out buffer."""
         found = find(cdb)
         if type(found) is Result:
-            return self._without_operation(lun, found)
-        assert isinstance(found, Operation), "the other of two"
+            return self._refused(lun, found)
+        assert isinstance(found, Operation), "find() returns an Operation or a Result"
         command = found.decode(cdb, data)
         if type(command) is Result:
             return self._refused(lun, command)
-        result = self._perform(NOWHERE if lun is None else lun, command)  # type: ignore[arg-type]
+        result = self._perform(NO_LUN if lun is None else lun, command)  # type: ignore[arg-type]
         kind = type(command)
         if result.status is Status.GOOD:
             if kind is Read:
-                return Answer(0, b"", result.payload)  # type: ignore[arg-type]
+                return ScsiResponse(0, b"", result.payload)  # type: ignore[arg-type]
             if kind is Write:
                 return _GOOD
         elif kind is not Ask:
             return _failed(result)
-        return self._described(found, cdb, bytes(data), lun, command, result)  # type: ignore[arg-type]
+        return self._encode_response(found, cdb, bytes(data), lun, command, result)  # type: ignore[arg-type]
 
-    def _without_operation(self, lun: LunId | None, why: Result) -> Answer:
-        """Refuse a CDB without an operation. If the unit is missing too, that is the reason given."""
-        return self._refused(lun, why)
-
-    def _refused(self, lun: LunId | None, why: Result) -> Answer:
-        unit = self._perform(NOWHERE if lun is None else lun, Ask(Topic.REPORT_LUNS))
+    def _refused(self, lun: LunId | None, why: Result) -> ScsiResponse:
+        """Reject an invalid CDB. LOGICAL UNIT NOT SUPPORTED takes precedence if the unit does not exist."""
+        unit = self._perform(NO_LUN if lun is None else lun, Ask(Topic.REPORT_LUNS))
         return _failed(why if unit.status is Status.GOOD else sense.NOT_SUPPORTED)
 
-    def _described(
+    def _encode_response(
         self, operation: Operation, cdb: bytes, data: bytes, lun: LunId | None, command: DeviceCommand, result: Result
-    ) -> Answer:
-        """The answer to a command that ended GOOD, or to a question that is answered even where there is no unit."""
-        wrote = self._parameter_data(cdb, data, lun, command, result)
-        if isinstance(wrote, Result):
-            return _failed(wrote, _CHOICE if wrote is sense.INVALID_FIELD else 0)
+    ) -> ScsiResponse:
+        """Encode the result of a successful command, or of a query that is valid even for a missing unit."""
+        encoded = self._parameter_data(cdb, data, lun, command, result)
+        if isinstance(encoded, Result):
+            return _failed(encoded, _SELECTOR_BYTE if encoded is sense.INVALID_FIELD else 0)
         if operation.allocation is not None:
             at, size = operation.allocation
-            wrote = wrote[: int.from_bytes(cdb[at : at + size], "big")]
-        return Answer(0, b"", wrote)
+            encoded = encoded[: int.from_bytes(cdb[at : at + size], "big")]
+        return ScsiResponse(0, b"", encoded)
 
     def _parameter_data(
         self, cdb: bytes, data: bytes, lun: LunId | None, command: DeviceCommand, result: Result
@@ -144,7 +140,7 @@ class DeviceServer:
         payload = result.payload
         match payload:
             case Unit():
-                return self._asked(cdb, data, lun, command, result, payload)
+                return self._query_data(cdb, data, lun, command, result, payload)
             case Capacity():
                 if cdb[0] == 0x25:
                     return data_of.capacity10(payload)
@@ -157,15 +153,15 @@ class DeviceServer:
                 pass
         return b"" if result.status is Status.GOOD else result
 
-    def _asked(
+    def _query_data(
         self, cdb: bytes, data: bytes, lun: LunId | None, command: DeviceCommand, result: Result, unit: Unit
     ) -> bytes | Result:
-        assert isinstance(command, Ask), "only a question is answered with a unit"
+        assert isinstance(command, Ask), "only queries return a Unit"
         present = result.status is Status.GOOD
         match command.topic:
             case Topic.INQUIRY:
-                who = data_of.Identity(self._array, -1 if lun is None else lun, self._group, self._target)
-                page = data_of.inquiry(cdb, unit, present, who)
+                identity = data_of.Identity(self._array, -1 if lun is None else lun, self._group, self._target)
+                page = data_of.inquiry(cdb, unit, present, identity)
                 return sense.INVALID_FIELD if page is None else page
             case Topic.REPORT_LUNS:
                 if cdb[2] > 2:
@@ -188,10 +184,10 @@ class DeviceServer:
                 return extended_copy.parameters() if cdb[1] & 0x1F else self._copier.status(cdb[2])
 
 
-_CHOICE: Final = 2
-"""The byte of a CDB that says which data are wanted: it is at fault where there are none of that kind."""
+_SELECTOR_BYTE: Final = 2
+"""The CDB byte that selects the page or report. Sense data points to it when the selection is not supported."""
 
 
-def _failed(result: Result, field: int = 0) -> Answer:
+def _failed(result: Result, field: int = 0) -> ScsiResponse:
     what = result.sense
-    return Answer(_STATUS[result.status], data_of.fixed_sense(what, field) if what is not None else b"", b"")
+    return ScsiResponse(_STATUS[result.status], data_of.fixed_sense(what, field) if what is not None else b"", b"")

@@ -1,7 +1,7 @@
-"""EXTENDED COPY (SPC-4 6.4, the short list identifier): blocks go from unit to unit without passing the initiator.
+"""EXTENDED COPY (LID1, SPC-4 6.4): copies blocks between logical units without sending them to the initiator.
 
-A copy is made of reads and writes of the nexus that asked for it, so masks and reservations hold for it as for them.
-How a finished copy went is remembered until somebody asks.
+A copy runs as reads and writes of the requesting nexus, so LUN masks and reservations apply as usual. The status of a
+finished copy is kept until RECEIVE COPY STATUS reads it.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from san.core import sense
 MAX_UNITS: Final = 4
 MAX_SEGMENTS: Final = 8
 MAX_SEGMENT_BLOCKS: Final = 8_192
-"""4 MiB: with all segments a command moves 32 MiB, and others wait for it for tens of milliseconds."""
+"""4 MiB per segment, so one command moves up to 32 MiB and delays other commands by tens of milliseconds."""
 OPCODE, RESULTS = 0x83, 0x84
 ACTIONS: Final = {OPCODE: (0x00,), RESULTS: (0x00, 0x03)}
-"""Operations and their service actions, as the third-party copy page tells them."""
+"""The opcodes and service actions listed in the Third-party Copy VPD page."""
 _HEAD: Final = struct.Struct(">BBH4xII")
 _UNIT, _UNIT_BYTES = 0xE4, 32
 _BLOCKS, _BLOCKS_BYTES = 0x02, 28
@@ -40,7 +40,7 @@ INLINE_DATA: Final = _refused(0x26, 0x0B)
 ABORTED: Final = _refused(0x00, 0x00, SenseKey.COPY_ABORTED)
 NO_SUCH_INDEX: Final = _refused(0x08, 0x04, SenseKey.COPY_ABORTED)
 NOT_REACHABLE: Final = _refused(0x0D, 0x02, SenseKey.COPY_ABORTED)
-_BEGUN: Final = (sense.POWER_ON_OCCURRED, sense.NEXUS_LOSS_OCCURRED)
+_NEW_SESSION: Final = (sense.POWER_ON_OCCURRED, sense.NEXUS_LOSS_OCCURRED)
 
 
 class _Segment(NamedTuple):
@@ -52,14 +52,14 @@ class _Segment(NamedTuple):
 
 
 class Copier:
-    """The copy manager as one nexus sees it."""
+    """The copy manager for one I_T nexus."""
 
     def __init__(self, perform: Callable[[LunId, DeviceCommand], Result]) -> None:
         self._perform = perform
         self._done: dict[int, tuple[int, int]] = {}
 
     def copy(self, data: bytes, units: Mapping[bytes, LunId]) -> Result | None:
-        """Carry out a parameter list; None: it is done. `units`: those that can be named, by their NAA identifier."""
+        """Execute a parameter list. Return None on success. `units` maps NAA identifiers to the visible LUNs."""
         if not data:
             return None
         if len(data) < _HEAD.size:
@@ -77,30 +77,30 @@ class Copier:
         if isinstance(segments, Result):
             return segments
         for segment in segments:
-            failed = self._one(segment)
+            failed = self._copy_segment(segment)
             if failed is not None:
                 return failed
         if usage & 0x18 == 0:
             self._done[list_id] = (len(segments), sum(segment.blocks for segment in segments))
         return None
 
-    def _one(self, segment: _Segment) -> Result | None:
+    def _copy_segment(self, segment: _Segment) -> Result | None:
         if not segment.blocks:
             return None
-        read = self._ask(segment.source, Read(segment.read_at, segment.blocks))
+        read = self._execute(segment.source, Read(segment.read_at, segment.blocks))
         if read.status is not Status.GOOD:
-            return _why(read)
-        assert isinstance(read.payload, bytes), "blocks were read"
-        wrote = self._ask(segment.target, Write(segment.write_at, read.payload))
-        return None if wrote.status is Status.GOOD else _why(wrote)
+            return _copy_failure(read)
+        assert isinstance(read.payload, bytes), "a successful READ returns bytes"
+        wrote = self._execute(segment.target, Write(segment.write_at, read.payload))
+        return None if wrote.status is Status.GOOD else _copy_failure(wrote)
 
-    def _ask(self, lun: LunId, command: DeviceCommand) -> Result:
-        """Ask a unit, and again if it only says that the session is new: the initiator may not have used it yet."""
+    def _execute(self, lun: LunId, command: DeviceCommand) -> Result:
+        """Execute a command, retrying once after the unit attention that a new session gets on first use of a unit."""
         result = self._perform(lun, command)
-        return self._perform(lun, command) if result.sense in _BEGUN else result
+        return self._perform(lun, command) if result.sense in _NEW_SESSION else result
 
     def status(self, list_id: int) -> bytes | Result:
-        """COPY STATUS: told once for each copy that is over and was to be remembered."""
+        """Return the COPY STATUS data of a finished copy, and discard that status."""
         done = self._done.pop(list_id, None)
         if done is None:
             return sense.INVALID_FIELD
@@ -108,13 +108,13 @@ class Copier:
         return struct.pack(">IBHBI", 8, 0x01, segments, 0, blocks * BLOCK_BYTES)
 
 
-def _why(result: Result) -> Result:
-    """The answer of a failed copy: a unit attention as it is, for a repeated copy may succeed; else COPY ABORTED."""
+def _copy_failure(result: Result) -> Result:
+    """Return COPY ABORTED for a failed read or write. A unit attention is passed on, since a retry may succeed."""
     return result if result.sense is not None and result.sense.key is SenseKey.UNIT_ATTENTION else ABORTED
 
 
 def _units(data: bytes, known: Mapping[bytes, LunId]) -> list[LunId | None] | Result:
-    """The units that are named by identification descriptors; None for one that cannot be reached."""
+    """Resolve the identification descriptors to LUNs, with None for each unreachable unit."""
     if len(data) > MAX_UNITS * _UNIT_BYTES:
         return TOO_MANY_UNITS
     found: list[LunId | None] = []
@@ -126,7 +126,7 @@ def _units(data: bytes, known: Mapping[bytes, LunId]) -> list[LunId | None] | Re
             return sense.PARAMETER_LIST_LENGTH
         if int.from_bytes(one[29:32], "big") != BLOCK_BYTES:
             return sense.INVALID_PARAMETER
-        is_naa = one[1] & 0x1F == 0 and one[5] & 0x3F == 0x03  # of a disk, and of the unit itself
+        is_naa = one[1] & 0x1F == 0 and one[5] & 0x3F == 0x03  # a block device, identified by its logical unit NAA
         found.append(known.get(one[8 : 8 + one[7]]) if is_naa else None)
     return found
 
@@ -153,7 +153,7 @@ def _segments(data: bytes, units: list[LunId | None]) -> list[_Segment] | Result
 
 
 def parameters() -> bytes:
-    """OPERATING PARAMETERS: what a copy may ask for."""
+    """Return the data for RECEIVE COPY OPERATING PARAMETERS."""
     return struct.pack(
         ">I4xHHIIIII2xHBBBB3x3B", 42, MAX_UNITS, MAX_SEGMENTS, MAX_LIST, MAX_SEGMENT_BLOCKS * BLOCK_BYTES, 0, 0, 0,
         1, 1, 9, 0, 0, 2, _BLOCKS, _UNIT,
@@ -161,7 +161,7 @@ def parameters() -> bytes:
 
 
 def page() -> bytes:
-    """The third-party copy page (SPC-4 7.8.17): which commands there are."""
+    """Return the Third-party Copy VPD page (SPC-4 7.8.17)."""
     rows = b"".join(bytes((opcode, len(actions), *actions)) for opcode, actions in ACTIONS.items())
     body = bytes((len(rows),)) + rows
     body += bytes(-len(body) % 4)

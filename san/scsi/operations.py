@@ -1,8 +1,7 @@
-"""Every CDB that a disk here understands (SPC-4, SBC-3): its name, its fields, and the typed command it becomes.
+"""Decodes every supported CDB (SPC-4, SBC-3) into a typed command for `san/core`.
 
-Dispatch, REPORT SUPPORTED OPERATION CODES and the checks of reserved bits all read one table. `SENDS` tells how much
-data comes with a CDB. What a command does is decided in `san/core`. Nothing here raises for anything an initiator can
-send: what makes no sense is a `Result`.
+One table drives dispatch, the check of reserved bits and REPORT SUPPORTED OPERATION CODES. Invalid input never raises
+an exception; it is returned as a `Result` with sense data.
 """
 
 from __future__ import annotations
@@ -42,14 +41,9 @@ from model.storage.scsi import (
     Write,
     WriteSame,
 )
-from runtime.iscsi.isid import can_spell, isid_of, read
+from runtime.iscsi.isid import is_encodable, isid_of, parse_port
 from san.core import sense
 from san.core.command_checks import MAX_WRITE_SAME_BLOCKS
-
-# ----------------------------------------------------------------------------------------------------------------------
-# PERSISTENT RESERVE OUT as bytes: its CDB and parameter list, and TransportIDs both ways (SPC-4 6.16, 7.6.4).
-#
-# Initiator ports of iSCSI are named as in SPC-4: the initiator's name, ",i,0x" and the ISID.
 
 _HEAD: Final = struct.Struct(">QQ4xB3x")
 _APTPL: Final = 0x01
@@ -58,12 +52,12 @@ _WITH_ISID: Final = 0x40
 
 
 def port_of(isid: bytes, group: int) -> PathName:
-    """The name of an initiator port as this target portal group sees it: an I_T nexus without the initiator's name."""
+    """Return the port name for an ISID and target portal group. With the initiator name, it identifies a nexus."""
     return PathName(f"{isid.hex()},{group}")
 
 
 def port_parts(port: PathName) -> tuple[str, int] | None:
-    """ISID in hexadecimal and target portal group of an iSCSI port; None for a port of another kind."""
+    """Return an iSCSI port's hexadecimal ISID and target portal group, or None for another transport's port."""
     isid, comma, group = port.partition(",")
     if not comma or len(isid) != 12 or not group.isdecimal():
         return None
@@ -71,13 +65,13 @@ def port_parts(port: PathName) -> tuple[str, int] | None:
 
 
 def transport_id(nexus: Nexus) -> bytes:
-    """The TransportID of a nexus's initiator port: zero-padded to a multiple of four, at least 20 bytes.
+    """Encode the TransportID of the nexus's initiator port, padded to a multiple of 4 and at least 20 name bytes.
 
-    A node's port of another transport gets the ISID that its name would have over iSCSI.
+    A node's port on another transport is given the ISID that it would have over iSCSI.
     """
     parts = port_parts(nexus.port)
-    if parts is None and can_spell(port := read(nexus.port)[0]):
-        parts = isid_of(port, read(nexus.port)[1]).hex(), 0
+    if parts is None and is_encodable(port := parse_port(nexus.port)[0]):
+        parts = isid_of(port, parse_port(nexus.port)[1]).hex(), 0
     text = nexus.initiator if parts is None else f"{nexus.initiator},i,0x{parts[0]}"
     name = text.encode() + b"\0"
     name = name.ljust(max(20, -(-len(name) // 4) * 4), b"\0")
@@ -85,7 +79,7 @@ def transport_id(nexus: Nexus) -> bytes:
 
 
 def nexus_of(data: bytes, group: int) -> tuple[Nexus, int] | None:
-    """A TransportID as the nexus through a target portal group, with its length; None where it makes no sense."""
+    """Decode a TransportID into a nexus on portal group `group` and the bytes consumed. Return None if invalid."""
     if len(data) < 4:
         return None
     kind, size = struct.unpack_from(">BxH", data)
@@ -103,7 +97,7 @@ def nexus_of(data: bytes, group: int) -> tuple[Nexus, int] | None:
 
 
 def reserve_out(cdb: bytes, data: bytes | memoryview) -> PersistentReserveOut | Result:
-    """The typed command. Types and scopes that do not exist are refused where they count."""
+    """Decode PERSISTENT RESERVE OUT. Type and scope are validated only for service actions that use them."""
     action = ReserveOut(cdb[1] & 0x1F)
     length = struct.unpack_from(">I", cdb, 5)[0]
     if len(data) < 24 or length < 24 or length > len(data):
@@ -117,9 +111,9 @@ def reserve_out(cdb: bytes, data: bytes | memoryview) -> PersistentReserveOut | 
             type = ReservationType(cdb[2] & 0x0F)
         except ValueError:
             return sense.INVALID_FIELD
-        if cdb[2] & 0xF0:  # only the scope of the whole unit exists
+        if cdb[2] & 0xF0:  # only LU_SCOPE is supported
             return sense.INVALID_FIELD
-    if flags & 0x08 or flags & 0x04:  # SPEC_I_PT, ALL_TG_PT: REPORT CAPABILITIES says that neither is supported
+    if flags & 0x08 or flags & 0x04:  # SPEC_I_PT and ALL_TG_PT are not supported (see REPORT CAPABILITIES)
         return sense.INVALID_PARAMETER
     if length != 24:
         return sense.PARAMETER_LIST_LENGTH
@@ -140,9 +134,6 @@ def _move(cdb: bytes, data: bytes, key: int, service_key: int) -> PersistentRese
     )  # fmt: skip
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# All other CDBs, and the table of operations.
-
 _BLOCKS16: Final = struct.Struct(">7xH")
 _BLOCKS32_12: Final = struct.Struct(">6xI")
 _BLOCKS32_16: Final = struct.Struct(">10xI")
@@ -157,7 +148,7 @@ def _of_blocks(unpack: struct.Struct) -> Callable[[bytes], int]:
 
 
 def _of_verify(unpack: struct.Struct) -> Callable[[bytes], int]:
-    """BYTCHK: nothing, all blocks, or one."""
+    """Return the length function for VERIFY, where BYTCHK selects no data, all blocks or one block."""
     all_blocks = _of_blocks(unpack)
 
     def sends(cdb: bytes) -> int:
@@ -167,7 +158,7 @@ def _of_verify(unpack: struct.Struct) -> Callable[[bytes], int]:
     return sends
 
 
-SENDS: Final[dict[int, Callable[[bytes], int]]] = {
+DATA_OUT_LENGTH: Final[dict[int, Callable[[bytes], int]]] = {
     0x0A: lambda cdb: (cdb[4] or 256) * BLOCK_BYTES,
     0x15: lambda cdb: cdb[4],
     0x2A: _of_blocks(_BLOCKS16),
@@ -189,10 +180,10 @@ SENDS: Final[dict[int, Callable[[bytes], int]]] = {
     0xAE: _of_blocks(_BLOCKS32_12),
     0xAF: _of_verify(_BLOCKS32_12),
 }
-"""Bytes, for the operations that take any data."""
+"""By opcode, a function that returns the CDB's Data-Out length in bytes. Omits operations that take no data."""
 
 PLAIN_WRITES: Final = frozenset({0x0A, 0x2A, 0x2E, 0x8A, 0x8E, 0x9C, 0xAA, 0xAE})
-"""Operations that ignore what an initiator sends beyond the data that their CDB names."""
+"""Opcodes that ignore any data beyond the transfer length in the CDB."""
 
 
 Data: TypeAlias = bytes | memoryview
@@ -210,9 +201,10 @@ _LBA64_32: Final = struct.Struct(">2xQI")
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One row: `usage` has a one for every bit an initiator may set, as REPORT SUPPORTED OPERATION CODES tells it.
+    """One supported operation.
 
-    `allocation`: where the CDB says how much data may come back (offset, bytes); None where it does not.
+    `usage` is the CDB usage map of REPORT SUPPORTED OPERATION CODES: a 1 for each bit that an initiator may set.
+    `allocation` is the offset and size of the ALLOCATION LENGTH field, if the CDB has one.
     """
 
     opcode: int
@@ -224,7 +216,7 @@ class Operation:
 
     @property
     def forbidden(self) -> int:
-        """The bits that must be zero."""
+        """The mask of CDB bits that must be zero."""
         size = len(self.usage)
         return int.from_bytes(self.usage, "big") ^ ((1 << 8 * size) - 1)
 
@@ -233,7 +225,7 @@ def _blocks(data: Data, blocks: int) -> bool:
     return len(data) == blocks * BLOCK_BYTES
 
 
-# the medium
+# Medium access commands
 
 
 def _lba21(cdb: bytes) -> tuple[int, int]:
@@ -260,7 +252,7 @@ def _read16(cdb: bytes, _data: Data) -> Decoded:
 
 
 def _write(lba: int, blocks: int, data: Data, fua: bool) -> Decoded:
-    """Where an initiator sends less than it names, its whole blocks are written; the transport reports the residual."""
+    """Build a write. If data is short, only its whole blocks are written; the transport reports the residual."""
     sent = len(data) // BLOCK_BYTES
     return Write(lba, bytes(data[: min(sent, blocks) * BLOCK_BYTES]), fua)
 
@@ -297,7 +289,7 @@ def _write_atomic(cdb: bytes, data: Data) -> Decoded:
 
 
 def _write_verify(unpack: struct.Struct) -> Decode:
-    """WRITE AND VERIFY: on the medium before GOOD. Whatever BYTCHK says, there is nothing else to compare with."""
+    """Return a decoder for WRITE AND VERIFY, which is a write with FUA: there is no second copy to compare with."""
 
     def decode(cdb: bytes, data: Data) -> Decoded:
         lba, blocks = _extent(unpack, cdb)
@@ -314,7 +306,8 @@ def _verify(unpack: struct.Struct) -> Decode:
                 return Verify(lba, blocks)
             case 1 if _blocks(data, blocks):
                 return Verify(lba, blocks, bytes(data))
-            case 3 if _blocks(data, 1) and blocks <= MAX_WRITE_SAME_BLOCKS:  # all of it is laid out to be compared
+            # limited because the block is repeated in memory
+            case 3 if _blocks(data, 1) and blocks <= MAX_WRITE_SAME_BLOCKS:
                 return Verify(lba, blocks, bytes(data) * blocks)
         return sense.INVALID_FIELD
 
@@ -336,7 +329,7 @@ def _or_write(cdb: bytes, data: Data) -> Decoded:
 
 def _write_same(lba: int, blocks: int, data: Data, flags: int) -> Decoded:
     unmap, nothing_sent = bool(flags & 0x08), bool(flags & 0x01)
-    if flags & 0x10:  # ANCHOR: nothing can be anchored here
+    if flags & 0x10:  # ANCHOR is not supported
         return sense.INVALID_FIELD
     if nothing_sent:
         return WriteSame(lba, blocks, bytes(BLOCK_BYTES), unmap)
@@ -354,7 +347,7 @@ def _write_same16(cdb: bytes, data: Data) -> Decoded:
 
 
 def _unmap(cdb: bytes, data: Data) -> Decoded:
-    """The parameter list of SBC-3 5.28: an empty one is no error, one that is cut short is."""
+    """Decode the UNMAP parameter list (SBC-3 5.28). An empty list is valid; a truncated one is an error."""
     length = struct.unpack_from(">H", cdb, 7)[0]
     if length == 0:
         return Unmap(())
@@ -367,7 +360,7 @@ def _unmap(cdb: bytes, data: Data) -> Decoded:
     return Unmap(tuple(struct.iter_unpack(">QI4x", descriptors)))
 
 
-# the unit
+# Logical unit commands
 
 
 def _fixed(command: Decoded) -> Decode:
@@ -375,7 +368,7 @@ def _fixed(command: Decoded) -> Decode:
 
 
 def _start_stop(cdb: bytes, _data: Data) -> Decoded:
-    if cdb[4] >> 4:  # POWER CONDITION: there is nothing to save
+    if cdb[4] >> 4:  # POWER CONDITION has no effect on a virtual disk
         return TestUnitReady()
     return StartStop(bool(cdb[4] & 1), bool(cdb[4] & 2))
 
@@ -519,20 +512,20 @@ _TABLE: Final = (
 )
 
 OPERATIONS: Final[dict[int, Operation | dict[int, Operation]]] = {}
-"""Operations by code; those with service actions by code and service action."""
+"""Operations by opcode, and then by service action if the opcode has any."""
 for _each in _TABLE:
     if _each.action is None:
         OPERATIONS[_each.opcode] = _each
     else:
         _family = OPERATIONS.setdefault(_each.opcode, {})
-        assert isinstance(_family, dict), "an operation has service actions or none"
+        assert isinstance(_family, dict), "an opcode cannot appear both with and without service actions"
         _family[_each.action] = _each
 
 ALL: Final = _TABLE
 
 
 def find(cdb: bytes) -> Operation | Result:
-    """The operation of a CDB of 16 bytes, or why there is none. Bits that must be zero and are not are refused."""
+    """Return the operation for a 16-byte CDB, or an error if it is unsupported or sets a reserved bit."""
     found = OPERATIONS.get(cdb[0])
     if found is None:
         return sense.INVALID_OPCODE

@@ -1,7 +1,4 @@
-"""What a disk answers with, as bytes: parameter data of every command that returns more than blocks, and sense data.
-
-Translates the typed results of the core. Layouts are those of SPC-4 and SBC-3.
-"""
+"""Encodes the core's typed results as parameter data and sense data, in the layouts of SPC-4 and SBC-3."""
 
 from __future__ import annotations
 
@@ -34,63 +31,63 @@ from .operations import ALL, OPERATIONS, Operation, port_parts, transport_id
 VENDOR: Final = b"HVCLUSTR"
 PRODUCT: Final = b"VIRTUAL DISK    "
 REVISION: Final = b"0001"
-GRANULARITY: Final = 8  # blocks: what a file system frees is 4 KiB
-_NOT_THERE: Final = 0x7F  # peripheral qualifier 3: no such unit
+GRANULARITY: Final = 8  # in blocks; file systems free space in units of 4 KiB
+_NOT_PRESENT: Final = 0x7F  # peripheral qualifier 3: no logical unit at this address
 _VERSIONS: Final = (0x0080, 0x0960, 0x0460, 0x04C0)  # SAM-4, iSCSI, SPC-4, SBC-3
 
 
 def fixed_sense(what: Sense, field: int = 0) -> bytes:
-    """Sense data in fixed format (SPC-4 4.5.3); `field`: the byte of the CDB that is at fault, where it is known."""
+    """Encode fixed format sense data (SPC-4 4.5.3). `field` is the offset of the invalid CDB byte, if known."""
     return struct.pack(">BxB4xB4xBBxBH", 0x70, what.key, 10, what.asc, what.ascq, 0xC0 if field else 0, field)
 
 
 def descriptor_sense(what: Sense) -> bytes:
-    """Sense data in descriptor format (SPC-4 4.5.2), without descriptors."""
+    """Encode descriptor format sense data (SPC-4 4.5.2) with no descriptors."""
     return struct.pack(">BBBB4x", 0x72, what.key, what.asc, what.ascq)
 
 
 def request_sense(cdb: bytes, result: Result) -> bytes:
-    """What was not told yet, or that there is nothing to tell."""
+    """Return the pending sense data for REQUEST SENSE, or NO SENSE if there is none."""
     unit = result.payload
     pending = unit.sense if isinstance(unit, Unit) else None
     if pending is None and result.sense is not None:
         pending = result.sense
     if pending is None:
-        return descriptor_sense(_NOTHING) if cdb[1] & 1 else fixed_sense(_NOTHING)
+        return descriptor_sense(_NO_SENSE) if cdb[1] & 1 else fixed_sense(_NO_SENSE)
     return descriptor_sense(pending) if cdb[1] & 1 else fixed_sense(pending)
 
 
-_NOTHING: Final = Sense(SenseKey.NO_SENSE, 0, 0)
+_NO_SENSE: Final = Sense(SenseKey.NO_SENSE, 0, 0)
 
 
 class Identity:
-    """Names of one logical unit: a serial number, an NAA identifier, the port it is reached through."""
+    """The identifiers of a logical unit: serial number, NAA identifier and target port."""
 
     __slots__ = ("group", "naa", "serial", "target")
 
     def __init__(self, array: str, lun: int, group: int, target: str = "") -> None:
-        """`target`: the name of the target through which it is reached; empty: the array's own."""
+        """`target` is the name of the iSCSI target that exposes the unit. It defaults to the array's name."""
         digest = hashlib.sha256(f"{array}/{lun}".encode()).hexdigest()
         self.target = target or array
         self.group = group
         self.serial = digest[:16].upper().encode()
-        self.naa = bytes.fromhex("3" + digest[:15])  # locally assigned: unique by chance, not by a registry
+        self.naa = bytes.fromhex("3" + digest[:15])  # NAA 3, locally assigned: uniqueness relies on the hash
 
 
-def inquiry(cdb: bytes, unit: Unit, present: bool, who: Identity) -> bytes | None:
-    """Standard data or a page of vital product data; None for a page that does not exist."""
+def inquiry(cdb: bytes, unit: Unit, present: bool, identity: Identity) -> bytes | None:
+    """Return standard INQUIRY data or a VPD page, or None if the page is not supported."""
     if not cdb[1] & 1:
         return None if cdb[2] else _standard(unit, present)
     page = _PAGES.get(cdb[2])
     if page is None or (cdb[2] == 0xB2 and not unit.thin):
         return None
-    body = page(unit, who)
-    return struct.pack(">BBH", 0 if present else _NOT_THERE, cdb[2], len(body)) + body
+    body = page(unit, identity)
+    return struct.pack(">BBH", 0 if present else _NOT_PRESENT, cdb[2], len(body)) + body
 
 
 def _standard(unit: Unit, present: bool) -> bytes:
     data = bytearray(96)
-    data[0] = 0 if present else _NOT_THERE
+    data[0] = 0 if present else _NOT_PRESENT
     data[1] = 0x80 if unit.removable else 0
     data[2:5] = bytes((0x06, 0x12, 91))
     data[5] = 0x08  # 3PC
@@ -101,23 +98,23 @@ def _standard(unit: Unit, present: bool) -> bytes:
     return bytes(data)
 
 
-def _supported_pages(unit: Unit, _who: Identity) -> bytes:
+def _supported_pages(unit: Unit, _identity: Identity) -> bytes:
     return bytes(page for page in sorted(_PAGES) if unit.thin or page != 0xB2)
 
 
-def _serial(_unit: Unit, who: Identity) -> bytes:
-    return who.serial
+def _serial(_unit: Unit, identity: Identity) -> bytes:
+    return identity.serial
 
 
-def _identification(_unit: Unit, who: Identity) -> bytes:
-    vendor = VENDOR + who.serial
-    name = f"{who.target},t,0x{who.group:04x}".encode() + b"\0"
+def _identification(_unit: Unit, identity: Identity) -> bytes:
+    vendor = VENDOR + identity.serial
+    name = f"{identity.target},t,0x{identity.group:04x}".encode() + b"\0"
     name = name.ljust(-(-len(name) // 4) * 4, b"\0")
-    group = struct.pack(">2xH", who.group)
+    group = struct.pack(">2xH", identity.group)
     return b"".join(
         (
             struct.pack(">BBxB", 0x02, 0x01, len(vendor)) + vendor,
-            struct.pack(">BBxB", 0x01, 0x03, len(who.naa)) + who.naa,
+            struct.pack(">BBxB", 0x01, 0x03, len(identity.naa)) + identity.naa,
             struct.pack(">BBxB", 0x51, 0x94, 4) + group,  # relative target port identifier
             struct.pack(">BBxB", 0x51, 0x95, 4) + group,  # target port group
             struct.pack(">BBxB", 0x53, 0x98, len(name)) + name,
@@ -125,17 +122,17 @@ def _identification(_unit: Unit, who: Identity) -> bytes:
     )
 
 
-def _extended(_unit: Unit, _who: Identity) -> bytes:
+def _extended(_unit: Unit, _identity: Identity) -> bytes:
     data = bytearray(60)
     data[2] = 0x07  # SIMPSUP, ORDSUP, HEADSUP
     return bytes(data)
 
 
-def _copying(_unit: Unit, _who: Identity) -> bytes:
+def _copying(_unit: Unit, _identity: Identity) -> bytes:
     return extended_copy.page()
 
 
-def _limits(unit: Unit, _who: Identity) -> bytes:
+def _limits(unit: Unit, _identity: Identity) -> bytes:
     return struct.pack(
         ">BBHIIIIIIIQIIIII",
         0,
@@ -158,15 +155,15 @@ def _limits(unit: Unit, _who: Identity) -> bytes:
 
 
 MAX_TRANSFER: Final = 32_768
-"""Blocks that one command may transfer here: 16 MiB."""
+"""The maximum transfer length in blocks (16 MiB)."""
 
 
-def _characteristics(_unit: Unit, _who: Identity) -> bytes:
-    return struct.pack(">H58x", 1)  # no rotation
+def _characteristics(_unit: Unit, _identity: Identity) -> bytes:
+    return struct.pack(">H58x", 1)  # non-rotating medium
 
 
-def _provisioning(_unit: Unit, _who: Identity) -> bytes:
-    return struct.pack(">BBBB", 0, 0xE4, 0x02, 0)  # UNMAP and both WRITE SAME unmap, what was unmapped reads as zeros
+def _provisioning(_unit: Unit, _identity: Identity) -> bytes:
+    return struct.pack(">BBBB", 0, 0xE4, 0x02, 0)  # LBPU, LBPWS, LBPWS10 and LBPRZ; thin provisioned
 
 
 _PAGES: Final = {
@@ -182,7 +179,7 @@ _PAGES: Final = {
 
 
 def report_luns(unit: Unit) -> bytes:
-    """The units an initiator sees, in peripheral device addressing."""
+    """Encode the LUNs visible to an initiator, using peripheral device addressing."""
     return struct.pack(">I4x", 8 * len(unit.luns)) + b"".join(struct.pack(">BB6x", 0, lun) for lun in unit.luns)
 
 
@@ -191,18 +188,18 @@ def capacity10(payload: Capacity) -> bytes:
 
 
 def capacity16(payload: Capacity, thin: bool) -> bytes:
-    """One logical block in a physical one; `thin` sets LBPME and LBPRZ."""
+    """Encode READ CAPACITY (16) data with one logical block per physical block. `thin` sets LBPME and LBPRZ."""
     return struct.pack(">QIBBH16x", payload.blocks - 1, BLOCK_BYTES, 0, 0, 0xC000 if thin else 0)
 
 
 def lba_status(cdb: bytes, payload: Mapping) -> bytes:
-    """One descriptor, from the block on that was asked for."""
+    """Encode GET LBA STATUS data with one descriptor, which starts at the requested LBA."""
     (lba,) = struct.unpack_from(">Q", cdb, 2)
     return struct.pack(">I4xQIB3x", 20, lba, min(payload.blocks, 0xFFFF_FFFF), 0 if payload.mapped else 1)
 
 
 def reserve_in(payload: Keys | Reservation | Capabilities | FullStatus) -> bytes:
-    """Parameter data of PERSISTENT RESERVE IN (SPC-4 6.15)."""
+    """Encode PERSISTENT RESERVE IN parameter data (SPC-4 6.15)."""
     match payload:
         case Keys():
             return struct.pack(f">II{len(payload.keys)}Q", payload.pr_generation, 8 * len(payload.keys), *payload.keys)
@@ -231,7 +228,7 @@ def _registration(nexus: Nexus, key: int, type: int | None, holder: bool) -> byt
 
 _CACHING: Final = bytes((0x08, 0x12, 0x00)) + bytes(17)
 _WRITE_CACHE: Final = bytes((0x08, 0x12, 0x04)) + bytes(17)
-"""The same with WCE (SBC-3 6.4.5): whoever writes has to flush."""
+"""The Caching mode page with WCE set (SBC-3 6.4.5), which tells initiators that they must flush."""
 _CONTROL: Final = bytes((0x0A, 0x0A, 0x00)) + bytes(9)
 _EXCEPTIONS: Final = bytes((0x1C, 0x0A)) + bytes(10)
 _MODE_PAGES: Final = {0x08: _CACHING, 0x0A: _CONTROL, 0x1C: _EXCEPTIONS}
@@ -239,9 +236,9 @@ _VOLATILE: Final = {**_MODE_PAGES, 0x08: _WRITE_CACHE}
 
 
 def mode_sense(cdb: bytes, unit: Unit, *, volatile: bool) -> bytes | Result:
-    """Mode pages: caching, control and informational exceptions. None of them can be changed.
+    """Encode the Caching, Control and Informational Exceptions mode pages. No field is changeable.
 
-    `volatile`: writes are acknowledged from a cache that a loss of power empties.
+    `volatile` means that writes are acknowledged from a cache that is lost on power failure.
     """
     known = _VOLATILE if volatile else _MODE_PAGES
     page, subpage, control = cdb[2] & 0x3F, cdb[3], cdb[2] >> 6
@@ -250,7 +247,7 @@ def mode_sense(cdb: bytes, unit: Unit, *, volatile: bool) -> bytes | Result:
     if subpage not in (0, 0xFF) or (page != 0x3F and page not in known):
         return sense.INVALID_FIELD
     chosen = [known[each] for each in (sorted(known) if page == 0x3F else [page])]
-    if control == 1:  # changeable values: none
+    if control == 1:  # the mask of changeable values is all zeros
         chosen = [each[:2] + bytes(len(each) - 2) for each in chosen]
     pages = b"".join(chosen)
     long = cdb[0] == 0x5A
@@ -265,7 +262,7 @@ SAVING_NOT_SUPPORTED: Final = Result(Status.CHECK_CONDITION, Sense(SenseKey.ILLE
 
 
 def mode_select(cdb: bytes, data: bytes, *, volatile: bool) -> Result | None:
-    """Accept the values that are in force already; any other is refused."""
+    """Return None if MODE SELECT only restates the current values, otherwise an error."""
     header = 8 if cdb[0] == 0x55 else 4
     length = struct.unpack_from(">H", cdb, 7)[0] if cdb[0] == 0x55 else cdb[4]
     if length == 0:
@@ -283,7 +280,7 @@ def mode_select(cdb: bytes, data: bytes, *, volatile: bool) -> Result | None:
 
 
 def operation_codes(cdb: bytes) -> bytes | Result:
-    """REPORT SUPPORTED OPERATION CODES (SPC-4 6.37), from the one table."""
+    """Encode REPORT SUPPORTED OPERATION CODES data (SPC-4 6.37) from the operations table."""
     timeouts, options = bool(cdb[2] & 0x80), cdb[2] & 7
     opcode, (action,) = cdb[3], struct.unpack_from(">H", cdb, 4)
     if options == 0:
@@ -303,7 +300,7 @@ def operation_codes(cdb: bytes) -> bytes | Result:
         return sense.INVALID_FIELD
     if found is None:
         return struct.pack(">BBH", 0, 1, 0)
-    assert isinstance(found, Operation), "actions were looked up"
+    assert isinstance(found, Operation), "the service action was resolved above"
     tail = _NO_TIMEOUTS if timeouts else b""
     return struct.pack(">BBH", 0, (0x80 if timeouts else 0) | 3, len(found.usage)) + found.usage + tail
 
@@ -318,7 +315,7 @@ def _row(each: Operation, timeouts: bool) -> bytes:
 
 
 def defects(cdb: bytes) -> bytes:
-    """READ DEFECT DATA: there are none, in the format that was asked for."""
+    """Encode an empty READ DEFECT DATA list in the requested format."""
     if cdb[0] == 0x37:
         return struct.pack(">BBH", 0, cdb[2] & 0x1F, 0)
     return struct.pack(">BB2xI", 0, cdb[1] & 0x1F, 0)

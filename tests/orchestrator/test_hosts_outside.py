@@ -15,7 +15,7 @@ from orchestrator.driver.state import marked
 from orchestrator.errors import Exit
 from tests.orchestrator.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import Lab
-from tests.san.iscsi.commands import GOOD, KEYS, PREEMPT, REGISTER, RESERVE, WE, WE_RO, ask, out
+from tests.san.iscsi.commands import GOOD, KEYS, PREEMPT, REGISTER, RESERVE, WE, WE_RO, out, reserve_in
 from tests.san.iscsi.libiscsi import Initiator, initiator, needed
 
 DISK, SPARE_LUN = 2, 9
@@ -49,7 +49,7 @@ def host(lab: Lab, lun: int) -> Iterator[Initiator]:
 
 def keys(session: Initiator, lun: int) -> list[int]:
     """The registered keys."""
-    data = ask(session, lun, KEYS)
+    data = reserve_in(session, lun, KEYS)
     return [int.from_bytes(data[at : at + 8], "big") for at in range(8, len(data), 8)]
 
 

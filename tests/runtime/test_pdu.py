@@ -1,4 +1,4 @@
-"""Cutting a stream into PDUs: whatever the pieces it comes in, and whatever is wrong with it."""
+"""Splitting a byte stream into iSCSI PDUs, however it is fragmented or corrupted."""
 
 from __future__ import annotations
 
@@ -6,22 +6,26 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from runtime.iscsi.pdu import Framer, Pdu, ProtocolError, whole
+from runtime.iscsi.pdu import Framer, Pdu, ProtocolError, encode_pdu
 
 
-def made(data: bytes, first: int = 0x01) -> bytes:
-    """A header that announces `data`."""
+def header_for(data: bytes, first: int = 0x01) -> bytes:
+    """Return a header with the length of `data`."""
     return bytes((first, 0x80, 0, 0, 0)) + len(data).to_bytes(3, "big") + bytes(range(40))
 
 
 def stream(segments: list[bytes], header_digest: bool, data_digest: bool) -> bytes:
-    pieces = (whole(made(data), data, header_digest=header_digest, data_digest=data_digest) for data in segments)
+    pieces = (
+        encode_pdu(header_for(data), data, header_digest=header_digest, data_digest=data_digest) for data in segments
+    )
     return b"".join(bytes(part) for piece in pieces for part in piece)
 
 
 @given(st.lists(st.binary(max_size=70), max_size=5), st.booleans(), st.booleans(), st.data())
-def test_pieces_do_not_matter(segments: list[bytes], header: bool, digest: bool, data: st.DataObject) -> None:
-    """TCP cuts where it likes: the same PDUs come out."""
+def test_fragmentation_does_not_change_the_pdus(
+    segments: list[bytes], header: bool, digest: bool, data: st.DataObject
+) -> None:
+    """TCP may split the stream anywhere."""
     raw = stream(segments, header, digest)
     framer = Framer(100)
     framer.header_digest, framer.data_digest = header, digest
@@ -32,16 +36,16 @@ def test_pieces_do_not_matter(segments: list[bytes], header: bool, digest: bool,
         found += framer.feed(raw[at : at + size])
         at += size
     assert [bytes(pdu.data) for pdu in found] == segments
-    assert [pdu.header for pdu in found] == [made(segment) for segment in segments]
+    assert [pdu.header for pdu in found] == [header_for(segment) for segment in segments]
     assert not any(pdu.damaged for pdu in found)
 
 
 @given(st.binary(min_size=1, max_size=40), st.integers(min_value=0))
-def test_damage_is_seen(data: bytes, where: int) -> None:
-    """CRC32C: a bit that fell over in the header ends the connection, one in the data marks the PDU."""
+def test_flipped_bit_is_detected(data: bytes, where: int) -> None:
+    """A bad header digest ends the connection; a bad data digest marks the PDU as damaged."""
     raw = bytearray(stream([data], True, True))
     bit = where % (len(raw) * 8)
-    if 4 * 8 <= bit < 8 * 8:  # lengths: the rest is missing, or too much
+    if 4 * 8 <= bit < 8 * 8:  # a corrupt length field changes the framing instead
         return
     raw[bit // 8] ^= 1 << bit % 8
     framer = Framer(100)
@@ -53,15 +57,15 @@ def test_damage_is_seen(data: bytes, where: int) -> None:
         assert [pdu.damaged for pdu in framer.feed(bytes(raw))] == [True]
 
 
-def test_a_segment_longer_than_declared_is_refused_before_it_is_kept() -> None:
-    """MaxRecvDataSegmentLength: what is announced counts, before a byte of it arrives."""
+def test_oversized_segment_is_rejected_before_buffering() -> None:
+    """The length in the header is checked before any data arrives."""
     with pytest.raises(ProtocolError, match="declared"):
-        list(Framer(100).feed(made(bytes(101))))
+        list(Framer(100).feed(header_for(bytes(101))))
 
 
 @given(st.binary(max_size=400))
-def test_garbage_is_cut_or_refused(raw: bytes) -> None:
-    """Whatever a stranger sends: PDUs or ProtocolError, and never more kept than was sent."""
+def test_garbage_yields_pdus_or_a_protocol_error(raw: bytes) -> None:
+    """Arbitrary input never produces more bytes than were received."""
     framer = Framer(64)
     try:
         found = list(framer.feed(raw))

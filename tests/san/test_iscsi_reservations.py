@@ -69,7 +69,7 @@ def move(who: Initiator, key: int, new: int, port: int, to: str, *, unregister: 
 
 def ask(who: Initiator, action: int) -> bytes:
     """PERSISTENT RESERVE IN for the one LUN."""
-    return commands.ask(who, LUN, action)
+    return commands.reserve_in(who, LUN, action)
 
 
 def full_status(who: Initiator) -> list[tuple[int, int, int, int, str]]:

@@ -149,7 +149,7 @@ async def test_who_has_the_wrong_secret_or_target_stays_outside(tmp_path: Path) 
                 Initiator(port, NAME, isid=2, target="iqn.2026-01.lab:nobody", chap=("user", "a-secret-of-16-chars"))
             works(session)
             said = san.log.read_text()
-            assert (said.count("wrong name or secret"), said.count("no target")) == (2, 1)
+            assert (said.count("wrong CHAP name or secret"), said.count("unknown target")) == (2, 1)
             assert "of-16-chars" not in said
         finally:
             session.close()

@@ -16,14 +16,14 @@ from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId, Reservatio
 from model.storage.scsi import GOOD, PersistentReserveOut, ReserveOut, Transport, Write
 from node.array.blocking_session import CannotLogIn, DiskSession
 from node.array.disk_export import DiskRelay
-from node.iscsi.login import Who
+from node.iscsi.login import LoginOptions
 from runtime.process import ports
 from tests.san.san_process import LUN, TARGET, Host
 
 
 def program(port: int) -> None:
     """Write, tell, and write again; then try to come back."""
-    who = Who("guest", TARGET, bytes.fromhex("805678560000"))
+    who = LoginOptions("guest", TARGET, bytes.fromhex("805678560000"))
     session = DiskSession((ports.LOOPBACK, port), who)
     number = 0
     while (result := session.ask(LUN, Write(3, number.to_bytes(BLOCK_BYTES, "big")))) == GOOD or result.sense:

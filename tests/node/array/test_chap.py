@@ -42,17 +42,17 @@ async def test_a_path_comes_up_where_both_sides_prove_who_they_are(tmp_path: Pat
                 (path,) = node.initiator._paths.values()
                 async with asyncio.timeout(DEADLINE_S):
                     assert not await path.session(), "the login failed"
-    assert "secret" not in san.log.read_text().replace("wrong name or secret", "")
+    assert "secret" not in san.log.read_text().replace("wrong CHAP name or secret", "")
 
 
 @pytest.mark.parametrize(
     ("text", "words"),
     [
         (None, "No such file"),
-        (b"\xff\xfe", "is no text"),
-        (b"hv1\n", "line 1: write a name and a secret"),
-        (b"=array x\n", "0 names with a secret; an initiator has one"),
-        (b"a x\nb y\n", "2 names with a secret; an initiator has one"),
+        (b"\xff\xfe", "is not UTF-8 text"),
+        (b"hv1\n", "line 1: expected a name and a secret"),
+        (b"=array x\n", "exactly one initiator secret, found 0"),
+        (b"a x\nb y\n", "exactly one initiator secret, found 2"),
     ],
 )
 def test_a_file_that_says_nothing_of_use_is_refused_in_words(tmp_path: Path, text: bytes | None, words: str) -> None:

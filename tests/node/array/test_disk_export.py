@@ -42,7 +42,7 @@ from node.array.disk_export import Claim, DiskRelay, admit
 from node.array.path import Direction
 from node.core.interface.effects import CallResource
 from node.guest.interface import Placement
-from node.iscsi.login import Who
+from node.iscsi.login import LoginOptions
 from node.rhs.monitor import Roles
 from runtime.iscsi.isid import isid_of
 from runtime.process import ports
@@ -88,7 +88,7 @@ class Owner:
     async def program(self, isid: bytes = ISID) -> DiskSession:
         """A program logs in, under whatever name it likes."""
         port = int(self.address.split("/")[2].rpartition(":")[2])
-        who = Who("iqn.2008-11.org.linux-kvm:guest", TARGET, isid)
+        who = LoginOptions("iqn.2008-11.org.linux-kvm:guest", TARGET, isid)
         return await in_thread(lambda: DiskSession((ports.LOOPBACK, port), who, DEADLINE_S, DEADLINE_S))
 
     async def registered(self) -> list[tuple[str, str, int]]:
@@ -166,7 +166,7 @@ async def test_a_program_that_comes_too_late_gets_no_registration(owner: Owner) 
     """The key it would be registered under is gone: the array never hears of it."""
     await owner.take(owner.two, NEW, victim=OLD)
     before = len(await owner.san.journal())
-    with pytest.raises(CannotLogIn, match="may not use the target"):
+    with pytest.raises(CannotLogIn, match="not authorized to use the target"):
         await owner.program()
     assert await owner.registered() == [(NAMES[1], PATH, NEW.encode())]
     rows = (await owner.san.journal())[before:]
@@ -177,7 +177,7 @@ class Interrupted(DiskSession):
     """A session that has something happen before its `at`-th command."""
 
     def __init__(self, address: tuple[str, int], at: int, what: Callable[[], object]) -> None:
-        super().__init__(address, Who(NAMES[0], TARGET, ISID), DEADLINE_S, DEADLINE_S)
+        super().__init__(address, LoginOptions(NAMES[0], TARGET, ISID), DEADLINE_S, DEADLINE_S)
         self.left, self._what = at, what
 
     def ask(self, lun: LunId, command: Command) -> Result:
@@ -215,7 +215,7 @@ async def test_whenever_the_disk_is_taken_a_program_is_let_in_before_or_not_at_a
 
 async def test_a_port_of_the_nodes_own_is_lent_to_nobody(owner: Owner) -> None:
     """A session under the ISID of a path would take that path's place, and its registration with it."""
-    with pytest.raises(CannotLogIn, match="may not use the target"):
+    with pytest.raises(CannotLogIn, match="not authorized to use the target"):
         await owner.program(isid_of(PATH))
     assert owner.one.initiator.is_up(PATH)
 
@@ -225,7 +225,7 @@ async def test_a_program_loses_its_disk_with_the_path_of_its_node(owner: Owner) 
     program = await owner.program()
     owner.one.initiator.cut(PATH, Direction.BOTH)
     assert await write(program) == UNKNOWN
-    with pytest.raises(CannotLogIn, match="not in service"):
+    with pytest.raises(CannotLogIn, match="target is unavailable"):
         await owner.program()
     owner.one.initiator.heal(PATH)
     await owner.one.path(True)

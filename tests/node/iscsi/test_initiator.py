@@ -1,4 +1,4 @@
-"""The node's own initiator in front of the array's own target, both without I/O; and against a target that errs."""
+"""The node's initiator against the array's target, both in memory, and against a misbehaving target."""
 
 from __future__ import annotations
 
@@ -30,15 +30,15 @@ from model.storage.scsi import (
     Write,
 )
 from model.storage.scsi import TestUnitReady as UnitReady
-from node.iscsi.commands import request
+from node.iscsi.commands import encode_command
 from node.iscsi.connection import Connection
-from node.iscsi.login import Who
+from node.iscsi.login import LoginOptions
 from runtime.iscsi.chap import Credentials, Secrets
-from runtime.iscsi.isid import can_spell, isid_of, path_of, path_of_port, port_name, read
+from runtime.iscsi.isid import is_encodable, isid_of, parse_port, path_of, path_of_port, port_name
 from runtime.iscsi.pdu import NO_TAG, Framer, Opcode, Pdu
 from san.iscsi import connection as target_side
 from san.iscsi.fast_path import WINDOW
-from san.scsi.operations import SENDS, Operation, find, port_of
+from san.scsi.operations import DATA_OUT_LENGTH, Operation, find, port_of
 from tests.san.core.array_driver import BLOCKS, LUN
 from tests.san.iscsi.initiator import NAME, TARGET, Host, padded
 
@@ -49,9 +49,9 @@ KEYS = st.integers(0, 2**64 - 1)
 TYPED = (ReserveOut.RESERVE, ReserveOut.RELEASE, ReserveOut.PREEMPT, ReserveOut.PREEMPT_AND_ABORT)
 
 
-def blocks(most: int) -> st.SearchStrategy[bytes]:
+def blocks(limit: int) -> st.SearchStrategy[bytes]:
     return st.binary(max_size=8).flatmap(
-        lambda seed: st.integers(0, most).map(
+        lambda seed: st.integers(0, limit).map(
             lambda count: (seed * BLOCK_BYTES + bytes(BLOCK_BYTES))[:BLOCK_BYTES] * count
         )
     )
@@ -59,7 +59,7 @@ def blocks(most: int) -> st.SearchStrategy[bytes]:
 
 @st.composite
 def reserve_outs(draw: st.DrawFn) -> PersistentReserveOut:
-    """Fields that a service action does not use are as the array's table leaves them."""
+    """Generate commands whose unused fields have the values that the array's decoder gives them."""
     action, key, service_key = draw(st.sampled_from(ReserveOut)), draw(KEYS), draw(KEYS)
     if action is ReserveOut.REGISTER_AND_MOVE:
         nexus = Nexus(
@@ -70,18 +70,18 @@ def reserve_outs(draw: st.DrawFn) -> PersistentReserveOut:
     return PersistentReserveOut(action, key, service_key, type)
 
 
-def commands(last_lba: int, most: int) -> st.SearchStrategy[Command]:
-    """Every typed command of a node."""
+def commands(last_lba: int, limit: int) -> st.SearchStrategy[Command]:
+    """Generate every kind of command that a node sends."""
     lbas = st.integers(0, last_lba)
-    swaps = st.tuples(blocks(min(most, MAX_COMPARE_BLOCKS)), st.booleans()).map(
+    swaps = st.tuples(blocks(min(limit, MAX_COMPARE_BLOCKS)), st.booleans()).map(
         lambda drawn: (drawn[0], bytes(len(drawn[0])) if drawn[1] else drawn[0])
     )
     return st.one_of(
         st.just(UnitReady()),
         st.just(ReadCapacity()),
         st.just(SynchronizeCache()),
-        st.builds(Read, lbas, st.integers(0, most)),
-        st.builds(Write, lbas, blocks(most), st.booleans()),
+        st.builds(Read, lbas, st.integers(0, limit)),
+        st.builds(Write, lbas, blocks(limit), st.booleans()),
         st.builds(lambda lba, pair: CompareAndWrite(lba, pair[1], pair[0]), lbas, swaps),
         st.builds(PersistentReserveIn, st.sampled_from(ReserveIn)),
         reserve_outs(),
@@ -89,19 +89,19 @@ def commands(last_lba: int, most: int) -> st.SearchStrategy[Command]:
 
 
 @given(commands(2**64 - 1, 300))
-def test_the_array_decodes_every_command_to_what_was_meant(command: Command) -> None:
-    """Issue: typed commands become CDBs. The array's one table reads them back, and expects as much data as is sent."""
-    cdb, data, _ = request(command)
+def test_array_decodes_every_encoded_command(command: Command) -> None:
+    """The array recovers the original command and expects exactly the data that is sent."""
+    cdb, data, _ = encode_command(command)
     operation = find(cdb)
     assert isinstance(operation, Operation), operation
     assert operation.decode(cdb, data) == command
-    sends = SENDS.get(cdb[0])
+    sends = DATA_OUT_LENGTH.get(cdb[0])
     assert (0 if sends is None else sends(cdb)) == len(data)
 
 
 @dataclass
 class Pair:
-    """An initiator and a target, joined by lists of bytes."""
+    """An initiator and a target connected in memory."""
 
     host: Host = field(default_factory=Host)
     credentials: Credentials | None = None
@@ -111,14 +111,14 @@ class Pair:
     tag: int = 0
 
     def __post_init__(self) -> None:
-        who = Who(NAME, TARGET, isid_of(self.path), self.credentials, self.digests)
-        self.initiator = Connection(who, self.host.random, self.results.__setitem__)
+        options = LoginOptions(NAME, TARGET, isid_of(self.path), self.credentials, self.digests)
+        self.initiator = Connection(options, self.host.random, self.results.__setitem__)
         self.target = target_side.Connection(self.host, 1)
         self.initiator.begin()
         self.exchange()
 
     def exchange(self) -> None:
-        """Carry bytes both ways until nobody has anything to say."""
+        """Pass bytes in both directions until neither side has any left."""
         while self.initiator.out or self.target.out:
             out, self.initiator.out = b"".join(map(bytes, self.initiator.out)), []
             self.target.receive(out)
@@ -130,7 +130,7 @@ class Pair:
         self.initiator.command(self.tag, LunId(lun), command)
         return self.tag
 
-    def ask(self, command: Command, lun: int = LUN) -> Result:
+    def execute(self, command: Command, lun: int = LUN) -> Result:
         tag = self.send(command, lun)
         self.exchange()
         return self.results.pop(tag)
@@ -138,112 +138,112 @@ class Pair:
 
 @settings(deadline=None)
 @given(st.lists(commands(BLOCKS + 1, 5), max_size=12), st.booleans())
-def test_results_are_those_that_the_array_gave(asked: list[Command], digests: bool) -> None:
-    """Issue: answers become results exactly as over gRPC. A twin array that is asked directly says the same."""
+def test_results_match_direct_execution(sequence: list[Command], digests: bool) -> None:
+    """Each result equals that of an identical array whose core is called directly."""
     pair, twin = Pair(digests=digests), Host()
     twin.open(NAME, isid_of(PATH), 1, TARGET)
     (session,) = twin.sessions.values()
-    for command in (UnitReady(), *asked):
-        meant = session.perform(LUN, command)
-        assert pair.ask(command) == meant, command
+    for command in (UnitReady(), *sequence):
+        expected = session.perform(LUN, command)
+        assert pair.execute(command) == expected, command
     assert not pair.initiator.closing
 
 
 @given(NAMES)
-def test_an_isid_spells_the_name_of_its_path(name: str) -> None:
-    """Each path has an ISID of its own, the same after every restart, and full status is read in names of paths."""
+def test_isid_round_trips_the_path_name(name: str) -> None:
+    """The path name can be recovered from both the ISID and the array's port name."""
     path = PathName(name)
-    assert can_spell(name)
+    assert is_encodable(name)
     assert path_of(isid_of(path)) == path
     assert path_of_port(port_of(isid_of(path), 3)) == path
 
 
 @given(st.sampled_from("AbZ09-"), st.integers(1, 2**32 - 1))
-def test_each_life_of_a_guest_node_has_ports_of_its_own(name: str, life: int) -> None:
-    """Safe beyond doubt: a stale guest node is never taken for its successor, which has the same paths."""
+def test_each_run_of_a_guest_node_has_its_own_ports(name: str, run: int) -> None:
+    """A stale guest node is never mistaken for its successor, which has the same path names."""
     path = PathName(name)
-    ports = port_of(isid_of(path, life), 1), port_name(path, life)
-    assert all(read(port) == (path, life) for port in ports)
+    ports = port_of(isid_of(path, run), 1), port_name(path, run)
+    assert all(parse_port(port) == (path, run) for port in ports)
     assert {port_of(isid_of(path), 1), path}.isdisjoint(ports)
-    assert read(path) == (path, 0)
+    assert parse_port(path) == (path, 0)
 
 
 @pytest.mark.parametrize("port", ["A", "via-12", "00023d000001,1", "800000000040,1", "c00000000001,1", "8000,1"])
-def test_other_ports_keep_their_names(port: str) -> None:
-    """Those of other transports and of initiators that nobody here wrote."""
+def test_other_port_names_are_unchanged(port: str) -> None:
+    """This covers ports of other transports and of foreign initiators."""
     assert path_of_port(PathName(port)) == port
-    assert not can_spell("") and not can_spell("seven77") and not can_spell("a b")  # noqa: PT018
+    assert not is_encodable("") and not is_encodable("seven77") and not is_encodable("a b")  # noqa: PT018
 
 
 class TestData:
-    """Immediate, unsolicited and solicited data out; data in that come in pieces."""
+    """Immediate, unsolicited and solicited Data-Out, and Data-In in several PDUs."""
 
     @pytest.mark.parametrize("count", [1, 63, 64])
-    def test_blocks_come_back_as_they_were_written(self, count: int) -> None:
-        """In one piece."""
+    def test_written_blocks_are_read_back(self, count: int) -> None:
+        """The data fits in a single PDU."""
         pair = Pair()
-        pair.ask(UnitReady())
+        pair.execute(UnitReady())
         data = b"".join(bytes((at,)) * BLOCK_BYTES for at in range(count))
-        assert pair.ask(Write(0, data)).status is Status.GOOD
-        assert pair.ask(Read(0, count)).payload == data
+        assert pair.execute(Write(0, data)).status is Status.GOOD
+        assert pair.execute(Read(0, count)).payload == data
 
     @pytest.mark.parametrize("immediate", [True, False])
     @pytest.mark.parametrize("initial_r2t", [True, False])
-    def test_a_long_write_is_sent_as_the_target_takes_it(self, immediate: bool, initial_r2t: bool) -> None:
-        """Whatever was agreed: segments, a first burst without being asked, the rest in bursts as asked for."""
+    def test_long_write_follows_the_negotiated_limits(self, immediate: bool, initial_r2t: bool) -> None:
+        """Segment size, first burst and solicited bursts are all respected."""
         pair = Pair()
-        pair.ask(UnitReady())
+        pair.execute(UnitReady())
         for agreed in (pair.initiator._agreed, pair.target.login.agreed):
             agreed.immediate_data, agreed.initial_r2t = immediate, initial_r2t
-            agreed.first_burst, agreed.max_burst, agreed.their_segment = 2_048, 4_096, 1_024
+            agreed.first_burst, agreed.max_burst, agreed.peer_segment = 2_048, 4_096, 1_024
         pair.target._first_burst, pair.target._burst, pair.target._segment = 2_048, 4_096, 1_024
         data = b"".join(bytes((at,)) * BLOCK_BYTES for at in range(40))
-        assert pair.ask(Write(3, data)).status is Status.GOOD
-        assert pair.ask(Read(3, 40)).payload == data, "in twenty pieces, the last with the status"
+        assert pair.execute(Write(3, data)).status is Status.GOOD
+        assert pair.execute(Read(3, 40)).payload == data, "20 Data-In PDUs, with the status in the last"
 
-    def test_more_commands_than_the_window_takes_wait_and_are_all_answered(self) -> None:
-        """CmdSN never passes MaxCmdSN: the target ignores what does."""
+    def test_commands_beyond_the_window_are_queued(self) -> None:
+        """CmdSN never exceeds MaxCmdSN, since the target would ignore such a command."""
         pair = Pair()
-        pair.ask(UnitReady())
+        pair.execute(UnitReady())
         tags = [pair.send(Write(at % BLOCKS, bytes(BLOCK_BYTES))) for at in range(3 * WINDOW)]
         pair.exchange()
         assert [pair.results[tag].status for tag in tags] == [Status.GOOD] * len(tags)
 
 
 class TestLogin:
-    """Who it is, and who the array is."""
+    """Authentication and session reinstatement."""
 
     SECRETS = Secrets({"hv1": "a secret of 16 chars"}, "array", "another of 16 chars")
 
     @pytest.mark.parametrize("mutual", [True, False])
-    def test_chap_proves_one_side_or_both(self, mutual: bool) -> None:
-        """CHAP one way and mutual."""
+    def test_chap_login_succeeds(self, mutual: bool) -> None:
+        """Covers one-way and mutual CHAP."""
         both = ("array", "another of 16 chars") if mutual else ("", "")
         pair = Pair(Host(self.SECRETS), Credentials("hv1", "a secret of 16 chars", *both))
         assert pair.initiator.up
-        pair.ask(UnitReady())
-        assert pair.ask(Read(0, 1)).payload == bytes(BLOCK_BYTES)
+        pair.execute(UnitReady())
+        assert pair.execute(Read(0, 1)).payload == bytes(BLOCK_BYTES)
 
     @pytest.mark.parametrize(
         ("secrets", "credentials", "why"),
         [
-            (SECRETS, None, "the target does not believe who this is"),
-            (SECRETS, Credentials("hv1", "a wrong one"), "the target does not believe who this is"),
-            (SECRETS, Credentials("hv1", "a secret of 16 chars", "array", "no"), "the target is not who it should be"),
-            (SECRETS, Credentials("hv1", "a secret of 16 chars", "x", "another of 16 chars"), "the target is not"),
-            (None, Credentials("hv1", "a secret of 16 chars"), "the target does not believe who this is"),
+            (SECRETS, None, "authentication failed"),
+            (SECRETS, Credentials("hv1", "a wrong one"), "authentication failed"),
+            (SECRETS, Credentials("hv1", "a secret of 16 chars", "array", "no"), "the target failed mutual CHAP"),
+            (SECRETS, Credentials("hv1", "a secret of 16 chars", "x", "another of 16 chars"), "failed mutual CHAP"),
+            (None, Credentials("hv1", "a secret of 16 chars"), "authentication failed"),
         ],
     )
-    def test_who_is_not_proved_is_not_served(
+    def test_failed_authentication_ends_the_login(
         self, secrets: Secrets | None, credentials: Credentials | None, why: str
     ) -> None:
-        """Wrong secrets on either side end the login with the reason."""
+        """A wrong secret on either side closes the connection with a reason."""
         pair = Pair(Host(secrets), credentials)
         assert not pair.initiator.up
         assert why in pair.initiator.closing
 
-    def test_a_login_of_the_same_path_takes_the_place_of_its_old_session(self) -> None:
-        """So no command whose answer was UNKNOWN is executed after a later one; another path is left alone."""
+    def test_login_replaces_the_old_session_of_the_same_path(self) -> None:
+        """This keeps a command with an UNKNOWN result from running after a later one. Other paths are unaffected."""
         host = Host()
         first, other = Pair(host), Pair(host, path=PathName("B"))
         assert first.target.session is not None
@@ -253,32 +253,32 @@ class TestLogin:
         assert {again.target.session, other.target.session} == set(host.sessions.values())
 
 
-def test_full_status_names_ports_of_other_transports_too() -> None:
-    """A node with one path on Fibre Channel and one on iSCSI finds both of its registrations."""
+def test_full_status_includes_ports_of_other_transports() -> None:
+    """A node with one Fibre Channel path and one iSCSI path finds both of its registrations."""
     pair = Pair()
-    pair.ask(UnitReady())
+    pair.execute(UnitReady())
     host = pair.host
     from_fc = Nexus(NAME, PathName("B"))
     host.bench.login(from_fc)
     register = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=5)
     host.bench.ask(from_fc, UnitReady())
     host.bench.ask(from_fc, register)
-    assert pair.ask(register).status is Status.GOOD
-    status = pair.ask(PersistentReserveIn(ReserveIn.READ_FULL_STATUS)).payload
+    assert pair.execute(register).status is Status.GOOD
+    status = pair.execute(PersistentReserveIn(ReserveIn.READ_FULL_STATUS)).payload
     assert isinstance(status, FullStatus)
     assert {path_of_port(row.nexus.port) for row in status.registrations} == {"A", "B"}
 
 
-class Liar:
-    """A target that has let us in and then says what it likes."""
+class RogueTarget:
+    """A target that accepts the login and then sends arbitrary PDUs."""
 
     def __init__(self) -> None:
         self.pair = Pair()
-        self.pair.ask(UnitReady())
+        self.pair.execute(UnitReady())
         self.stat_sn = self.pair.initiator._stat_sn
 
-    def say(self, opcode: int, fields: dict[int, int], flags: int = 0x80, data: bytes = b"") -> list[Pdu]:
-        """One PDU with fields at their offsets; what the initiator sends after it."""
+    def inject(self, opcode: int, fields: dict[int, int], flags: int = 0x80, data: bytes = b"") -> list[Pdu]:
+        """Send one PDU, with `fields` set by byte offset, and return the initiator's response."""
         header = bytearray(struct.pack(">BBxxI8xIIIII12x", opcode, flags, len(data), 0, NO_TAG, self.stat_sn, 1, 200))
         for at, value in fields.items():
             size = 1 if at in (2, 3, 36) else 4
@@ -293,24 +293,24 @@ class Liar:
         return tag
 
 
-class TestTheUnexpected:
-    """What a target may say at any time, and what it must not."""
+class TestUnexpectedPdus:
+    """Unsolicited PDUs and protocol violations by the target."""
 
-    def test_a_question_whether_it_is_there_is_answered(self) -> None:
-        """NOP-In with a target transfer tag."""
-        liar = Liar()
-        (answer,) = liar.say(Opcode.NOP_IN, {16: NO_TAG, 20: 77}, data=b"are you?")
-        assert (answer.opcode, answer.header[16:24], bytes(answer.data)) == (
+    def test_ping_is_echoed(self) -> None:
+        """A NOP-In with a target transfer tag gets a NOP-Out."""
+        rogue = RogueTarget()
+        (response,) = rogue.inject(Opcode.NOP_IN, {16: NO_TAG, 20: 77}, data=b"are you?")
+        assert (response.opcode, response.header[16:24], bytes(response.data)) == (
             Opcode.NOP_OUT, struct.pack(">II", NO_TAG, 77), b"are you?",
         )  # fmt: skip
-        assert not liar.pair.initiator.closing
+        assert not rogue.pair.initiator.closing
 
-    def test_it_leaves_politely_when_the_target_asks_for_it(self) -> None:
-        """Async message 1: log out."""
-        liar = Liar()
-        (answer,) = liar.say(Opcode.ASYNC_MESSAGE, {16: NO_TAG, 36: 1})
-        assert answer.opcode == Opcode.LOGOUT
-        assert "wants the session to end" in liar.pair.initiator.closing
+    def test_initiator_logs_out_on_request(self) -> None:
+        """Async event 1 requests a logout."""
+        rogue = RogueTarget()
+        (response,) = rogue.inject(Opcode.ASYNC_MESSAGE, {16: NO_TAG, 36: 1})
+        assert response.opcode == Opcode.LOGOUT
+        assert "is ending the session" in rogue.pair.initiator.closing
 
     @pytest.mark.parametrize(
         ("opcode", "fields"),
@@ -326,25 +326,25 @@ class TestTheUnexpected:
             (0x3E, {}),
         ],
     )
-    def test_what_cannot_be_right_ends_the_session(self, opcode: int, fields: dict[int, int]) -> None:
-        """Error recovery level 0; nothing is answered, for nobody knows."""
-        liar = Liar()
-        assert liar.outstanding(Write(0, bytes(BLOCK_BYTES))) == 2
-        liar.say(opcode, fields)
-        assert liar.pair.initiator.closing
-        assert liar.pair.results == {}
+    def test_protocol_violation_ends_the_session(self, opcode: int, fields: dict[int, int]) -> None:
+        """At error recovery level 0, outstanding commands get no result."""
+        rogue = RogueTarget()
+        assert rogue.outstanding(Write(0, bytes(BLOCK_BYTES))) == 2
+        rogue.inject(opcode, fields)
+        assert rogue.pair.initiator.closing
+        assert rogue.pair.results == {}
 
     @pytest.mark.parametrize("fields", [{2: 1}, {3: 0x40}, {3: 0x02}])
-    def test_an_end_that_says_nothing_is_unknown(self, fields: dict[int, int]) -> None:
-        """Target failure, TASK ABORTED, and CHECK CONDITION without sense data."""
-        liar = Liar()
-        tag = liar.outstanding(Write(0, bytes(BLOCK_BYTES)))
-        liar.say(Opcode.SCSI_RESPONSE, {16: tag, **fields})
-        assert liar.pair.results == {tag: UNKNOWN}
+    def test_inconclusive_response_is_unknown(self, fields: dict[int, int]) -> None:
+        """Covers target failure, TASK ABORTED, and CHECK CONDITION without sense data."""
+        rogue = RogueTarget()
+        tag = rogue.outstanding(Write(0, bytes(BLOCK_BYTES)))
+        rogue.inject(Opcode.SCSI_RESPONSE, {16: tag, **fields})
+        assert rogue.pair.results == {tag: UNKNOWN}
 
-    def test_data_that_are_cut_short_are_no_answer(self) -> None:
-        """Status GOOD with half a block."""
-        liar = Liar()
-        tag = liar.outstanding(Read(0, 1))
-        liar.say(Opcode.DATA_IN, {16: tag}, 0x81, bytes(256))
-        assert liar.pair.results == {tag: UNKNOWN}
+    def test_truncated_read_is_unknown(self) -> None:
+        """The target returns GOOD with half a block."""
+        rogue = RogueTarget()
+        tag = rogue.outstanding(Read(0, 1))
+        rogue.inject(Opcode.DATA_IN, {16: tag}, 0x81, bytes(256))
+        assert rogue.pair.results == {tag: UNKNOWN}

@@ -1,4 +1,4 @@
-"""CDBs and parameter lists as bytes, for tests that speak SCSI themselves: by hand, from SPC-4 and SBC-3."""
+"""CDBs and parameter lists for tests, encoded by hand from SPC-4 and SBC-3."""
 
 from __future__ import annotations
 
@@ -17,23 +17,23 @@ SYNCHRONIZE: Final = bytes((0x35,)) + bytes(9)
 
 
 def write(lba: int, blocks: int, *, fua: bool = False) -> bytes:
-    """WRITE (10)."""
+    """Return a WRITE (10) CDB."""
     return struct.pack(">BBIxHx", 0x2A, 8 if fua else 0, lba, blocks)
 
 
 def read(lba: int, blocks: int) -> bytes:
-    """READ (10)."""
+    """Return a READ (10) CDB."""
     return struct.pack(">BBIxHx", 0x28, 0, lba, blocks)
 
 
 def out(who: Initiator, lun: int, action: int, key: int = 0, new: int = 0, *, type: int = 0, flags: int = 0) -> Reply:
-    """PERSISTENT RESERVE OUT with its plain parameter list."""
+    """Run PERSISTENT RESERVE OUT with the basic parameter list."""
     cdb = struct.pack(">BBB2xIx", 0x5F, action, type, 24)
     return who.run(lun, cdb, data=struct.pack(">QQ4xB3x", key, new, flags))
 
 
-def ask(who: Initiator, lun: int, action: int) -> bytes:
-    """PERSISTENT RESERVE IN."""
+def reserve_in(who: Initiator, lun: int, action: int) -> bytes:
+    """Run PERSISTENT RESERVE IN and return its data."""
     reply = who.run(lun, struct.pack(">BB5xHx", 0x5E, action, 4096), reads=4096)
     assert reply.status == GOOD
     return reply.data

@@ -1,7 +1,7 @@
-"""Turns a fuzzer's bytes into PDUs on one iSCSI connection or into CDBs on one unit, and checks the array's answers.
+"""Fuzz targets: turn input bytes into PDUs on one connection, or CDBs on one unit, and check the responses.
 
-The bytes alone decide what happens, so that whatever is found can be replayed. They choose what is said, not how it is
-spelled: lengths, tags and digests are right unless the bytes want them wrong.
+The input determines the whole run, so any failure can be replayed. Lengths, tags and digests are valid unless the input
+asks for them to be corrupted.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from typing import Final
 from model.cluster.vocabulary import LunId
 from runtime.iscsi import keys
 from runtime.iscsi.chap import Secrets
-from runtime.iscsi.pdu import Opcode, Pdu, whole
-from san.scsi.device_server import Answer, DeviceServer
+from runtime.iscsi.pdu import Opcode, Pdu, encode_pdu
+from san.scsi.device_server import DeviceServer, ScsiResponse
 from san.scsi.operations import ALL
 from san.scsi.parameter_data import Identity
 from tests.san.core.array_driver import LUN
-from tests.san.iscsi.initiator import NAME, TARGET, Host, Wire, login_request, status_of
+from tests.san.iscsi.initiator import NAME, TARGET, Host, Link, login_request, status_of
 
 MAX_STEPS: Final = 64
-"""PDUs, or CDBs, in one input."""
+"""The most PDUs or CDBs per input."""
 NO_TAG: Final = 0xFFFF_FFFF
 SECRETS: Final = Secrets({"user": "a secret of 16 chars"}, "array", "another of 16 chars")
 STATUSES: Final = {0x00, 0x02, 0x08, 0x18, 0x28}
@@ -31,7 +31,7 @@ AGREED: Final = (
     ("MaxBurstLength", "1024"), ("FirstBurstLength", "512"), ("MaxRecvDataSegmentLength", "512"),
     ("SessionType", "Discovery"),
 )  # fmt: skip
-"""What a connection that is logged in already may have agreed on."""
+"""Parameters that a connection may have negotiated before fuzzing starts."""
 KEYS: Final = (
     "InitiatorName=" + NAME, "TargetName=" + TARGET, "TargetName=another", "SessionType=Discovery", "SessionType=Odd",
     "AuthMethod=CHAP,None", "AuthMethod=None", "CHAP_A=5", "CHAP_A=9", "CHAP_R=0bAAAA", "CHAP_I=1", "CHAP_C=0x0102",
@@ -39,11 +39,11 @@ KEYS: Final = (
     "ErrorRecoveryLevel=0x2", "OFMarker=Yes", "IFMarkInt=1", *("=".join(pair) for pair in AGREED),
 )  # fmt: skip
 LOGIN_FLAGS: Final = (0x87, 0x81, 0x83, 0x80, 0x00, 0x04, 0x40, 0x44)
-"""Flags of a login: stages, changes of stage, and more text to come."""
+"""Combinations of the stage, transit and continue bits."""
 
 
 class Script:
-    """Reads choices from the fuzzer's bytes; after their end every choice is zero."""
+    """Reads choices from the fuzzer's input. Past its end, every choice is zero."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
@@ -53,22 +53,22 @@ class Script:
         return self._at < len(self._data)
 
     def take(self, size: int) -> bytes:
-        """The next bytes."""
+        """Return the next `size` bytes."""
         part = self._data[self._at : self._at + size]
         self._at += size
         return part.ljust(size, b"\0")
 
     def number(self, size: int = 1) -> int:
-        """The next bytes as a number."""
+        """Return the next `size` bytes as an integer."""
         return int.from_bytes(self.take(size), "big")
 
     def segment(self) -> bytes:
-        """Data of any length up to 64 KiB, from few bytes."""
+        """Expand a few input bytes into up to 64 KiB of data."""
         size, pattern = self.number(2), self.take(self.number() & 127) or b"\0"
         return (pattern * (size // len(pattern) + 1))[:size]
 
     def cdb(self) -> bytes:
-        """A command that exists with a few bytes changed, or anything at all."""
+        """Return a supported CDB with a few bytes changed, or an arbitrary one."""
         choice = self.number()
         if choice >= len(ALL):
             return self.take(16)
@@ -79,31 +79,37 @@ class Script:
         return bytes(cdb)
 
 
-class Talk:
-    """One connection, and everything that came back on it."""
+class Conversation:
+    """One fuzzed connection and the responses expected on it."""
 
     def __init__(self, script: Script) -> None:
         self._script = script
         options, agreed = script.number(), script.number()
-        self._wire = Wire(Host(SECRETS if options & 1 else None))
+        self._link = Link(Host(SECRETS if options & 1 else None))
         self._tag = 0
         self._ttt = NO_TAG
-        self._asked = (0, 0)
+        self._requested = (0, 0)
         self._expected: Counter[int] = Counter()
         self._owed: Counter[int] = Counter()
         self._challenge = ("0", "")
         self._noise = False
         if options & 3 == 0:
-            self._wire.login(*(pair for bit, pair in enumerate(AGREED) if agreed >> bit & 1))
-        if self._wire.connection.session is not None:
-            self._wire.connection.session.device_server.run(
-                LUN, bytes(16)
-            )  # is answered with the unit attention POWER ON
+            self._link.login(*(pair for bit, pair in enumerate(AGREED) if agreed >> bit & 1))
+        if self._link.connection.session is not None:
+            self._link.connection.session.device_server.run(LUN, bytes(16))  # clears the POWER ON unit attention
 
     def go(self) -> None:
-        """Send everything, and check that the answers make sense and that the array still serves another connection."""
-        says = (self._command, self._command, self._data_out, self._data_out, self._manage, self._request, self._raw)
-        connection, waiting = self._wire.connection, b""
+        """Send the whole input, check the responses, and check that the array still serves another connection."""
+        builders = (
+            self._command,
+            self._command,
+            self._data_out,
+            self._data_out,
+            self._manage,
+            self._request,
+            self._raw,
+        )
+        connection, waiting = self._link.connection, b""
         for _ in range(MAX_STEPS):
             if not self._script or connection.closing:
                 break
@@ -111,60 +117,60 @@ class Talk:
             if not connection.login.done and choice <= 0xF0:
                 self._exchange(self._login())
                 continue
-            waiting += says[choice % 7]()
-            if choice & 0x40 and connection.login.done:  # this PDU arrives together with the next
+            waiting += builders[choice % 7]()
+            if choice & 0x40 and connection.login.done:  # send this PDU together with the next one
                 continue
-            end = max(0, len(waiting) - (self._script.number() if choice & 0x20 else 0))  # or it arrives in two pieces
+            end = max(0, len(waiting) - (self._script.number() if choice & 0x20 else 0))  # or split it in two
             self._exchange(waiting[:end])
             waiting = waiting[end:]
         self._exchange(waiting)
-        other = Wire(self._wire.host)
-        if self._wire.host.secrets("") is None:
+        other = Link(self._link.host)
+        if self._link.host.secrets("") is None:
             other.login(isid=b"\x80\0\0\0\0\2")
             assert status_of(other.command(bytes(6))[0]) in STATUSES
 
     def _exchange(self, raw: bytes) -> None:
-        """Send some bytes, and take in everything that comes back."""
-        connection, framer = self._wire.connection, self._wire.framer
-        for pdu in self._wire.send(raw):
-            self._hear(pdu)
+        """Send bytes and check every response."""
+        connection, framer = self._link.connection, self._link.framer
+        for pdu in self._link.send(raw):
+            self._check_pdu(pdu)
         while connection.unread and not connection.closing:
             before = len(connection.unread)
-            for pdu in self._wire.send(b""):
-                self._hear(pdu)
-            assert len(connection.unread) < before, "every turn gets on"
+            for pdu in self._link.send(b""):
+                self._check_pdu(pdu)
+            assert len(connection.unread) < before, "the connection made no progress"
         if connection.login.done:
             agreed = connection.login.agreed
             framer.header_digest, framer.data_digest = agreed.header_digest, agreed.data_digest
 
-    def _hear(self, pdu: Pdu) -> None:
+    def _check_pdu(self, pdu: Pdu) -> None:
         (tag,) = struct.unpack_from(">I", pdu.header, 16)
         if pdu.opcode == Opcode.R2T:
             self._ttt = struct.unpack_from(">I", pdu.header, 20)[0]
-            self._asked = struct.unpack_from(">II", pdu.header, 40)
+            self._requested = struct.unpack_from(">II", pdu.header, 40)
         elif pdu.opcode == Opcode.LOGIN_RESPONSE:
-            told = dict(keys.read(bytes(pdu.data)))
-            self._challenge = (told.get("CHAP_I", self._challenge[0]), told.get("CHAP_C", self._challenge[1]))
+            received = dict(keys.parse(bytes(pdu.data)))
+            self._challenge = (received.get("CHAP_I", self._challenge[0]), received.get("CHAP_C", self._challenge[1]))
         elif pdu.opcode in (Opcode.SCSI_RESPONSE, Opcode.DATA_IN) and not self._noise:
             if pdu.opcode == Opcode.DATA_IN:
                 self._expected[tag] -= len(pdu.data)
-                assert self._expected[tag] >= 0, "more than was asked for"
+                assert self._expected[tag] >= 0, "more data than requested"
             if pdu.opcode == Opcode.SCSI_RESPONSE or pdu.header[1] & 1:
                 self._owed[tag] -= 1
-                assert self._owed[tag] >= 0, "a command has one answer"
+                assert self._owed[tag] >= 0, "more than one status for a command"
                 assert status_of(pdu) in STATUSES
 
     def _pdu(self, header: bytes, data: bytes, *, damaged: bool = False) -> bytes:
-        """A PDU with its length, its CmdSN and its digests."""
-        login = self._wire.connection.login
+        """Encode a PDU, filling in its length, CmdSN and digests."""
+        login = self._link.connection.login
         header_digest, data_digest = (
             (login.agreed.header_digest, login.agreed.data_digest) if login.done else (False, False)
         )
         header = header[:5] + len(data).to_bytes(3, "big") + header[8:]
         if header[0] & 0x3F != Opcode.DATA_OUT:
-            header = header[:24] + self._wire.cmd_sn.to_bytes(4, "big") + header[28:]
-            self._wire.cmd_sn += not header[0] & 0x40
-        raw = bytearray(b"".join(whole(header, data, header_digest=header_digest, data_digest=data_digest)))
+            header = header[:24] + self._link.cmd_sn.to_bytes(4, "big") + header[28:]
+            self._link.cmd_sn += not header[0] & 0x40
+        raw = bytearray(b"".join(encode_pdu(header, data, header_digest=header_digest, data_digest=data_digest)))
         if damaged:
             raw[-1] ^= 1
         return bytes(raw)
@@ -175,17 +181,17 @@ class Talk:
         expected = blocks << 9 if flags & 4 else blocks
         data = self._script.segment() if flags & 1 else b""
         field = bytes((0, LUN if not flags & 2 else self._script.number())) + bytes(6)
-        tag = self._tag - (flags >> 3 & 1)  # the tag of an ended command may be used again; else it must be refused
+        tag = self._tag - (flags >> 3 & 1)  # reusing a tag is valid only after its command has finished
         self._expected[tag] += expected
         self._owed[tag] += 1
         header = struct.pack(">BB6x8sIIII16s", 1, flags & 0xE0, field, tag, expected, 0, 0, cdb)
         return self._pdu(header, data, damaged=flags & 0x18 == 0x18)
 
     def _data_out(self) -> bytes:
-        """The data that the last R2T asked for, in one piece or several, or something else."""
-        wrong, (offset, size) = self._script.number(), self._asked
+        """Return a Data-Out PDU for the last R2T, either valid or corrupted."""
+        wrong, (offset, size) = self._script.number(), self._requested
         data = self._script.segment() if wrong & 1 else bytes(min(size, 1 << 18))
-        self._asked = (offset + len(data), max(0, size - len(data)))
+        self._requested = (offset + len(data), max(0, size - len(data)))
         final, sequence = 0 if wrong & 2 else 0x80, wrong >> 2 & 3
         header = struct.pack(
             ">BB14xII12xII4x", Opcode.DATA_OUT, final, self._tag, self._ttt, sequence, offset + (wrong >> 4 & 1)
@@ -200,7 +206,7 @@ class Talk:
         return self._pdu(header, b"")
 
     def _request(self) -> bytes:
-        """NOP-Out, text, logout, or an opcode that may not exist."""
+        """Return a NOP-Out, text or logout request, or a PDU with a possibly invalid opcode."""
         first = self._script.number()
         opcode = (Opcode.NOP_OUT, Opcode.TEXT, Opcode.LOGOUT, 0x08 | first & 0x37)[first >> 6]
         return self._pdu(bytes((opcode | first & 0x40, self._script.number())) + self._script.take(46), self._text())
@@ -211,7 +217,7 @@ class Talk:
         return self._pdu(login_request(flags, {})[:48], self._text())
 
     def _text(self) -> bytes:
-        """Keys as a login or a text request has them, the right answer to a challenge, and noise."""
+        """Return a mix of valid text keys, correct CHAP responses and noise."""
         parts: list[bytes] = []
         for _ in range(self._script.number() & 7):
             choice = self._script.number()
@@ -230,18 +236,18 @@ class Talk:
         return [b"CHAP_N=user", f"CHAP_R=0x{proof.hexdigest()}".encode()]
 
     def _raw(self) -> bytes:
-        """Random bytes. After them nobody knows where a PDU begins, so answers are no longer matched with commands."""
+        """Return random bytes. They break the framing, so later responses are not matched to commands."""
         self._noise = True
         return self._script.take(self._script.number())
 
 
 def converse(data: bytes) -> None:
-    """One connection, from its login on, says what `data` tells it."""
-    Talk(Script(data)).go()
+    """Fuzz one connection, starting at login."""
+    Conversation(Script(data)).go()
 
 
 def execute(data: bytes) -> None:
-    """CDBs one after the other on one nexus: each is answered, and with what its status allows."""
+    """Run a sequence of CDBs on one nexus and check that each response is consistent with its status."""
     script, host = Script(data), Host()
     session = host.open(NAME, b"\x80\0\0\0\0\1", 1, TARGET)
     assert not isinstance(session, int)
@@ -250,22 +256,22 @@ def execute(data: bytes) -> None:
             break
         options, cdb = script.number(), script.cdb()
         sent = script.segment()
-        wanted = DeviceServer.wants(cdb)
-        if options & 1 and wanted is not None:  # as much data as the CDB names
+        wanted = DeviceServer.data_out_length(cdb)
+        if options & 1 and wanted is not None:  # send exactly the transfer length
             sent = (sent or b"\0")[:1] * min(wanted, 1 << 20)
-        answer = session.device_server.run(LunId(LUN if options & 2 else script.number(2)), cdb, sent)
-        _judge(answer)
+        response = session.device_server.run(LunId(LUN if options & 2 else script.number(2)), cdb, sent)
+        _check_response(response)
 
 
-def _judge(answer: Answer) -> None:
-    assert answer.status in STATUSES
-    assert bool(answer.sense) == (answer.status == 2)
-    assert not answer.data or answer.status == 0
-    assert len(answer.data) <= 1 << 24
+def _check_response(response: ScsiResponse) -> None:
+    assert response.status in STATUSES
+    assert bool(response.sense) == (response.status == 2)
+    assert not response.data or response.status == 0
+    assert len(response.data) <= 1 << 24
 
 
 def _named(name: str, *changes: tuple[int, int]) -> bytes:
-    """A command as a script has it: its place in the table, and the bytes that differ from zero."""
+    """Encode a command as fuzzer input: its index in the table, then its non-zero bytes."""
     place = next(at for at, each in enumerate(ALL) if each.name == name)
     return bytes((place, len(changes))) + b"".join(bytes(change) for change in changes)
 
@@ -324,7 +330,7 @@ SEEDS: Final[dict[str, tuple[bytes, ...]]] = {
     ),
     "cdb": (_COPY, _RESERVATIONS, *(b"\1" + bytes((place, 0)) for place in range(len(ALL)))),
 }
-"""Where a search begins: a few conversations that reach deep into the code, and every command there is."""
+"""The seed corpus: a few conversations that reach deep into the code, and every supported command."""
 
 TARGETS: Final = {"connection": converse, "cdb": execute}
-"""What can be fuzzed."""
+"""The fuzz targets by name."""

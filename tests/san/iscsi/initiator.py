@@ -1,4 +1,4 @@
-"""An initiator of a few lines, sans I/O, in front of a real array core: PDUs by hand, so that they can be wrong too."""
+"""A minimal in-memory initiator for a real array core. It builds PDUs by hand so that tests can send invalid ones."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ NO_TAG = 0xFFFF_FFFF
 
 
 class FastPath:
-    """Plain reads and writes on the bench's medium, as far as its core grants them."""
+    """Direct reads and writes on the bench's medium, within the limits that the core permits."""
 
     def __init__(self, bench: Bench, permit: IoPermit) -> None:
         self.core = bench.array
@@ -42,7 +42,7 @@ class FastPath:
 
 
 class Session:
-    """A session of the bench's array."""
+    """A session with the bench's array."""
 
     def __init__(self, host: Host, number: int, nexus: Nexus, group: int) -> None:
         self._host = host
@@ -64,10 +64,10 @@ class Session:
 
 
 class Host:
-    """An array of one LUN, as connections know it."""
+    """An array with one LUN that implements the `Host` interface."""
 
     def __init__(self, secrets: Secrets | None = None, *, fast_paths: bool = True) -> None:
-        """`fast_paths`: plain reads and writes need not be looked at one by one."""
+        """`fast_paths` enables the fast path for plain reads and writes."""
         self.fast_paths = fast_paths
         self.bench = Bench(("a", NAME), reported=False)
         self.sessions: dict[int, Session] = {}
@@ -89,9 +89,9 @@ class Host:
     def open(self, initiator: str, isid: bytes, group: int, target: str) -> Opened | LoginStatus:
         number = 100 + len(self.sessions)
         nexus = Nexus(initiator, port_of(isid, group))
-        answers = self.bench.feed(Login(nexus, number, MAX_TRANSFER))
-        assert LoginAnswer(number) in answers
-        for effect in answers:
+        effects = self.bench.feed(Login(nexus, number, MAX_TRANSFER))
+        assert LoginAnswer(number) in effects
+        for effect in effects:
             if isinstance(effect, EndSession):
                 self.sessions.pop(effect.session, None)
         self.sessions[number] = Session(self, number, nexus, group)
@@ -103,8 +103,8 @@ class Host:
 
 
 @dataclass
-class Wire:
-    """One connection and what came back on it."""
+class Link:
+    """An in-memory connection to the target."""
 
     host: Host = field(default_factory=Host)
     group: int = 1
@@ -118,19 +118,19 @@ class Wire:
         self.tag = 0
 
     def send(self, raw: bytes) -> list[Pdu]:
-        """Bytes to the target; the PDUs that come back."""
+        """Send bytes to the target and return the PDUs of its response."""
         self.connection.receive(raw)
         out, self.connection.out = b"".join(bytes(part) for part in self.connection.out), []
         return list(self.framer.feed(out))
 
     def login(self, *pairs: tuple[str, str], isid: bytes = b"\x80\0\0\0\0\1", name: str = NAME) -> Pdu:
-        """Straight into the full feature phase."""
+        """Log in with a single request that goes straight to the full feature phase."""
         known = {"InitiatorName": name, "TargetName": TARGET, "SessionType": "Normal", **dict(pairs)}
-        answer = self.send(login_request(0x87, known, isid=isid, cmd_sn=self.cmd_sn))[0]
+        response = self.send(login_request(0x87, known, isid=isid, cmd_sn=self.cmd_sn))[0]
         if not self.connection.closing:
             agreed = self.connection.login.agreed
             self.framer.header_digest, self.framer.data_digest = agreed.header_digest, agreed.data_digest
-        return answer
+        return response
 
     def command(
         self,
@@ -142,7 +142,7 @@ class Wire:
         lun: int = LUN,
         sn: int | None = None,
     ) -> list[Pdu]:
-        """A SCSI command with its immediate data; by default it reads what is expected, or writes `data`."""
+        """Send a SCSI command. By default it writes `data` as immediate data, or else reads `expected` bytes."""
         self.tag += 1
         if flags is None:
             flags = 0x80 | (0x20 if data else 0x40 if expected else 0)
@@ -156,7 +156,7 @@ class Wire:
         return self.send(header + padded(data))
 
     def data_out(self, data: bytes, offset: int, sequence: int, ttt: int = NO_TAG, *, final: bool = True) -> list[Pdu]:
-        """Data of the newest command."""
+        """Send a Data-Out PDU for the latest command."""
         header = struct.pack(
             ">BB2xI8xII4x4x4xII4x", Opcode.DATA_OUT, 0x80 if final else 0, len(data), self.tag, ttt, sequence, offset
         )
@@ -164,7 +164,7 @@ class Wire:
 
 
 def padded(data: bytes) -> bytes:
-    """Data as they stand on the wire, without a digest."""
+    """Pad data to a multiple of four bytes."""
     return data + bytes(-len(data) & 3)
 
 
@@ -177,34 +177,34 @@ def login_request(
     tsih: int = 0,
     version: int = 0,
 ) -> bytes:
-    """A login request; flags 0x87: from the operational stage to the full feature phase."""
-    data = keys.written(pairs.items())
+    """Encode a login request. Flags 0x87 move from the operational stage to the full feature phase."""
+    data = keys.encode(pairs.items())
     header = struct.pack(">BBBBI6sHIHxxII16x", 0x43, flags, version, version, len(data), isid, tsih, 1, 0, cmd_sn, 0)
     return header + padded(data)
 
 
 def status_of(pdu: Pdu) -> int:
-    """SCSI status of a response or of the last Data-In."""
+    """Return the SCSI status of a response or of the last Data-In PDU."""
     return pdu.header[3]
 
 
 def sense_of(pdu: Pdu) -> tuple[int, int, int]:
-    """Sense key, ASC and ASCQ of a response."""
+    """Return the sense key, ASC and ASCQ of a response."""
     data = bytes(pdu.data)
     return data[4] & 0x0F, data[14], data[15]
 
 
 def residual_of(pdu: Pdu) -> tuple[str, int]:
-    """Overflow or underflow with its count."""
+    """Return "over", "under" or "", and the residual count."""
     kind = {0x04: "over", 0x02: "under", 0: ""}[pdu.header[1] & 0x06]
     return kind, struct.unpack_from(">I", pdu.header, 44)[0]
 
 
 def read10(lba: int, blocks: int) -> bytes:
-    """READ (10)."""
+    """Return a READ (10) CDB."""
     return struct.pack(">BBIxHx", 0x28, 0, lba, blocks)
 
 
 def write10(lba: int, blocks: int) -> bytes:
-    """WRITE (10)."""
+    """Return a WRITE (10) CDB."""
     return struct.pack(">BBIxHx", 0x2A, 0, lba, blocks)

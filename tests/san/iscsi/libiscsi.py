@@ -1,7 +1,6 @@
-"""Calls libiscsi, the initiator that QEMU uses, from tests (Debian's libiscsi7): an initiator that nobody here wrote.
+"""A ctypes wrapper for libiscsi (Debian's libiscsi7), the independent initiator that QEMU uses.
 
-A CDB and its data go in; status, sense and data come out. Every call waits for its answer, and a connection that broke
-stays broken.
+Every call blocks until it has a response. A broken connection is not re-established.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ import pytest
 
 TARGET: Final = "iqn.2026-01.lab.hvcluster:array"
 DEADLINE_S: Final = 30
-"""For everything that should take milliseconds: the machine may be busy."""
+"""Generous, because the machine may be busy; these calls normally take milliseconds."""
 _NONE, _READ, _WRITE = 0, 1, 2
 _NORMAL: Final = 2
 _ATTENTION: Final = 6
@@ -31,7 +30,7 @@ class _Data(c.Structure):
 
 
 class _Task(c.Structure):
-    """The part of `struct scsi_task` that is read here, as it has been since 1.13."""
+    """The leading fields of `struct scsi_task`, unchanged since libiscsi 1.13."""
 
     _fields_ = [
         ("status", c.c_int), ("cdb_size", c.c_int), ("direction", c.c_int), ("expected", c.c_int),
@@ -45,7 +44,7 @@ class _Out(c.Structure):
 
 
 class Reply(NamedTuple):
-    """What came back for one CDB. `sense`: key, ASC and ASCQ, where the status is CHECK CONDITION."""
+    """The response to one CDB. `sense` holds the key, ASC and ASCQ if the status is CHECK CONDITION."""
 
     status: int
     sense: tuple[int, int, int] | None
@@ -53,7 +52,7 @@ class Reply(NamedTuple):
 
 
 class Broken(Exception):
-    """There is no connection (any more), or there was no answer; the message is libiscsi's."""
+    """The connection failed or a command timed out. The message comes from libiscsi."""
 
 
 @functools.cache
@@ -70,18 +69,18 @@ def _library() -> Any:
 
 
 def installed() -> bool:
-    """Whether the library is there."""
+    """Return True if libiscsi can be loaded."""
     return _library() is not None
 
 
 def needed() -> None:
-    """Skip a test where the library is missing."""
+    """Skip the test if libiscsi is missing."""
     if not installed():
         pytest.skip("libiscsi.so.7 is not installed (package libiscsi7)")
 
 
 class Initiator:
-    """One session: an I_T nexus of its own by name, ISID and portal."""
+    """One session. Its name, ISID and portal identify the I_T nexus."""
 
     def __init__(
         self, port: int, name: str, *, isid: int = 1, target: str = TARGET, chap: tuple[str, str] | None = None
@@ -108,7 +107,7 @@ class Initiator:
             raise Broken(self._calls.iscsi_get_error(self._context).decode(errors="replace"))
 
     def run(self, lun: int, cdb: bytes, *, data: bytes = b"", reads: int = 0) -> Reply:
-        """Have one command executed. Raises Broken."""
+        """Execute one command. Raises Broken."""
         direction, expected = (_WRITE, len(data)) if data else (_READ, reads) if reads else (_NONE, 0)
         task = self._calls.scsi_create_task(len(cdb), cdb, direction, expected)
         out = _Out(len(data), data)
@@ -117,8 +116,8 @@ class Initiator:
             raise Broken(self._calls.iscsi_get_error(self._context).decode(errors="replace"))
         try:
             found = done.contents
-            if found.status > 0xFF:  # libiscsi's own codes: cancelled, timed out, an error of the connection
-                raise Broken(f"no answer: 0x{found.status:x}")
+            if found.status > 0xFF:  # libiscsi's own codes: cancelled, timed out or connection error
+                raise Broken(f"no response: 0x{found.status:x}")
             what = (found.sense.key, found.sense.code >> 8, found.sense.code & 0xFF) if found.status == 2 else None
             returned = c.string_at(found.datain.data, found.datain.size) if found.datain.data and not what else b""
             return Reply(found.status, what, returned)
@@ -126,21 +125,21 @@ class Initiator:
             self._calls.scsi_free_scsi_task(done)
 
     def attentions(self, lun: int) -> list[tuple[int, int]]:
-        """All unit attentions that wait for this nexus: ASC and ASCQ of each."""
-        told: list[tuple[int, int]] = []
+        """Clear the pending unit attentions and return the ASC and ASCQ of each."""
+        codes: list[tuple[int, int]] = []
         for _ in range(16):
             reply = self.run(lun, bytes(6))
             if reply.sense is None or reply.sense[0] != _ATTENTION:
-                return told
-            told.append(reply.sense[1:])
-        raise AssertionError(f"unit attentions have no end: {told}")
+                return codes
+            codes.append(reply.sense[1:])
+        raise AssertionError(f"unit attentions did not stop: {codes}")
 
     def log_out(self) -> None:
-        """Leave politely."""
+        """Log out gracefully."""
         self._check(self._calls.iscsi_logout_sync(self._context))
 
     def close(self) -> None:
-        """Drop the connection, if there is one, and everything that belongs to it."""
+        """Drop the connection and free its context."""
         context, self._context = self._context, c.c_void_p()
         if context.value is not None:
             self._calls.iscsi_destroy_context(context)
@@ -148,7 +147,7 @@ class Initiator:
 
 @contextmanager
 def initiator(port: int, name: str, *, isid: int = 1, lun: int | None = None) -> Iterator[Initiator]:
-    """A session; the unit attentions of `lun` are out of the way."""
+    """Yield a session, after clearing the unit attentions of `lun`."""
     found = Initiator(port, name, isid=isid)
     try:
         if lun is not None:

@@ -1,4 +1,4 @@
-"""What the array counts of its sessions and LUNs, whichever way a command takes."""
+"""The array's per-session and per-LUN counters, on both the fast and the normal path."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from san.target.driver import Target
 LUN = LunId(3)
 
 
-async def test_a_session_and_its_lun_have_the_same_numbers(tmp_path: Path) -> None:
-    """Metrics per LUN and session: plain commands, others, and refused ones; a LUN remembers who has left."""
+async def test_session_and_lun_counters_agree(tmp_path: Path) -> None:
+    """Fast, normal and refused commands are all counted, and a LUN keeps the counts of closed sessions."""
     media, journal = Media(tmp_path, power_loss_safe=False), Journal(tmp_path)
     target = Target(media, journal)
     assert await target.administer(lambda number: CreateLun(number, LUN, 64)) is None
@@ -41,9 +41,9 @@ async def test_a_session_and_its_lun_have_the_same_numbers(tmp_path: Path) -> No
     target.counters.time(two, 10**9)
     mine, theirs, of_lun = target.counters.session(one), target.counters.session(two), target.counters.luns()[LUN]
     assert (mine.reads, mine.read_bytes, mine.writes, mine.written_bytes) == (2, 9 * BLOCK_BYTES, 1, 2 * BLOCK_BYTES)
-    assert (mine.others, mine.conflicts, mine.refused) == (3, 0, 1), "the power-on is told first"
+    assert (mine.others, mine.conflicts, mine.refused) == (3, 0, 1), "the first command gets POWER ON"
     assert (theirs.writes, theirs.written_bytes, theirs.conflicts, theirs.refused) == (1, 0, 1, 2)
-    assert (mine.took[9], theirs.took[BUCKETS - 1]) == (6, 3), "300 us are less than 2^9, and 1000 s more than any"
+    assert (mine.took[9], theirs.took[BUCKETS - 1]) == (6, 3), "300 us falls below 2^9; 1000 s falls in the last bucket"
     assert (of_lun.commands, sum(of_lun.took)) == (9, 9)
     target.log_out(one)
     assert target.counters.session(one).commands == 0
@@ -54,8 +54,8 @@ async def test_a_session_and_its_lun_have_the_same_numbers(tmp_path: Path) -> No
     media.close()
 
 
-def test_luns_that_are_not_there_cost_nothing() -> None:
-    """Memory is bounded: whoever asks for every number there is finds nothing counted."""
+def test_unknown_luns_use_no_memory() -> None:
+    """An initiator that probes every LUN cannot make the counters grow."""
     counters = SessionCounters({LUN})
     assert counters.of(1, LUN) is counters.of(1, LUN)
     assert counters.of(1, LunId(4)) is not counters.of(1, LunId(4))

@@ -1,4 +1,4 @@
-"""A short run of the fuzzer's targets on whatever hypothesis thinks of; `make fuzz-iscsi` looks for longer."""
+"""A short run of the fuzz targets under Hypothesis. `make fuzz-iscsi` runs them for longer."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ BYTES = st.binary(max_size=400)
 
 @settings(max_examples=300, deadline=None)
 @given(st.sampled_from([b"", b"\0", b"\1", b"\2", b"\xfc"]), BYTES)
-def test_no_conversation_breaks_a_connection(options: bytes, data: bytes) -> None:
-    """Fuzzing: whatever is said on a connection is answered once, in time, and others are served afterwards."""
+def test_no_input_breaks_a_connection(options: bytes, data: bytes) -> None:
+    """No command gets two statuses, and other connections are still served."""
     converse(options + data)
 
 
 @settings(max_examples=300, deadline=None)
 @given(BYTES)
 def test_no_cdb_breaks_a_unit(data: bytes) -> None:
-    """Fuzzing: every CDB with any data has a status, and sense or data only where that status has them."""
+    """Every CDB gets a status, with sense data or parameter data only where that status allows it."""
     execute(data)
 
 
 @pytest.mark.parametrize("target", TARGETS)
-def test_what_the_fuzzer_begins_with_is_sound(target: str) -> None:
-    """Fuzzing: reads, writes in bursts, damaged data, CHAP, discovery, and every command there is."""
+def test_seed_corpus_passes(target: str) -> None:
+    """The corpus covers reads, burst writes, bad digests, CHAP, discovery and every command."""
     for seed in SEEDS[target]:
         TARGETS[target](seed)

@@ -1,4 +1,4 @@
-"""Login: keys and what comes of them, who is let in, and how refusals are told."""
+"""The target's login phase: key negotiation, authentication and refusals."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ import pytest
 
 from runtime.iscsi import keys
 from runtime.iscsi.chap import Secrets
-from runtime.iscsi.keys import Negotiated, answer
+from runtime.iscsi.keys import Negotiated, negotiate
 from runtime.iscsi.pdu import Pdu
 from san.iscsi.interface import LoginStatus
-from tests.san.iscsi.initiator import NAME, TARGET, Host, Wire, login_request
+from tests.san.iscsi.initiator import NAME, TARGET, Host, Link, login_request
 
 SECRETS = Secrets({"user": "a secret of 16 chars"}, "array", "another of 16 chars")
 
@@ -23,7 +23,7 @@ def status(pdu: Pdu) -> int:
 
 
 def text(pdu: Pdu) -> dict[str, str]:
-    return dict(keys.read(bytes(pdu.data)))
+    return dict(keys.parse(bytes(pdu.data)))
 
 
 @pytest.mark.parametrize(
@@ -52,15 +52,15 @@ def text(pdu: Pdu) -> dict[str, str]:
         ("HeaderDigest", "Reject", None),
     ],
 )
-def test_each_key_has_its_rule(key: str, value: str, expected: str | None) -> None:
-    """RFC 7143 13: minimum, maximum, AND, OR, choice from a list, declaration."""
-    assert answer(key, value, Negotiated()) == expected
+def test_each_key_is_negotiated_by_its_rule(key: str, value: str, expected: str | None) -> None:
+    """RFC 7143 13: minimum, maximum, AND, OR, list and declarative keys."""
+    assert negotiate(key, value, Negotiated()) == expected
 
 
-def test_a_session_is_agreed_on() -> None:
-    """The answers to what was offered, our own declarations, and a handle for the session."""
-    wire = Wire()
-    reply = wire.login(("HeaderDigest", "CRC32C"), ("MaxRecvDataSegmentLength", "4096"), ("InitialR2T", "No"))
+def test_successful_login_negotiates_a_session() -> None:
+    """The response has the negotiated values, the target's declarations and a TSIH."""
+    link = Link()
+    reply = link.login(("HeaderDigest", "CRC32C"), ("MaxRecvDataSegmentLength", "4096"), ("InitialR2T", "No"))
     assert status(reply) == LoginStatus.SUCCESS
     assert text(reply) == {
         "TargetPortalGroupTag": "1",
@@ -70,7 +70,7 @@ def test_a_session_is_agreed_on() -> None:
     }
     assert reply.header[1] == 0x87
     assert struct.unpack_from(">H", reply.header, 14)[0] != 0
-    assert wire.connection.login.agreed.their_segment == 4096
+    assert link.connection.login.agreed.peer_segment == 4096
 
 
 @pytest.mark.parametrize(
@@ -86,103 +86,105 @@ def test_a_session_is_agreed_on() -> None:
         ({"InitiatorName": NAME, "TargetName": TARGET}, 0x86, {}, LoginStatus.INITIATOR_ERROR),
     ],
 )
-def test_a_refusal_names_its_reason(
+def test_invalid_login_is_refused_with_its_status_code(
     pairs: dict[str, str], flags: int, more: dict[str, Any], expected: LoginStatus
 ) -> None:
-    """Bad input: status class and detail of RFC 7143, and that connection ends."""
-    wire = Wire()
-    reply = wire.send(login_request(flags, pairs, **more))[0]
+    """The status class and detail follow RFC 7143, and the connection closes."""
+    link = Link()
+    reply = link.send(login_request(flags, pairs, **more))[0]
     assert status(reply) == expected
-    assert wire.connection.closing
-    assert not wire.host.sessions
+    assert link.connection.closing
+    assert not link.host.sessions
 
 
-def test_anything_else_before_login_closes_the_connection() -> None:
-    """Bad input: a command, or noise, from somebody who never said who it is."""
-    wire = Wire()
-    assert status(wire.send(bytes(48))[0]) == LoginStatus.INVALID_DURING_LOGIN
-    assert wire.connection.closing
-    noise = Wire()
+def test_other_traffic_before_login_closes_the_connection() -> None:
+    """This applies to both a valid PDU and garbage."""
+    link = Link()
+    assert status(link.send(bytes(48))[0]) == LoginStatus.INVALID_DURING_LOGIN
+    assert link.connection.closing
+    noise = Link()
     assert noise.send(b"GET / HTTP/1.1\r\n" * 8) == []
     assert noise.connection.closing
 
 
-def test_endless_keys_are_refused() -> None:
-    """Bad input: a login is bounded, over all its PDUs."""
-    wire = Wire()
+def test_login_text_is_limited() -> None:
+    """The limit applies to the total across all PDUs."""
+    link = Link()
     request = login_request(0x44, {f"X-{at}": "y" * 200 for at in range(100)})
     for _ in range(10):
-        if wire.connection.closing:
+        if link.connection.closing:
             break
-        wire.send(request)
-    assert "too much text" in wire.connection.closing
+        link.send(request)
+    assert "login text exceeds" in link.connection.closing
 
 
-def chap(wire: Wire, secret: str, *, name: str = "user", mutual: bool = False, number: str = "9") -> Pdu:
-    """The steps of CHAP with MD5; the last answer."""
-    wire.send(login_request(0x81, {"InitiatorName": NAME, "TargetName": TARGET, "AuthMethod": "CHAP,None"}))
-    asked = text(wire.send(login_request(0x81, {"CHAP_A": "5"}))[0])
-    response = hashlib.md5(bytes((int(asked["CHAP_I"]),)) + secret.encode() + bytes.fromhex(asked["CHAP_C"][2:]))
+def chap(link: Link, secret: str, *, name: str = "user", mutual: bool = False, number: str = "9") -> Pdu:
+    """Perform a CHAP exchange with MD5 and return the last response."""
+    link.send(login_request(0x81, {"InitiatorName": NAME, "TargetName": TARGET, "AuthMethod": "CHAP,None"}))
+    challenge = text(link.send(login_request(0x81, {"CHAP_A": "5"}))[0])
+    response = hashlib.md5(
+        bytes((int(challenge["CHAP_I"]),)) + secret.encode() + bytes.fromhex(challenge["CHAP_C"][2:])
+    )
     mine = {"CHAP_N": name, "CHAP_R": "0x" + response.hexdigest()}
     if mutual:
         mine |= {"CHAP_I": number, "CHAP_C": "0x0102030405060708"}
-    return wire.send(login_request(0x81, mine))[0]
+    return link.send(login_request(0x81, mine))[0]
 
 
-def test_chap_lets_in_who_knows_the_secret() -> None:
-    """CHAP one way, and the array's own proof where it is asked for."""
-    wire = Wire(Host(SECRETS))
-    reply = chap(wire, "a secret of 16 chars", mutual=True)
+def test_chap_accepts_the_correct_secret() -> None:
+    """With mutual CHAP, the array also authenticates itself."""
+    link = Link(Host(SECRETS))
+    reply = chap(link, "a secret of 16 chars", mutual=True)
     assert status(reply) == LoginStatus.SUCCESS
     expected = hashlib.md5(b"\x09another of 16 chars\1\2\3\4\5\6\7\x08").hexdigest()
     assert text(reply) == {"CHAP_N": "array", "CHAP_R": "0x" + expected}
-    done = wire.send(login_request(0x87, {"InitialR2T": "No"}))[0]
+    done = link.send(login_request(0x87, {"InitialR2T": "No"}))[0]
     assert status(done) == LoginStatus.SUCCESS
-    assert wire.host.sessions
+    assert link.host.sessions
 
 
 @pytest.mark.parametrize(("name", "secret"), [("user", "wrong"), ("nobody", "a secret of 16 chars"), ("user", "")])
-def test_chap_keeps_out_who_does_not(name: str, secret: str) -> None:
-    """Bad input: a wrong name or secret is an authentication failure, and nothing more is said."""
-    wire = Wire(Host(SECRETS))
-    reply = chap(wire, secret, name=name)
+def test_chap_rejects_a_wrong_name_or_secret(name: str, secret: str) -> None:
+    """The authentication failure reveals nothing more."""
+    link = Link(Host(SECRETS))
+    reply = chap(link, secret, name=name)
     assert status(reply) == LoginStatus.AUTHENTICATION_FAILURE
     assert bytes(reply.data) == b""
-    assert not wire.host.sessions
+    assert not link.host.sessions
 
 
 @pytest.mark.parametrize("number", ["", "x", "-1", "9" * 5_000])
-def test_a_challenge_without_a_number_is_refused(number: str) -> None:
-    """Bad input: who knows the secret, and asks for proof with nonsense, is refused as others are."""
-    wire = Wire(Host(SECRETS))
-    reply = chap(wire, "a secret of 16 chars", mutual=True, number=number)
+def test_mutual_chap_rejects_an_invalid_identifier(number: str) -> None:
+    """The login fails even though the initiator knows the secret."""
+    link = Link(Host(SECRETS))
+    reply = chap(link, "a secret of 16 chars", mutual=True, number=number)
     assert status(reply) == LoginStatus.AUTHENTICATION_FAILURE
 
 
-def test_chap_cannot_be_left_out() -> None:
-    """Bad input: neither by beginning in the operational stage, nor by offering none, nor by going on."""
+def test_chap_cannot_be_skipped() -> None:
+    """Starting in the operational stage, offering None and requesting an early transition all fail."""
     both = {"InitiatorName": NAME, "TargetName": TARGET}
     for flags, pairs in ((0x87, both), (0x81, both | {"AuthMethod": "None"})):
-        wire = Wire(Host(SECRETS))
-        assert status(wire.send(login_request(flags, pairs))[0]) == LoginStatus.AUTHENTICATION_FAILURE
-    wire = Wire(Host(SECRETS))
-    wire.send(login_request(0x81, both | {"AuthMethod": "CHAP"}))
-    reply = wire.send(login_request(0x83, {}))[0]
+        link = Link(Host(SECRETS))
+        assert status(link.send(login_request(flags, pairs))[0]) == LoginStatus.AUTHENTICATION_FAILURE
+    link = Link(Host(SECRETS))
+    link.send(login_request(0x81, both | {"AuthMethod": "CHAP"}))
+    reply = link.send(login_request(0x83, {}))[0]
     assert not reply.header[1] & 0x80
-    assert not wire.host.sessions
+    assert not link.host.sessions
 
 
 def test_discovery_lists_targets_and_portals() -> None:
-    """SendTargets: every portal with its group; a discovery session takes no commands."""
-    wire = Wire()
-    wire.login(("SessionType", "Discovery"))
-    asked = keys.written([("SendTargets", "All")])
-    header = struct.pack(">BB2xI8xIIII16x", 0x04, 0x80, len(asked), 5, 0xFFFF_FFFF, wire.cmd_sn, 0)
-    reply = wire.send(header + asked + bytes(-len(asked) & 3))[0]
-    assert keys.read(bytes(reply.data)) == [
+    """SendTargets lists every portal with its group tag. A discovery session rejects SCSI commands."""
+    link = Link()
+    link.login(("SessionType", "Discovery"))
+    data = keys.encode([("SendTargets", "All")])
+    header = struct.pack(">BB2xI8xIIII16x", 0x04, 0x80, len(data), 5, 0xFFFF_FFFF, link.cmd_sn, 0)
+    reply = link.send(header + data + bytes(-len(data) & 3))[0]
+    assert keys.parse(bytes(reply.data)) == [
         ("TargetName", TARGET),
         ("TargetAddress", "127.0.0.1:3260,1"),
         ("TargetAddress", "127.0.0.1:3261,2"),
     ]
-    wire.cmd_sn += 1
-    assert wire.command(bytes(6))[0].header[0] == 0x3F
+    link.cmd_sn += 1
+    assert link.command(bytes(6))[0].header[0] == 0x3F

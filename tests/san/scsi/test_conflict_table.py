@@ -1,6 +1,6 @@
-"""Which CDB conflicts with which reservation, for whom: every row of the operation table, as the standards print it.
+"""Checks every supported CDB against the reservation conflict tables of the standards.
 
-Written out a second time, from SPC-4 tables 65 and 66 and SBC-3 table 13; no word of it comes from the product's own.
+The tables are transcribed from SPC-4 tables 65 and 66 and SBC-3 table 13, independently of the array's own table.
 """
 
 from __future__ import annotations
@@ -17,14 +17,15 @@ from san.scsi.operations import ALL
 from tests.san.core.array_driver import LUN, A, B, Bench, C
 
 WE, EA, WE_RO, EA_RO, WE_AR, EA_AR = ReservationType
-HOLDER, REGISTERED, STRANGER = A, B, C
-KEYS = {HOLDER: 0xA, REGISTERED: 0xB, STRANGER: 0}
+HOLDER, REGISTERED, UNREGISTERED = A, B, C
+KEYS = {HOLDER: 0xA, REGISTERED: 0xB, UNREGISTERED: 0}
 BLOCK = bytes(512)
 GOOD, CHECK_CONDITION, CONFLICT = 0x00, 0x02, 0x18
 
 FREE, READS, WRITES = ".....", ".x..x", "xx.xx"
-"""Columns: a registered nexus that does not hold it, under write exclusive, exclusive access, and any other type; an
-unregistered one under the three write exclusive types, and under the three exclusive access ones."""
+"""An "x" marks a conflict. Columns 1 to 3: a registered non-holder under Write Exclusive, Exclusive Access and any
+other type. Columns 4 and 5: an unregistered nexus under the Write Exclusive types and the Exclusive Access types.
+"""
 
 TABLE: dict[str, str] = {
     "TEST UNIT READY": FREE,
@@ -77,7 +78,7 @@ BY_A_FIELD: dict[str, dict[int, str]] = {
     "START STOP UNIT": {0x01: FREE, 0x00: WRITES},
     "PREVENT ALLOW MEDIUM REMOVAL": {0x00: FREE, 0x01: WRITES},
 }
-"""Byte 4 decides."""
+"""Commands whose row depends on CDB byte 4."""
 RESERVE_OUT: dict[str, str] = {
     "REGISTER": "..",
     "REGISTER AND IGNORE EXISTING KEY": "..",
@@ -88,18 +89,18 @@ RESERVE_OUT: dict[str, str] = {
     "RESERVE": "xx",
     "REGISTER AND MOVE": "xx",
 }
-"""From a registered nexus that holds nothing, and from an unregistered one, under the types that one nexus holds."""
+"""Columns: a registered non-holder and an unregistered nexus, under the types that have a single holder."""
 OF_SPC_2 = {"RESERVE (6)", "RELEASE (6)"}
-"""Their rules are those of compatible reservation handling (SPC-4 5.13.3)."""
+"""These follow compatible reservation handling (SPC-4 5.13.3) instead of the tables."""
 
 ALLOWED = {"RECEIVE COPY STATUS": CHECK_CONDITION}
-"""What is not GOOD although it is allowed: there was no copy to tell of."""
+"""Allowed commands that still fail here, because no copy has been made."""
 
 OPERATIONS = {each.name: each for each in ALL}
 
 
 def _cdb(name: str) -> bytearray:
-    """A CDB of that name that asks for one block, or for as little as it can."""
+    """Return a minimal valid CDB for the named operation, transferring at most one block."""
     operation = OPERATIONS[name]
     cdb = bytearray(len(operation.usage))
     cdb[0] = operation.opcode
@@ -143,8 +144,8 @@ def _data(name: str) -> bytes:
     return BLOCK if name.startswith(("WRITE", "ORWRITE")) else b""
 
 
-def _ask(bench: Bench, who: Nexus, cdb: bytes, data: bytes = b"") -> int:
-    """The status of a CDB, on its way through the face of the array."""
+def _status(bench: Bench, who: Nexus, cdb: bytes, data: bytes = b"") -> int:
+    """Execute a CDB through the device server and return its status, skipping unit attentions."""
     session = bench.login(who)
 
     def perform(lun: LunId, command: DeviceCommand) -> Result:
@@ -153,28 +154,28 @@ def _ask(bench: Bench, who: Nexus, cdb: bytes, data: bytes = b"") -> int:
 
     device_server = DeviceServer(perform, "iqn.2026-01.lab.hvcluster:array", 1, lambda _lun: True)
     while True:
-        answer = device_server.run(LUN, cdb, data)
-        if answer.status != CHECK_CONDITION or not _attention(answer.sense):
-            return answer.status
+        response = device_server.run(LUN, cdb, data)
+        if response.status != CHECK_CONDITION or not _attention(response.sense):
+            return response.status
 
 
 @pytest.mark.parametrize(("volatile", "wce"), [(False, 0), (True, 4)])
-def test_an_initiator_is_told_whether_it_has_to_flush(volatile: bool, wce: int) -> None:
-    """SBC-3 6.4.5: with a write cache WCE is set. Where it is not, operating systems never send SYNCHRONIZE CACHE."""
+def test_caching_mode_page_reports_the_write_cache(volatile: bool, wce: int) -> None:
+    """SBC-3 6.4.5: WCE is set for a write cache. Without it, operating systems never send SYNCHRONIZE CACHE."""
     bench = Bench()
-    session = bench.login(STRANGER)
+    session = bench.login(UNREGISTERED)
 
     def perform(lun: LunId, command: DeviceCommand) -> Result:
         effects = bench.feed(CommandReceived(session, 0, lun, command))
         return next(effect.result for effect in effects if isinstance(effect, Respond))
 
     device_server = DeviceServer(perform, "iqn.2026-01.lab.hvcluster:array", 1, lambda _lun: True, volatile=volatile)
-    device_server.run(LUN, bytes(6))  # what the unit has to say first
+    device_server.run(LUN, bytes(6))  # clear the unit attention
     page = device_server.run(LUN, bytes((0x1A, 8, 8, 0, 64, 0))).data[4:]
     assert (page[0], page[2] & 4) == (8, wce)
     select = bytes(4) + page
     assert device_server.run(LUN, bytes((0x15, 0x10, 0, 0, len(select), 0)), select).status == 0, (
-        "the values that are in force"
+        "MODE SELECT accepts the current values"
     )
 
 
@@ -191,13 +192,13 @@ def _reserved(type: ReservationType) -> Bench:
 
 
 def _column(type: ReservationType, who: Nexus) -> int:
-    if who is STRANGER:
+    if who is UNREGISTERED:
         return 3 if type in (WE, WE_RO, WE_AR) else 4
     return {WE: 0, EA: 1}.get(type, 2)
 
 
-def test_every_operation_has_a_row_here() -> None:
-    """A command that is added has to be looked up in the standard, and not in the product."""
+def test_every_operation_is_in_a_conflict_table() -> None:
+    """A new command must be looked up in the standard and added here."""
     out = {f"PERSISTENT RESERVE OUT {action}" for action in RESERVE_OUT}
     assert set(OPERATIONS) == {*TABLE, *BY_A_FIELD, *out, *OF_SPC_2}
 
@@ -208,28 +209,26 @@ CASES += [(name, field, row) for name, rows in BY_A_FIELD.items() for field, row
 
 @pytest.mark.parametrize("type", ReservationType, ids=lambda type: type.name)
 @pytest.mark.parametrize(("name", "field", "row"), CASES, ids=[f"{name} {field}" for name, field, _ in CASES])
-def test_a_cdb_conflicts_exactly_where_the_standards_say(
-    name: str, field: int, row: str, type: ReservationType
-) -> None:
-    """Every operation, every type of reservation, and every kind of nexus; what is allowed is carried out."""
+def test_cdb_conflicts_match_the_standards(name: str, field: int, row: str, type: ReservationType) -> None:
+    """Covers every operation, reservation type and kind of nexus. Allowed commands must succeed."""
     cdb = _cdb(name)
     if field >= 0:
         cdb[4] = field
-    for who in (HOLDER, REGISTERED, STRANGER):
-        status = _ask(_reserved(type), who, bytes(cdb), _data(name))
+    for who in (HOLDER, REGISTERED, UNREGISTERED):
+        status = _status(_reserved(type), who, bytes(cdb), _data(name))
         conflicts = who is not HOLDER and row[_column(type, who)] == "x"
         assert status == (CONFLICT if conflicts else ALLOWED.get(name, GOOD)), who
 
 
 @pytest.mark.parametrize("type", [WE, EA, WE_RO, EA_RO], ids=lambda type: type.name)
 @pytest.mark.parametrize(("action", "row"), RESERVE_OUT.items())
-def test_reserve_out_conflicts_exactly_where_the_standard_says(action: str, row: str, type: ReservationType) -> None:
-    """SPC-4 table 66; the key is the nexus's own."""
+def test_reserve_out_conflicts_match_the_standard(action: str, row: str, type: ReservationType) -> None:
+    """SPC-4 table 66, with each nexus using its own key."""
     operation = OPERATIONS[f"PERSISTENT RESERVE OUT {action}"]
-    ask = partial(_out, operation.opcode, operation.action or 0, type)
-    for who, mark in ((REGISTERED, row[0]), (STRANGER, row[1])):
-        cdb, data = ask(KEYS[who], moves=action == "REGISTER AND MOVE")
-        status = _ask(_reserved(type), who, cdb, data)
+    build = partial(_out, operation.opcode, operation.action or 0, type)
+    for who, mark in ((REGISTERED, row[0]), (UNREGISTERED, row[1])):
+        cdb, data = build(KEYS[who], moves=action == "REGISTER AND MOVE")
+        status = _status(_reserved(type), who, cdb, data)
         assert (status == CONFLICT) == (mark == "x"), who
 
 
