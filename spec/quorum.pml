@@ -1,12 +1,13 @@
-/* Votes, the log, and the disk witness: who may lead, what is committed, who owns a generation.
+/* Models elections, log replication and the disk witness. Checks that each term has one leader, committed entries
+   survive, and each fencing token (generation) has one owner.
 
-   Every step is one event of the protocol, in any order and after any delay. There is no clock: leases, sticky
-   voters, pre-vote and the challenger's wait only forbid orders that are allowed here, so nothing below rests on
-   them. What a LUN does once its owner is known is in takeover.pml.
+   Each step is one protocol event, in any order and after any delay. There is no clock: leases, leader stickiness,
+   pre-vote and the challenger's wait only rule out orderings that this model allows, so safety does not depend on
+   them. takeover.pml models what happens on a LUN once its owner is known.
 
-   Bounds: NODES (2 with the witness, or 3 without: three votes, quorum 2), TERMS (<= 4; entries of the first three),
-   LOG (<= 4 entries); crashes without a bound.
-   The bad variants are macros; check.py says which, docs/model.md what came of them. */
+   Bounds: NODES (2 with the witness or 3 without, so three votes and a quorum of 2), TERMS (at most 4; only the first
+   three append entries) and LOG (at most 4 entries). Crashes are unbounded.
+   Macros select the faulty variants. check.py lists them and docs/model.md has the results. */
 
 #ifndef NODES
 #define NODES 2
@@ -28,35 +29,35 @@
 #define CANDIDATE 1
 #define LEADER 2
 
-/* Where a node stands with the witness. */
+/* A node's progress in arbitrating for the witness. */
 #define IDLE 0
-#define LOOKING 1  /* registered: READ KEYS and READ RESERVATION come next */
-#define TAKING 2   /* knows whom to preempt, or that nobody holds it */
-#define READING 3  /* holds it and has not read it */
+#define LOOKING 1  /* registered; READ KEYS and READ RESERVATION come next */
+#define TAKING 2   /* has read the holder to preempt, or found none */
+#define READING 3  /* holds the reservation but has not read the witness yet */
 #define HELD 4
 
-/* A log is one number: entry k is the term in bits 2k-2 and 2k-1. Entry k assigns generation k to the leader of its
-   term, so a generation has one owner exactly if an index has one committed entry. */
+/* A log is encoded as one number, with the term of entry k in bits 2k-2 and 2k-1. Entry k assigns fencing token k to
+   the leader of its term, so a token has one owner if and only if its index has one committed entry. */
 #define LENGTH(l) ((l) == 0 -> 0 : ((l) < 4 -> 1 : ((l) < 16 -> 2 : ((l) < 64 -> 3 : 4))))
 #define LAST(l) ((l) < 4 -> (l) : ((l) < 16 -> (l) >> 2 : ((l) < 64 -> (l) >> 4 : (l) >> 6)))
 #define ENTRY(l, k) (((l) >> (2 * (k) - 2)) & 3)
 #define PREFIX(l, k) ((l) & ((1 << (2 * (k))) - 1))
 #define AS_NEW(a, b) (LAST(a) > LAST(b) || (LAST(a) == LAST(b) && LENGTH(a) >= LENGTH(b)))
 
-/* Saved state of the nodes; index 0 is nobody. */
+/* Persistent node state. Index 0 means no node. */
 byte term[NODES + 1], vote[NODES + 1], log[NODES + 1];
-/* What a crash forgets. */
+/* Volatile node state, lost in a crash. */
 byte role[NODES + 1], at[NODES + 1], saw[NODES + 1];
-/* The witness as its holder read or wrote it. */
+/* The witness's contents as each node last read or wrote them. */
 byte known_term[NODES + 1], known_vote[NODES + 1], known_log[NODES + 1];
-byte write_term[NODES + 1], write_log[NODES + 1]; /* a write to the witness under way; term 0: none */
-/* The witness: its content, and its LUN's registrations and reservation (type 5). */
+byte write_term[NODES + 1], write_log[NODES + 1]; /* a pending witness write; term 0 means none */
+/* The witness: its contents, and its LUN's registrations and type 5 reservation. */
 byte w_term, w_vote, w_log, w_holder;
 bool w_key[NODES + 1];
-/* The network: what the leader of a term has sent. Any prefix may arrive, late, twice or never. */
+/* The network: the log that each term's leader has sent. Any prefix may arrive late, twice or never. */
 byte sent[TERMS + 1];
 bool begun;
-/* Known to nobody but the assertions. */
+/* Ghost variables, used only by the assertions. */
 byte leader_of[TERMS + 1], committed, owner_of[LOG + 1];
 bool one_leader_a_term = true, committed_entries_survive = true, one_owner_a_generation = true, not_reached = true;
 
@@ -66,7 +67,7 @@ inline forget_witness(n) {
   write_term[n] = 0; write_log[n] = 0
 }
 
-/* Every owner in a log acts on its assignment. */
+/* Each owner named in the log acts on its assignment. */
 inline act(l) {
   j = 1;
   do
@@ -85,7 +86,7 @@ inline see_term(n, t) {
   :: t > term[n] ->
     term[n] = t; vote[n] = 0;
     if
-    :: role[n] == LEADER -> forget_witness(n) /* a leader that resigns gives the witness up */
+    :: role[n] == LEADER -> forget_witness(n) /* a leader that steps down gives up the witness */
     :: else
     fi;
     role[n] = FOLLOWER
@@ -93,7 +94,7 @@ inline see_term(n, t) {
   fi
 }
 
-/* A second vote for a candidate: with its own that is a quorum. */
+/* The candidate receives a second vote, which with its own forms a quorum. */
 inline elect(n) {
   one_leader_a_term = (leader_of[term[n]] == 0 || leader_of[term[n]] == n);
   assert(one_leader_a_term);
@@ -108,7 +109,7 @@ inline elect(n) {
   sent[term[n]] = log[n]
 }
 
-/* A second copy of a log, acknowledged in term t: with the leader's that is a quorum. */
+/* A replica acknowledges a log in term t, which with the leader's copy forms a quorum. */
 inline acknowledge(t, copy) {
   if
 #ifdef COMMIT_OLD_TERMS
@@ -130,8 +131,8 @@ inline read_witness(n) {
   known_term[n] = w_term; known_vote[n] = w_vote; known_log[n] = w_log
 }
 
-/* The array carries out the write under way: from any registrant, and from anybody while there is no holder. */
-inline carry_out(n) {
+/* The array executes a pending write if the node is registered or there is no reservation. */
+inline execute_write(n) {
   if
   :: w_holder == 0 || w_key[n] ->
     w_term = write_term[n]; w_vote = n; w_log = write_log[n];
@@ -157,8 +158,8 @@ inline carry_out(n) {
 active [NODES] proctype Node() {
   byte n = _pid + 1, m, k, j;
   do
-  /* --- elections ------------------------------------------------------------------------------------------- */
-  :: atomic { role[n] != LEADER && term[n] < TERMS && (n == 1 || begun) -> /* nodes are alike: 1 is first */
+  /* Elections */
+  :: atomic { role[n] != LEADER && term[n] < TERMS && (n == 1 || begun) -> /* by symmetry, node 1 goes first */
     begun = true;
     term[n]++; vote[n] = n; role[n] = CANDIDATE }
   :: atomic { select (m : 1 .. NODES);
@@ -177,7 +178,7 @@ active [NODES] proctype Node() {
     :: m != n -> see_term(n, term[m])
     :: else
     fi; m = 0 }
-  /* --- the log --------------------------------------------------------------------------------------------- */
+  /* Log replication */
   :: atomic { role[n] == LEADER && LENGTH(log[n]) < LOG && term[n] < 4 ->
     log[n] = log[n] | (term[n] << (2 * LENGTH(log[n]))); sent[term[n]] = log[n];
 #ifdef ACT_BEFORE_COMMIT
@@ -196,7 +197,7 @@ active [NODES] proctype Node() {
       acknowledge(m, PREFIX(sent[m], k))
     :: else
     fi; m = 0; k = 0 }
-  /* A nomination: a log that some node had, which is what a leader once sent, taken over where it is newer. */
+  /* Nomination: a follower adopts another node's log (a prefix of what a leader sent) if it is newer. */
   :: atomic { select (m : 1 .. TERMS);
     if
     :: role[n] == FOLLOWER && sent[m] != 0 ->
@@ -212,7 +213,7 @@ active [NODES] proctype Node() {
       fi
     :: else
     fi; m = 0; k = 0 }
-  /* --- crash and restart: sessions end, so what was on its way to the array has arrived or never will ------- */
+  /* Crash and restart. Sessions end, so a pending command has either reached the array or never will. */
   :: atomic { true ->
     role[n] = FOLLOWER; forget_witness(n);
 #ifdef VOTE_NOT_SAVED
@@ -220,7 +221,7 @@ active [NODES] proctype Node() {
 #endif
   }
 #if WITNESS
-  /* --- arbitration: register, look, take by naming the holder, look again, read ----------------------------- */
+  /* Arbitration: register, read the reservation, preempt the holder by key, verify, then read the witness */
   :: atomic { at[n] == IDLE && role[n] != CANDIDATE -> w_key[n] = true; at[n] = LOOKING;
 #ifdef READ_BEFORE_HELD
     read_witness(n)
@@ -228,14 +229,14 @@ active [NODES] proctype Node() {
   }
   :: atomic { at[n] == LOOKING ->
     if
-    :: !w_key[n] -> forget_witness(n) /* its owner defended */
+    :: !w_key[n] -> forget_witness(n) /* the holder defended its reservation */
     :: w_key[n] && w_holder == n -> at[n] = READING; saw[n] = 0
     :: else -> saw[n] = w_holder; at[n] = TAKING
     fi }
   :: atomic { at[n] == TAKING ->
     if
     :: w_key[n] && saw[n] == w_holder ->
- /* RESERVE, or PREEMPT naming the key that was seen */
+ /* RESERVE, or PREEMPT of the key that was read */
       if
       :: saw[n] != 0 -> w_key[saw[n]] = false
       :: else
@@ -255,30 +256,30 @@ active [NODES] proctype Node() {
     read_witness(n);
 #endif
     if
-    :: role[n] == CANDIDATE -> forget_witness(n) /* it stood before it knew the witness's log */
+    :: role[n] == CANDIDATE -> forget_witness(n) /* it campaigned before reading the witness's log */
     :: else ->
       see_term(n, known_term[n]);
       if
-      :: at[n] == IDLE /* it led, and resigned over this */
+      :: at[n] == IDLE /* the witness's newer term made it step down */
 #ifdef WITNESS_WITHOUT_LOG
       :: false
 #else
       :: role[n] == FOLLOWER && at[n] == READING && !AS_NEW(log[n], known_log[n]) ->
-        log[n] = known_log[n]; at[n] = HELD /* the newer database */
+        log[n] = known_log[n]; at[n] = HELD /* adopt the newer database */
 #endif
       :: else -> at[n] = HELD
       fi
     fi }
-  /* --- holding it: vote, write, defend, give up ------------------------------------------------------------- */
+  /* While holding the witness: vote, write, defend or give up */
   :: atomic { at[n] == HELD && role[n] == CANDIDATE && write_term[n] == 0 &&
       (known_term[n] < term[n] || (known_term[n] == term[n] && known_vote[n] == n)) ->
     write_term[n] = term[n]; write_log[n] = known_log[n] }
   :: atomic { at[n] == HELD && role[n] == LEADER && write_term[n] == 0 && known_term[n] <= term[n] &&
       (known_term[n] != term[n] || known_log[n] != log[n]) ->
     write_term[n] = term[n]; write_log[n] = log[n] }
-  :: atomic { write_term[n] != 0 -> carry_out(n) }
-  :: at[n] == HELD -> atomic { forget_witness(n) } /* UNKNOWN, or given up: it is to be held anew, and read */
-  :: atomic { at[n] == HELD && w_holder != n -> forget_witness(n) } /* a look finds another holder */
+  :: atomic { write_term[n] != 0 -> execute_write(n) }
+  :: at[n] == HELD -> atomic { forget_witness(n) } /* UNKNOWN result or given up; must arbitrate again */
+  :: atomic { at[n] == HELD && w_holder != n -> forget_witness(n) } /* a poll finds another holder */
   :: atomic { at[n] == HELD && w_holder == n && w_key[n] ->
     select (m : 1 .. NODES);
     if

@@ -1,11 +1,11 @@
-/* One LUN with its persistent reservation, and the nodes that take it over: who may write.
+/* Models nodes taking over one LUN through its persistent reservation. Checks that only one of them can write.
 
-   Every step is one SCSI command or one event, in any order and after any delay; a node that makes no step for a
-   while is a frozen one. What the cluster database guarantees, one owner for each generation, is taken from quorum.pml;
-   who the owners are, and when a node learns of it, is left open.
+   Each step is one SCSI command or event, in any order and after any delay; a node that takes no step for a while is
+   frozen. The model assumes what quorum.pml checks: each fencing token (generation) has one owner. Which node that is,
+   and when it finds out, is nondeterministic.
 
-   Bounds: NODES, PATHS from each node to the array (1 or 2), GENERATIONS <= 4; crashes, moves and answers that never
-   come without a bound. The bad variants are macros; check.py says which, docs/model.md what came of them. */
+   Bounds: NODES, PATHS from each node to the array (1 or 2) and GENERATIONS (at most 4). Crashes, moves and lost
+   responses are unbounded. Macros select the faulty variants. check.py lists them and docs/model.md has the results. */
 
 #ifndef NODES
 #define NODES 3
@@ -18,7 +18,7 @@
 #endif
 #define PORTS (NODES * PATHS)
 
-/* The steps of DESIGN section 4; each name says what comes next. */
+/* The steps of a takeover. A node's `step` is the one that it performs next. */
 #define IDLE 0
 #define TERMINATE 1
 #define REGISTER 2
@@ -33,24 +33,24 @@
 #define PORT(n, p) ((n) * PATHS + (p)) /* one I_T nexus */
 #define FIRST(n) PORT(n, 0)
 #define SECOND(n) PORT(n, PATHS - 1)
-/* The nexus a procedure uses: the first one that is registered under its key. */
+/* The nexus that a takeover uses: the first one registered with its key. */
 #define VIA(n) (key[FIRST(n)] == mine[n] -> FIRST(n) : SECOND(n))
 #define HOLDS(n) (held && (holder == FIRST(n) || holder == SECOND(n)))
 
-/* The LUN. A key is the generation it was made for; 0 is none. Reservation type 5: any registrant may write. */
+/* The LUN. A key is its fencing token, or 0 for none. Under reservation type 5, any registrant may write. */
 byte key[PORTS], holder;
 bool held;
-/* Writes on their way to the array, by nexus: the generation of the VM that sent it; 0 is none. */
+/* In-flight writes by nexus: the fencing token of the VM that sent the write, or 0 for none. */
 byte write[PORTS];
-/* The cluster database: the newest generation, and the owner of each. */
+/* The cluster database: the newest fencing token, and the owner of each token. */
 byte newest, owner[GENERATIONS + 1];
-/* The nodes: next step, generation being brought online, what was read, the VM that runs, what may not run again. */
+/* Per node: next step, token being brought online, keys and holder read, running VM's token, highest token used. */
 byte step[NODES], mine[NODES], keys[NODES], seen[NODES], vm[NODES], ran[NODES];
-/* Known to nobody but the assertions: the newest generation that was alone on the LUN (step 5). */
+/* Ghost variable, used only by the assertions: the newest token verified as the LUN's sole registrant (step 5). */
 byte fence;
 bool one_writer = true, one_owner = true, not_reached = true;
 
-/* PREEMPT: remove every registration of a key; the reservation comes along if that was the holder's. */
+/* PREEMPT: remove every registration of a key, and take the reservation if that key held it. */
 inline preempt(victim) {
   good = false;
   if
@@ -93,16 +93,16 @@ inline stop_procedure(n) {
   step[n] = IDLE; mine[n] = 0; keys[n] = 0; seen[n] = 0
 }
 
-/* REGISTER AND IGNORE EXISTING KEY on one path. A path is in order: a write that went before has arrived, or the path
-   does not answer, or it has logged in anew and the array dropped the write. */
+/* REGISTER AND IGNORE EXISTING KEY on one path. Commands on a path are ordered, so an earlier write has arrived or was
+   dropped by a new login, or else the path does not respond. */
 inline register() {
   if
   :: write[x] == 0 -> key[x] = mine[n]
-  :: true /* no answer on this path */
+  :: true /* no response on this path */
   fi
 }
 
-inline carry_out() {
+inline execute_write() {
   if
   :: !held || key[x] != 0 ->
     one_writer = (write[x] == fence);
@@ -123,7 +123,7 @@ inline carry_out() {
 inline send_and_lose() {
   if
   :: vm[n] != 0 && write[x] == 0 -> write[x] = vm[n]
-  :: write[x] != 0 -> carry_out()
+  :: write[x] != 0 -> execute_write()
   :: write[x] != 0 -> write[x] = 0 /* dropped by the array at the next login */
   :: else
   fi
@@ -133,17 +133,17 @@ active [NODES] proctype Node() {
   byte n = _pid, i, x;
   bool good;
   do
-  /* --- the VM, and the end of it ------------------------------------------------------------------------------ */
+  /* The running VM: writes, shutdown and crashes */
   :: atomic { x = FIRST(n); send_and_lose(); x = 0 }
 #if PATHS == 2
   :: atomic { x = SECOND(n); send_and_lose(); x = 0 }
 #endif
-  :: atomic { vm[n] != 0 -> /* a planned move, or it learns of a newer generation: it turns the VM off */
+  :: atomic { vm[n] != 0 -> /* turn the VM off, for a planned move or because of a newer token */
 #ifdef RELEASED_ON_MOVE
     unregister_all(n);
 #endif
     vm[n] = 0 }
-  :: atomic { step[n] != IDLE || vm[n] != 0 -> /* crash: a restarted node runs what is assigned from now on */
+  :: atomic { step[n] != IDLE || vm[n] != 0 -> /* crash; afterwards the node runs only new assignments */
     stop_procedure(n); vm[n] = 0;
 #ifndef GENERATION_RUN_TWICE
     ran[n] = newest
@@ -151,9 +151,9 @@ active [NODES] proctype Node() {
     ran[n] = newest - 1
 #endif
   }
-  /* --- the database assigns a generation: to whom, and when, is anybody's guess -------------------------------- */
+  /* The database assigns a new fencing token, to any node at any time */
   :: atomic { newest < GENERATIONS -> newest++; owner[newest] = n }
-  /* --- a node learns that a generation is its own --------------------------------------------------------------- */
+  /* A node learns that it owns a fencing token */
   :: atomic { step[n] == IDLE && ran[n] < newest -> select (i : ran[n] + 1 .. newest);
     if
     :: owner[i] == n -> mine[n] = i; ran[n] = i; step[n] = TERMINATE
@@ -210,7 +210,7 @@ active [NODES] proctype Node() {
       :: held && key[x] == mine[n] && key[holder] != mine[n] -> seen[n] = key[holder]; preempt(seen[n])
       :: else
 #elif defined(CLEAR_NAMES_NOBODY)
-      :: key[x] == mine[n] -> /* CLEAR removes reservation and registrations, whosever they are */
+      :: key[x] == mine[n] -> /* CLEAR removes the reservation and all registrations */
         held = false; holder = 0;
         do
         :: i < PORTS -> key[i] = 0; i++
@@ -221,7 +221,7 @@ active [NODES] proctype Node() {
 #else
       :: preempt(seen[n])
 #endif
-      :: true /* UNKNOWN: it was not carried out. (If it was, whoever looks again finds out.) */
+      :: true /* UNKNOWN and not executed. (If it was executed, the next read shows that.) */
 #ifdef UNKNOWN_IS_GOOD
         ; good = true
 #endif
@@ -230,7 +230,7 @@ active [NODES] proctype Node() {
     keys[n] = keys[n] & ~(BIT(mine[n]) | BIT(seen[n])); seen[n] = 0;
     if
     :: good -> step[n] = PREEMPT_OTHERS
-    :: else -> step[n] = READ_KEYS; keys[n] = 0 /* somebody else made progress, or nobody knows: look again */
+    :: else -> step[n] = READ_KEYS; keys[n] = 0 /* another node made progress, or unknown: read again */
     fi;
     good = false; x = 0 }
   :: atomic { step[n] == PREEMPT_OTHERS ->
@@ -261,7 +261,7 @@ active [NODES] proctype Node() {
     od;
     i = 0;
 #else
-    good = true; /* these variants do not look twice */
+    good = true; /* these variants skip verification */
 #endif
     if
     :: good ->

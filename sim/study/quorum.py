@@ -1,8 +1,8 @@
 """A model of quorum as hosts fail and return, built on the vote rules in `model/cluster/votes.py`.
 
-Every change of votes is one that `next_step` names, quorum is decided by `Configuration.is_quorum`. Nothing is
-random, and no time passes: the caller says when a failure is noticed. Partitions are not part of a study; what is left
-of one is a cluster of which the others have failed (`cut`).
+Vote changes come from `next_step`, and `Configuration.is_quorum` decides quorum. The model has no clock and no
+randomness: the caller decides when the leader detects a failure. A partition is treated as the failure of the losing
+side (see `cut`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The Promela models hold, their bad variants do not, and docs/model.md shows what a run gives."""
+"""The Promela models pass, their faulty variants fail, and docs/model.md shows the current results."""
 
 from __future__ import annotations
 
@@ -31,21 +31,21 @@ def _run(*arguments: str, path: str | None = None) -> subprocess.CompletedProces
     return subprocess.run(command, capture_output=True, text=True, env=environment, timeout=290, check=False)
 
 
-def _checked() -> str:
-    """Stands for the models and their searches as they are: what was found of them stays true while it is the same."""
+def _fingerprint() -> str:
+    """Return a hash of the models and searches. Recorded results stay valid while it is unchanged."""
     files = [*sorted((ROOT / "spec").glob("*.pml")), CHECK]
     return hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()[:16]
 
 
 @needs_spin
-def test_the_protocol_holds_and_every_bad_variant_breaks_what_it_must() -> None:
-    """Issue 3, a model: checked exhaustively by spin; the known-bad variants fail; docs/model.md tells the figures.
+def test_protocol_passes_and_each_faulty_variant_fails() -> None:
+    """spin gives the expected results and the state counts in docs/model.md.
 
-    All searches are made again when a model has changed since docs/model.md was written. Otherwise one bad variant for
-    each invariant shows that spin still sees it.
+    If the models have changed since that page was written, every search runs. Otherwise one faulty variant per
+    invariant confirms that spin still detects it.
     """
     text = (ROOT / "docs" / "model.md").read_text(encoding="utf-8")
-    known = f"`{_checked()}`" in text
+    known = f"`{_fingerprint()}`" in text
     listed = [line.split() for line in _run("--list").stdout.splitlines()]
     names = [name for name, _, expected, *_ in listed if not (known and expected == "holds")]
     if known and not WHOLE:
@@ -59,24 +59,22 @@ def test_the_protocol_holds_and_every_bad_variant_breaks_what_it_must() -> None:
     broken = {run["result"] for run in runs if run["expected"] not in ("holds", "not_reached")}
     assert {"one_leader_a_term", "committed_entries_survive", "one_owner_a_generation", "one_writer"} <= broken
     rows = {cells[1].strip(" `"): cells for line in text.splitlines() if len(cells := line.split("|")) > 4}
-    shown = {name: cells[2].strip().replace(",", "") for name, cells in rows.items()}
-    stale = [run["name"] for run in runs if shown.get(run["name"]) != str(run["states"])]
-    assert not stale, f"docs/model.md does not show the states of: {stale}"
-    assert known, f"everything is as it must be; say so in docs/model.md: `{_checked()}`"
+    documented = {name: cells[2].strip().replace(",", "") for name, cells in rows.items()}
+    stale = [run["name"] for run in runs if documented.get(run["name"]) != str(run["states"])]
+    assert not stale, f"docs/model.md has outdated state counts for: {stale}"
+    assert known, f"all searches passed; record the new fingerprint in docs/model.md: `{_fingerprint()}`"
 
 
-def test_a_machine_without_spin_is_told_the_remedy(tmp_path: Path) -> None:
-    """Commands: what is missing is said with its remedy, all of it at once, and the exit status is not that of a
-    broken model.
-    """
+def test_missing_tools_are_reported_with_a_remedy(tmp_path: Path) -> None:
+    """All missing tools are listed, and the exit status differs from that of a failed check."""
     done = _run("--json", path=str(tmp_path))
     assert done.returncode == 2
     assert "apt-get install spin" in done.stderr
     assert "no C compiler" in done.stderr
 
 
-def test_an_unknown_search_is_a_usage_error() -> None:
-    """Commands: bad input is refused with what would be right."""
+def test_unknown_search_is_a_usage_error() -> None:
+    """The error names the unknown searches and points to --list."""
     done = _run("no-such-search", "nor-this")
     assert done.returncode == 2
     assert "no-such-search, nor-this" in done.stderr

@@ -143,7 +143,7 @@ def test_chap_accepts_the_correct_secret() -> None:
     assert link.host.sessions
 
 
-@pytest.mark.parametrize(("name", "secret"), [("user", "wrong"), ("nobody", "a secret of 16 chars"), ("user", "")])
+@pytest.mark.parametrize(("name", "secret"), [("user", "wrong"), ("unknown", "a secret of 16 chars"), ("user", "")])
 def test_chap_rejects_a_wrong_name_or_secret(name: str, secret: str) -> None:
     """The authentication failure reveals nothing more."""
     link = Link(Host(SECRETS))
