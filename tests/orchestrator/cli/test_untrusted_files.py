@@ -175,7 +175,7 @@ def test_control_characters_do_not_reach_a_terminal(tmp_path: Path, command: str
     file.write_text(LAB)
     reader, terminal = pty.openpty()
     with open(reader, "rb", buffering=0) as screen, open(terminal, "wb") as output:
-        argv = [Path(sys.executable).with_name("hvc"), command, file]
+        argv = [str(Path(sys.executable).with_name("hvc")), command, str(file)]
         subprocess.run(
             argv, stdout=output, stderr=output, env={**os.environ, "PYTHONIOENCODING": encoding}, check=False
         )
