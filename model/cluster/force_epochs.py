@@ -50,6 +50,11 @@ def first_generation(epoch: int) -> Generation:
     return Generation(epoch << GENERATION_BITS)
 
 
+def epoch_of_generation(generation: int) -> int:
+    """Return the force epoch in which a group got this generation."""
+    return generation >> GENERATION_BITS
+
+
 def epoch_text(epoch: int) -> str:
     """For people: "0", or round and node, as in "1.2"."""
     return f"{round_of(epoch)}.{forced_node(epoch)}" if epoch else "0"

@@ -102,7 +102,7 @@ class Parts:
         self.clearings = Clearings(node, definition, self.procedures, self.paths, self.volumes, out)
         self.groups = Groups(
             node, incarnation, initiator, replica.get, self.procedures, self.paths, timing,
-            properties, out, self.migrations, self.incoming, self.work, self.volumes,
+            properties, out, self.migrations, self.incoming, self.work, self.volumes, quorum.is_current,
         )  # fmt: skip
         self.redirection.join(self.volumes.all_direct, self.volumes.any_redirected, self.groups.path_down)
         self.isolation = Isolation(properties, quorum, self.groups, replica.get, out)

@@ -11,6 +11,7 @@ from mmap import mmap
 from typing import TYPE_CHECKING
 
 from model.cluster.definition import Extent, initiator_name
+from model.cluster.force_epochs import epoch_of_generation
 from model.cluster.vocabulary import BLOCK_BYTES, NOBODY, Generation, LunId, NodeId, ReservationKey
 from model.history.facts import Fact
 from model.storage.journal import JOURNAL_LBA, Tail, decode, follow_problem, genesis, tail_after
@@ -98,7 +99,7 @@ class Disks:
         if key is None:
             raise self._broken(f"a write to {disk.group} was accepted from {entry.nexus}, which is not registered")
         unwritten = max(disk.generations, default=0) <= key.generation  # the newer one had not begun to write
-        if key.generation < disk.fence and not (unwritten and disk.is_open):
+        if key.generation < disk.fence and not (unwritten and disk.is_open_to(key.generation)):
             raise self._broken(
                 f"a write to {disk.group} was accepted from generation {key.generation} (node {key.node}) "
                 f"after generation {disk.fence} had completed step 5"
@@ -147,7 +148,7 @@ class Disks:
         victim = ReservationKey.decode(entry.service_key) if entry.service_key else None
         if key is None or (key.generation == SPARE and (victim is None or key.node == NOBODY)):
             return  # a host outside the cluster, a node that clears the disk of one, or an operator who restores it
-        if key.generation < disk.fence and not disk.is_open:
+        if key.generation < disk.fence and not disk.is_open_to(key.generation):
             raise self._broken(
                 f"generation {key.generation} (node {key.node}) took {disk.group} "
                 f"after generation {disk.fence} had completed step 5"
@@ -377,14 +378,14 @@ class JudgedDisk:
         self.registered: dict[Nexus, int] = {}  # when, counted in commands of all LUNs
         self.taken: dict[str, int] = {}  # when an initiator last reserved or preempted
 
-    @property
-    def is_open(self) -> bool:
-        """Whether an older generation may take the disk: an array without APTPL forgot the newest one's reservation.
+    def is_open_to(self, generation: Generation) -> bool:
+        """Return True if an older generation may take the disk: the one exception to a single writer.
 
-        Nothing on the array tells a node that was frozen, or is on the side that was not forced, that it is too late.
-        Its VM reads what the newer generation wrote, and then writes nothing.
+        It needs both forced quorum and an array without APTPL that has forgotten the forced side's reservation. The
+        other side still has quorum and cannot know of the newer owner. Its VM reads the journal and writes nothing; a
+        role has no journal and is not protected.
         """
-        return self.forgot == self.fence
+        return self.forgot == self.fence and epoch_of_generation(generation) < epoch_of_generation(self.fence)
 
 
 class JudgedVolume:

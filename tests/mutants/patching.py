@@ -5,10 +5,11 @@ The product code knows nothing of mutants, and nothing that is replaced here out
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from inspect import Parameter, isfunction, signature
+from inspect import Parameter, getsource, isfunction, signature
 
 
 class Patch:
@@ -29,6 +30,17 @@ class Patch:
             signature(value).bind(*(None for kind in kinds if kind is Parameter.POSITIONAL_OR_KEYWORD), **named)
         self._before.append((owner, name, real))
         setattr(owner, name, value)
+
+    def edit(self, owner: object, name: str, old: str, new: str) -> None:
+        """Recompile a function, method or property with the one occurrence of `old` in its source replaced by `new`."""
+        real = vars(owner)[name]
+        function = real.fget if isinstance(real, property) else real
+        source = textwrap.dedent(getsource(function))
+        if source.count(old) != 1:
+            raise LookupError(f"{old!r} must occur exactly once in {function.__qualname__}; update the mutant")
+        defined: dict[str, object] = {}
+        exec(f"from __future__ import annotations\n{source.replace(old, new)}", function.__globals__, defined)
+        self.set(owner, name, defined[name])
 
     def touched(self) -> list[tuple[object, str]]:
         """What was replaced."""

@@ -7,9 +7,10 @@ RESERVATION CONFLICT.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import Enum
 
-from model.cluster.vocabulary import Generation, LunId, PathName, ReservationKey
+from model.cluster.vocabulary import Generation, Instant, LunId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.storage.scsi import FullStatus, Nexus, Status
 from node.core.interface.outbox import Outbox
@@ -55,21 +56,35 @@ def _way_out(lun: LunId) -> str:
 
 
 def bring_online(
-    out: Outbox, paths: Paths, initiator: str, group: str, lun: LunId, key: ReservationKey
+    out: Outbox,
+    paths: Paths,
+    initiator: str,
+    group: str,
+    lun: LunId,
+    key: ReservationKey,
+    is_current: Callable[[Instant], bool],
 ) -> Steps[tuple[DiskOutcome, tuple[PathName, ...]]]:
     """Register, look, take the reservation, remove older keys, verify. ONLINE only if the array said so.
 
     Returns with it the paths on which that was verified.
+
+    An array without APTPL may have forgotten a newer generation's key. On such an array we wait, after registering,
+    until `is_current(then)` confirms that our database is up to date; the caller cancels this procedure if the group
+    was reassigned. Any newer owner then comes after our key, and preempts it unless a power loss has erased it.
     """
     mine = key.encode()
     registered: tuple[PathName, ...] = ()
     what: Seen | None = None
     for _ in range(ROUNDS):
         if not registered:
-            registered, what = yield from register(paths, lun, mine)
+            registered, what, volatile = yield from register(paths, lun, mine)
             if not registered:
                 absent = yield from is_absent(paths, lun)
                 return (DiskOutcome.MISSING if absent else DiskOutcome.NO_PATH), ()
+            if volatile and (what is None or _refusal(what, key) is None):
+                registered_at, what = out.now, None
+                while not is_current(registered_at):
+                    yield Wait(PAUSE_US)
         if what is None:
             what = yield from look(_these(registered), lun)
         if what is None or mine not in what.keys:
@@ -110,7 +125,7 @@ def join_path(path: PathName, lun: LunId, key: ReservationKey) -> Steps[bool]:
         if what is not None and (what.holder != mine or _refusal(what, key) is not None):
             return False
         if what is not None:
-            registered, after = yield from register(_these((path,)), lun, mine)
+            registered, after, _ = yield from register(_these((path,)), lun, mine)
             if registered and after is not None and after.holder == mine and mine in after.keys:
                 return _refusal(after, key) is None
         yield Wait(PAUSE_US)

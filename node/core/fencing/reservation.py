@@ -61,28 +61,37 @@ def enrol(path: PathName, lun: LunId, key: int, *more: Command, old: int | None 
     REGISTER AND IGNORE EXISTING KEY; where `old` is given REGISTER, which is refused unless that is our key there. An
     array that cannot keep registrations through a loss of power gets the same command without that flag.
     """
-    action = ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY if old is None else ReserveOut.REGISTER
-    answers: Answers = ()
-    for aptpl in (True, False):
-        command = PersistentReserveOut(action, old or 0, key, aptpl=aptpl)
-        answers = yield from ask(path, lun, command, *more)
-        if answers[0].sense not in APTPL_REFUSED:
-            break
+    answers, _ = yield from _enrol(path, lun, key, more, old)
     return answers
 
 
-def register(paths: Paths, lun: LunId, key: int) -> Steps[tuple[tuple[PathName, ...], Seen | None]]:
-    """REGISTER AND IGNORE EXISTING KEY on every path; returns the paths it is registered on, and what the last one
-    sees.
+def _enrol(
+    path: PathName, lun: LunId, key: int, more: tuple[Command, ...], old: int | None
+) -> Steps[tuple[Answers, bool]]:
+    """Return the answers, and whether the array refused APTPL."""
+    action = ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY if old is None else ReserveOut.REGISTER
+    answers = yield from ask(path, lun, PersistentReserveOut(action, old or 0, key, aptpl=True), *more)
+    if answers[0].sense not in APTPL_REFUSED:
+        return answers, False
+    answers = yield from ask(path, lun, PersistentReserveOut(action, old or 0, key, aptpl=False), *more)
+    return answers, True
+
+
+def register(paths: Paths, lun: LunId, key: int) -> Steps[tuple[tuple[PathName, ...], Seen | None, bool]]:
+    """REGISTER AND IGNORE EXISTING KEY on every path.
+
+    Returns the paths it is registered on, what the last one sees, and whether the array refused APTPL.
     """
     done: list[PathName] = []
     last: Seen | None = None
+    volatile = False
     for path in paths():
-        answers = yield from enrol(path, lun, key, READ_KEYS, READ_RESERVATION)
+        answers, refused = yield from _enrol(path, lun, key, (READ_KEYS, READ_RESERVATION), None)
         if answers[0].status is Status.GOOD:
             done.append(path)
             last = seen(answers[1:])
-    return tuple(done), last
+            volatile = volatile or refused
+    return tuple(done), last, volatile
 
 
 def is_absent(paths: Paths, lun: LunId) -> Steps[bool]:

@@ -125,7 +125,7 @@ class Groups:
     """All runs of this node, and the reports the leader has not taken in yet."""
 
     __slots__ = (
-        "_database", "_incarnation", "_incoming", "_initiator", "_me", "_migrations", "_out", "_paths",
+        "_database", "_incarnation", "_incoming", "_initiator", "_is_current", "_me", "_migrations", "_out", "_paths",
         "_procedures", "_ran", "_starts", "_time_scale", "_timing", "_use", "_volumes", "_watches", "fresh",
         "isolated", "look_again", "reports", "runs", "work",
     )  # fmt: skip
@@ -145,8 +145,10 @@ class Groups:
         incoming: Incoming,
         work: Workloads,
         volumes: Volumes,
+        is_current: Callable[[Instant], bool],
     ) -> None:
         self._me = me
+        self._is_current = is_current
         self._incarnation = incarnation
         self._initiator = initiator
         self._database = database
@@ -245,7 +247,7 @@ class Groups:
         if run.extent is not None:
             steps = self._volumes.online(run)
         else:
-            steps = bring_online(self._out, self._paths, self._initiator, run.group, run.lun, run.key)
+            steps = bring_online(self._out, self._paths, self._initiator, run.group, run.lun, run.key, self._is_current)
         self._procedures.start(now, f"disk:{run.group}", steps, partial(self._disk_done, run))
 
     def retry(self, now: Instant) -> None:

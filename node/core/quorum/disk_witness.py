@@ -71,7 +71,7 @@ def hold(
     challenged: int | None = None
     may_reserve = False
     what: Seen | None = None
-    registered, what = yield from register(paths, lun, mine)
+    registered, what, _ = yield from register(paths, lun, mine)
     for _ in range(ROUNDS):
         if not registered:
             return ArbitrationResult.NO_PATH, registered

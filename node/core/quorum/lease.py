@@ -99,6 +99,21 @@ class Quorum:
         since = now - self._timing.lease
         return has_quorum(self._state.log.quorums, lambda voter: self._echoed_at(voter) > since, witness=witness)
 
+    def is_current(self, since: Instant) -> bool:
+        """Return True if this node has every entry that was committed before `since` (a lease read, Ongaro 6.4.1).
+
+        A follower needs a heartbeat that its leader sent, with quorum, after hearing one that we sent after `since`.
+        """
+        state = self._state
+        if state.log.term_at(state.commit) != state.term:
+            return False
+        if state.leads:
+            return self.lease_stands(self._out.now)
+        peer = self._beats.peers.get(state.leader)
+        if peer is None or peer.beat is None or not peer.beat.quorum or peer.beat.term != state.term:
+            return False
+        return state.commit >= peer.beat.commit and (self._beats.sent_at(peer.echo) or NEVER) > since
+
     def _leader_evidence(self) -> Instant:
         newest = self._elected_at
         for configuration in self._state.log.quorums:

@@ -33,7 +33,6 @@ from sim.explore.campaign import (
     table,
 )
 from sim.faults.labs import Plan, random_plan
-from sim.faults.run_seed import run_seed
 from sim.faults.schedule import draw
 
 SMALL = Plan(nodes=2, vms=1, minutes=0.5, fault_every_s=8)
@@ -264,55 +263,6 @@ def test_labs_and_schedules_are_drawn_from_the_seed_alone() -> None:
         FaultWord.RESTORE_VM,
     }  # fmt: skip
     assert words == set(FaultWord) - never - mending - for_good
-
-
-@pytest.mark.parametrize(
-    ("seed", "minutes", "what"),
-    [
-        (70_004_095, 1.5, "a node that was cut off before it had heard a leader with quorum ran its VMs for ever"),
-        (
-            70_007_727,
-            1.5,
-            "a candidate looked whether the witness was still its own while a write there was not answered",
-        ),
-        (6_808, 3.0, "both voters were shut down while nobody led, and neither stood"),
-        (9_179, 3.0, "a witness that came back before its vote was taken lost it for the next slow answer"),
-        (124_505, 3.0, "a leader with a new disk counted itself for the vote of its lost one"),
-        (136_572, 3.0, "the judge took the moment after a hand-over that lost its election for a lab without a leader"),
-        (173_169, 3.0, "the judge expected a leader where only evicted nodes and a dead one had the newest entry"),
-        (195_084, 3.0, "the judge expected an array without APTPL to keep a node that had been frozen from a disk"),
-        (5_000_314, 3.0, "a frozen carrier passed a registration on when its node was back under a newer key"),
-        (5_035_303, 3.0, "events within events of a machine that froze were finished in the wrong order"),
-        (5_039_908, 3.0, "a path that was lost while a node brought its new key to a volume kept the old one"),
-        (5_602_383, 3.0, "a node that read on the witness that it has no vote kept the witness from all others"),
-        (6_317_123, 3.0, "the one disk that knew of a forced quorum was wiped, and no protocol could have mended that"),
-        (6_314_434, 3.0, "a forced node that led lost the witness, and the judge did not see that it had"),
-        (5_507_246, 3.0, "who arbitrated for the witness refused its vote to the candidate that had won it"),
-        (
-            5_938_021,
-            3.0,
-            "a node that had been evicted and added again did not stand, for its snapshot was older than that",
-        ),
-        (6_419_723, 3.0, "a voter that heard its leader again forgot it with a newer term, and stood under its lease"),
-        (6_429_973, 3.0, "the witness of a slow array lost its vote in the moment in which it was first written"),
-        (6_427_233, 3.0, "a host that thawed let a paused VM go on before it looked whether it still had quorum"),
-        (6_416_287, 3.0, "a role that was going offline when its host was isolated was never ended"),
-        (6_434_437, 3.0, "a leader with a new disk kept the vote of its old one, which nobody could cast"),
-        (6_629_200, 3.0, "the judge expected a node to join under a leader that had lost the witness's vote"),
-        (6_637_355, 3.0, "the judge took a disk for written that its forced owner had never begun to write"),
-        (6_710_502, 3.0, "the judge missed that a wire was whole for less than a second"),
-        (6_711_030, 3.0, "the only voter lacked an entry, and did not ask the node without a vote that had it"),
-        (6_430_259, 3.0, "a survivor gave up before the successor could know that it needed the witness"),
-        (6_907_996, 3.0, "the judge counted a survivor's old votes, while the only voter that counted was dead"),
-        (6_926_392, 3.0, "a leader did not take back the witness that it had given to a successor that froze"),
-        (6_924_480, 3.0, "the judge counted the vote of a node that was started to form no cluster"),
-        (7_049_928, 3.0, "the only voter thawed, and put entries into a snapshot before they were ever in its log"),
-        (7_083_956, 3.0, "the judge forgot an eviction when all nodes had started anew, and expected that one to lead"),
-    ],
-)
-def test_what_the_explorer_once_found_stays_mended(seed: int, minutes: float, what: str) -> None:
-    """Seeds that broke an invariant: as short histories as those that found them."""
-    assert run_seed(random_plan(seed, Plan(minutes=minutes)), seed).broken == "", what
 
 
 def test_every_disk_of_a_drawn_lab_has_a_lun_of_its_own() -> None:

@@ -1,4 +1,4 @@
-"""An array that forgets reservations with its power fences nobody afterwards: then the journal on the disk does.
+"""An array without APTPL forgets reservations with its power. A superseded owner must still not take the disk.
 
 What the owners of running VMs do is `scenarios/array-forgets-reservations.toml`.
 """
@@ -10,7 +10,9 @@ import pytest
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
+from model.scenario.read_file import parse
 from node.core.guest import guest
+from node.core.quorum.lease import Quorum
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.judge.lab import Lab
@@ -18,6 +20,23 @@ from sim.world.interface import Broken
 from tests.sim.lab import leader, owners, running, since, wait
 
 LATE = NodeId(5)
+ROLE_LAB = """
+why = "A role has no journal."
+[lab]
+nodes = 5
+vms = 0
+witness = false
+aptpl = false
+[[lab.group]]
+name = "Shop"
+owner = 5
+[[lab.group.resource]]
+name = "Service"
+type = "Network Name"
+depends = "[Cluster Disk 2]"
+[[step]]
+wait_s = 1
+"""
 
 
 def _until(world: Lab, kind: FactKind) -> None:
@@ -27,39 +46,88 @@ def _until(world: Lab, kind: FactKind) -> None:
         world.run_until(world._heap[0].at)
 
 
-def _an_older_generation_is_late() -> Lab:
-    """A node is frozen when it is given D1. It wakes when another has run D1 and died, and the array has forgotten."""
-    world = running(Plan(nodes=5, vms=1, witness=False, aptpl=False), LATE)
+def _thaw_superseded_owner(group: str) -> Lab:
+    """Freeze a node as it is assigned the group. Thaw it when another node has the disk and the array has restarted."""
+    plan = Plan(nodes=5, vms=1, witness=False, aptpl=False)
+    if group == "D1":
+        world = running(plan, LATE)
+    else:
+        world = Lab(parse("role.toml", ROLE_LAB).definition, 1)
+        world.start()
+        wait(world, 60)
     assert leader(world).node != LATE
     inject = FaultInjector(world).inject
-    inject(Fault(FaultWord.CRASH_VM, "D1"))
+    inject(Fault(FaultWord.OFFLINE, group))
+    wait(world, 20)
+    inject(Fault(FaultWord.ONLINE, group))
     _until(world, FactKind.GROUP_ASSIGNED)
     inject(Fault(FaultWord.FREEZE, f"HyperV-{LATE}"))
     wait(world, 0.1)
     inject(Fault(FaultWord.PARTITION, side=(f"HyperV-{LATE}",)))
-    _until(world, FactKind.VM_ONLINE)
-    inject(Fault(FaultWord.KILL, f"HyperV-{world.facts[-1].node}"))
+    _until(world, FactKind.DISK_ONLINE)
+    wait(world, 0.3)
     inject(Fault(FaultWord.SAN_KILL))
     inject(Fault(FaultWord.SAN_START))
     inject(Fault(FaultWord.THAW, f"HyperV-{LATE}"))
     return world
 
 
-def test_an_older_generation_that_gets_the_disk_writes_nothing() -> None:
-    """It finds the LUN free and reserves it; its VM reads the record of the newer generation and turns itself off."""
-    world = _an_older_generation_is_late()
-    woke = world.now
-    wait(world, 120)
-    assert since(world, woke, FactKind.DISK_ONLINE)[0].node == LATE
-    stopped = since(world, woke, FactKind.VM_STOPPED)[0]
-    assert (stopped.node, stopped.get("cause")) == (LATE, "fenced")
+@pytest.mark.parametrize("group", ["D1", "Shop"])
+def test_superseded_owner_never_takes_the_disk(group: str) -> None:
+    """It finds the LUN free, but no leader confirms its assignment. The group comes online on another node."""
+    world = _thaw_superseded_owner(group)
+    thawed = world.now - 1
+    wait(world, 60)
+    assert LATE in {fact.node for fact in since(world, thawed, FactKind.DISK_ARBITRATING)}
+    assert LATE not in {fact.node for fact in since(world, thawed, FactKind.DISK_ONLINE)}
+    assert owners(world)[group] != LATE
+
+
+@pytest.mark.parametrize("group", ["D1", "Shop"])
+def test_checker_reports_a_superseded_owner_that_takes_the_disk(group: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without the confirmation the same faults break an invariant."""
+    monkeypatch.setattr(Quorum, "is_current", lambda *_: True)
+    world = _thaw_superseded_owner(group)
+    with pytest.raises(Broken, match=f"took {group} after generation"):
+        wait(world, 60)
+
+
+def forget_forced_owner(after: FactKind) -> Lab:
+    """Force quorum on a node that is cut off. Once it reports `after`, kill it and restart the array.
+
+    The other side still has quorum, and is about to bring D1 online again.
+    """
+    world = running(Plan(nodes=5, vms=1, witness=False, aptpl=False), LATE)
+    inject, forced = FaultInjector(world).inject, f"HyperV-{LATE}"
+    inject(Fault(FaultWord.KILL, forced))
+    inject(Fault(FaultWord.PARTITION, side=(forced,)))
+    wait(world, 30)
+    inject(Fault(FaultWord.OFFLINE, "D1", via="HyperV-1"))
+    wait(world, 20)
+    inject(Fault(FaultWord.START_FORCED, forced))
+    _until(world, after)
+    inject(Fault(FaultWord.KILL, forced))
+    inject(Fault(FaultWord.SAN_KILL))
+    inject(Fault(FaultWord.SAN_START))
+    wait(world, 5)
+    inject(Fault(FaultWord.ONLINE, "D1", via="HyperV-1"))
+    return world
+
+
+def test_vm_of_the_unforced_side_takes_the_disk_but_writes_nothing() -> None:
+    """This gap remains. The VM reads the record of the forced side's generation and turns itself off."""
+    world = forget_forced_owner(FactKind.VM_ONLINE)
+    began = world.now
+    wait(world, 10)
+    assert since(world, began, FactKind.DISK_ONLINE)
+    stopped = since(world, began, FactKind.VM_STOPPED)[0]
+    assert stopped.get("cause") == "fenced"
     assert "has already written" in stopped.reason
-    assert owners(world)["D1"] != LATE
 
 
-def test_the_judge_sees_it_if_the_older_generation_writes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Taking a forgotten disk is allowed, writing behind a newer generation is not."""
-    world = _an_older_generation_is_late()
+def test_checker_reports_a_write_behind_the_forced_side(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Taking the forgotten disk is allowed; writing behind a newer generation is not."""
+    world = forget_forced_owner(FactKind.VM_ONLINE)
     monkeypatch.setattr(guest, "may_follow", lambda *_: None)
     with pytest.raises(Broken, match="falls back from generation"):
-        wait(world, 120)
+        wait(world, 10)

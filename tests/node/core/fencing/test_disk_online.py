@@ -31,7 +31,7 @@ def life(bench: Bench, node: int, generation: int, *paths: str) -> Life[DiskOutc
     """A node on its way to have the LUN under a generation."""
 
     def outcome() -> Steps[DiskOutcome]:
-        return (yield from bring_online(outbox(node), usable, initiator(node), "D1", LUN, mine))[0]
+        return (yield from bring_online(outbox(node), usable, initiator(node), "D1", LUN, mine, lambda _: True))[0]
 
     usable, mine = these(*(paths or ("A",))), key(generation, node)
     return Life(bench, node, outcome())

@@ -38,7 +38,7 @@ def clearing(
 def starting(bench: Bench, node: int, generation: int, *paths: str) -> Life[tuple[DiskOutcome, object]]:
     """A node on its way to have the disk."""
     usable = these(*(paths or ("A",)))
-    steps = bring_online(outbox(node), usable, initiator(node), "D1", LUN, key(generation, node))
+    steps = bring_online(outbox(node), usable, initiator(node), "D1", LUN, key(generation, node), lambda _: True)
     return Life(bench, node, steps)
 
 

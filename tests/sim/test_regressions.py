@@ -1,0 +1,521 @@
+"""Bugs that random seeds once found in the cores, the simulator and the checkers, as direct tests.
+
+A seed stops reproducing its bug when the code changes, and then passes forever. So each test here runs twice: it must
+pass on the code as it is, and fail with the fix reverted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import wraps
+from typing import Any
+
+import pytest
+
+from model.cluster.definition import FileWitnessKind
+from model.cluster.vocabulary import US_PER_S, Instant, NodeId, PathName, StoreId
+from model.cluster.votes import Configuration, Electorate, Voter, next_step
+from model.history.facts import Fact, FactKind
+from model.scenario.faults import Fault, FaultWord
+from model.storage.scsi import Status
+from node.core.interface import events as ev
+from node.core.interface.commands import Noop, ReportGroup
+from node.core.interface.effects import SetTimer
+from node.core.interface.messages import AppendEntries
+from node.core.isolation import Isolation
+from node.core.leader.planner import Planner
+from node.core.node import NodeCore
+from node.core.owner.groups import Phase
+from node.core.owner.volumes import Volumes
+from node.core.parts import Parts
+from node.core.quorum.disk_witness import DiskWitness
+from node.core.quorum.force_quorum import Start
+from node.core.quorum.lease import Quorum
+from node.core.quorum.witness import HoldState, Witness
+from node.core.raft.election import Election
+from node.core.raft.replication import Replication
+from sim.faults.injector import FaultInjector
+from sim.faults.labs import Plan
+from sim.judge.disks import Disks
+from sim.judge.lab import Disturbances, Lab, Sides
+from sim.judge.liveness import Joining, Majority
+from sim.judge.raft import Consensus
+from sim.world.interface import Broken
+from sim.world.machine import Machine
+from tests.model.test_votes import electorate, voter
+from tests.mutants.patching import Patch
+from tests.node.core.desk import Desk, cluster
+from tests.sim.groups import test_host_shutdown as host_shutdown
+from tests.sim.lab import asked, leader, owners, running, since, wait
+from tests.sim.storage import test_array_without_aptpl as without_aptpl
+from tests.sim.storage import test_late_registrations as late_registrations
+from tests.sim.votes import test_slow_elections as slow_elections
+from tests.sim.votes.test_voters_and_witness import STATIC, followers
+
+SHARE = FileWitnessKind.FILE_SHARE
+SHORT_LOG = (("snapshot_entries", 10),)
+Test = Callable[[], None]
+
+
+def fails_with(owner: type, name: str, fixed: str, buggy: str) -> Callable[[Test], Test]:
+    """Run a test, then require it to fail with the source text `fixed` of `owner.name` replaced by `buggy`."""
+
+    def decorate(test: Test) -> Test:
+        @wraps(test)
+        def run_both() -> None:
+            test()
+            patch = Patch()
+            patch.edit(owner, name, fixed, buggy)
+            try:
+                with pytest.raises((AssertionError, Broken)):
+                    test()
+            finally:
+                patch.undo()
+
+        return run_both
+
+    return decorate
+
+
+def inject(world: Lab, kind: FaultWord, machine: Machine | None = None, **more: Any) -> None:
+    """Inject one fault."""
+    FaultInjector(world).inject(Fault(kind, machine.name if machine else "", **more))
+
+
+def anyone_leads(world: Lab) -> bool:
+    """Return True if a running node is the leader."""
+    return any(machine.alive and machine.core.state.leads for machine in world.machines.values())
+
+
+def kill_all(world: Lab) -> None:
+    """Kill every node."""
+    for machine in world.machines.values():
+        if machine.alive:
+            inject(world, FaultWord.KILL, machine)
+
+
+def compact_past(world: Lab, machine: Machine, index: int) -> None:
+    """Commit entries until the machine's snapshot covers `index`."""
+    for threshold in range(3, 20):
+        if machine.core.state.log.snapshot_index < index:
+            assert asked(world, ev.SetClusterProperty("quarantine_threshold", threshold), seconds=2).ok
+
+
+def only_non_voter_has_last_entry(remove_vote: Callable[[NodeId], ev.Request]) -> Lab:
+    """Return a lab whose running voter lacks the last entry; a dead voter and a node without a vote have it."""
+    world = running(Plan(nodes=3, vms=0, file_witness=SHARE, properties=SHORT_LOG))
+    first, (stale, non_voter) = leader(world), followers(world)
+    assert asked(world, remove_vote(non_voter.node), seconds=20).ok
+    compact_past(world, non_voter, non_voter.core.state.commit)
+    inject(world, FaultWord.KILL, stale)
+    wait(world, 20)
+    inject(world, FaultWord.KILL, first)
+    inject(world, FaultWord.START, stale)
+    return world
+
+
+def disk_only_with_evicted_node(*properties: tuple[str, int]) -> tuple[Lab, Machine]:
+    """Return a two-node lab in which only the disk votes, and its evicted node."""
+    world = running(Plan(nodes=2, vms=0, properties=properties))
+    (evicted,) = followers(world)
+    assert asked(world, ev.SetQuorum(witness=True, only=True), seconds=10).ok
+    assert asked(world, ev.EvictNode(evicted.node), seconds=10).ok
+    return world, evicted
+
+
+# Elections
+
+
+@fails_with(Parts, "may_stand", "self.leaving.successors()", "(self.leaving.host or self.leaving.successors())")
+def test_voters_that_all_shut_down_still_campaign() -> None:
+    """Each left it to the other, and both lost quorum."""
+    host_shutdown.test_hosts_that_shut_down_elect_a_leader_where_no_other_voter_stays()
+
+
+@fails_with(Election, "_refusal", " and not stands", "")
+def test_arbitrating_node_votes_for_a_candidate() -> None:
+    """The candidate has already won the witness, so this node's arbitration is no reason to refuse."""
+    desk = Desk(cluster(2, witness=True))
+    desk.feed(ev.PathChanged(PathName("A"), True, 1))
+    desk.awake()
+    desk.fire("election")
+    assert desk.core.witness is not None
+    assert desk.core.witness.arbitrating
+    assert desk.vote(2, 2).granted
+
+
+@fails_with(Election, "_counts_on_us", "self.state.followed[0]", "self.state.leader")
+def test_newer_term_does_not_release_a_voter_from_the_leaders_lease() -> None:
+    """The voter forgot its leader when it saw a newer term, and helped to elect another under that leader's lease."""
+    desk = Desk(cluster(3))
+    desk.awake()
+    desk.hear(2, leader=2)
+    desk.hear(3, term=2)
+    assert not desk.pre_vote(3, 3).granted
+
+
+@fails_with(Election, "_stand_aside", "self.witness.release(now)", "pass")
+def test_node_releases_the_witness_after_reading_that_it_has_no_vote() -> None:
+    """It kept the witness from the voters that needed it."""
+    world = running(Plan(nodes=3, vms=0, properties=SHORT_LOG))
+    stale, other = followers(world)
+    for kind, machine in ((FaultWord.KILL, other), (FaultWord.KILL, stale), (FaultWord.START, other)):
+        inject(world, kind, machine)
+        wait(world, 20)
+    compact_past(world, other, other.core.state.commit)
+    inject(world, FaultWord.KILL, leader(world))  # the next leader writes its snapshot to the witness
+    wait(world, 40)
+    kill_all(world)
+    began = world.now
+    inject(world, FaultWord.START, stale)
+    while not since(world, began, FactKind.SNAPSHOT_INSTALLED):
+        assert world.now < began + 60 * US_PER_S
+        wait(world, 0.1)
+    wait(world, 0.5)
+    assert stale.core.witness is not None
+    assert stale.core.witness.hold is HoldState.NONE
+
+
+@fails_with(Witness, "_not_held", ", ArbitrationResult.BEHIND", "")
+def test_stale_voter_nominates_the_non_voter_that_has_the_last_entry() -> None:
+    """The file share refuses the voter's older log, so only the node without a vote can be elected."""
+    world = only_non_voter_has_last_entry(lambda node: ev.SetNodeWeight(node, 0))
+    wait(world, 60)
+    assert anyone_leads(world)
+
+
+@fails_with(Parts, "may_stand", "self.is_evicted()", "self.replica.evicted")
+def test_node_that_was_added_again_campaigns_although_its_snapshot_has_it_evicted() -> None:
+    """After a restart only the snapshot is applied; the entry that added the node is later in the log."""
+    world, node = disk_only_with_evicted_node(*SHORT_LOG)
+    compact_past(world, node, node.core.state.commit)
+    assert asked(world, ev.AddNode(node.node), seconds=5).ok
+    kill_all(world)
+    inject(world, FaultWord.START, node)
+    wait(world, 60)
+    assert anyone_leads(world)
+
+
+@fails_with(NodeCore, "_tick", "self._stand_again(now)", "pass")
+def test_leader_campaigns_again_after_a_failed_hand_over() -> None:
+    """It had given up its lease and the witness for a successor that then failed."""
+    slow_elections.test_a_leader_that_stays_because_its_successor_died_has_lease_and_witness_again()
+
+
+# Quorum and votes
+
+
+@fails_with(NodeCore, "_follow_database", "self.quorum.acts(now)", "pass")
+def test_node_that_never_received_a_leaders_heartbeat_loses_quorum() -> None:
+    """It got its VM by log replication alone, was cut off, and ran the VM forever."""
+    world = running(Plan(nodes=3, vms=1, witness=False), 2)
+    state = leader(world).core.state
+    log, desk = state.log, Desk(world.definition, node=2)
+    entries = log.entries_from(log.snapshot_index + 1, log.length)
+    assigned = next(at for at, entry in enumerate(entries, 1) if isinstance(entry.command, ReportGroup))
+    entries = entries[: assigned - 1]
+    desk.receive(1, AppendEntries(state.term, log.snapshot_index, log.snapshot_term, entries[-1].index, entries, 1))
+    assert desk.core.groups.runs
+    for _ in range(30):
+        if not desk.core.leaving.ended:
+            desk.fire("tick")
+    assert desk.core.leaving.ended
+
+
+@fails_with(NodeCore, "handle", "stood_still and", "False and")
+def test_thawed_node_checks_quorum_before_its_first_event() -> None:
+    """It resumed a paused VM before the timer told it that quorum had expired."""
+    desk = Desk(cluster(3))
+    desk.hear(2, leader=2)
+    assert desk.core.quorum.held
+    desk.wait(10 * desk.timing.detection)
+    desk.feed(ev.TimerFired("nothing"))
+    assert desk.facts(FactKind.QUORUM_LOST)
+
+
+@fails_with(Election, "peer_lost", "backed, life, now", "backed, life, since")
+def test_voter_waits_for_arbitration_from_the_last_failure() -> None:
+    """The candidate may learn only from a later failure that it needs the witness."""
+    desk = Desk(cluster(4, witness=True))
+    desk.awake()
+    desk.hear(2)
+    assert desk.pre_vote(2, 2).granted
+    election = desk.core.election
+    failed_at = Instant(desk.now + desk.timing.challenge)
+    election.peer_lost(failed_at, NodeId(3))
+    assert election.backs_a_challenger(Instant(failed_at + desk.timing.challenge))
+
+
+def lost_store_of(desk: Desk) -> Configuration:
+    """Return a configuration whose only voter is a store that this leader no longer has."""
+    desk.lead(2)
+    return Configuration((Voter(desk.node, StoreId(desk.core.state.store + 1)),), witness=False)
+
+
+@fails_with(Replication, "match", "store == self.state.store", "True")
+def test_leader_does_not_commit_with_the_vote_of_its_lost_store() -> None:
+    """Its new store has the log, but the old store has the vote."""
+    desk = Desk(cluster(3))
+    assert desk.core.replication.held_by_quorum(lost_store_of(desk)) == 0
+
+
+@fails_with(Quorum, "_echoed_at", "voter.store == state.store", "True")
+def test_leader_has_no_evidence_of_quorum_from_its_lost_store() -> None:
+    """The same for the lease."""
+    desk = Desk(cluster(3))
+    configuration = lost_store_of(desk)
+    assert not desk.core.quorum.would_stand(desk.now, configuration)
+
+
+@fails_with(Electorate, "replaced", "return ", "return voter.node != self.leader and ")
+def test_leader_removes_the_vote_of_its_lost_store() -> None:
+    """No node can cast that vote."""
+    configuration = Configuration((voter(1), voter(2), voter(3)), witness=False)
+    entitled = (voter(1, disk=1), voter(2), voter(3))
+    for dynamic in (False, True):
+        step = next_step(configuration, electorate(entitled, entitled, dynamic_quorum=dynamic))
+        assert step is not None
+        assert step.configuration == configuration.without(voter(1))
+
+
+@fails_with(Replication, "compact", "self._out.is_unsaved(index)", "False")
+def test_snapshot_excludes_entries_that_were_never_saved() -> None:
+    """The only voter commits an entry in the event that appends it."""
+    desk = Desk(cluster(1))
+    desk.fire("election")
+    core = desk.core
+    index = core.replication.propose((Noop(),))
+    assert core.replication.advance()
+    core.replication.compact(core.replica.database.encode, limit=0)
+    assert core.state.log.snapshot_index < index
+
+
+# The witness
+
+
+@fails_with(DiskWitness, "_anew", " or waited_for", "")
+def test_candidate_arbitrates_again_when_a_witness_write_times_out() -> None:
+    """The election waits for the arbitration, so the failed write must not end it silently."""
+    machine = leader(running(Plan(nodes=2, vms=0)))
+    witness = machine.core.witness
+    assert isinstance(witness, DiskWitness)
+    machine.core.state.resign("it campaigns again, and still holds the witness")
+    witness.arbitrate(machine.clock())
+    witness._write_failed(machine.clock(), Status.UNKNOWN)
+    assert witness.arbitrating
+
+
+@fails_with(Planner, "_votes", "steady.keeps_its_vote()", "pass")
+def test_witness_that_returns_with_its_vote_starts_with_a_clean_record() -> None:
+    """Its earlier failure still counted, so one slow answer cost it its vote."""
+    world = running(Plan(nodes=2, vms=0, properties=STATIC))
+    planner, witness = leader(world).core.planner, leader(world).core.witness
+    assert witness is not None
+    inject(world, FaultWord.SAN_KILL)
+    wait(world, 40)
+    health = [planner._counts_on_witness.counted_on]
+    inject(world, FaultWord.SAN_START)
+    for _ in range(60):
+        if not witness.usable(leader(world).clock()):
+            wait(world, 1)
+    wait(world, 2)
+    assert [*health, planner._counts_on_witness.counted_on] == [False, True]
+
+
+@fails_with(Witness, "coming", "!= self._state.term", "!= self._state.term and self._out.now < self.lease_until()")
+def test_witness_has_not_failed_while_its_first_write_is_slow() -> None:
+    """The proof of ownership may expire before a slow array completes the first write of a term."""
+    machine = leader(running(Plan(nodes=2, vms=0)))
+    witness = machine.core.witness
+    assert witness is not None
+    witness._written_term = 0
+    witness.defended_at = Instant(machine.core.out.now - witness.challenge)
+    assert witness.coming
+
+
+# Groups and volumes
+
+
+@fails_with(Isolation, "endures", "(Phase.WAITING, Phase.ARBITRATING)", "(Phase.STOPPING,)")
+def test_isolated_node_ends_a_role_that_was_going_offline() -> None:
+    """The role has no resiliency period, although the VM beside it keeps the cluster service running."""
+    world = running(Plan(nodes=3, vms=1, witness=False, profile="ws2016", roles=1), 3, 3)
+    machine = world.machines[NodeId(3)]
+    run = machine.core.groups.runs["R1"]
+    run.phase, run.since = Phase.STOPPING, machine.clock()
+    assert machine.monitor.online("R1")
+    inject(world, FaultWord.PARTITION, side=(machine.name,))
+    wait(world, 30)
+    assert machine.guests
+    assert not machine.monitor.online("R1")
+
+
+@fails_with(Volumes, "keep", "self._left_behind(key, run.lun, keys)", "False")
+def test_late_key_of_a_member_without_vms_is_removed() -> None:
+    """A frozen node passed a redirected registration on after its sender had rejoined under a newer key."""
+    late_registrations.test_a_late_key_of_a_node_that_is_a_member_again_is_removed(has_vm=False)
+
+
+@fails_with(Volumes, "_adopted", "how is Adopted.PARTLY", "False")
+def test_path_lost_during_a_key_change_keeps_no_old_key() -> None:
+    """The node's last VM leaves the volume, so it changes its key; one path fails in the middle of that."""
+    world = running(Plan(nodes=3, vms=1, witness=False, paths=2, volumes=1, on_volumes=1), 1)
+    machine, lun = world.machines[NodeId(1)], world.definition.volumes[0].lun
+    volumes = machine.core.volumes
+    old = volumes._mine()
+    FaultInjector(world).inject(Fault(FaultWord.OFFLINE, "D1"))
+    wait(world, 20)
+    FaultInjector(world).inject(Fault(FaultWord.ONLINE, "D1"))
+    for _ in range(10_000):
+        if volumes._mine() == old:
+            world.run_until(world._heap[0].at)
+    assert volumes._mine() != old
+    inject(world, FaultWord.CUT_ARRAY, machine, wire="B")
+    FaultInjector(world).inject(Fault(FaultWord.OFFLINE, "D1"))
+    wait(world, 60)
+    assert old not in {key for _, key in world.array.core.image_of(lun).registrations}
+
+
+# The simulator and its checkers
+
+
+@fails_with(Machine, "_finish", "insert(within, ", "insert(0, ")
+def test_thawed_machine_finishes_the_inner_event_first() -> None:
+    """An effect of one event caused another event, in the middle of which the machine froze."""
+    machine = leader(running(Plan(nodes=1, vms=0)))
+    core, performed = machine.core, []
+
+    def finish(*names: str) -> None:
+        effects = [SetTimer(name, Instant(0)) for name in names]
+        machine._finish(core, effects, core.replica.applied, core.state.log.quorums)
+
+    def perform(effect: Any) -> None:
+        performed.append(effect.name)
+        if effect.name == "outer 1":
+            finish("inner 1", "inner 2")
+
+    machine._performs[SetTimer] = perform
+    machine.freeze(effects=3)
+    finish("outer 1", "outer 2")
+    machine.thaw()
+    assert performed == ["outer 1", "inner 1", "inner 2", "outer 2"]
+
+
+@fails_with(FaultInjector, "wipe_is_survivable", "epoch_of(machines[node].saved.term) >", "-1 >")
+def test_schedule_does_not_wipe_the_only_store_that_knows_of_forced_quorum() -> None:
+    """No protocol recovers from that."""
+    world = running(Plan(nodes=3, vms=0, witness=False, properties=STATIC))
+    forced = followers(world)[0]
+    inject(world, FaultWord.KILL, forced)
+    inject(world, FaultWord.PARTITION, side=(forced.name,))
+    inject(world, FaultWord.START_FORCED, forced)
+    wait(world, 2)
+    inject(world, FaultWord.KILL, forced)
+    assert not FaultInjector(world).wipe_is_survivable(forced.node)
+
+
+@fails_with(Consensus, "changes_hands", "2 * machine.timing.delay", "0")
+def test_checker_allows_a_hand_over_that_loses_its_election() -> None:
+    """The old leader accepted one more entry, so its successor loses and no node leads for a moment."""
+    world = running(Plan(nodes=2, vms=2, witness=False))
+    first, (successor,) = leader(world), followers(world)
+    began = world.now
+    first.deliver(ev.Requested(9, ev.StopNode(first.node)))
+    while not since(world, began, FactKind.ELECTION_STARTED):
+        assert world.now < began + 30 * US_PER_S
+        world.run_until(world._heap[0].at)
+    successor.core.state.resign("it lost the election")
+    assert world.judge.leadership_changes_hands()
+
+
+@fails_with(Majority, "_needs_evicted", "inside | voting", "set(nodes)")
+def test_checker_expects_no_leader_when_only_an_evicted_node_has_the_last_entry() -> None:
+    """An evicted node does not lead, and the voter's log is too old."""
+    world = only_non_voter_has_last_entry(ev.EvictNode)
+    Majority(world)
+    wait(world, 90)
+    assert not anyone_leads(world)
+
+
+@fails_with(Majority, "_needs_evicted", "not evicted(node, database, entries)", "not evicted(node, database, ())")
+def test_checker_remembers_an_eviction_that_no_running_node_has_applied() -> None:
+    """After a restart without a leader, nodes have applied only their snapshots."""
+    world, evicted = disk_only_with_evicted_node()
+    kill_all(world)
+    inject(world, FaultWord.START, evicted)
+    Majority(world)
+    wait(world, 90)
+    assert not anyone_leads(world)
+
+
+@fails_with(Majority, "_in_sight", "m.frozen, m.node in reaching", "m.frozen")
+def test_checker_sees_a_forced_leader_lose_the_witness() -> None:
+    """That may unseat the leader, so it is a disturbance although the checker does not count a forced node."""
+    world = running(Plan(nodes=2, vms=0))
+    forced = leader(world)
+    kill_all(world)
+    inject(world, FaultWord.START_FORCED, forced)
+    inject(world, FaultWord.START_ALL)
+    wait(world, 60)
+    checker = Majority(world)
+    before = checker._in_sight()
+    inject(world, FaultWord.CUT_ARRAY, forced)
+    assert checker._in_sight() != before
+
+
+@fails_with(Joining, "_answered", " and reaches_witness(self._world, leader)", "")
+def test_checker_expects_no_join_under_a_leader_that_lost_the_witness() -> None:
+    """The leader's lease is still valid, but it cannot commit."""
+    world = running(Plan(nodes=2, vms=0))
+    checker = Joining(world)
+    inject(world, FaultWord.KILL, followers(world)[0])
+    assert checker._leader() is not None
+    inject(world, FaultWord.CUT_ARRAY, leader(world))
+    assert checker._leader() is None
+
+
+@fails_with(Disks, "_written", "(unwritten and ", "(False and ")
+def test_checker_allows_a_write_when_the_forced_owner_never_wrote() -> None:
+    """The array has forgotten the forced side's reservation, and that side left nothing on the disk."""
+    world = without_aptpl.forget_forced_owner(FactKind.DISK_ONLINE)
+    wait(world, 30)
+    assert "D1" in owners(world)
+
+
+@fails_with(Sides, "__init__", "lab.disturbances.watch(self._notice)", "")
+def test_checker_sees_a_link_that_was_up_between_two_polls() -> None:
+    """A node may have renewed its lease in that moment, so its time without quorum starts again."""
+    world = running(Plan(nodes=3, vms=0))
+    checker = Sides(world)
+    inject(world, FaultWord.PARTITION, side=("HyperV-3",))
+    wait(world, 5.2)
+    inject(world, FaultWord.HEAL)
+    healed = world.now
+    wait(world, 0.3)
+    inject(world, FaultWord.PARTITION, side=("HyperV-3",))
+    wait(world, 2)
+    assert checker._since[(NodeId(3),)] >= healed
+
+
+def objection_to_quorum_loss(start: Start, after_s: float) -> str:
+    """Return the checker's objection if the last of three nodes lost quorum `after_s` after a second one started."""
+    world = running(Plan(nodes=3, vms=0, witness=False))
+    survivor, returning = followers(world)
+    for machine in (leader(world), returning):
+        inject(world, FaultWord.KILL, machine)
+    wait(world, 90)
+    returning.start(start)
+    wait(world, after_s)
+    return world.disturbances.quorum_lost(Fact(FactKind.QUORUM_LOST, Instant(world.now), survivor.node, ""))
+
+
+@fails_with(Disturbances, "quorum_lost", "world.now - m.started_at >= bound", "True")
+def test_checker_does_not_count_a_voter_that_has_just_started() -> None:
+    """It could not have kept the survivor's quorum."""
+    assert objection_to_quorum_loss(Start.NORMAL, after_s=2) == ""
+
+
+@fails_with(Disturbances, "quorum_lost", " and m.core.may_vote()", "")
+def test_checker_does_not_count_a_voter_with_prevented_quorum() -> None:
+    """It helps no node to form a cluster."""
+    assert objection_to_quorum_loss(Start.PREVENTED, after_s=60) == ""
