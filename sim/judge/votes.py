@@ -52,6 +52,7 @@ class Votes:
         for entry, command in changes if machine.core.state.leads else ():
             self._proposed(machine, entry)
             self._patient(machine, command)
+            self._keeps_third_vote(machine, entry, command)
         if changes:
             self._survivors.look(self._newest_committed(epoch_of(machine.saved.term)))
 
@@ -81,6 +82,21 @@ class Votes:
                 raise self._broken(
                     f"node {machine.node} takes the witness's vote, which was ours {since / US_PER_MS:.0f} ms ago"
                 )
+
+    def _keeps_third_vote(self, machine: NodeProcess, entry: Entry, command: Configure) -> None:
+        """Check that, of two nodes and a witness, a node loses its vote only to an operator or with its store."""
+        state, database, new = machine.core.state, machine.core.replica.database, command.configuration
+        if not command.provisional or entry.term != state.term or entry.index <= state.commit:
+            return
+        if not self._world.definition.properties.last_node_keeps_disk_witness:
+            return
+        before = state.log.quorums_at(entry.index - 1)
+        if len(before) > 1 or not new.witness or len(new.voters) != 1 or database.disk_only or not database.has_witness:
+            return
+        for voter in before[0].voters:
+            member = database.members[voter.node]
+            if voter not in new.voters and member.has_vote and member.store == voter.store:
+                raise self._broken(f"node {machine.node} leaves fewer than three votes: {command.reason}")
 
     def _newest_committed(self, epoch: int) -> tuple[int, int]:
         """Term and index of the newest entry that somebody knows to be committed, in a force epoch."""

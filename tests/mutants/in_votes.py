@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from model.cluster.vocabulary import Instant
+from model.cluster.votes import Configuration
 from node.core.database.database import Database
 from node.core.interface.commands import Command, Configure
 from node.core.interface.messages import Entry
@@ -118,6 +119,30 @@ def a_snapshot_ends_a_change_of_votes(patch: Patch) -> None:
     patch.set(Replication, "compact", compact)
 
 
+@breaks("the witness's vote counts only for the node that holds the witness")
+def every_node_counts_the_witness(patch: Patch) -> None:
+    """The quorum test adds the witness's vote whether or not it is available."""
+    patch.edit(Configuration, "count", "(self.witness and witness)", "self.witness")
+
+
+@breaks("the witness counts only while it has a vote")
+def a_witness_without_a_vote_counts(patch: Patch) -> None:
+    """A copy on the witness counts for commits and for evidence of quorum, although only nodes vote."""
+    patch.edit(Configuration, "quorum_value", "if self.witness:", "if True:")
+
+
+@breaks("the witness's vote counts when it is available")
+def the_witness_never_counts(patch: Patch) -> None:
+    """The quorum test counts only nodes."""
+    patch.edit(Configuration, "count", "(self.witness and witness)", "0")
+
+
+@breaks("with a witness, votes never go below three")
+def a_stopped_node_loses_the_third_vote(patch: Patch) -> None:
+    """Of two nodes and a witness, a node that stops gracefully gives up its vote."""
+    patch.edit(Planner, "_is_kept", "return ", "return not self._node_status.is_leaving(member.id) and ")
+
+
 VOTES = (
     node_weights_become_votes_at_once,
     a_slow_answer_takes_the_vote,
@@ -126,4 +151,8 @@ VOTES = (
     a_change_begins_before_the_last_is_concluded,
     a_restart_forgets_the_votes_before,
     a_snapshot_ends_a_change_of_votes,
+    every_node_counts_the_witness,
+    a_witness_without_a_vote_counts,
+    the_witness_never_counts,
+    a_stopped_node_loses_the_third_vote,
 )

@@ -1,4 +1,4 @@
-"""Bugs that random seeds once found in the cores, the simulator and the checkers, as direct tests.
+"""Bugs that were found in the cores, the simulator and the checkers, as direct tests.
 
 A seed stops reproducing its bug when the code changes, and then passes forever. So each test here runs twice: it must
 pass on the code as it is, and fail with the fix reverted.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import wraps
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,6 +18,7 @@ from model.cluster.vocabulary import US_PER_S, Instant, NodeId, PathName, StoreI
 from model.cluster.votes import Configuration, Electorate, Voter, next_step
 from model.history.facts import Fact, FactKind
 from model.scenario.faults import Fault, FaultWord
+from model.scenario.read_file import parse
 from model.storage.scsi import Status
 from node.core.interface import events as ev
 from node.core.interface.commands import Noop, ReportGroup
@@ -24,6 +26,8 @@ from node.core.interface.effects import SetTimer
 from node.core.interface.messages import AppendEntries
 from node.core.isolation import Isolation
 from node.core.leader.planner import Planner
+from node.core.leave import Leaving
+from node.core.membership.node_status import NodeStatus
 from node.core.node import NodeCore
 from node.core.owner.groups import Phase
 from node.core.owner.volumes import Volumes
@@ -40,6 +44,7 @@ from sim.judge.disks import Disks
 from sim.judge.lab import Disturbances, Lab, Sides
 from sim.judge.liveness import Joining, Majority
 from sim.judge.raft import Consensus
+from sim.scenario.run import run as run_scenario
 from sim.world.interface import Broken
 from sim.world.machine import Machine
 from tests.model.test_votes import electorate, voter
@@ -50,6 +55,7 @@ from tests.sim.lab import asked, leader, owners, running, since, wait
 from tests.sim.storage import test_array_without_aptpl as without_aptpl
 from tests.sim.storage import test_late_registrations as late_registrations
 from tests.sim.votes import test_slow_elections as slow_elections
+from tests.sim.votes import test_voters_and_witness as voters_and_witness
 from tests.sim.votes.test_voters_and_witness import STATIC, followers
 
 SHARE = FileWitnessKind.FILE_SHARE
@@ -290,7 +296,38 @@ def test_snapshot_excludes_entries_that_were_never_saved() -> None:
     assert core.state.log.snapshot_index < index
 
 
+@fails_with(NodeStatus, "is_present", " and alive[1] == voter.store", "")
+def test_wiped_voter_is_not_present() -> None:
+    """Voters were compared by node, so a request was accepted that cost quorum."""
+    voters_and_witness.test_request_is_refused_when_quorum_would_rest_on_a_wiped_voter("weight")
+
+
+@fails_with(Quorum, "_leader_needs_witness", "self._nodes.is_present", "lambda v: self._beats.reachable(v.node)")
+def test_follower_does_not_count_a_wiped_voter_for_its_leader() -> None:
+    """It concluded that the leader did not need the witness, and stopped waiting for the arbitration."""
+    path = Path(__file__).parents[2] / "scenarios" / "wiped-voter-during-arbitration.toml"
+    assert run_scenario(parse(path.stem, path.read_text(encoding="utf-8"))).problem == ""
+
+
+@fails_with(Planner, "_is_kept", "return ", "return self._resiliency.votes(member) and ")
+def test_isolation_does_not_remove_the_third_vote() -> None:
+    """With compute resiliency, the last node was left with the only vote."""
+    voters_and_witness.test_isolated_node_keeps_the_third_vote()
+
+
 # The witness
+
+
+@fails_with(Leaving, "refusal", "self._planner.witness_is_available(self._out.now)", "True")
+def test_stop_does_not_count_a_dead_witness() -> None:
+    """The stop was accepted, and timed out after the VMs had moved."""
+    voters_and_witness.test_stop_with_static_quorum_is_refused_when_the_witness_is_dead(stop_leader=False)
+
+
+@fails_with(Planner, "_quorum_without", "answered and ", "")
+def test_stop_does_not_count_a_witness_that_has_just_died() -> None:
+    """The leader notices that failure only at its next check, when the stopped node is already gone."""
+    voters_and_witness.test_stop_with_dynamic_quorum_succeeds_without_the_witness(dead_for_s=0)
 
 
 @fails_with(DiskWitness, "_anew", " or waited_for", "")
