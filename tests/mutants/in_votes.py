@@ -140,7 +140,7 @@ def the_witness_never_counts(patch: Patch) -> None:
 @breaks("with a witness, votes never go below three")
 def a_stopped_node_loses_the_third_vote(patch: Patch) -> None:
     """Of two nodes and a witness, a node that stops gracefully gives up its vote."""
-    patch.edit(Planner, "_is_kept", "return ", "return not self._node_status.is_leaving(member.id) and ")
+    patch.edit(Planner, "_is_kept", " and self.", " and not self._node_status.is_leaving(member.id) and self.")
 
 
 VOTES = (

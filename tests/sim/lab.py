@@ -64,6 +64,7 @@ def asked(world: Lab, request: ev.Request, *, node: NodeId | None = None, second
     machine.replies.pop(9, None)
     machine.deliver(ev.Requested(9, request))
     wait(world, seconds)
+    assert 9 in machine.replies, f"no reply to {request} within {seconds} s"
     return machine.replies[9]
 
 

@@ -309,7 +309,7 @@ def test_follower_does_not_count_a_wiped_voter_for_its_leader() -> None:
     assert run_scenario(parse(path.stem, path.read_text(encoding="utf-8"))).problem == ""
 
 
-@fails_with(Planner, "_is_kept", "return ", "return self._resiliency.votes(member) and ")
+@fails_with(Planner, "_is_kept", " and self.", " and self._resiliency.votes(member) and self.")
 def test_isolation_does_not_remove_the_third_vote() -> None:
     """With compute resiliency, the last node was left with the only vote."""
     voters_and_witness.test_isolated_node_keeps_the_third_vote()
