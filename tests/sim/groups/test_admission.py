@@ -83,8 +83,10 @@ def unplug(world: Lab) -> None:
 def test_moves_and_drains_are_refused_for_the_same_reason(block: Callable[[Lab], None], reason: str) -> None:
     world = lab(1, 2, D2=Policy(Priority.NO_AUTO_START))
     block(world)
-    moves = [ev.MoveGroup("D1", node, kind) for node in (TWO, NOBODY) for kind in (MoveKind.LIVE, MoveKind.QUICK)]
-    for request in (*moves, ev.SetNodePaused(ONE, True, drain=True, target=TWO), ev.SetNodePaused(ONE, True, True)):
+    kinds = (MoveKind.LIVE, MoveKind.QUICK)
+    requests: list[ev.Request] = [ev.MoveGroup("D1", node, kind) for node in (TWO, NOBODY) for kind in kinds]
+    requests += [ev.SetNodePaused(ONE, True, drain=True, target=node) for node in (TWO, NOBODY)]
+    for request in requests:
         reply = asked(world, request, seconds=PROMPT_S)
         assert not reply.ok
         assert reason in reply.text, request
