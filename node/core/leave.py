@@ -1,5 +1,5 @@
-"""How a node leaves the cluster: politely, once its groups have moved and its vote is not needed; or at once, because
-quorum is lost or the others went on without it.
+"""How a node leaves the cluster: gracefully, after its groups have moved and its vote is not needed; or immediately,
+because quorum is lost or the others went on without it.
 
 That ends one life of the cluster service. Once `ended` is true, nothing is handled any more.
 """

@@ -230,7 +230,7 @@ def test_node_that_never_received_a_leaders_heartbeat_loses_quorum() -> None:
 
 @fails_with(NodeCore, "handle", "stood_still and", "False and")
 def test_thawed_node_checks_quorum_before_its_first_event() -> None:
-    """It resumed a paused VM before the timer told it that quorum had expired."""
+    """It resumed a paused VM before its quorum timer fired."""
     desk = Desk(cluster(3))
     desk.hear(2, leader=2)
     assert desk.core.quorum.held
