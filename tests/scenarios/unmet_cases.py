@@ -18,7 +18,7 @@ why = "Prepare a lab in which every kind of expectation can fail."
 nodes = 3
 vms = 3
 owners = [1, 2, 3]
-properties = { same_subnet_threshold = 120 }  # a busy machine must not cause a failover
+properties = { same_subnet_threshold = 40 }  # a busy machine must not cause a failover
 vm.D1 = { monitored_services = [] }  # so that the cluster does not restart it
 vm.D2 = { network = "Production", protected_network = false }
 [[step]]
