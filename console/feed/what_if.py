@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from multiprocessing import get_context
 from typing import Final
 
-from model.cluster.definition import ClusterDefinition
+from model.cluster.definition import EXTENT_BLOCKS, ClusterDefinition, Extent
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.faults import Fault, FaultWord
 from orchestrator.errors import Exit, Failure
@@ -95,9 +95,19 @@ async def play(shown: Shown, at: int, changes: Sequence[Change]) -> list[Played]
 
 
 def placed(definition: ClusterDefinition, scene: Scene) -> ClusterDefinition:
-    """The lab as it would be made anew with every VM where it is now."""
+    """The lab as it would be made anew with every VM where it is now.
+
+    Disks on shared volumes get the default size: the simulator keeps a volume in memory.
+    """
     ids = {node.name: node.id for node in definition.nodes}
-    groups = tuple(replace(each, owner=ids.get(scene["groups"][each.name]["owner"])) for each in definition.groups)
+    groups = tuple(
+        replace(
+            each,
+            owner=ids.get(scene["groups"][each.name]["owner"]),
+            extent=each.extent and Extent(1 + index * EXTENT_BLOCKS, EXTENT_BLOCKS),
+        )
+        for index, each in enumerate(definition.groups)
+    )
     nodes = tuple(replace(each, outside=scene["nodes"][each.name]["state"] == "Evicted") for each in definition.nodes)
     return replace(definition, groups=groups, nodes=nodes)
 

@@ -11,7 +11,7 @@ import pytest
 from console.feed import what_if
 from console.feed.recordings import History
 from console.feed.scene import Scene
-from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
+from model.cluster.definition import ClusterDefinition, Extent, GroupDefinition, NodeDefinition, VolumeDefinition
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import US_PER_S, LunId, NodeId
 from model.scenario.faults import Fault, FaultWord
@@ -54,6 +54,17 @@ def test_a_lab_in_trouble_is_taken_up_as_it_is(trouble: tuple[Fault, ...]) -> No
         name: (look["state"], look["process"]) for name, look in scene["nodes"].items()
     }
     assert again["cluster"]["votes"] == scene["cluster"]["votes"]
+
+
+def test_terabyte_disks_on_a_volume_need_no_memory_in_the_simulator() -> None:
+    scene = what_if.told(play(brought_to(DEFINITION, ()), Change(), US_PER_S)).after(SECONDS)
+    groups = tuple(
+        replace(group, lun=LunId(2), extent=Extent(1 + (index << 31), 1 << 31))
+        for index, group in enumerate(DEFINITION.groups)
+    )
+    large = replace(DEFINITION, groups=groups, volumes=(VolumeDefinition("Volume1", LunId(2)),))
+    again = what_if.told(play(brought_to(what_if.placed(large, scene), ()), Change(), US_PER_S)).after(SECONDS)
+    assert places(again) == places(scene)
 
 
 async def test_branches_of_a_history_are_played_beside_it() -> None:

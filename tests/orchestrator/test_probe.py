@@ -33,7 +33,7 @@ def chain(*generations: int) -> list[RecordJson]:
     ]
 
 
-def judge(vm: str, records: list[RecordJson], acknowledged: dict[str, int]) -> Verdict:
+def check_journal(vm: str, records: list[RecordJson], acknowledged: dict[str, int]) -> Verdict:
     """Check a whole journal."""
     check = JournalCheck(acknowledged, Verdict(vm, 0, 0, (), ()))
     for record in records:
@@ -43,7 +43,7 @@ def judge(vm: str, records: list[RecordJson], acknowledged: dict[str, int]) -> V
 
 def test_a_good_journal_has_no_problem() -> None:
     """One chain, generations never fall, every acknowledged write is in it."""
-    verdict = judge("D1", chain(1, 1, 2, 3), {"p2": 2, "p4": 4})
+    verdict = check_journal("D1", chain(1, 1, 2, 3), {"p2": 2, "p4": 4})
     assert verdict.problems == ()
     assert verdict.generations == (1, 2, 3)
 
@@ -60,7 +60,7 @@ def test_a_good_journal_has_no_problem() -> None:
 )
 def test_a_broken_promise_is_named(records: list[RecordJson], acknowledged: dict[str, int], words: str) -> None:
     """A gap, a fork, a fallen generation and a lost write are all found."""
-    assert any(words in problem for problem in judge("D1", records, acknowledged).problems)
+    assert any(words in problem for problem in check_journal("D1", records, acknowledged).problems)
 
 
 def test_a_gap_is_the_time_between_two_answers() -> None:
