@@ -279,6 +279,8 @@ Command: TypeAlias = (
     | PersistentReserveIn
 )
 """What nodes ask of the array."""
+GrpcCommand: TypeAlias = Command | GetLbaStatus | Unmap
+"""What the array takes over gRPC: the commands of nodes, and those with which `hvc` copies sparse disks."""
 DeviceCommand: TypeAlias = (
     Command
     | OrWrite

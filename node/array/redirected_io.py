@@ -22,7 +22,7 @@ import grpc.aio
 from hvcluster.v1 import san_pb2, san_pb2_grpc
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.vocabulary import LunId, NodeId, PathName
-from model.storage.scsi import Result, Status, Transport
+from model.storage.scsi import GetLbaStatus, Result, Status, Transport, Unmap
 from node.core.owner.redirected_io import path_through
 from node.net.wire_faults import Cuts, Direction, Wire
 from runtime.rpc import channels, scsi_codec
@@ -83,6 +83,8 @@ async def _pump(
             answer = _answer(wire.tag, answers)
             if isinstance(command, Result):
                 answer(command)
+            elif isinstance(command, GetLbaStatus | Unmap):  # no node sends these, and not every path carries them
+                answer(scsi_codec.INVALID_OPCODE)
             else:
                 path.submit(LunId(wire.lun), command, answer)
     session.cancel()

@@ -23,8 +23,8 @@ from model.cluster.vocabulary import BLOCK_BYTES, IMPORT_KEY, ReservationKey
 from model.storage import vhd
 from model.storage.journal import is_blank
 from model.storage.scsi import (
-    Command,
     GetLbaStatus,
+    GrpcCommand,
     Keys,
     Mapping,
     PersistentReserveIn,
@@ -218,7 +218,7 @@ async def write(session: Session, disk: VmDisk, image: Image, tell: Callable[[in
     await _do(session, disk, Write(disk.first + end, vhd.restored(footer)))
 
 
-async def _do(session: Session, disk: VmDisk, command: Command) -> None:
+async def _do(session: Session, disk: VmDisk, command: GrpcCommand) -> None:
     result = await session.do(disk.lun, command)
     if result.status is Status.RESERVATION_CONFLICT:
         text = f"{disk.vm}, or another VM on its LUN, was brought online while its disk was written"

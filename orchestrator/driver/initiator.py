@@ -14,7 +14,7 @@ import grpc.aio
 
 from hvcluster.v1 import san_pb2, san_pb2_grpc
 from model.cluster.vocabulary import LunId
-from model.storage.scsi import UNKNOWN, Command, Result, SenseKey, Status
+from model.storage.scsi import UNKNOWN, GrpcCommand, Result, SenseKey, Status
 from orchestrator.errors import Exit, Failure
 from runtime.rpc import channels, scsi_codec
 
@@ -61,7 +61,7 @@ class Session:
         self._call.cancel()
         await self._channel.close()
 
-    async def do(self, lun: LunId, command: Command) -> Result:
+    async def do(self, lun: LunId, command: GrpcCommand) -> Result:
         """The result of one command; unit attentions are read away before. Commands wait for each other.
 
         UNKNOWN: no answer came in time; then the session is over, and every later command is UNKNOWN as well.
@@ -75,7 +75,7 @@ class Session:
                     break
         return result
 
-    async def _once(self, lun: LunId, command: Command) -> Result:
+    async def _once(self, lun: LunId, command: GrpcCommand) -> Result:
         if self._broken:
             return UNKNOWN
         self._tag += 1

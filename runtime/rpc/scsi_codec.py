@@ -19,6 +19,7 @@ from model.storage.scsi import (
     CompareAndWrite,
     FullStatus,
     GetLbaStatus,
+    GrpcCommand,
     Keys,
     Mapping,
     Nexus,
@@ -93,7 +94,7 @@ def nexus_to_wire(nexus: Nexus) -> san_pb2.ScsiNexus:
 # --- commands
 
 
-def command_to_wire(tag: int, lun: LunId, command: Command) -> san_pb2.ScsiCommand:
+def command_to_wire(tag: int, lun: LunId, command: GrpcCommand) -> san_pb2.ScsiCommand:
     """A command for the wire. `tag` is unique among the session's outstanding commands."""
     match command:
         case Write():
@@ -135,7 +136,7 @@ def _reserve_out_to_wire(command: PersistentReserveOut) -> san_pb2.ScsiPersisten
     )
 
 
-def command_from_wire(wire: san_pb2.ScsiCommand) -> Command | Result:
+def command_from_wire(wire: san_pb2.ScsiCommand) -> GrpcCommand | Result:
     """The command, or the CHECK CONDITION (ILLEGAL REQUEST) to answer for one that makes no sense.
 
     Lengths in whole blocks and addresses are the array's to judge: it knows the unit's size.

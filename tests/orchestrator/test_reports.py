@@ -68,14 +68,16 @@ def test_full_disk_is_reported_until_it_is_restored(lab: Lab, tmp_path: Path) ->
     lab.ok("checkpoint", "vm", "Small", file)
     lab.ok("status", "--wait", "30")
     client = http.client.HTTPConnection(group(lab, "Small")["Address"].removeprefix("http://"), timeout=10)
+    statuses = []
     for _ in range(256):
         client.request("POST", "/append", b"x")
         reply = client.getresponse()
         reply.read()
+        statuses.append(reply.status)
     client.request("GET", "/")
     about = json.load(client.getresponse())
     client.close()
-    assert (reply.status, about["sequence"]) == (507, about["most"])
+    assert (statuses[-1], about["sequence"]) == (507, about["most"])
     assert "its disk is full" in lab.ok("log", "-k", "VM_HARMED")
     lab.ok("move", "Small", "--type", "shutdown")
     checked = lab.run("status", "--check")
