@@ -72,7 +72,7 @@ class Level:
         rows = best.groups if best is not None else ()
         running: dict[str, list[str]] = {}
         for number in sorted(snapshot.answers):
-            for name in snapshot.running(number):
+            for name in sorted(snapshot.running(number)):
                 running.setdefault(name, []).append(snapshot.node_name(number))
         return Observation(
             groups={g.name: GroupSeen(g.state, snapshot.node_name(g.owner), g.generation) for g in rows},
