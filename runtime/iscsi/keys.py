@@ -122,7 +122,7 @@ def _always(response: str) -> _Rule:
     return lambda _value, _agreed: response
 
 
-def _their_segment(value: str, agreed: Negotiated) -> str | None:
+def _peer_segment(value: str, agreed: Negotiated) -> str | None:
     """Record the peer's MaxRecvDataSegmentLength. It is declarative, so a valid value gets no response."""
     offered = _number(value)
     if offered is None or not _MIN_LENGTH <= offered <= _MAX_LENGTH:
@@ -148,7 +148,7 @@ _RULES: Final[dict[str, _Rule]] = {
     "MaxConnections": _minimum(1, 1, 65_535, _discard),
     "InitialR2T": _either(False, _keep("initial_r2t")),
     "ImmediateData": _both(True, _keep("immediate_data")),
-    "MaxRecvDataSegmentLength": _their_segment,
+    "MaxRecvDataSegmentLength": _peer_segment,
     "MaxBurstLength": _minimum(1_048_576, _MIN_LENGTH, _MAX_LENGTH, _keep("max_burst")),
     "FirstBurstLength": _minimum(262_144, _MIN_LENGTH, _MAX_LENGTH, _keep("first_burst")),
     "DefaultTime2Wait": _maximum(0, 0, 3_600),
