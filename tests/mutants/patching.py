@@ -35,6 +35,7 @@ class Patch:
         """Recompile a function, method or property with the one occurrence of `old` in its source replaced by `new`."""
         real = vars(owner)[name]
         function = real.fget if isinstance(real, property) else real
+        assert function is not None, "a property has a getter"
         source = textwrap.dedent(getsource(function))
         if source.count(old) != 1:
             raise LookupError(f"{old!r} must occur exactly once in {function.__qualname__}; update the mutant")
