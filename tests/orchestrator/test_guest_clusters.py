@@ -112,6 +112,7 @@ def nest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NestedLab]:
     folder = tmp_path_factory.mktemp("nest")
     made = NestedLab(Hvc(folder))
     (folder / "lab.toml").write_text(LAB)
+    LabDir(_state(folder)).make()
     LabDir(_state(folder)).guest("FORMER").make()  # of a start that failed, before the file was changed
     done = made.hvc("up", "--timeout", "120", timeout=300)
     assert done.returncode == Exit.OK, done.stderr
