@@ -78,9 +78,7 @@ def _parser() -> argparse.ArgumentParser:
         "--target", type=_target, action="append", default=[], metavar="NAME=ID,...",
         help="a further iSCSI target, which shows these LUNs alone",
     )  # fmt: skip
-    parser.add_argument(
-        "--keep-sizes", action="store_true", help="never let an existing LUN grow: its VHD would lose its footer"
-    )
+    parser.add_argument("--keep-sizes", action="store_true", help="do not grow existing LUNs: a VHD loses its footer")
     parser.add_argument(
         "--removable", type=int, action="append", default=[], metavar="ID", help="this LUN has a removable medium"
     )
