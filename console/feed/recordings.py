@@ -14,7 +14,7 @@ from model.history.facts import Fact
 from model.scenario.faults import Fault, FaultWord
 from orchestrator.explain import as_facts
 from orchestrator.explain.cause import Cause
-from orchestrator.explain.together import Incident
+from orchestrator.explain.correlation import Incident
 from orchestrator.lab.lab import BUS_NAMES
 from orchestrator.observe.records import Recorded
 from sim.faults.schedule import ScheduledFault
@@ -141,7 +141,7 @@ class Logs(Recording):
     """The incident that some logs tell. `causes`: what went wrong, the most likely one first."""
 
     def __init__(self, incident: Incident) -> None:
-        told = as_facts.told(incident)
+        told = as_facts.convert(incident)
         self.causes = incident.causes
         self._numbers: dict[int, int] = {}
         for number, event in enumerate(told.events, 1):

@@ -13,7 +13,7 @@ from console.feed.playback import Reel
 from console.feed.recordings import Logs
 from console.feed.shown import Shown, Source
 from model.history.event_ids import Level, level_of
-from orchestrator.explain.story import capital
+from orchestrator.explain.report import capital
 from orchestrator.observe import causes
 from orchestrator.observe.records import Recorded, named
 
@@ -200,8 +200,8 @@ class Timeline:
         """What a real cluster's logs give away; each line that proves it leads to its instant."""
         for cause in logs.causes:
             ui.html(f"<h3>{html.escape(capital(cause.text))}</h3>", sanitize=False)
-            ui.label(f"How sure: {cause.sure.value}.")
-            ui.label(f"Do: {cause.advice}")
+            ui.label(f"Confidence: {cause.confidence.value}.")
+            ui.label(f"Action: {cause.advice}")
             for at, line in logs.evidence(cause)[:MOST_STEPS]:
                 self._leads_to(line, at)
 

@@ -1,5 +1,5 @@
-"""Tells what happened to a Windows cluster from its own logs. It knows no lab, and asks no process.
+"""Root cause analysis of Windows cluster logs. Works on files only and needs no running lab.
 
-`logs` makes events of lines. Rules find causes in one log (`causes`), and compare what nodes say of each other
-(`together`). `story` writes it down for people, `replay` as a scenario.
+`logs` parses lines into events. `causes` applies rules to a single log, and `correlation` compares the logs of several
+nodes. `report` formats the result, and `replay` turns it into a scenario.
 """

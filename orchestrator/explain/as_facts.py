@@ -1,8 +1,7 @@
-"""An incident in the form in which our own nodes record facts, so that a real cluster is shown as a lab is.
+"""Converts an incident to facts, so that the console can show a real cluster the way it shows a lab.
 
-What each event is as a fact stands in one table, the other way round from `logs.own_lines`. What no log tells stays
-unknown; the one thing added is how it was before the first line: a node that writes was a member unless it says that it
-starts, and so was whoever is first heard of as lost.
+This is the inverse of `logs.own_lines`. Only the initial state is inferred: a node counts as a member at the start of
+the logs unless it first appears starting or joining.
 """
 
 from __future__ import annotations
@@ -17,69 +16,69 @@ from model.cluster.vocabulary import LunId, NodeId
 from model.history.facts import FactKind
 from orchestrator.observe.records import Recorded
 
-from .cause import SOON
+from .cause import CAUSE_WINDOW
+from .correlation import Incident
 from .logs.case import Case
 from .logs.events import Event, Kind
 from .replay import VERSIONS, numbers_of, witness_of
-from .story import sentence
-from .together import Incident
+from .report import sentence
 
-ALIKE: Final = {
+FACT_KINDS: Final = {
     Kind.SERVICE_STARTED: FactKind.SERVICE_STARTED,
     Kind.SERVICE_STOPPING: FactKind.SERVICE_STOPPED,
     Kind.SERVICE_ENDED: FactKind.SERVICE_STOPPED,
     Kind.REMOVED: FactKind.QUORUM_YIELDED,
     Kind.QUORUM_LOST: FactKind.QUORUM_LOST,
-    Kind.QUORUM_BACK: FactKind.QUORUM_HELD,
+    Kind.QUORUM_REGAINED: FactKind.QUORUM_HELD,
     Kind.NODE_UNREACHABLE: FactKind.NODE_UNREACHABLE,
     Kind.CONNECTION_LOST: FactKind.CONNECTION_LOST,
     Kind.JOINED: FactKind.NODE_UP,
     Kind.GRACEFUL: FactKind.NODE_DOWN,
     Kind.QUARANTINED: FactKind.NODE_QUARANTINED,
-    Kind.MOVE_ASKED: FactKind.GROUP_MOVING,
+    Kind.MOVE_REQUESTED: FactKind.GROUP_MOVING,
     Kind.GROUP_MOVED: FactKind.GROUP_ASSIGNED,
 }
-"""Events that one fact says; `peer` is the node that they name. All others keep their own kind."""
+"""Events that map to one fact. Any other event becomes a fact of kind LOG_<name>."""
 LOST: Final = frozenset({Kind.GRACEFUL, Kind.CONNECTION_LOST, Kind.NODE_UNREACHABLE, Kind.QUARANTINED})
-"""Events that name somebody who was a member."""
-OUTSIDE: Final = frozenset(
+"""Events that name a former member."""
+NON_MEMBER_ONLY: Final = frozenset(
     {
         Kind.SERVICE_STARTED,
         Kind.CRASHED,
         Kind.CANNOT_JOIN,
         Kind.JOIN_FAILED,
-        Kind.TARGET,
+        Kind.JOIN_TARGET,
         Kind.NO_QUORUM,
         Kind.VOTES_RUNNING,
         Kind.VOTES_MISSING,
-        Kind.GAVE_UP,
+        Kind.START_TIMED_OUT,
     }
 )
-"""What only a node writes that is no member yet."""
+"""Events that only a non-member logs."""
 STOPPED: Final = frozenset({Kind.SERVICE_STOPPING, Kind.SERVICE_ENDED, Kind.QUORUM_LOST, Kind.REMOVED})
-RUNS: Final = frozenset({Kind.VIEW, Kind.ARBITRATED, Kind.QUORUM_BACK, Kind.GROUP_MOVED, Kind.ONLINE})
-"""What only a member writes: a node that had stopped is back."""
-AT_FIRST: Final = "so it was when the logs begin"
+MEMBER_ONLY: Final = frozenset({Kind.VIEW, Kind.ARBITRATED, Kind.QUORUM_REGAINED, Kind.GROUP_MOVED, Kind.ONLINE})
+"""Events that only a member logs. They show that a stopped node has rejoined."""
+INITIAL_STATE: Final = "state at the start of the logs"
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 FIRST_LUN: Final = 2
-"""The witness has the one before."""
+"""LUN 1 is the witness disk."""
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
-    """An incident told in facts. `event`: the identity of the event behind each, 0 for what was there before."""
+class IncidentFacts:
+    """An incident as facts. `events` has the id() of each fact's source event, or 0 for the inferred initial state."""
 
     definition: ClusterDefinition
     facts: tuple[Recorded, ...]
     events: tuple[int, ...]
 
 
-def told(incident: Incident) -> Told:
-    """What the cluster consisted of as far as its logs name it, and all events in order of time.
+def convert(incident: Incident) -> IncidentFacts:
+    """Return the cluster as far as the logs name its parts, and all events as facts in time order.
 
-    Times are those of the log's own clock, in microseconds since 1970.
+    Times are in microseconds since 1970 on the log's own clock.
     """
-    return _FactWriter(incident).tell()
+    return _FactWriter(incident).write()
 
 
 class _FactWriter:
@@ -93,27 +92,27 @@ class _FactWriter:
         self._lost = {node for cause in incident.causes for node in cause.lost}
         self._facts: list[tuple[Recorded, int]] = []
 
-    def tell(self) -> Told:
+    def write(self) -> IncidentFacts:
         steps = [(case, event) for case in self._incident.cases for event in case.events]
         steps.sort(key=lambda step: step[1].line.at)
         if steps:
-            self._before(steps)
+            self._add_initial_state(steps)
         for case, event in steps:
             self._event(case, event)
-        return Told(
+        return IncidentFacts(
             self._definition(),
             tuple(fact for fact, _ in self._facts),
             tuple(event for _, event in self._facts),
         )
 
     def _definition(self) -> ClusterDefinition:
-        """Only what the logs name: groups that nothing happened to are in no log."""
+        """Build the cluster definition. Groups with no logged events are missing from it."""
         logs = [case.log for case in self._incident.cases]
         version = next((VERSIONS[log.version] for log in logs if log.version in VERSIONS), "ws2022")
         kind = witness_of(self._incident)
         nodes = sorted((NodeId(number), name) for name, number in self._ids.items())
         return ClusterDefinition(
-            name="the cluster of these logs",
+            name="cluster from logs",
             id="logs",
             nodes=tuple(NodeDefinition(number, name) for number, name in nodes),
             groups=tuple(
@@ -124,24 +123,24 @@ class _FactWriter:
             properties=defaults(version),
         )
 
-    def _before(self, steps: list[tuple[Case, Event]]) -> None:
-        """How it was when the logs begin: members, and who had the groups that are moved."""
+    def _add_initial_state(self, steps: list[tuple[Case, Event]]) -> None:
+        """Add facts for the initial state: the members, and the owners of groups that move later."""
         here, first = self._ids[steps[0][0].here], steps[0][1]
         known, lost, groups = set[int](), set[int](), set[str]()
         for case, event in steps:
             own, others = self._ids[case.here], self._members(case, event)
-            outside = self._newcomers(case, event) | ({own} if event.kind in OUTSIDE else set())
+            outside = self._newcomers(case, event) | ({own} if event.kind in NON_MEMBER_ONLY else set())
             for node in ({own} | others) - known - outside:
-                self._add(first, node, FactKind.QUORUM_HELD.name, AT_FIRST, 0)
+                self._add(first, node, FactKind.QUORUM_HELD.name, INITIAL_STATE, 0)
             known |= {own} | others | outside
             lost |= {*event.numbers("downers")}
             group, owner = event.about["group"], event.about["from_id"]
             if owner == event.about["to_id"] and len(lost) == 1:
-                owner = str(*lost)  # the log calls a group its own that it takes over from a dead node
+                owner = str(*lost)  # on a takeover from a dead node, the log names the new owner as the source too
             if event.kind is Kind.GROUP_MOVED and group not in groups:
                 groups.add(group)
                 if owner:
-                    self._assign(first, here, group, owner, AT_FIRST, 0)
+                    self._assign(first, here, group, owner, INITIAL_STATE, 0)
 
     def _newcomers(self, case: Case, event: Event) -> set[int]:
         if event.kind is Kind.VIEW:
@@ -149,10 +148,10 @@ class _FactWriter:
         return self._named(case, event) if event.kind is Kind.JOINED else set()
 
     def _members(self, case: Case, event: Event) -> set[int]:
-        """Other nodes that an event shows to have been members until then."""
+        """Return the other nodes that `event` shows were members until then."""
         if event.kind is Kind.VIEW:
             return {*event.numbers("downers"), *event.numbers("left")} or self._named(case, event)
-        if event.kind is Kind.TARGET:
+        if event.kind is Kind.JOIN_TARGET:
             return {*event.numbers("nodes")}
         if event.kind is Kind.GROUP_MOVED:
             return {int(event.about["to_id"])} if event.about["to_id"] else set()
@@ -164,11 +163,11 @@ class _FactWriter:
 
     def _event(self, case: Case, event: Event) -> None:
         here, text, source = self._ids[case.here], sentence(case, event), id(event)
-        if event.says and event.kind in ALIKE:
-            text = event.about["reason"]  # our own nodes' logs: whoever shows a fact puts its kind before it
-        if event.kind in RUNS and here in self._stopped:
+        if event.description and event.kind in FACT_KINDS:
+            text = event.about["reason"]  # a lab's log: viewers prefix the fact's kind themselves
+        if event.kind in MEMBER_ONLY and here in self._stopped:
             self._stopped.discard(here)
-            self._add(event, here, FactKind.QUORUM_HELD.name, "it takes part again", source)
+            self._add(event, here, FactKind.QUORUM_HELD.name, "the node rejoined the cluster", source)
         if event.kind in STOPPED:
             self._stopped.add(here)
         if event.kind is Kind.VIEW:
@@ -186,7 +185,7 @@ class _FactWriter:
             self._assign(event, here, event.about["group"], owner, text, source)
         else:
             peer = next(iter(self._named(case, event)), here if event.kind is Kind.QUARANTINED else 0)
-            kind = ALIKE[event.kind].name if event.kind in ALIKE else f"LOG_{event.kind.name}"
+            kind = FACT_KINDS[event.kind].name if event.kind in FACT_KINDS else f"LOG_{event.kind.name}"
             about = {"peer": str(peer)} if peer else {}
             if event.about["group"]:
                 about["group"] = event.about["group"]
@@ -194,12 +193,12 @@ class _FactWriter:
             self._add(event, here, kind, text, source, **about)
 
     def _is_minority(self, case: Case, view: Event) -> bool:
-        """Whether who tells of a change of membership stops soon after for want of votes: the others may live on."""
+        """Return True if this node loses quorum soon after `view`, so the nodes it dropped may still be up."""
         lost = case.of(Kind.QUORUM_LOST, Kind.REMOVED)
-        return any(view.line.at <= event.line.at < view.line.at + SOON for event in lost)
+        return any(view.line.at <= event.line.at < view.line.at + CAUSE_WINDOW for event in lost)
 
     def _assign(self, event: Event, here: int, group: str, owner: str, text: str, source: int) -> None:
-        """A group that was moved serves there: the log names it when its move is done."""
+        """Add the assignment and report the group online: a move is logged when it completes."""
         generation = self._generations[group] = self._generations.get(group, 0) + 1
         about = {"group": group, "generation": str(generation)}
         self._add(event, here, FactKind.GROUP_ASSIGNED.name, text, source, owner=owner, **about)

@@ -1,4 +1,4 @@
-"""What a cause is, how sure it may be, and the words, status codes and spans of time that rules have in common."""
+"""The Cause type, the order in which causes are reported, and time windows and helpers shared by the rules."""
 
 from __future__ import annotations
 
@@ -11,38 +11,39 @@ from typing import Final
 from .logs.case import Case
 from .logs.events import Event, Kind
 
-AT_ONCE: Final = timedelta(seconds=5)
-"""Components write at their own pace: what belongs together may be so far apart, in whatever order."""
-SOON: Final = timedelta(minutes=2)
-"""What is abnormal so shortly before an effect is looked at as its cause (GUIDE)."""
-LATER: Final = timedelta(minutes=10)
-"""So long after its cause something may still be a consequence: death timer, deadlock and restarts take minutes."""
+SIMULTANEOUS: Final = timedelta(seconds=5)
+"""Events this close count as simultaneous: components log related events with a delay and in any order."""
+CAUSE_WINDOW: Final = timedelta(minutes=2)
+"""How far before an effect to look for its cause."""
+CONSEQUENCE_WINDOW: Final = timedelta(minutes=10)
+"""How long after a cause an event can still be its consequence: death timers, deadlocks and restarts take minutes."""
 LOSSES: Final = (Kind.QUORUM_LOST, Kind.CONNECTION_LOST, Kind.NODE_UNREACHABLE)
 
 
-QUIET: Final = timedelta(minutes=30)
-"""What comes after so long a silence is another matter."""
+EPISODE_GAP: Final = timedelta(minutes=30)
+"""Events separated by a longer gap belong to different episodes."""
 
 
-class Sure(Enum):
-    """How well the logs bear a cause out."""
+class Confidence(Enum):
+    """How strongly the logs support a cause."""
 
-    CERTAIN = "the log says so itself"
-    LIKELY = "everything in the log fits"
-    POSSIBLE = "the log fits, and does not prove it"
+    CERTAIN = "certain (stated in the log)"
+    LIKELY = "likely (consistent with the whole log)"
+    POSSIBLE = "possible (the log does not prove it)"
 
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """Why something happened. `lost`: nodes that left the cluster for it; `ask`: what would tell more.
+    """A root cause with its evidence.
 
-    `since`: when it may have begun, where nobody wrote anything for a while before the evidence.
+    `lost` lists the nodes that left the cluster because of it. `ask` names the logs that would give more information.
+    `since` is the earliest possible start, if the log has a gap before the evidence.
     """
 
     name: str
     text: str
     advice: str
-    sure: Sure
+    confidence: Confidence
     evidence: tuple[Event, ...]
     lost: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
@@ -51,28 +52,28 @@ class Cause:
 
     @property
     def at(self) -> datetime:
-        """When the first line that speaks for it was written."""
+        """The time of the first line of evidence."""
         return self.evidence[0].line.at
 
     @property
-    def begun(self) -> datetime:
-        """When it may have begun."""
+    def started_at(self) -> datetime:
+        """The earliest time at which the cause may have started."""
         return self.since or self.at
 
     @property
     def until(self) -> datetime:
-        """When the last one was."""
+        """The time of the last line of evidence."""
         return self.evidence[-1].line.at
 
     @property
     def subjects(self) -> frozenset[str]:
-        """What its lines name: resources, groups, volumes, shares."""
+        """The resources, groups, volumes and shares named in the evidence."""
         fields = ("resource", "volume", "share", "group")
         return frozenset(event.about[field] for event in self.evidence for field in fields) - {""}
 
 
-WANTED: Final = frozenset({"moved-on-request", "stopped-on-purpose", "volume-paused"})
-"""Causes that are no failures: people ask what failed."""
+NOT_FAILURES: Final = frozenset({"moved-on-request", "stopped-on-purpose", "volume-paused"})
+"""Causes that are not failures. They are reported after failures."""
 
 
 STAYED_DOWN: Final = "stayed-down"
@@ -80,87 +81,86 @@ STAYED_DOWN: Final = "stayed-down"
 
 
 HARMLESS: Final = frozenset({"witness-lost", "route-lost", "volume-paused", "moved-on-request"})
-"""Causes for which nothing stops, unless another one joins them."""
+"""Causes that lead to no outage on their own."""
 
 
-def in_order(causes: Iterable[Cause]) -> list[Cause]:
-    """Causes as they are told: first what people ask about.
+def in_report_order(causes: Iterable[Cause]) -> list[Cause]:
+    """Sort causes for the report, most relevant first.
 
-    What lies further apart than `QUIET` are different matters. The gravest comes first, of equals the newest one; in
-    each, causes stand in order of time, and last what is no failure.
+    Causes more than `EPISODE_GAP` apart form separate episodes. Episodes are sorted by severity, then newest first.
+    Within an episode, failures come first, in time order.
     """
-    matters: list[list[Cause]] = []
-    for cause in sorted(causes, key=lambda cause: cause.begun):
-        if matters and cause.begun - max(each.until for each in matters[-1]) <= QUIET:
-            matters[-1].append(cause)
+    episodes: list[list[Cause]] = []
+    for cause in sorted(causes, key=lambda cause: cause.started_at):
+        if episodes and cause.started_at - max(each.until for each in episodes[-1]) <= EPISODE_GAP:
+            episodes[-1].append(cause)
         else:
-            matters.append([cause])
-    matters.reverse()
-    matters.sort(key=lambda matter: min(map(_gravity, matter)))
-    return [cause for matter in matters for cause in sorted(matter, key=_rank)]
+            episodes.append([cause])
+    episodes.reverse()
+    episodes.sort(key=lambda episode: min(map(_severity_rank, episode)))
+    return [cause for episode in episodes for cause in sorted(episode, key=_rank)]
 
 
 def _rank(cause: Cause) -> tuple[bool, bool]:
-    return cause.name == STAYED_DOWN, cause.name in WANTED
+    return cause.name == STAYED_DOWN, cause.name in NOT_FAILURES
 
 
-def _gravity(cause: Cause) -> int:
-    """How grave a cause is: 0 for a node that was lost against everybody's will."""
+def _severity_rank(cause: Cause) -> int:
+    """Return 0 for the most severe causes (an unplanned node loss) up to 3 for harmless ones."""
     if cause.name in HARMLESS:
         return 3
-    if cause.name in WANTED:
+    if cause.name in NOT_FAILURES:
         return 2
     return 0 if cause.lost else 1
 
 
-def near(event: Event, others: Iterable[Event], span: timedelta = SOON) -> tuple[Event, ...]:
-    """Those of some events that are no further than a span from another one."""
+def near(event: Event, others: Iterable[Event], span: timedelta = CAUSE_WINDOW) -> tuple[Event, ...]:
+    """Return the events in `others` that are within `span` of `event`."""
     return tuple(other for other in others if abs(other.line.at - event.line.at) <= span)
 
 
 def just_before(case: Case, event: Event, *kinds: Kind) -> tuple[Event, ...]:
-    """Events of some kinds within the two minutes before another, or with it."""
-    return tuple(other for other in case.of(*kinds) if event.line.at - SOON < other.line.at <= event.line.at)
+    """Return the events of the given kinds in the two minutes up to and including the time of `event`."""
+    return tuple(other for other in case.of(*kinds) if event.line.at - CAUSE_WINDOW < other.line.at <= event.line.at)
 
 
 def holder(event: Event) -> int:
-    """The node that holds a disk, from the key of its reservation; 0 for a stranger's (RDM)."""
+    """Return the node id encoded in the reservation key, or 0 if the key is not a cluster key."""
     key = event.about["theirs"]
     return int(key[-8:-4], 16) if len(key) >= 8 and key.endswith("734d") else 0
 
 
-MOST_NAMES: Final = 5
+MAX_NAMES: Final = 5
 
 
-def both(names: Iterable[str]) -> str:
-    """Names as a sentence has them; of many, the first ones."""
-    once = [*dict.fromkeys(names)]
-    if len(once) > MOST_NAMES + 1:
-        return f"{', '.join(once[:MOST_NAMES])} and {len(once) - MOST_NAMES} others"
-    return " and ".join(filter(None, (", ".join(once[:-1]), *once[-1:])))
+def join_names(names: Iterable[str]) -> str:
+    """Join names as "a, b and c", dropping duplicates and abbreviating long lists."""
+    unique = [*dict.fromkeys(names)]
+    if len(unique) > MAX_NAMES + 1:
+        return f"{', '.join(unique[:MAX_NAMES])} and {len(unique) - MAX_NAMES} others"
+    return " and ".join(filter(None, (", ".join(unique[:-1]), *unique[-1:])))
 
 
-def clock(case: Case, event: Event) -> str:
-    """When something happened, and by which clock."""
+def format_time(case: Case, event: Event) -> str:
+    """Format the time of an event, with the log's time zone."""
     return f"{event.line.at:%Y-%m-%d %H:%M:%S} {case.log.clock}"
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# What status codes mean where a cluster log has them. Source: docs/explain.md.
+# Win32 status codes that appear in cluster logs. Sources: docs/explain.md.
 
-MEANINGS: Final = {
+STATUS_DESCRIPTIONS: Final = {
     "5": "access denied",
-    "21": "the device is not ready",
-    "53": "its server was not found",
-    "64": "its server went away",
-    "67": "the share was not found",
-    "121": "no answer in time",
-    "170": "busy: somebody else holds the reservation",
-    "1117": "an I/O error, or a storage that knows no reservations",
-    "10060": "no answer on TCP 3343",
+    "21": "device not ready",
+    "53": "server not found",
+    "64": "connection to the server lost",
+    "67": "share not found",
+    "121": "timed out",
+    "170": "busy: another host holds the reservation",
+    "1117": "I/O error, or the storage does not support reservations",
+    "10060": "connection to TCP 3343 timed out",
 }
 
 
-def meaning(status: str) -> str:
-    """A status in words; "an error" for one that is not known here."""
-    return MEANINGS.get(status, "an error")
+def describe_status(status: str) -> str:
+    """Describe a status code."""
+    return STATUS_DESCRIPTIONS.get(status, "unrecognised error")

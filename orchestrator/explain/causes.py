@@ -1,6 +1,6 @@
-"""Finds the causes of what one log shows, and leaves out what is only a consequence of another.
+"""Finds the root causes in a single log.
 
-Rules see events and names, and never each other; which cause explains which is said here alone.
+The rules run independently. The tables here say which cause explains which, and consequences are dropped.
 """
 
 from __future__ import annotations
@@ -10,37 +10,43 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Final, TypeAlias
 
-from . import about_nodes as nodes
-from . import about_resources as resources
-from .cause import AT_ONCE, LATER, QUIET, SOON, Cause, both, in_order
+from . import node_rules as nodes
+from . import resource_rules as resources
+from .cause import CAUSE_WINDOW, CONSEQUENCE_WINDOW, EPISODE_GAP, SIMULTANEOUS, Cause, in_report_order, join_names
 from .logs.case import Case
 from .logs.events import Event, Kind
 
 Rule: TypeAlias = Callable[[Case], Iterator[Cause]]
-OF_THE_LOG: Final[tuple[Rule, ...]] = (
-    *(nodes.stopped_on_purpose, nodes.quarantined, nodes.cut_off, nodes.stood_still),
-    *(nodes.ended_without_a_word, nodes.node_died),
+LOG_RULES: Final[tuple[Rule, ...]] = (
+    *(nodes.stopped_on_purpose, nodes.quarantined, nodes.cut_off, nodes.stalled),
+    *(nodes.stopped_unexpectedly, nodes.node_died),
 )
-"""Rules that follow a log from its beginning to its end."""
-OF_A_BUSY_TIME: Final[tuple[Rule, ...]] = (
-    *(nodes.cannot_join, nodes.votes_missing, nodes.outrun, nodes.route_lost),
-    *(resources.disk_held, resources.telltale, resources.deadlock, resources.monitor_ended, resources.storage_lost),
+"""Rules that receive the whole log."""
+BURST_RULES: Final[tuple[Rule, ...]] = (
+    *(nodes.cannot_join, nodes.votes_missing, nodes.lost_arbitration, nodes.route_lost),
+    *(
+        resources.disk_held,
+        resources.known_signature,
+        resources.deadlock,
+        resources.monitor_ended,
+        resources.storage_lost,
+    ),
     *(resources.volume_lost, resources.witness_lost, resources.start_failed, resources.resource_failed),
     *(resources.stayed_down, resources.moved_on_request),
 )
-"""Rules that take what they see for one matter."""
-OF_THE_WHOLE_NODE: Final = frozenset(
+"""Rules that receive one burst of events at a time."""
+NODE_WIDE: Final = frozenset(
     {"storage-lost", "monitor-ended", "adapter-isolated", "volume-lost", "volume-stalled", "no-domain-controller"}
 )
-"""Troubles that any resource of a node may suffer from."""
-FELT_BY_OTHERS: Final = frozenset({"volume-lost", "volume-stalled", "volume-paused"})
-"""What a node notices when another one is gone: that one owned the volume."""
+"""Causes that can affect any resource on a node."""
+VOLUME_SYMPTOMS: Final = frozenset({"volume-lost", "volume-stalled", "volume-paused"})
+"""Causes that a node sees when the volume's owner goes down."""
 _FAILURES: Final = frozenset({"resource-failed", "start-failed"})
 _DATABASE: Final = frozenset({"lease-expired", "database-silent", "database-unhealthy", "database-component"})
 _NODE_GONE: Final = (
     _FAILURES | _DATABASE | {"node-died", "cut-off", "outrun", "stood-still", "route-lost", "moved-on-request"}
 )
-SAYS_MORE: Final[dict[str, frozenset[str]]] = {
+SUPERSEDES: Final[dict[str, frozenset[str]]] = {
     "cannot-join": frozenset({"votes-missing"}),
     "disk-held": frozenset({"votes-missing"}),
     "bad-name": frozenset({"letter-held", "file-refused"}),
@@ -49,7 +55,7 @@ SAYS_MORE: Final[dict[str, frozenset[str]]] = {
     "outrun": frozenset({"node-died", "cut-off"}),
     "quarantined": frozenset({"node-died"}),
 }
-"""What names the same trouble less well, whichever was logged first."""
+"""For each cause, the less specific descriptions of the same problem, whichever was logged first."""
 EXPLAINS: Final[dict[str, frozenset[str]]] = {
     **dict.fromkeys(
         ("bad-name", "name-elsewhere", "adapter-isolated", "account-missing", "account-password"), _FAILURES
@@ -57,15 +63,15 @@ EXPLAINS: Final[dict[str, frozenset[str]]] = {
     **dict.fromkeys(("letter-held", "shadow-copies", "copies-missing", "address-network"), _FAILURES),
     "cut-off": _FAILURES | _DATABASE | {"node-died", "route-lost", "storage-lost", "witness-lost"},
     "outrun": _FAILURES | _DATABASE,
-    "node-died": FELT_BY_OTHERS,
+    "node-died": VOLUME_SYMPTOMS,
     "reservation-lost": _FAILURES,
     "database-down": _FAILURES | _DATABASE,
     "database-component": _FAILURES | {"database-unhealthy"},
     "stood-still": _NODE_GONE,
-    "stopped-on-purpose": _NODE_GONE | FELT_BY_OTHERS,
+    "stopped-on-purpose": _NODE_GONE | VOLUME_SYMPTOMS,
     "disk-held": frozenset({"cut-off", "start-failed"}),
     "no-domain-controller": _FAILURES,
-    "storage-lost": _FAILURES | FELT_BY_OTHERS | {"witness-lost", "deadlock"},
+    "storage-lost": _FAILURES | VOLUME_SYMPTOMS | {"witness-lost", "deadlock"},
     "volume-lost": _FAILURES,
     "volume-stalled": _FAILURES | {"deadlock"},
     "left-alone": _FAILURES | _DATABASE | {"node-died", "storage-lost"},
@@ -77,29 +83,29 @@ EXPLAINS: Final[dict[str, frozenset[str]]] = {
     "database-silent": _FAILURES | {"database-unhealthy"},
     "database-unhealthy": _FAILURES,
 }
-"""What is only a consequence of a cause, when it comes soon after."""
+"""For each cause, the causes that count as its consequences if they follow soon after."""
 
 
 def find(case: Case) -> Sequence[Cause]:
-    """What went wrong, as far as one log shows it, in the order in which it is told."""
-    found = [cause for rule in OF_THE_LOG for cause in rule(case)]
-    found += [cause for part in busy_times(case) for rule in OF_A_BUSY_TIME for cause in rule(part)]
+    """Return the root causes in one log, in report order."""
+    found = [cause for rule in LOG_RULES for cause in rule(case)]
+    found += [cause for part in bursts(case) for rule in BURST_RULES for cause in rule(part)]
     roots = [cause for cause in found if not any(is_consequence(cause, other, (case,), case.here) for other in found)]
-    return in_order(_once(sorted(roots, key=lambda cause: cause.begun)))
+    return in_report_order(_without_duplicates(sorted(roots, key=lambda cause: cause.started_at)))
 
 
 def is_consequence(cause: Cause, other: Cause, cases: Sequence[Case], reporter: str) -> bool:
-    """Whether a cause follows from another, as `follows` says. What befell a node is over once it is a member again."""
+    """Return True if `cause` follows from `other` and no node lost to `other` rejoined in between."""
     if not follows(cause, other, reporter):
         return False
-    return not any(case.came_back(node, other.until, cause.at) for case in cases for node in other.lost)
+    return not any(case.rejoined(node, other.until, cause.at) for case in cases for node in other.lost)
 
 
-def busy_times(case: Case) -> Iterator[Case]:
-    """A log in parts, with long silences between them."""
+def bursts(case: Case) -> Iterator[Case]:
+    """Split a log at long gaps between events."""
     part: list[Event] = []
     for event in case.events:
-        if part and event.line.at - part[-1].line.at > QUIET:
+        if part and event.line.at - part[-1].line.at > EPISODE_GAP:
             yield replace(case, events=tuple(part))
             part = []
         part.append(event)
@@ -107,63 +113,68 @@ def busy_times(case: Case) -> Iterator[Case]:
 
 
 def _related(cause: Cause, other: Cause) -> bool:
-    """Whether a resource that failed has to do with another trouble: by its name, or because both came at once."""
+    """Return True if a resource failure shares a subject with `other` or happened at the same time."""
     names = {*other.subjects, *other.groups}
     if any(one in another or another in one for one in cause.subjects for another in names):
         return True
-    return any(abs(cause.at - event.line.at) <= AT_ONCE for event in other.evidence)
+    return any(abs(cause.at - event.line.at) <= SIMULTANEOUS for event in other.evidence)
 
 
 def follows(cause: Cause, other: Cause, reporter: str) -> bool:
-    """Whether a cause is only a consequence of another. `reporter`: the node that tells of it.
+    """Return True if `cause`, found in the log of node `reporter`, is a consequence of `other`.
 
-    What befell a node explains what is said of that node, and what that node says; of others it explains nothing.
+    The loss of a node explains what that node logs and what others log about it, but nothing about other nodes.
     """
-    more = cause.name in SAYS_MORE.get(other.name, ())
-    if cause.name == other.name or not (more or cause.name in EXPLAINS.get(other.name, ())):
+    supersedes = cause.name in SUPERSEDES.get(other.name, ())
+    if cause.name == other.name or not (supersedes or cause.name in EXPLAINS.get(other.name, ())):
         return False
     if other.name == "start-failed" and cause.at < other.at:
         return False
-    is_local = not other.lost and other.name not in OF_THE_WHOLE_NODE
+    is_local = not other.lost and other.name not in NODE_WIDE
     if cause.name in _FAILURES and is_local and not _related(cause, other):
         return False
-    of_it = not other.lost or reporter in other.lost or (bool(cause.lost) and {*cause.lost} <= {*other.lost})
-    late = SOON if cause.name in _FAILURES and not other.lost else LATER  # resources drag others along at once
-    is_felt = cause.name in FELT_BY_OTHERS  # and at once, while a silent node is waited for
-    begun = other.at - (LATER if more else SOON if is_felt else AT_ONCE) < cause.at
-    return (of_it or is_felt) and begun and cause.at < other.until + late
+    is_same_node = not other.lost or reporter in other.lost or (bool(cause.lost) and {*cause.lost} <= {*other.lost})
+    window = (
+        CAUSE_WINDOW if cause.name in _FAILURES and not other.lost else CONSEQUENCE_WINDOW
+    )  # dependent resources fail quickly
+    is_volume_symptom = cause.name in VOLUME_SYMPTOMS  # a volume pauses before its owner is declared down
+    is_after_start = (
+        other.at - (CONSEQUENCE_WINDOW if supersedes else CAUSE_WINDOW if is_volume_symptom else SIMULTANEOUS)
+        < cause.at
+    )
+    return (is_same_node or is_volume_symptom) and is_after_start and cause.at < other.until + window
 
 
-def _once(causes: Sequence[Cause]) -> list[Cause]:
-    """The same loss may stand in two sections of a log."""
+def _without_duplicates(causes: Sequence[Cause]) -> list[Cause]:
+    """Drop duplicates: the same loss can appear in two sections of a log."""
     kept: list[Cause] = []
     for cause in causes:
         same = (each for each in kept if cause.lost and (each.name, each.lost) == (cause.name, cause.lost))
-        if not any(abs(each.at - cause.at) < SOON for each in same):
+        if not any(abs(each.at - cause.at) < CAUSE_WINDOW for each in same):
             kept.append(cause)
     return kept
 
 
 def quorum(case: Case) -> str:
-    """What became of quorum, as far as this node knows."""
+    """Summarise what happened to quorum from this node's point of view."""
     if case.of(Kind.QUORUM_LOST):
         return f"lost on {case.here}"
-    if any(cause.name == "node-died" for cause in nodes.ended_without_a_word(case)):
-        return "not known"
-    if case.of(Kind.OUTRUN):
-        return f"lost on {case.here}: the witness belonged to another node"
-    tries = case.of(Kind.NO_QUORUM, Kind.GAVE_UP)
+    if any(cause.name == "node-died" for cause in nodes.stopped_unexpectedly(case)):
+        return "unknown"
+    if case.of(Kind.ARBITRATION_LOST):
+        return f"lost on {case.here}: another node won the witness"
+    tries = case.of(Kind.NO_QUORUM, Kind.START_TIMED_OUT)
     if tries:
-        return "reached at a later try" if nodes.formed_later(case, tries[-1]) else "never reached"
+        return "reached on a later attempt" if nodes.formed_later(case, tries[-1]) else "never reached"
     for risk in case.of(Kind.ONE_OFF):
-        back = [event.line.at - risk.line.at for event in case.of(Kind.QUORUM_BACK, Kind.ARBITRATED)]
-        kept = [span for span in back if timedelta() <= span < SOON]
+        back = [event.line.at - risk.line.at for event in case.of(Kind.QUORUM_REGAINED, Kind.ARBITRATED)]
+        kept = [span for span in back if timedelta() <= span < CAUSE_WINDOW]
         if kept:
             return f"at risk for {kept[0] / timedelta(seconds=1):.1f} s, then kept"
     if case.of(Kind.SHARE_FAILED):
         return "kept, without the witness's vote"
     views = [event for event in case.of(Kind.VIEW) if case.missing(event)]
     if views:
-        left = both(map(case.node, views[-1].numbers("left")))
+        left = join_names(map(case.node, views[-1].numbers("left")))
         return f"kept by {left}" if left else "kept"
-    return "not the cause" if case.of(Kind.SERVICE_STOPPING) else "untouched"
+    return "not the cause" if case.of(Kind.SERVICE_STOPPING) else "not affected"

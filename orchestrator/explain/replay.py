@@ -1,8 +1,8 @@
-"""Writes an incident as a scenario file, so that it can be played again: with a witness, or with one node more.
+"""Converts an incident to a scenario file, so that it can be replayed with a different configuration.
 
-The scenario has as many nodes, the same version and the same losses and returns at the same distances. Nodes are called
-HyperV-1, HyperV-2, ... there, in the order of their numbers; nothing else of the real cluster is in the file. What has
-no like in a scenario, such as an account that is missing, is named in `why` alone.
+The scenario has the same node count and version, and the same node losses and returns at the same intervals. Nodes are
+renamed HyperV-1, HyperV-2, ... in id order, and nothing else about the real cluster is included. Causes that cannot be
+simulated, such as a missing account, appear only in `why`.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from typing import Final
 
 from orchestrator.errors import Exit, Failure
 
+from .correlation import Incident
 from .logs.case import Case
 from .logs.events import Event, Kind
-from .together import Incident
 
 VERSIONS: Final = {
     "2008 R2": "ws2008r2",
@@ -28,33 +28,33 @@ VERSIONS: Final = {
     "2022": "ws2022",
     "2025": "ws2025",
 }
-PLAYED: Final[dict[str, Callable[[str], str]]] = {
+FAULT_STEPS: Final[dict[str, Callable[[str], str]]] = {
     "node-died": lambda node: f'do = "kill"\ntarget = "{node}"',
     "quarantined": lambda node: f'do = "kill"\ntarget = "{node}"',
     "stood-still": lambda node: f'do = "freeze"\ntarget = "{node}"',
     "stopped-on-purpose": lambda node: f'do = "stop"\ntarget = "{node}"',
 }
-"""The fault that a lost node met, by the cause."""
+"""The step that reproduces each cause on a lost node."""
 CUT: Final = frozenset({"cut-off", "outrun"})
-"""Causes that hit all lost nodes at once: they stand on one side."""
+"""Causes that put all lost nodes on one side of a partition."""
 WITNESSES: Final = {"": "false", "disk": "true", "file-share": '"file-share"'}
-"""As a scenario file writes each kind."""
+"""The scenario file value for each kind of witness."""
 ONLINE_WITHIN_S: Final = 300
-"""From 2016 on, VMs of a node that is not heard are waited for for four minutes before they start elsewhere."""
-MENDED_AFTER_S: Final = 120
-"""When everything is mended at the end."""
+"""In 2016 and later, the VMs of an isolated node fail over only after four minutes."""
+REPAIR_AFTER_S: Final = 120
+"""The delay before all faults are repaired at the end."""
 LONGEST_WAIT_S: Final = 900.0
-"""Losses that lie days apart are played a quarter of an hour apart: by then a lab has done all that it does."""
+"""Longer intervals are shortened to 15 minutes, by which time a lab has settled."""
 
 
 def scenario(incident: Incident) -> str:
-    """The text of a scenario file. Raises Failure: no node was lost, so there is nothing to play."""
-    places = _places(incident)
+    """Return the text of a scenario file. Raises Failure if no node was lost."""
+    places = _lab_numbers(incident)
     names = {node: f"HyperV-{at}" for node, at in places.items()}
     losses = list(_losses(incident, names))
     if not losses:
-        text = "no node was lost in this incident, so there is nothing to play"
-        raise Failure(Exit.REFUSED, text, "see `hvc sim run --help` for scenarios that exist")
+        text = "no node was lost in this incident, so there is nothing to replay"
+        raise Failure(Exit.REFUSED, text, "see `hvc sim run --help` for other scenarios")
     version = next((log.version for log in (case.log for case in incident.cases) if log.version), "")
     parts = [
         f"why = {json.dumps(_why(incident), ensure_ascii=False)}",
@@ -70,14 +70,14 @@ def scenario(incident: Incident) -> str:
         parts.append(f"[[step]]\n{step.fault}")
         before = step.at
     parts.append(f'[[step]]\nexpect = {{ within_s = {ONLINE_WITHIN_S}, online = "all" }}')
-    parts.append(f'[[step]]\nwait_s = {MENDED_AFTER_S}\n\n[[step]]\ndo = "mend"')
+    parts.append(f'[[step]]\nwait_s = {REPAIR_AFTER_S}\n\n[[step]]\ndo = "mend"')
     return "\n\n".join(parts) + "\n"
 
 
-def _places(incident: Incident) -> dict[str, int]:
-    """Which node of the lab each one is: numbers that no node has are left out, as those of nodes that were evicted.
+def _lab_numbers(incident: Incident) -> dict[str, int]:
+    """Map node names to lab node numbers, closing gaps in the ids (such as those left by evicted nodes).
 
-    Where everybody whom the logs know was cut off, there were others, who have those numbers.
+    If every known node was cut off, the gaps are kept: they stand for the nodes on the other side.
     """
     numbers = numbers_of(incident)
     cut = {node for cause in incident.causes if cause.name in CUT for node in cause.lost}
@@ -87,13 +87,13 @@ def _places(incident: Incident) -> dict[str, int]:
 
 
 def _why(incident: Incident) -> str:
-    """What happened, without a name or an address of the real cluster."""
+    """Summarise the incident without any name or address from the real cluster."""
     causes = ", then ".join(cause.name for cause in incident.causes)
-    return f"After the log of a real cluster: {causes}. Change the lab, and see whether its VMs stay online."
+    return f"Based on the log of a real cluster: {causes}. Change the lab and see whether its VMs stay online."
 
 
 def numbers_of(incident: Incident) -> dict[str, int]:
-    """Every node that the logs mention, with its number."""
+    """Return the id of every node that the logs mention, by name."""
     numbers = {name: number for case in incident.cases for number, name in case.names.items()}
     for case in incident.cases:
         for event in case.events:
@@ -108,43 +108,47 @@ def numbers_of(incident: Incident) -> dict[str, int]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Step:
-    """Something done to the lab. `node`: whom it hits alone, as the scenario calls it."""
+class _ReplayStep:
+    """A scenario step. `node` is the lab name of its target, if it affects a single node."""
 
     at: datetime
     fault: str
     node: str = ""
 
 
-def _losses(incident: Incident, names: dict[str, str]) -> Iterator[_Step]:
-    """Causes that can be played, each with its fault."""
+def _losses(incident: Incident, names: dict[str, str]) -> Iterator[_ReplayStep]:
+    """Yield a fault for each cause that can be replayed."""
     for cause in incident.causes:
         lost = [names[node] for node in cause.lost if node in names]
         if cause.name in CUT and lost:
-            yield _Step(cause.begun, f'do = "partition"\nside = {json.dumps(lost)}')
-        for node in lost if cause.name in PLAYED else ():
-            yield _Step(cause.begun, PLAYED[cause.name](node), node)
+            yield _ReplayStep(cause.started_at, f'do = "partition"\nside = {json.dumps(lost)}')
+        for node in lost if cause.name in FAULT_STEPS else ():
+            yield _ReplayStep(cause.started_at, FAULT_STEPS[cause.name](node), node)
 
 
-def _witness_lost(incident: Incident) -> Iterator[_Step]:
-    """A share that did not answer does not answer here either."""
+def _witness_lost(incident: Incident) -> Iterator[_ReplayStep]:
+    """Yield a step for each failure of a file share witness."""
     if witness_of(incident) == "file-share":
-        yield from (_Step(cause.at, 'do = "witness_kill"') for cause in incident.causes if cause.name == "witness-lost")
+        yield from (
+            _ReplayStep(cause.at, 'do = "witness_kill"') for cause in incident.causes if cause.name == "witness-lost"
+        )
 
 
-def _returns(incident: Incident, names: dict[str, str], losses: Sequence[_Step]) -> Iterator[_Step]:
-    """Lost nodes that were seen again before another loss: each is started, or thawed, when it was."""
-    seen = [(event.line.at, node) for case in incident.cases for event in case.events for node in _back(case, event)]
+def _returns(incident: Incident, names: dict[str, str], losses: Sequence[_ReplayStep]) -> Iterator[_ReplayStep]:
+    """Yield a start or thaw step for each lost node that rejoined before the last loss."""
+    seen = [
+        (event.line.at, node) for case in incident.cases for event in case.events for node in _rejoined(case, event)
+    ]
     last = max(loss.at for loss in losses)
     for loss in losses:
         back = min((at for at, node in seen if names.get(node) == loss.node and at > loss.at), default=last)
         if loss.node and back < last:
-            word = "thaw" if "freeze" in loss.fault else "start"
-            yield _Step(back, f'do = "{word}"\ntarget = "{loss.node}"')
+            action = "thaw" if "freeze" in loss.fault else "start"
+            yield _ReplayStep(back, f'do = "{action}"\ntarget = "{loss.node}"')
 
 
-def _back(case: Case, event: Event) -> Iterator[str]:
-    """Nodes that an event says have joined or started."""
+def _rejoined(case: Case, event: Event) -> Iterator[str]:
+    """Yield the nodes that joined or started in `event`."""
     if event.kind is Kind.VIEW:
         yield from map(case.node, event.numbers("joiners"))
     elif event.kind is Kind.JOINED:
@@ -154,8 +158,8 @@ def _back(case: Case, event: Event) -> Iterator[str]:
 
 
 def witness_of(incident: Incident) -> str:
-    """The witness as far as the logs tell: "file-share", "disk", or "" where none was needed."""
-    if any(case.of(Kind.SHARE_FAILED, Kind.WITNESS_HELD, Kind.OUTRUN) for case in incident.cases):
+    """Return "file-share", "disk", or "" if the logs show no use of a witness."""
+    if any(case.of(Kind.SHARE_FAILED, Kind.WITNESS_HELD, Kind.ARBITRATION_LOST) for case in incident.cases):
         return "file-share"
     asked = (Kind.ARBITRATED, Kind.WITNESS_WAIT, Kind.OWNER_DIED, Kind.DISK_HELD)
     return "disk" if any(case.of(*asked) for case in incident.cases) else ""

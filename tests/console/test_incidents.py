@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from console.feed.recordings import Logs
+from orchestrator.explain.correlation import incidents
 from orchestrator.explain.logs.case import read, read_lines
-from orchestrator.explain.together import incidents
 from orchestrator.observe import causes
 
 LOGS = Path(__file__).parents[1] / "orchestrator" / "explain" / "logs"

@@ -164,7 +164,7 @@ def test_a_real_clusters_log_is_opened(tmp_path: Path, page: Page) -> None:
     with opened(page, tmp_path, "explain", "--console", str(log)):
         dead = page.locator(".host").filter(has_text="HV-12")
         expect(page.locator(".host").filter(has_text="HV-11")).to_contain_text("Billing")
-        expect(page.get_by_role("heading", name=re.compile("HV-12 vanished"))).to_be_visible()
+        expect(page.get_by_role("heading", name=re.compile("HV-12 stopped responding"))).to_be_visible()
         page.get_by_role("button", name=re.compile("Lost connection to node")).first.click()
         expect(dead).to_contain_text("Billing")
         page.get_by_role("button", name="What if, from here?").click()

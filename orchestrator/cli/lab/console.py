@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from console.feed.recordings import Recording
     from orchestrator.driver.state import LabDir
-    from orchestrator.explain.together import Incident
+    from orchestrator.explain.correlation import Incident
 
 PORT: Final = 8088
 NICENESS: Final = 10

@@ -105,8 +105,8 @@ def explain(
 
     The logs of a lab here are explained as well: hvc get log --destination .
     """
-    from orchestrator.explain import replay, story
-    from orchestrator.explain.together import incidents
+    from orchestrator.explain import html_report, replay, report
+    from orchestrator.explain.correlation import incidents
 
     files = [file for each in logs for file in (_logs_in(each) if each.is_dir() else [each])]
     if not files:
@@ -120,7 +120,7 @@ def explain(
     found = incidents(_read(files, logs, unknown=unknown))
     main = next((each for each in found if each.causes), found[0])
     if html is not None:
-        html.write_text(story.render(found), encoding="utf-8")
+        html.write_text(html_report.render(found), encoding="utf-8")
         click.echo(f"{html} is written", err=True)
     unplayed: Failure | None = None
     if scenario is not None:
@@ -130,11 +130,11 @@ def explain(
         except Failure as failure:
             unplayed = failure  # what happened is told all the same
     if as_json:
-        click.echo(json.dumps([story.as_document(each) for each in found], indent=2))
+        click.echo(json.dumps([report.as_document(each) for each in found], indent=2))
     for incident in () if as_json else found:
-        for line in story.told(incident, evidence=evidence):
+        for line in report.text_lines(incident, evidence=evidence):
             click.echo(line)
-        for line in story.unknown(incident) if unknown else ():
+        for line in report.unknown_lines(incident) if unknown else ():
             click.echo(line)
     if unplayed is not None:
         raise unplayed

@@ -1,5 +1,5 @@
-"""From the bytes of a log to typed events, whoever wrote it. Why something happened is no matter here.
+"""Parses Windows and hvcluster logs into typed events.
 
-`read_log` makes lines of a file. `shapes`, `signs` and `own_lines` say what a line means. `case` holds all that one log
-says.
+`read_log` splits a file into lines. `patterns`, `signatures` and `own_lines` turn lines into events. `case` holds the
+events of one log.
 """

@@ -1,4 +1,4 @@
-"""One log, and what is understood of it: events in order of time, and which node has which name."""
+"""One parsed log: its events in time order, and the names of the nodes."""
 
 from __future__ import annotations
 
@@ -10,25 +10,25 @@ from io import StringIO
 from pathlib import Path
 from typing import Final
 
-from . import own_lines, shapes, signs
+from . import own_lines, patterns, signatures
 from .events import Event, Kind
 from .read_log import Line, Log, load, parse
 
 PHRASES: Final = (
-    *(shape.phrase for shape in shapes.SHAPES),
-    *(sign.phrase for sign in signs.SIGNS),
+    *(entry.phrase for entry in patterns.PATTERNS),
+    *(signature.phrase for signature in signatures.SIGNATURES),
     *dict.fromkeys(meaning.fact.meaning for meaning in own_lines.MEANINGS),
 )
-"""What a line must hold to be of interest; nearly all lines of a log hold none."""
+"""Only lines that contain one of these phrases are parsed. Most lines contain none."""
 
 
-AT_ONCE: Final = timedelta(seconds=5)
-"""A lost connection and the change of membership that follows from it are no further apart."""
+SIMULTANEOUS: Final = timedelta(seconds=5)
+"""The longest delay between a lost connection and the resulting membership change."""
 
 
 @dataclass(slots=True)
 class Case:
-    """One log, what is understood of it, and which node is which. `own`: the number of the log's own node, or 0."""
+    """One log with its events. `names` maps node ids to names; `own` is the id of the log's node, or 0 if unknown."""
 
     log: Log
     events: tuple[Event, ...]
@@ -36,26 +36,26 @@ class Case:
     own: int = 0
 
     def of(self, *kinds: Kind) -> tuple[Event, ...]:
-        """Events of some kinds, in order of time."""
+        """Return the events of the given kinds, in time order."""
         return tuple(event for event in self.events if event.kind in kinds)
 
     def node(self, number: int) -> str:
-        """A node by its name where the log has one; never a guess."""
+        """Return the name of a node, or "node N" if the log does not give one."""
         return self.names.get(number, f"node {number}")
 
     def name(self, event: Event, field: str = "node") -> str:
-        """The node that a field of an event names, whether by number or by name."""
+        """Return the name of the node in an event field, which may hold an id or a name."""
         text = event.about.get(field, "")
         return self.node(int(text)) if text.isdecimal() else text
 
     def missing(self, event: Event) -> tuple[str, ...]:
-        """The nodes that an event says are not heard any more."""
+        """Return the nodes that an event reports as lost."""
         if event.kind is Kind.VIEW and not event.about.get("node"):
             return tuple(map(self.node, event.numbers("downers")))
         return (self.name(event),)
 
-    def came_back(self, node: str, after: datetime, before: datetime) -> bool:
-        """Whether a node that had gone became a member again between two times, as far as this log tells."""
+    def rejoined(self, node: str, after: datetime, before: datetime) -> bool:
+        """Return True if this log shows `node` rejoining between the two times."""
         return any(
             after < event.line.at < before
             and (
@@ -68,23 +68,23 @@ class Case:
 
     @property
     def here(self) -> str:
-        """The node whose log it is, "this node" where the log does not say."""
+        """The name of the node that wrote the log, or "this node" if unknown."""
         return self.log.node or (self.node(self.own) if self.own else "this node")
 
 
 def read(file: Path, *, unknown: bool = False, seen: Callable[[int], object] = lambda _: None) -> Case:
-    """One log of a file, as `read_log.load` takes it. Raises Failure: it is no log, or cannot be read."""
-    return understand(load(file, PHRASES, unknown=unknown, seen=seen))
+    """Read a log file; see `read_log.load` for the options. Raises Failure if it is unreadable or not a cluster log."""
+    return build_case(load(file, PHRASES, unknown=unknown, seen=seen))
 
 
 def read_lines(name: str, lines: Iterable[str], *, unknown: bool = False) -> Case:
-    """One log of its lines."""
-    return understand(parse(name, StringIO("\n".join(lines)), PHRASES, unknown=unknown))
+    """Parse a log given as lines of text."""
+    return build_case(parse(name, StringIO("\n".join(lines)), PHRASES, unknown=unknown))
 
 
-def understand(log: Log) -> Case:
-    """What a log says, with its nodes named."""
-    log.node = log.node or whose(log.name)
+def build_case(log: Log) -> Case:
+    """Turn the lines of a log into events and work out the node names."""
+    log.node = log.node or node_from_file_name(log.name)
     case = Case(log, tuple(event for line in log.lines if (event := _event(line)) is not None))
     speakers = Counter(event.speaker for event in case.events if event.speaker)
     case.own = log.node_id or (speakers.most_common(1)[0][0] if speakers else 0)
@@ -93,7 +93,7 @@ def understand(log: Log) -> Case:
             case.names.setdefault(number, name)
     if log.node and case.own:
         case.names[case.own] = log.node
-    _name_the_lost(case)
+    _infer_lost_node_names(case)
     stopped = case.of(Kind.SERVICE_STOPPING) and case.of(Kind.GRACEFUL)
     alone = [event.about["votes"] for event in case.of(Kind.VOTES_RUNNING) if "," not in event.about["votes"]]
     own = stopped[0].about["node"] if stopped else alone[0] if alone else ""
@@ -102,30 +102,30 @@ def understand(log: Log) -> Case:
     return case
 
 
-def whose(file: str) -> str:
-    """The node whose log it is, by the name that `Get-ClusterLog -Destination` gives the file; "" for another name."""
+def node_from_file_name(file: str) -> str:
+    """Return the node name from a file name written by `Get-ClusterLog -Destination`, or "" for any other name."""
     name, mark, _ = file.partition("_cluster.log")
-    return name.partition(".")[0] if mark else ""  # lines call a node by its name alone, without its domain
+    return name.partition(".")[0] if mark else ""  # log lines use the name without the domain
 
 
-def _name_the_lost(case: Case) -> None:
-    """Nodes leave by name, and members by number: who is alone in both is the same."""
+def _infer_lost_node_names(case: Case) -> None:
+    """Infer node names by pairing an event that gives a name with a simultaneous view change that drops one id."""
     name, at = "", None
     number, gone = 0, None
     for event in case.events:
         if event.kind in (Kind.CONNECTION_LOST, Kind.GRACEFUL) and not event.about["node"].isdecimal():
             name, at = event.about["node"], event.line.at
-        elif event.kind is Kind.VIEW and at is not None and event.line.at - at < AT_ONCE:
+        elif event.kind is Kind.VIEW and at is not None and event.line.at - at < SIMULTANEOUS:
             downers = event.numbers("downers")
             if len(downers) == 1:
                 case.names.setdefault(downers[0], name)
         if event.kind is Kind.VIEW and len(event.numbers("downers")) == 1:
             number, gone = event.numbers("downers")[0], event.line.at
-        elif event.kind is Kind.QUARANTINED and gone is not None and event.line.at - gone < AT_ONCE:
+        elif event.kind is Kind.QUARANTINED and gone is not None and event.line.at - gone < SIMULTANEOUS:
             name = event.about["node"] or case.here
             if name != str(number):
                 case.names.setdefault(number, name)
 
 
 def _event(line: Line) -> Event | None:
-    return signs.understood(line) or shapes.understood(line) or own_lines.understood(line)
+    return signatures.to_event(line) or patterns.to_event(line) or own_lines.to_event(line)

@@ -1,4 +1,4 @@
-"""What a line of a cluster log may tell: kinds of events, whoever wrote the log."""
+"""The events that a cluster log line can represent, for both Windows and hvcluster logs."""
 
 from __future__ import annotations
 
@@ -11,97 +11,100 @@ from .read_log import Line
 
 
 class Kind(Enum):
-    """What a line tells. The value is the sentence for people; braces stand for what the line names."""
+    """The kind of an event. The value is its description, with event fields in braces."""
 
-    HEARTBEATS_MISSED = "heartbeats of {node} are missing"
-    ROUTE_DOWN = "no heartbeat came over one route for the whole limit"
-    ROUTE_UP = "heartbeats of {node} arrive"
+    HEARTBEATS_MISSED = "missed heartbeats from {node}"
+    ROUTE_DOWN = "a route went down after too many missed heartbeats"
+    ROUTE_UP = "heartbeats from {node} are arriving"
     NODE_UNREACHABLE = "all routes to {node} are down"
-    CONNECTION_LOST = "the connection to {node} is lost"
-    VIEW = "the membership changed: {downers} left, {joiners} joined; members now: {left}"
+    CONNECTION_LOST = "lost the connection to {node}"
+    VIEW = "membership changed: {downers} left, {joiners} joined; members now: {left}"
     JOINED = "{node} joined"
-    GRACEFUL = "{node} left in good order ({reason})"
-    SERVICE_STOPPING = "the cluster service was told to stop"
+    GRACEFUL = "{node} shut down gracefully ({reason})"
+    SERVICE_STOPPING = "the cluster service received a stop request"
     SERVICE_STARTED = "the cluster service started"
-    SERVICE_ENDED = "the cluster service ended"
-    CRASHED = "the computer had gone down without being shut down"
-    REMOVED = "the others had gone on without this node"
-    QUORUM_LOST = "node {speaker} lost quorum; it still saw {left}"
-    OUTRUN = "another node had won the witness meanwhile"
-    ONE_OFF = "one vote was missing"
-    WITNESS_WAIT = "it waited for the old owner to defend the witness"
-    OWNER_DIED = "the lost node held the witness"
+    SERVICE_ENDED = "the cluster service terminated"
+    CRASHED = "the computer had shut down unexpectedly"
+    REMOVED = "the other nodes had removed this node"
+    QUORUM_LOST = "node {speaker} lost quorum; reachable nodes: {left}"
+    ARBITRATION_LOST = "another node had already won the witness"
+    ONE_OFF = "one vote short of quorum"
+    WITNESS_WAIT = "waiting for the previous owner to defend the witness"
+    OWNER_DIED = "the lost node owned the witness"
     DISK_TAKEN = "{resource} was reserved"
     DISK_HELD = "{resource} could not be reserved: status {status}"
-    ARBITRATED = "the witness was won"
-    QUORUM_BACK = "quorum was there again, and groups started"
-    NO_QUORUM = "{needed} votes were needed, and {running} were there"
-    VOTES_RUNNING = "the votes that were there are those of {votes}"
-    VOTES_MISSING = "the missing votes are those of {votes}"
-    GAVE_UP = "the start of the cluster service was given up"
-    CANNOT_JOIN = "node {speaker} cannot join: it does not reach {nodes}"
-    JOIN_FAILED = "it did not reach {node}: {reason} ({status})"
-    TARGET = "the cluster that runs has the nodes {nodes}"
+    ARBITRATED = "witness arbitration succeeded"
+    QUORUM_REGAINED = "quorum was regained and groups started"
+    NO_QUORUM = "quorum needs {needed} votes; available: {running}"
+    VOTES_RUNNING = "votes available: {votes}"
+    VOTES_MISSING = "votes missing: {votes}"
+    START_TIMED_OUT = "the cluster service timed out joining or forming a cluster"
+    CANNOT_JOIN = "node {speaker} cannot join: it cannot reach {nodes}"
+    JOIN_FAILED = "could not reach {node}: {reason} ({status})"
+    JOIN_TARGET = "the running cluster consists of {nodes}"
     QUARANTINED = "{node} was quarantined"
-    MOVE_ASKED = "somebody asked for group {group} to be moved"
+    MOVE_REQUESTED = "a move of group {group} was requested"
     GROUP_MOVED = "group {group} moved to {to} ({type})"
-    PAUSED = "a node was paused, and drained of its groups"
-    DEADLOCK = "{resource} did not answer a call ({call})"
+    PAUSED = "a node was paused and drained"
+    DEADLOCK = "{resource} did not respond to a call ({call})"
     VICTIM = "{resource} ran in the same process and was restarted"
-    MONITOR_ENDED = "the process that hosts resources ended"
-    FENCED = "{group} was turned off, because another node has its disk"
+    MONITOR_ENDED = "the resource host process (RHS) exited"
+    FENCED = "{group} was turned off because another node reserved its disk"
     RESOURCE_FAILED = "{resource} failed its health check"
     WITNESS_HELD = "another node held the witness"
-    SHARE_FAILED = "the share {share} did not answer: error {status}"
-    PATH_LOST = "the storage did not answer on path {path}"
+    SHARE_FAILED = "could not access the share {share}: error {status}"
+    PATH_LOST = "the storage did not respond on path {path}"
     ONLINE = "{resource} came online"
     START_FAILED = "{resource} did not come online"
     GROUP_DOWN = "group {group} stayed down: {reason}"
     CSV_PAUSED = "{volume} paused: {status}"
-    CSV_LOST = "{volume} was given up here: {status}"
-    SIGN = ""
-    """A line that names a cause by itself: `signs` has its sentence."""
+    CSV_LOST = "{volume} is no longer accessible from this node: {status}"
+    SIGNATURE = ""
+    """A line that identifies a cause on its own. Its description is in `signatures`."""
 
 
 class Fields(dict[str, str]):
-    """What a line names, by field; "" for what it does not."""
+    """The values extracted from a line. A missing field reads as ""."""
 
     def __missing__(self, field: str) -> str:
         return ""
 
     def __or__(self, more: Mapping[str, str]) -> Fields:  # type: ignore[override]
-        """The same with more fields."""
         return Fields({**self, **more})
 
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """A line that is understood. `about`: what it names; `says`: its sentence; `sign`: its phrase, for `Kind.SIGN`."""
+    """A recognised line.
+
+    `about` has the extracted fields. `description`, if set, replaces the kind's description. `signature` is the matched
+    phrase of a `Kind.SIGNATURE` event.
+    """
 
     kind: Kind
     line: Line
     about: Fields
     ids: tuple[int, ...] = ()
-    says: str = ""
-    sign: str = ""
+    description: str = ""
+    signature: str = ""
 
     @property
     def event_ids(self) -> tuple[int, ...]:
-        """The ids under which the System log has it. A change of membership is 1135 for each node that was lost."""
+        """The matching System log event ids. A membership change that drops a node is event 1135."""
         return (1135,) if self.kind is Kind.VIEW and self.numbers("downers") else self.ids
 
     @property
     def speaker(self) -> int:
-        """The node that says so: the number at the head of a message. 0: it does not say."""
+        """The node id in the message's "Node N:" prefix, or 0 if there is none."""
         found = re.match(r"[Nn]ode (\d+): ", self.line.text)
         return int(found[1]) if found else 0
 
     def named(self) -> Iterator[tuple[str, int]]:
-        """Names of nodes with their numbers."""
+        """Yield (name, id) for each node that the event identifies by both."""
         for name, number in (("node", "id"), ("from", "from_id"), ("to", "to_id")):
             if self.about.get(number):
                 yield self.about[name], int(self.about[number])
 
     def numbers(self, field: str) -> tuple[int, ...]:
-        """The nodes that a field lists."""
+        """Return the node ids listed in a field."""
         return tuple(int(part) for part in re.findall(r"\d+", self.about.get(field, "")))

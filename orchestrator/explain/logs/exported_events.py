@@ -1,7 +1,7 @@
-"""Reads events that Event Viewer or `Get-WinEvent | Export-Csv` has saved, as CSV or XML.
+"""Reads events exported as CSV or XML by Event Viewer or `Get-WinEvent | Export-Csv`.
 
-Texts are translated, so an event is known by its id, and what it names by the values in quotes. A CSV has the local
-time of the computer that saved it, in the form of its language, and no word of the offset. Sources: docs/explain.md.
+Messages are localised, so events are recognised by id and their fields are taken from the quoted values. CSV times are
+in the exporting computer's local time and format, without an offset. Sources: docs/explain.md.
 """
 
 from __future__ import annotations
@@ -19,42 +19,42 @@ from defusedxml import DefusedXmlException, ElementTree
 
 from orchestrator.errors import Exit, Failure
 
-from .case import Case, whose
+from .case import Case, node_from_file_name
 from .events import Event, Fields, Kind
 from .read_log import Line, Log, encoding_of
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
-    """An event id: what it tells, and which field each value in its text is, in order."""
+class KnownEvent:
+    """The kind of an event id, and field names for the quoted values in its message, in order."""
 
     kind: Kind
     fields: tuple[str, ...] = ()
 
 
 IDS: Final = {
-    1135: Known(Kind.VIEW, ("node",)),
-    1177: Known(Kind.QUORUM_LOST),
-    1672: Known(Kind.QUARANTINED, ("node",)),
-    1069: Known(Kind.RESOURCE_FAILED, ("resource",)),
-    1146: Known(Kind.MONITOR_ENDED),
-    1230: Known(Kind.DEADLOCK, ("resource",)),
-    1562: Known(Kind.SHARE_FAILED, ("resource", "share")),
-    1564: Known(Kind.SHARE_FAILED, ("resource", "share")),
-    1641: Known(Kind.GROUP_MOVED, ("group", "from", "to")),
-    5120: Known(Kind.CSV_PAUSED, ("volume", "disk", "status")),
-    5142: Known(Kind.CSV_LOST, ("volume", "disk", "status")),
-    41: Known(Kind.CRASHED),
-    6008: Known(Kind.CRASHED),
-    1074: Known(Kind.SERVICE_STOPPING),
+    1135: KnownEvent(Kind.VIEW, ("node",)),
+    1177: KnownEvent(Kind.QUORUM_LOST),
+    1672: KnownEvent(Kind.QUARANTINED, ("node",)),
+    1069: KnownEvent(Kind.RESOURCE_FAILED, ("resource",)),
+    1146: KnownEvent(Kind.MONITOR_ENDED),
+    1230: KnownEvent(Kind.DEADLOCK, ("resource",)),
+    1562: KnownEvent(Kind.SHARE_FAILED, ("resource", "share")),
+    1564: KnownEvent(Kind.SHARE_FAILED, ("resource", "share")),
+    1641: KnownEvent(Kind.GROUP_MOVED, ("group", "from", "to")),
+    5120: KnownEvent(Kind.CSV_PAUSED, ("volume", "disk", "status")),
+    5142: KnownEvent(Kind.CSV_LOST, ("volume", "disk", "status")),
+    41: KnownEvent(Kind.CRASHED),
+    6008: KnownEvent(Kind.CRASHED),
+    1074: KnownEvent(Kind.SERVICE_STOPPING),
 }
-"""Ids of the channels System and FailoverClustering that bear on a cause."""
+"""The relevant ids of the System and FailoverClustering channels."""
 PROVIDERS: Final = {41: "Kernel-Power", 6008: "EventLog", 1074: "User32"}
-"""Who else writes them; all others are of FailoverClustering. Ids are unique within a provider alone."""
+"""The providers of ids that do not come from FailoverClustering. Ids are unique only within a provider."""
 CLUSTERING: Final = "FailoverClust"
-"""The rest of it is cut by some tools."""
+"""A prefix, because some tools truncate the provider name."""
 _QUOTED: Final = re.compile(r"""['"\u2018\u201e\u00ab](.+?)['"\u2019\u201c\u00bb](?!\w)""")
-FORMS: Final = (
+DATE_FORMATS: Final = (
     "%m/%d/%Y %I:%M:%S %p",
     "%d/%m/%Y %H:%M:%S",
     "%d.%m.%Y %H:%M:%S",
@@ -63,12 +63,12 @@ FORMS: Final = (
     "%d-%m-%Y %H:%M:%S",
     "%m/%d/%Y %H:%M:%S",
 )
-"""Dates as Windows writes them in one language or another; the first that fits every line of a file is meant."""
+"""Date formats of various Windows locales. The first one that fits every row of a file is used."""
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One exported event. `text`: its message, or its values in quotes."""
+    """One exported event. `text` is the message (CSV) or the quoted data values (XML)."""
 
     number: int
     when: str
@@ -79,31 +79,35 @@ class Row:
 
 
 def read(file: Path) -> Case:
-    """The events of one file. Raises Failure: it cannot be read, or holds no exported events."""
+    """Read the events of one file. Raises Failure if it is unreadable or contains no exported events."""
     try:
         data = file.read_bytes()
     except OSError as error:
-        raise Failure(Exit.NOT_FOUND, f"{file} cannot be read: {error.strerror}") from None
+        raise Failure(Exit.NOT_FOUND, f"cannot read {file}: {error.strerror}") from None
     text = data.decode(encoding_of(data[:4]), "replace")
     try:
-        rows = list(_of_xml(text) if text.lstrip("\ufeff \r\n").startswith("<") else _of_csv(text))
-    except csv.Error:  # such as a quote that never ends
+        rows = list(_parse_xml(text) if text.lstrip("\ufeff \r\n").startswith("<") else _parse_csv(text))
+    except csv.Error:  # for example, an unterminated quote
         rows = []
     in_utc = all(_is_utc(row.when) for row in rows)
-    form = next((form for form in FORMS if all(_time(row.when, form) for row in rows)), None)
-    if not rows or not (in_utc or form):
-        remedy = "in Event Viewer: Save Filtered Log File As, CSV or XML"
-        raise Failure(Exit.REFUSED, f"{file} holds no exported events with times that can be read", remedy)
-    log = Log(file.name, node=next((row.computer for row in rows if row.computer), "") or whose(file.name))
+    date_format = next(
+        (date_format for date_format in DATE_FORMATS if all(_time(row.when, date_format) for row in rows)), None
+    )
+    if not rows or not (in_utc or date_format):
+        remedy = "in Event Viewer, choose Save Filtered Log File As, then CSV or XML"
+        raise Failure(Exit.REFUSED, f"{file} contains no exported events with readable times", remedy)
+    log = Log(
+        file.name, node=next((row.computer for row in rows if row.computer), "") or node_from_file_name(file.name)
+    )
     log.total = len(rows)
     log.has_unknown_clock = not in_utc
-    parsed = sorted(((_when(row.when, form), row) for row in rows), key=lambda pair: pair[0])
+    parsed = sorted(((_when(row.when, date_format), row) for row in rows), key=lambda pair: pair[0])
     log.first, log.last = parsed[0][0], parsed[-1][0]
     return Case(log, tuple(event for at, row in parsed if (event := _event(at, row))))
 
 
-def _of_csv(text: str) -> Iterator[Row]:
-    """Columns by their names in `Export-Csv`, and by their places in Event Viewer, whose names are translated."""
+def _parse_csv(text: str) -> Iterator[Row]:
+    """Parse CSV. Columns are found by name for `Export-Csv`, and by position for Event Viewer, which localises them."""
     lines = [line for line in text.splitlines(keepends=True) if not line.startswith("#TYPE")]
     begin = lines[0] if lines else ""
     rows = csv.reader(lines, delimiter=";" if begin.count(";") > begin.count(",") else ",")
@@ -120,8 +124,8 @@ def _of_csv(text: str) -> Iterator[Row]:
             )  # fmt: skip
 
 
-def _of_xml(text: str) -> Iterator[Row]:
-    """Event Viewer's XML: the values stand in EventData, in the order of the message; times are UTC."""
+def _parse_xml(text: str) -> Iterator[Row]:
+    """Parse Event Viewer XML. EventData lists the values in message order, and times are in UTC."""
     try:
         root = ElementTree.fromstring(text.lstrip("\ufeff"))
     except (ParseError, DefusedXmlException):
@@ -146,13 +150,13 @@ def _tag(element: Element) -> str:
 
 
 def _event(at: datetime, row: Row) -> Event | None:
-    """The event of a row; None for an id that bears on nothing, or is another provider's."""
+    """Return the event for a row, or None if its id is irrelevant or belongs to another provider."""
     known = IDS.get(row.id)
     if known is None or PROVIDERS.get(row.id, CLUSTERING) not in row.provider:
         return None
     about = Fields(zip(known.fields, _QUOTED.findall(row.text), strict=False))
-    said = f"event {row.id}: {row.text.partition('. ')[0].strip()}"
-    return Event(known.kind, Line(row.number, at, "", "", row.text), about, (row.id,), said)
+    description = f"event {row.id}: {row.text.partition('. ')[0].strip()}"
+    return Event(known.kind, Line(row.number, at, "", "", row.text), about, (row.id,), description)
 
 
 def _is_utc(when: str) -> bool:
@@ -162,13 +166,17 @@ def _is_utc(when: str) -> bool:
         return False
 
 
-def _time(when: str, form: str) -> datetime | None:
+def _time(when: str, date_format: str) -> datetime | None:
     try:
-        return datetime.strptime(when, form).replace(tzinfo=UTC)
+        return datetime.strptime(when, date_format).replace(tzinfo=UTC)
     except ValueError:
         return None
 
 
-def _when(when: str, form: str | None) -> datetime:
-    """A time whose form is known; that of a clock without an offset is taken for UTC."""
-    return datetime.fromisoformat(when) if form is None else datetime.strptime(when, form).replace(tzinfo=UTC)
+def _when(when: str, date_format: str | None) -> datetime:
+    """Parse a time in a known format. A time without an offset is treated as UTC."""
+    return (
+        datetime.fromisoformat(when)
+        if date_format is None
+        else datetime.strptime(when, date_format).replace(tzinfo=UTC)
+    )

@@ -1,6 +1,6 @@
-"""What the lines of an emulated cluster's log mean: its nodes record facts, and here they become the same events.
+"""Maps the facts in an emulated cluster's log to the same events as Windows log lines.
 
-The sentence of such an event is the recorded reason itself.
+The recorded reason serves as the event's description.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from .read_log import Line
 
 @dataclass(frozen=True, slots=True)
 class Meaning:
-    """The event that a fact is. `fields`: which particular each field is; `reason`: how the reason must begin."""
+    """Maps a fact to an event. `fields` maps event fields to fact attributes; `reason` is a required prefix."""
 
     fact: FactKind
     kind: Kind
@@ -32,7 +32,7 @@ def _means(fact: FactKind, kind: Kind, reason: str = "", **fields: str) -> Meani
 MEANINGS: Final = (
     _means(FactKind.SERVICE_STARTED, Kind.SERVICE_STARTED),
     _means(FactKind.SERVICE_STOPPED, Kind.SERVICE_STOPPING),
-    _means(FactKind.QUORUM_HELD, Kind.QUORUM_BACK),
+    _means(FactKind.QUORUM_HELD, Kind.QUORUM_REGAINED),
     _means(FactKind.QUORUM_LOST, Kind.QUORUM_LOST),
     _means(FactKind.QUORUM_YIELDED, Kind.REMOVED),
     _means(FactKind.NODE_REMOVED, Kind.SERVICE_STOPPING, "it was evicted"),
@@ -64,30 +64,30 @@ MEANINGS: Final = (
     _means(FactKind.GROUP_CONFLICT, Kind.GROUP_DOWN, group="group"),
     _means(FactKind.GROUP_FAILED, Kind.GROUP_DOWN, group="group"),
     _means(FactKind.VM_ONLINE, Kind.ONLINE, resource="group"),
-    _means(FactKind.GROUP_MOVING, Kind.MOVE_ASKED, "an operator", group="group"),
+    _means(FactKind.GROUP_MOVING, Kind.MOVE_REQUESTED, "an operator", group="group"),
 )
-"""The first that fits is meant. Facts that are none of these say nothing of a cause."""
-_PARTICULARS: Final = re.compile(r" \((\w+=.*)\)$")
+"""The first match wins. Other facts are irrelevant to finding a cause."""
+_ATTRIBUTES: Final = re.compile(r" \((\w+=.*)\)$")
 _PAIR: Final = re.compile(r"(\w+)=(.*?)(?= \w+=|$)")
-SAID_BETTER: Final = frozenset({Kind.JOINED, Kind.ONLINE})
-"""Kinds whose own sentence names more than the recorded reason does."""
-CLOSED_ON_PURPOSE: Final = "direct"
-"""The route that nodes use only where the buses carry nothing."""
+USE_KIND_DESCRIPTION: Final = frozenset({Kind.JOINED, Kind.ONLINE})
+"""Kinds whose standard description is more specific than the recorded reason."""
+FALLBACK_ROUTE: Final = "direct"
+"""The fallback route that nodes use only while the buses are down."""
 
 
-def understood(line: Line) -> Event | None:
-    """The event that a line of an emulated cluster's log is; None for one that says nothing of a cause."""
+def to_event(line: Line) -> Event | None:
+    """Return the event for a line of an emulated cluster's log, or None if the line is irrelevant."""
     for meaning in MEANINGS:
-        begin = f"{meaning.fact.meaning}: {meaning.reason}"
-        at = line.text.find(begin)
+        prefix = f"{meaning.fact.meaning}: {meaning.reason}"
+        at = line.text.find(prefix)
         if at < 0:
             continue
-        tail = _PARTICULARS.search(line.text)
-        particulars = dict(_PAIR.findall(tail[1])) if tail else {}
-        if particulars.get("route") == CLOSED_ON_PURPOSE:
+        tail = _ATTRIBUTES.search(line.text)
+        attributes = dict(_PAIR.findall(tail[1])) if tail else {}
+        if attributes.get("route") == FALLBACK_ROUTE:
             return None
-        about = Fields({field: particulars.get(name, "") for field, name in meaning.fields.items()})
+        about = Fields({field: attributes.get(name, "") for field, name in meaning.fields.items()})
         about["reason"] = line.text[at + len(meaning.fact.meaning) + 2 : tail.start() if tail else None]
-        said = "" if meaning.kind in SAID_BETTER else line.text[at : tail.start() if tail else None]
-        return Event(meaning.kind, line, about, (meaning.fact.event_id,) if meaning.fact.event_id else (), said)
+        description = "" if meaning.kind in USE_KIND_DESCRIPTION else line.text[at : tail.start() if tail else None]
+        return Event(meaning.kind, line, about, (meaning.fact.event_id,) if meaning.fact.event_id else (), description)
     return None

@@ -1,8 +1,7 @@
-"""Reads what `Get-ClusterLog` writes, of every version: bytes in, lines with time, component and text out.
+"""Splits the output of `Get-ClusterLog`, from any Windows version, into lines with time, component and text.
 
-Whatever people have done to a log is expected: cut its ids, pasted it from a viewer that numbers lines, saved it as
-UTF-8. A log may have millions of lines. They are looked at in blocks: where no known phrase stands in a block, none of
-its lines is read. What a line means is decided elsewhere. Sources: docs/explain.md.
+Edited logs are accepted: ids removed, line numbers added by a viewer, or re-encoded as UTF-8. A log can have millions
+of lines, so it is scanned in blocks, and blocks without a known phrase are skipped. Sources: docs/explain.md.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from typing import Final, TextIO
 from orchestrator.errors import Exit, Failure
 
 _LINE: Final = re.compile(
-    r"^(?:\d+\s+)?(?:\[(?P<channel>\w+)\]\s+)?"  # a viewer's line number, and the channel that 2016 and later name
+    r"^(?:\d+\s+)?(?:\[(?P<channel>\w+)\]\s+)?"  # a viewer's line number, and the channel (2016 and later)
     r"(?:(?P<process>[0-9a-fA-F]{3,8})\.(?P<thread>[0-9a-fA-F]{3,8})::)?"
     r"(?:(?P<date>\d{4}/\d\d/\d\d)-)?(?P<time>\d\d:\d\d:\d\d\.\d{3})\s+"
     r"(?:(?P<level>DBG|INFO|WARN|ERR)\s+)?(?P<text>.*)$"
@@ -29,9 +28,9 @@ _NODE: Final = re.compile(r"Current node: name \((?P<name>[^)]+)\) id \((?P<id>\
 _OFFSET: Final = re.compile(r"time zone offset of this machine is (?P<minutes>-?\d+) minutes")
 _BUILD: Final = re.compile(r"^Build Number (?P<build>\d+)")
 _LOCAL: Final = "The logs were generated using local time"
-HEADS: Final = ("Current node:", "time zone offset", "Build Number", _LOCAL)
-"""What stands in the lines that say whose log it is, and of which clock."""
-TROUBLE: Final = (" WARN ", " ERR ")
+HEADER_PHRASES: Final = ("Current node:", "time zone offset", "Build Number", _LOCAL)
+"""Phrases of the header lines that give the node, time zone and version."""
+PROBLEM_LEVELS: Final = (" WARN ", " ERR ")
 _NUMBERS: Final = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4,12})+|0x[0-9a-fA-F]+|\d+")
 BUILDS: Final = {
     "7601": "2008 R2",
@@ -42,23 +41,23 @@ BUILDS: Final = {
     "20348": "2022",
     "26100": "2025",
 }
-"""Which Windows Server has that build number."""
+"""Windows Server version by build number."""
 UNDATED: Final = "1900/01/01"
-"""The day of a log whose dates somebody has cut off."""
+"""The date assumed for lines whose date was removed."""
 EVENT_CHANNELS: Final = frozenset({"System", "Operational"})
-"""Sections of events, which may reach further back than the log itself, and further on."""
+"""Sections copied from event logs. They can cover a longer period than the cluster log itself."""
 BLOCK: Final = 1 << 16
-"""Characters that are looked through at once."""
+"""Characters scanned at a time."""
 CONTEXT: Final = 30
-"""So many lines before one that is kept are looked through for what its process said last."""
+"""How many preceding lines are searched for the last message of the same process."""
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One line. `number`: in its file, from 1; `tag`: the component, if one is named.
+    """One log line. `number` counts from 1, and `tag` is the component, if any.
 
-    `before`: what a resource in the same process said last, where that was just before. `after`: when the line before
-    was written, of whatever process; None where that is not known.
+    `before` is the last resource message from the same process in the same minute. `after` is the time of the previous
+    line from any process, or None if unknown.
     """
 
     number: int
@@ -72,10 +71,10 @@ class Line:
 
 @dataclass(slots=True)
 class Log:
-    """One node's log. `node`, `node_id`: whose it is, as its head says; `utc_minutes`: what makes UTC of its times.
+    """One node's log. `node` and `node_id` come from the header; adding `utc_minutes` to a local time gives UTC.
 
-    `lines`: those that hold a known phrase, in order of time; `total`: how many there are; `unknown`: warnings and
-    errors without one, their numbers left out, and how often each came; `first`, `last`: the span of its times.
+    `lines` has the lines with a known phrase in time order, and `total` counts all lines. `unknown` counts unrecognised
+    warnings and errors, with numbers masked. `first` and `last` give the period covered.
     """
 
     name: str
@@ -93,25 +92,26 @@ class Log:
 
     @property
     def zone(self) -> timezone:
-        """Of its times, as its head says; UTC, unless it was made with -UseLocalTime."""
+        """The time zone of the log: UTC unless it was generated with -UseLocalTime."""
         return timezone(timedelta(minutes=-self.utc_minutes)) if self.is_local else UTC
 
     @property
     def clock(self) -> str:
-        """Which clock its times are of."""
+        """A description of the log's time zone."""
         if self.has_unknown_clock:
-            return "the clock of the computer that saved them"
+            return "local time of the exporting computer"
         if not self.is_local:
             return "UTC"
-        return f"local time of that machine (UTC{-self.utc_minutes / 60:+g})"
+        return f"local time (UTC{-self.utc_minutes / 60:+g})"
 
 
 def load(
     file: Path, phrases: Sequence[str], *, unknown: bool = False, seen: Callable[[int], object] = lambda _: None
 ) -> Log:
-    """Read one log. Lines that hold none of the `phrases` are only counted; `unknown`: remember warnings and errors.
+    """Read one log, keeping the lines that contain one of `phrases`.
 
-    `seen` is told how many bytes were read, each time. Raises Failure: it cannot be read, or is no cluster log.
+    With `unknown`, also count unrecognised warnings and errors. `seen` is called with the size in bytes of each block
+    read. Raises Failure if the file is unreadable or not a cluster log.
     """
     try:
         with file.open("rb") as begin:
@@ -120,15 +120,17 @@ def load(
             width = 2 if encoding.startswith("utf-16") else 1
             log = parse(file.name, text, phrases, unknown=unknown, seen=lambda length: seen(width * length))
     except OSError as error:
-        raise Failure(Exit.NOT_FOUND, f"{file} cannot be read: {error.strerror}") from None
+        raise Failure(Exit.NOT_FOUND, f"cannot read {file}: {error.strerror}") from None
     if log.first is None:
-        problem = f"{file} has no line of a cluster log"
-        raise Failure(Exit.REFUSED, problem, "make one on each node: Get-ClusterLog -Destination . -TimeSpan 60")
+        problem = f"{file} contains no cluster log lines"
+        raise Failure(
+            Exit.REFUSED, problem, "generate the logs on a cluster node: Get-ClusterLog -Destination . -TimeSpan 60"
+        )
     return log
 
 
 def encoding_of(begin: bytes) -> str:
-    """The encoding of a file by its first bytes: Windows writes UTF-16 with a mark; copies are often UTF-8."""
+    """Detect the encoding from a file's first bytes. Windows writes UTF-16 with a BOM; copies are often UTF-8."""
     if begin.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return "utf-16"
     return "utf-16-le" if begin[1:2] == b"\0" else "utf-8-sig"
@@ -142,17 +144,17 @@ def parse(
     unknown: bool = False,
     seen: Callable[[int], object] = lambda _: None,
 ) -> Log:
-    """Read a log from its text, as `load` does. `seen` is told characters."""
+    """Like `load`, but read from a text stream. `seen` receives character counts."""
     log = Log(name)
-    lines = list(_lines(log, _blocks(text, seen), (*phrases, *HEADS), unknown=unknown))
-    log.lines = sorted(lines, key=lambda line: line.at)  # stable: for equal times as in the file
+    lines = list(_lines(log, _blocks(text, seen), (*phrases, *HEADER_PHRASES), unknown=unknown))
+    log.lines = sorted(lines, key=lambda line: line.at)  # stable, so equal times keep their file order
     if log.first is None and log.lines:
         log.first, log.last = log.lines[0].at, log.lines[-1].at
     return log
 
 
 def _blocks(text: TextIO, seen: Callable[[int], object]) -> Iterator[str]:
-    """A text in blocks of whole lines."""
+    """Yield the text in blocks of whole lines."""
     while block := text.read(BLOCK):
         block += text.readline()
         yield block
@@ -166,12 +168,12 @@ def _lines(log: Log, blocks: Iterable[str], phrases: Sequence[str], *, unknown: 
         present = [phrase for phrase in phrases if phrase in block]
         for at, row in enumerate(rows) if present or unknown else ():
             if not any(phrase in row for phrase in present):
-                if unknown and any(word in row for word in TROUBLE):
-                    _remember(log, row)
+                if unknown and any(level in row for level in PROBLEM_LEVELS):
+                    _count_unknown(log, row)
                 continue
             found = _LINE.match(row.strip())
             if found is None:
-                _head(log, row)
+                _read_header(log, row)
                 continue
             day = found["date"] or day
             when = _time(log, day, found["time"])
@@ -185,19 +187,19 @@ def _lines(log: Log, blocks: Iterable[str], phrases: Sequence[str], *, unknown: 
 
 
 def _line(number: int, at: datetime, found: re.Match[str], before: Sequence[str]) -> Line:
-    said, tag = found["text"], _TAG.match(found["text"])
+    message, tag = found["text"], _TAG.match(found["text"])
     return Line(
         number,
         at,
         found["level"] or "",
         tag["tag"].upper() if tag else "",
-        said[tag.end() :] if tag else said,
+        message[tag.end() :] if tag else message,
         _before(before, found) if found["process"] else "",
     )
 
 
 def _times(log: Log, rows: Sequence[str], day: str) -> Iterator[datetime]:
-    """The times of lines, as far as they have one; those of events do not count."""
+    """Yield the times of the rows that have one, skipping event log sections."""
     for row in rows:
         found = _LINE.match(row.strip())
         if found is None or found["channel"] in EVENT_CHANNELS:
@@ -208,7 +210,7 @@ def _times(log: Log, rows: Sequence[str], day: str) -> Iterator[datetime]:
 
 
 def _time(log: Log, day: str, clock: str) -> datetime | None:
-    """A time as the log has it; None for one that cannot be."""
+    """Parse a timestamp in the log's time zone. Return None if it is invalid."""
     try:
         return datetime.strptime(f"{day} {clock}", "%Y/%m/%d %H:%M:%S.%f").replace(tzinfo=log.zone)
     except ValueError:
@@ -216,7 +218,7 @@ def _time(log: Log, day: str, clock: str) -> datetime | None:
 
 
 def _before(rows: Sequence[str], found: re.Match[str]) -> str:
-    """What a resource in the same process said last, in the same minute."""
+    """Return the last resource message from the same process, if it was logged in the same minute."""
     process, minute = f"{found['process']}.", found["time"][:5]
     for row in reversed(rows):
         if process in row and "[RES]" in row:
@@ -224,15 +226,15 @@ def _before(rows: Sequence[str], found: re.Match[str]) -> str:
     return ""
 
 
-def _remember(log: Log, raw: str) -> None:
-    """Count a warning or an error that nobody knows."""
+def _count_unknown(log: Log, raw: str) -> None:
+    """Count an unrecognised warning or error."""
     found = _LINE.match(raw.strip())
     if found is not None:
         log.unknown[_NUMBERS.sub("#", found["text"])] += 1
 
 
-def _head(log: Log, raw: str) -> None:
-    """The first lines of a log say whose it is, and of which clock."""
+def _read_header(log: Log, raw: str) -> None:
+    """Take the node, time zone or version from a header line."""
     if found := _NODE.search(raw):
         log.node, log.node_id = found["name"], int(found["id"])
     elif found := _OFFSET.search(raw):

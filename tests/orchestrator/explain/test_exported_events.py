@@ -1,4 +1,4 @@
-"""Events that Event Viewer and PowerShell have saved, in several languages, beside a log and alone."""
+"""Events exported by Event Viewer and PowerShell in several languages, and replay of incidents."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ import pytest
 from model.scenario.read_file import parse
 from orchestrator.errors import Failure
 from orchestrator.explain import replay
+from orchestrator.explain.correlation import incidents
 from orchestrator.explain.logs.case import read as read_log
 from orchestrator.explain.logs.exported_events import read
-from orchestrator.explain.together import incidents
 from sim.scenario.run import run
 
 LOGS = Path(__file__).with_name("logs")
@@ -43,8 +43,8 @@ XML = """\
 
 
 @pytest.mark.parametrize("name", ["english.csv", "german.csv", "powershell.csv", "viewer.xml"])
-def test_a_lost_node_is_found_in_every_form(name: str, tmp_path: Path) -> None:
-    """By the id and the value in quotes: texts and dates are of the computer's language."""
+def test_lost_node_is_found_in_every_export_format(name: str, tmp_path: Path) -> None:
+    """Messages and dates are localised, so only the id and the quoted value are used."""
     text = {"english.csv": ENGLISH, "german.csv": GERMAN, "powershell.csv": POWERSHELL, "viewer.xml": XML}[name]
     (tmp_path / name).write_text(text, encoding="utf-8-sig" if name.endswith("csv") else "utf-8")
     (found,) = incidents([read(tmp_path / name)])
@@ -53,25 +53,23 @@ def test_a_lost_node_is_found_in_every_form(name: str, tmp_path: Path) -> None:
     assert (cause.at.hour, cause.at.minute) == (18, 43)
 
 
-def test_a_file_without_events_is_refused(tmp_path: Path) -> None:
-    """With the way to save some."""
+def test_file_without_events_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "prices.csv").write_text("item,price\nmilk,1\n")
     with pytest.raises(Failure, match="no exported events"):
         read(tmp_path / "prices.csv")
 
 
-def test_an_incident_is_played_again() -> None:
-    """As many nodes, the same witness and loss; whether the VMs stay online is what the scenario asks."""
+def test_replay_scenario_reproduces_the_node_loss() -> None:
+    """The VMs stay online with the witness, but not on 2008 R2 without one."""
     (found,) = incidents([read_log(LOGS / "owner-dies-disks-taken.log")])
     text = replay.scenario(found)
-    assert "HV-1" not in text, "nothing of the real cluster is in it"
+    assert "HV-1" not in text, "the scenario must not contain real node names"
     assert run(parse("incident", text), 1).problem == ""
     without = text.replace("witness = true", "witness = false").replace("nodes = 2", 'nodes = 2\nprofile = "ws2008r2"')
     assert "no node leads" in run(parse("incident", without), 1).problem
 
 
-def test_an_incident_without_a_lost_node_is_not_played() -> None:
-    """A missing account has no like in a scenario."""
+def test_incident_without_a_lost_node_cannot_be_replayed() -> None:
     (found,) = incidents([read_log(LOGS / "name-deleted-from-directory.log")])
     with pytest.raises(Failure, match="no node was lost"):
         replay.scenario(found)

@@ -1,4 +1,4 @@
-"""`hvc explain` on the logs that an emulated cluster writes: every story of `scenarios/` has a cause that is known."""
+"""`hvc explain` on the logs of simulated scenarios, where the injected faults are the expected causes."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from typing import Final
 import pytest
 
 from model.scenario.faults import Fault, FaultWord
-from orchestrator.explain.cause import STAYED_DOWN, Cause, Sure
+from orchestrator.explain.cause import STAYED_DOWN, Cause, Confidence
+from orchestrator.explain.correlation import incidents
 from orchestrator.explain.logs.case import read_lines
-from orchestrator.explain.together import incidents
 from orchestrator.observe import logs
 from orchestrator.observe.records import Recorded
 from tests.scenarios.test_in_simulator import played, read
@@ -21,7 +21,7 @@ BEGAN_US: Final = 1_700_000_000_000_000
 _VM: Final = frozenset({"resource-failed"})
 _STORAGE: Final = frozenset({"storage-lost"})
 _NETWORK: Final = frozenset({"cut-off", "route-lost"})
-_WANTED: Final = frozenset({"moved-on-request"})
+_REQUESTED: Final = frozenset({"moved-on-request"})
 CAUSES: Final[dict[FaultWord, frozenset[str]]] = {
     **dict.fromkeys((FaultWord.KILL, FaultWord.CRASH, FaultWord.KILL_ALL), frozenset({"node-died", "quarantined"})),
     FaultWord.FREEZE: frozenset({"stood-still"}),
@@ -29,21 +29,21 @@ CAUSES: Final[dict[FaultWord, frozenset[str]]] = {
     **dict.fromkeys((FaultWord.PARTITION, FaultWord.CUT_PEERS, FaultWord.CUT_BUSES, FaultWord.BUS_KILL), _NETWORK),
     **dict.fromkeys((FaultWord.SAN_KILL, FaultWord.SAN_CRASH, FaultWord.SAN_POWER_LOSS, FaultWord.CUT_ARRAY), _STORAGE),
     **dict.fromkeys((FaultWord.WITNESS_KILL, FaultWord.CUT_WITNESS), frozenset({"witness-lost"})),
-    **dict.fromkeys((FaultWord.MOVE, FaultWord.DRAIN, FaultWord.PAUSE), _WANTED),
+    **dict.fromkeys((FaultWord.MOVE, FaultWord.DRAIN, FaultWord.PAUSE), _REQUESTED),
     **dict.fromkeys((FaultWord.CRASH_VM, FaultWord.HANG_VM, FaultWord.CRASH_APP, FaultWord.CUT_NETWORK), _VM),
     **dict.fromkeys((FaultWord.CORRUPT_OS, FaultWord.CORRUPT_APP, FaultWord.INFECT, FaultWord.FILL_DISK), _VM),
     **dict.fromkeys((FaultWord.FAIL_RESOURCE, FaultWord.CRASH_RESOURCE), _VM),
     FaultWord.CRASH_MONITOR: frozenset({"monitor-ended"}),
     FaultWord.HANG_MONITOR: frozenset({"deadlock"}),
 }
-"""What a fault is called when it is found in a log. The others harm nobody by themselves, or mend something."""
+"""The cause names that match each fault. Other fault kinds are repairs or harmless on their own."""
 NO_TRACE: Final = frozenset({"flapping-cable", "leader-cannot-call", "witness-disk-out-of-reach"})
-"""Stories whose fault is over before any node notices it, or which nobody needs to notice."""
+"""Scenarios whose fault ends before any node notices it, or has no effect."""
 
 
 @cache
-def told(name: str) -> tuple[tuple[Fault, ...], tuple[Cause, ...]]:
-    """What was done in a story, and what the logs of its nodes are said to mean."""
+def run_and_explain(name: str) -> tuple[tuple[Fault, ...], tuple[Cause, ...]]:
+    """Run a scenario. Return the injected faults and the causes found in the nodes' logs."""
     path = SCENARIOS / f"{name}.toml"
     outcome, definition = played(path), read(path).definition
     facts = [
@@ -68,36 +68,36 @@ def told(name: str) -> tuple[tuple[Fault, ...], tuple[Cause, ...]]:
 
 
 def fits(fault: Fault, cause: Cause) -> bool:
-    """Whether a cause is that fault, on the node that it struck."""
+    """Return True if the cause matches the fault and its target."""
     named = fault.target.startswith("HyperV-") and bool(cause.lost)
     return cause.name in CAUSES[fault.word] and (not named or fault.target in cause.lost)
 
 
 def has_a_cause(path: Path) -> bool:
-    """Whether something is done in a story that has a name here. Those of guest clusters have two clusters' logs."""
+    """Return True if a scenario injects a fault listed in CAUSES. Guest clusters are skipped: they mix two logs."""
     scenario = read(path)
     done = {step.fault.word for step in scenario.steps if step.fault is not None}
     return scenario.guests is None and bool(done & {*CAUSES})
 
 
 @pytest.mark.parametrize("name", [path.stem for path in sorted(SCENARIOS.glob("*.toml")) if has_a_cause(path)])
-def test_the_cause_is_what_was_done(name: str) -> None:
-    """The most likely cause is a fault of the story, on the node that it struck; what is said to be sure is right."""
-    faults, causes = told(name)
+def test_reported_cause_matches_the_injected_fault(name: str) -> None:
+    """The first cause matches a fault and its target, and every certain cause matches a fault."""
+    faults, causes = run_and_explain(name)
     assert bool(causes) == (name not in NO_TRACE)
     assert not causes or any(fits(fault, causes[0]) for fault in faults)
-    sure = [cause for cause in causes if cause.sure is Sure.CERTAIN and cause.name != STAYED_DOWN]
-    assert all(any(cause.name in CAUSES[fault.word] for fault in faults) for cause in sure)
+    certain = [cause for cause in causes if cause.confidence is Confidence.CERTAIN and cause.name != STAYED_DOWN]
+    assert all(any(cause.name in CAUSES[fault.word] for fault in faults) for cause in certain)
 
 
 def test_group_that_stays_down_is_reported_after_the_failure() -> None:
-    died, down = told("anti-affinity-enforced")[1]
+    died, down = run_and_explain("anti-affinity-enforced")[1]
     assert (died.name, down.name) == ("node-died", STAYED_DOWN)
     assert "anti-affinity class" in down.text
 
 
-def test_a_frozen_node_is_no_dead_node() -> None:
-    """To the others both fall silent. Only its own log tells."""
-    assert [cause.name for cause in told("node-frozen")[1]] == ["stood-still"]
-    assert [cause.name for cause in told("node-killed")[1]] == ["node-died"]
-    assert {cause.name for cause in told("minority-cut-off")[1]} == {"cut-off"}
+def test_frozen_dead_and_partitioned_nodes_are_distinguished() -> None:
+    """All three look the same to their peers; only the node's own log differs."""
+    assert [cause.name for cause in run_and_explain("node-frozen")[1]] == ["stood-still"]
+    assert [cause.name for cause in run_and_explain("node-killed")[1]] == ["node-died"]
+    assert {cause.name for cause in run_and_explain("minority-cut-off")[1]} == {"cut-off"}

@@ -1,0 +1,57 @@
+"""Formats incidents as a self-contained HTML page."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from html import escape
+from typing import Any, Final
+
+from orchestrator.observe.html_page import page
+
+from .cause import Confidence
+from .correlation import Incident
+from .report import GUESS_WARNING, MAX_EVIDENCE, as_document
+
+_STYLE: Final = """
+pre { white-space: pre-wrap; overflow-wrap: anywhere; font-size: 12px; } td { vertical-align: top; }
+td:first-child { white-space: nowrap; }
+"""
+
+
+def render(incidents: Iterable[Incident]) -> str:
+    """Return one HTML page with the causes, evidence and timeline of every incident."""
+    body = "\n".join(_incident(as_document(incident)) for incident in incidents)
+    return page("Cluster incident report", body, _STYLE)
+
+
+def _incident(document: dict[str, Any]) -> str:
+    logs = "".join(
+        f"<li>{escape(log['file'])}: quorum {escape(log['quorum'])}; "
+        f"{log['known']} of {log['lines']} lines recognised</li>"
+        for log in document["logs"]
+    )
+    causes = "\n".join(map(_cause, document["causes"])) or "<p>No failure was found in the logs.</p>"
+    rows = "\n".join(
+        f"<tr><td>{escape(step['at'])}</td><td>{escape(step['node'])}</td><td>{escape(step['text'])}</td></tr>"
+        for step in document["story"]
+    )
+    guess = f"<p>{escape(GUESS_WARNING)}</p>\n" if document["is_guess"] else ""
+    return f"""<h2>Causes</h2>
+{guess}{causes}
+<h2>Timeline</h2>
+<table><tr><th>Time</th><th>Node</th><th>Event</th></tr>
+{rows}
+</table>
+<ul>{logs}</ul>"""
+
+
+def _cause(cause: dict[str, Any]) -> str:
+    evidence = "\n".join(
+        escape(f"{line['file']}, line {line['line']}: {line['text']}") for line in cause["evidence"][:MAX_EVIDENCE]
+    )
+    ask = f"<p>For more information, check {escape(cause['ask'])}.</p>" if cause["ask"] else ""
+    return f"""<p><strong>{escape(cause["text"])}</strong></p>
+<p>{escape(cause["advice"])}</p>
+{ask}
+<details><summary>Confidence: {escape(Confidence[cause["sure"].upper()].value)}</summary>
+<pre>{evidence}</pre></details>"""

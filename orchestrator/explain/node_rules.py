@@ -1,0 +1,370 @@
+"""Rules for causes that remove a node from the cluster or keep it from joining.
+
+Each rule detects one cause and is independent of the others. Sources: docs/explain.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import timedelta
+from typing import Final
+
+from .cause import (
+    CAUSE_WINDOW,
+    LOSSES,
+    SIMULTANEOUS,
+    Cause,
+    Confidence,
+    describe_status,
+    format_time,
+    holder,
+    join_names,
+    just_before,
+    near,
+)
+from .logs.case import Case
+from .logs.events import Event, Kind
+
+
+def stopped_on_purpose(case: Case) -> Iterator[Cause]:
+    """Detect a requested stop: `Service Stopping` with no loss before it, or a peer's graceful shutdown."""
+    graceful = case.of(Kind.GRACEFUL)
+    for stop in case.of(Kind.SERVICE_STOPPING):
+        if any(stop.line.at - CAUSE_WINDOW < loss.line.at < stop.line.at for loss in case.of(*LOSSES)):
+            continue
+        yield Cause(
+            "stopped-on-purpose",
+            f"Nothing failed: a user or program outside the cluster stopped the cluster service on {case.here}.",
+            (
+                f"Find out who stopped ClusSvc: see events 7036 and 7040 in the System log of {case.here} at "
+                f"{format_time(case, stop)}. If it recurs at regular intervals, a group policy may be disabling the "
+                "service: check `gpresult`."
+            ),
+            Confidence.CERTAIN,
+            (stop, *near(stop, graceful, SIMULTANEOUS)),
+            lost=(case.here,),
+        )
+    for event in graceful:
+        node = case.name(event)
+        if node != case.here:
+            yield Cause(
+                "stopped-on-purpose",
+                f"Nothing failed: {node} shut down gracefully, at the request of a user or program.",
+                f"Find out who stopped {node}: see events 7036 and 7040 in its System log at "
+                f"{format_time(case, event)}.",
+                Confidence.CERTAIN,
+                (event,),
+                lost=(node,),
+                ask=f"the log of {node}",
+            )
+
+
+HOUR: Final = timedelta(hours=1)
+"""The window in which QuarantineThreshold counts a node's departures."""
+
+
+def quarantined(case: Case) -> Iterator[Cause]:
+    """Detect quarantine: a node that leaves ungracefully three times in an hour is kept out for two hours."""
+    for found in case.of(Kind.QUARANTINED):
+        node = case.name(found) or case.here
+        before = [event for event in case.events if found.line.at - HOUR < event.line.at <= found.line.at]
+        graceful = [event for event in before if event.kind is Kind.GRACEFUL and case.name(event) == node]
+        leaves = [event for event in before if event.kind is Kind.VIEW and node in case.missing(event)]
+        leaves = leaves or [e for e in before if e.kind is Kind.CONNECTION_LOST and case.name(e) == node]
+        leaves = [event for event in leaves if not near(event, graceful, SIMULTANEOUS)]
+        times = ", ".join(f"{event.line.at:%H:%M}" for event in leaves) or "the times it left"
+        often = f"{len(leaves)} times" if leaves else "too often"
+        yield Cause(
+            "quarantined",
+            f"{node} left the cluster unexpectedly {often} within an hour and was quarantined for two hours.",
+            (
+                f"Find out why {node} keeps leaving: check its logs at {times}. To end the quarantine early, "
+                f"run Start-ClusterNode {node} -ClearQuarantine."
+            ),
+            Confidence.CERTAIN,
+            (*leaves, found),
+            lost=(node,),
+            ask=f"the log of {node}",
+        )
+
+
+def cannot_join(case: Case) -> Iterator[Cause]:
+    """Detect a failed join. A node can join only when it reaches every member."""
+    found, failed = case.of(Kind.CANNOT_JOIN), case.of(Kind.JOIN_FAILED)
+    if found:
+        missing = join_names(case.node(number) for number in found[0].numbers("nodes"))
+        yield Cause(
+            "cannot-join",
+            f"{case.here} found the running cluster but cannot reach {missing}. A node must reach all members to join.",
+            (
+                f"Allow UDP 3343 in both directions between {case.here} and {missing}, starting with the "
+                f"firewall of {missing}. Then restart the cluster service on {case.here}."
+            ),
+            Confidence.LIKELY,
+            (*case.of(Kind.JOIN_TARGET)[:1], *found[:3]),
+            ask=f"the log of {missing}",
+        )
+    if failed:
+        missing, status = join_names(case.name(event) for event in failed), failed[-1].about["status"]
+        yield Cause(
+            "cannot-join",
+            (
+                f"{case.here} could not join because it cannot reach {missing} ({status}, {describe_status(status)}). "
+                "This log does not show whether the cluster is running there."
+            ),
+            (
+                f"Test TCP and UDP port 3343 in both directions between {case.here} and {missing}: firewalls, "
+                "switches, routes. The node joins automatically once it can connect. Do not force quorum on "
+                "it: that could cause split brain."
+            ),
+            Confidence.LIKELY,
+            failed,
+            ask=f"the log of {missing}",
+        )
+
+
+def formed_later(case: Case, attempt: Event) -> bool:
+    """Return True if the cluster is running at some point after the failed attempt to form it."""
+    evidence = case.of(Kind.QUORUM_REGAINED, Kind.ARBITRATED, Kind.ONLINE, Kind.GROUP_MOVED, Kind.JOINED, Kind.VIEW)
+    return any(event.line.at > attempt.line.at for event in evidence)
+
+
+def votes_missing(case: Case) -> Iterator[Cause]:
+    """Detect that the cluster could not form because it had too few votes."""
+    found = case.of(Kind.NO_QUORUM)
+    missing = join_names(event.about["votes"] for event in case.of(Kind.VOTES_MISSING)[:1]) or "others"
+    if found and formed_later(case, found[-1]):
+        yield Cause(
+            "votes-missing",
+            (
+                f"{case.here} tried to form the cluster before the votes of {missing} were available. The "
+                "cluster formed later."
+            ),
+            "No action is needed. After a planned shutdown, start all nodes within a few minutes.",
+            Confidence.CERTAIN,
+            (*found, *case.of(Kind.VOTES_MISSING)),
+        )
+    elif found:
+        yield Cause(
+            "votes-missing",
+            f"{case.here} could not form the cluster: the votes of {missing} were missing.",
+            f"Start {missing}, or find out why {case.here} cannot connect.",
+            Confidence.LIKELY,
+            (*found, *case.of(Kind.VOTES_MISSING)),
+            ask=f"the log of {missing}",
+        )
+
+
+def lost_arbitration(case: Case) -> Iterator[Cause]:
+    """Detect a healthy node that stopped because another node won the witness first."""
+    found = case.of(Kind.ARBITRATION_LOST)
+    if found:
+        yield Cause(
+            "outrun",
+            (
+                f"Another node won the witness before {case.here} and continued without it. {case.here} stopped "
+                "its cluster service to prevent split brain."
+            ),
+            (
+                f"Find out what the other node did in the ten seconds before {format_time(case, found[0])}: a node "
+                "that has just restarted often wins."
+            ),
+            Confidence.CERTAIN,
+            found,
+            lost=(case.here,),
+            ask="the other nodes' logs",
+        )
+
+
+def cut_off(case: Case) -> Iterator[Cause]:
+    """Detect a partition: this node lost contact with its peers, then lost quorum or was removed."""
+    for found in case.of(Kind.QUORUM_LOST, Kind.REMOVED):
+        before = _still_missed(case, found)
+        if found.kind is Kind.REMOVED and not before:
+            continue
+        views = [event for event in before if event.kind is Kind.VIEW]
+        silent = views or [event for event in before if event.kind is Kind.NODE_UNREACHABLE]
+        named = {node: None for event in silent for node in case.missing(event) if ":" not in node}  # skip addresses
+        graceful = [event for event in just_before(case, found, Kind.GRACEFUL) if case.name(event) in named]
+        if named and named.keys() == {case.name(event) for event in graceful}:
+            yield _left_alone(case, found, graceful)
+            continue
+        gone = join_names(named) or "the other nodes"
+        yield Cause(
+            "cut-off",
+            f"{case.here} stopped receiving heartbeats from {gone}. {_consequence(case, found)}",
+            (
+                f"Check the network of {case.here} at {format_time(case, found)}: adapter, switch, or a snapshot or "
+                "pause of the machine. On cloud or long-distance networks, raise SameSubnetThreshold."
+            ),
+            Confidence.LIKELY,
+            (*just_before(case, found, Kind.HEARTBEATS_MISSED), *before, found),
+            lost=(case.here,),
+            ask=f"the logs of {gone}, to see what kept running",
+        )
+
+
+def _left_alone(case: Case, found: Event, graceful: list[Event]) -> Cause:
+    gone = join_names(map(case.name, graceful))
+    return Cause(
+        "left-alone",
+        f"{gone} had been shut down gracefully. {_consequence(case, found)}",
+        (
+            "Before stopping a node, check that the remaining nodes have enough votes (`Get-ClusterNode`) and "
+            f"that the witness is online. Start {gone} again."
+        ),
+        Confidence.LIKELY,
+        (*graceful, found),
+        lost=(case.here,),
+    )
+
+
+def _consequence(case: Case, found: Event) -> str:
+    """Describe what happened to this node after it lost its peers."""
+    if found.kind is Kind.REMOVED:
+        return "The cluster continued without it."
+    if "left" not in found.about:
+        return "Too few votes remained, so it stopped its cluster service."
+    seen = join_names(case.node(number) for number in found.numbers("left") if number != case.own)
+    reachable = f"only {seen}" if seen else "no other node"
+    return f"{case.here} could reach {reachable}, so it lost quorum and stopped its cluster service."
+
+
+def _still_missed(case: Case, event: Event) -> tuple[Event, ...]:
+    """Return the losses shortly before `event`, except those of nodes that became reachable again."""
+    recovered_at = {case.name(back): back.line.at for back in just_before(case, event, Kind.ROUTE_UP)}
+    lost = just_before(case, event, Kind.ROUTE_DOWN, Kind.CONNECTION_LOST, Kind.NODE_UNREACHABLE, Kind.VIEW)
+    return tuple(
+        each
+        for each in lost
+        if any(recovered_at.get(node, each.line.at) <= each.line.at for node in case.missing(each))
+    )
+
+
+STALL_ADVICE: Final = (
+    "Check what paused all of {here} just before that time: a snapshot, a memory dump, a pause of its "
+    "virtual machine, or a driver."
+)
+
+
+def stalled(case: Case) -> Iterator[Cause]:
+    """Detect a stall: this node was removed from the cluster without having noticed any loss."""
+    for found in case.of(Kind.REMOVED):
+        if not just_before(case, found, *LOSSES):
+            yield Cause(
+                "stood-still",
+                f"{case.here} stalled: the other nodes removed it, but it logged no missed heartbeats.",
+                STALL_ADVICE.format(here=case.here),
+                Confidence.LIKELY,
+                (found,),
+                lost=(case.here,),
+            )
+
+
+_ENDS = (Kind.SERVICE_STOPPING, Kind.QUORUM_LOST, Kind.REMOVED, Kind.START_TIMED_OUT, Kind.ARBITRATION_LOST)
+
+
+def stopped_unexpectedly(case: Case) -> Iterator[Cause]:
+    """Detect a service start with no stop before it: a power loss, crash or forced kill."""
+    for event in case.of(Kind.CRASHED):
+        yield Cause(
+            "node-died",
+            f"{case.here} shut down unexpectedly: a power loss, crash or reset.",
+            f"Look for a memory dump on {case.here}, and check its power and hardware logs.",
+            Confidence.CERTAIN,
+            (event,),
+            lost=(case.here,),
+        )
+    starts = case.of(Kind.SERVICE_STARTED)
+    running = bool(starts and case.log.first and case.log.first < starts[0].line.at)
+    for event in case.events:
+        if event.kind is Kind.SERVICE_STARTED:
+            if running:
+                yield Cause(
+                    "node-died",
+                    (
+                        f"{case.here} stopped unexpectedly{_last_line_time(event)} and restarted at "
+                        f"{format_time(case, event)}: a power loss, crash or forced kill."
+                    ),
+                    (
+                        f"Check the System log of {case.here} for an unexpected shutdown (events 41, 6008) or a "
+                        "ClusSvc crash (7031)."
+                    ),
+                    Confidence.LIKELY,
+                    (event,),
+                    lost=(case.here,),
+                    since=event.line.after,
+                )
+            running = True
+        elif event.kind in _ENDS:
+            running = False
+
+
+def _last_line_time(start: Event) -> str:
+    """Return " after HH:MM:SS" for the last line before a restart, or "" if the restart followed immediately."""
+    after = start.line.after
+    return f" after {after:%H:%M:%S}" if after is not None and start.line.at - after > SIMULTANEOUS else ""
+
+
+def node_died(case: Case) -> Iterator[Cause]:
+    """Detect a peer that left the membership without announcing a graceful shutdown."""
+    graceful = set[str]()
+    for event in case.events:
+        if event.kind is Kind.GRACEFUL:
+            graceful.add(case.name(event))
+        elif event.kind is Kind.JOINED:
+            graceful.discard(case.name(event))
+        elif event.kind is Kind.VIEW:
+            graceful -= {case.node(number) for number in event.numbers("joiners")}
+            lost = tuple(node for node in case.missing(event) if node not in graceful)
+            if lost:
+                yield _death(case, event, lost)
+
+
+def _death(case: Case, view: Event, lost: tuple[str, ...]) -> Cause:
+    names = join_names(lost)
+    missed = just_before(case, view, Kind.HEARTBEATS_MISSED, Kind.CONNECTION_LOST, Kind.NODE_UNREACHABLE)
+    before = [event for event in missed if {*case.missing(event)} & {*lost}] or near(view, missed, SIMULTANEOUS)
+    after = [event for event in case.events if view.line.at <= event.line.at < view.line.at + CAUSE_WINDOW]
+    won = [event for event in after if event.kind in (Kind.ARBITRATED, Kind.QUORUM_REGAINED, Kind.OWNER_DIED)]
+    moved = [event for event in after if event.kind is Kind.GROUP_MOVED]
+    then = f" {case.here} won the witness and regained quorum." if any(e.kind is Kind.ARBITRATED for e in won) else ""
+    defended = [event for event in after if event.kind is Kind.DISK_HELD and case.node(holder(event)) in lost]
+    if defended:
+        return Cause(
+            "cut-off",
+            (
+                f"{case.here} lost contact with {names}, but {names} is still running and defends its "
+                f"reservation on {defended[0].about['resource']}: the network between them failed."
+            ),
+            f"Check the network between {case.here} and {names}. The disk needs no action.",
+            Confidence.LIKELY,
+            (*before, view, *defended),
+            lost=lost,
+            ask=f"the log of {names}",
+        )
+    return Cause(
+        "node-died",
+        f"{names} stopped responding: a power loss, crash, forced kill or network failure.{then}",
+        f"Find out why {names} went down. A log that ends without 'Service Stopping' indicates an unplanned stop.",
+        Confidence.LIKELY,
+        (*before, view, *won, *moved),
+        lost=lost,
+        groups=tuple(dict.fromkeys(event.about["group"] for event in moved)),
+        ask=f"the log of {names}",
+    )
+
+
+def route_lost(case: Case) -> Iterator[Cause]:
+    """Detect the loss of one heartbeat network while all nodes stayed in the cluster."""
+    found = case.of(Kind.ROUTE_DOWN)
+    if found and not case.of(*LOSSES, Kind.VIEW):
+        yield Cause(
+            "route-lost",
+            f"One heartbeat network between {case.here} and {join_names(map(case.name, found))} failed. No node was "
+            "lost.",
+            "Repair that network before the other one fails: the cluster has no redundant path.",
+            Confidence.LIKELY,
+            found,
+            ask="the other nodes' logs: the fault is at the node that all of them lost a route to",
+        )

@@ -1,0 +1,206 @@
+"""Formats an incident as text or JSON: its causes, advice and timeline."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+from itertools import groupby
+from typing import Any, Final
+
+from .cause import CAUSE_WINDOW, CONSEQUENCE_WINDOW, Cause, join_names
+from .causes import quorum
+from .correlation import Incident
+from .logs.case import Case
+from .logs.events import Event, Kind
+
+MAX_EVIDENCE: Final = 12
+"""Evidence lines per cause. A node that tries to join logs the same line every second."""
+GUESS_WARNING: Final = (
+    "These logs name no node in common. They were grouped by time only and may come from different clusters."
+)
+MAX_STEPS: Final = 60
+MAX_UNKNOWN: Final = 20
+HIDDEN: Final = frozenset({Kind.ROUTE_UP, Kind.VOTES_RUNNING})
+"""Events that help to find a cause but are left out of the timeline."""
+REPORTED_ONCE: Final = frozenset(
+    {
+        Kind.HEARTBEATS_MISSED,
+        Kind.ROUTE_DOWN,
+        Kind.NODE_UNREACHABLE,
+        Kind.CANNOT_JOIN,
+        Kind.JOIN_TARGET,
+        Kind.VIEW,
+        Kind.SIGNATURE,
+    }
+)
+"""Events that are reported once, even if they repeat soon after or appear in several logs."""
+COLLAPSED: Final = frozenset({Kind.GROUP_MOVED, Kind.MOVE_REQUESTED, Kind.ONLINE, Kind.DISK_TAKEN})
+"""Events that happen to all groups of a node at once. Long runs are collapsed."""
+MAX_UNCOLLAPSED: Final = 3
+_NUMBERED: Final = re.compile(r"\bnode (\d+)\b")
+
+
+def text_lines(incident: Incident, *, evidence: bool) -> Iterator[str]:
+    """Yield the lines of the text report. With `evidence`, include the log lines behind each cause."""
+    yield _heading(incident)
+    if not incident.causes:
+        yield "  No failure was found. The logs of other nodes may show more."
+    if incident.is_guess:
+        yield f"  {GUESS_WARNING}"
+    file_of = _files(incident)
+    for at, cause in enumerate(incident.causes):
+        yield f"  {'Also seen' if at else 'Most likely cause'}: {capital(cause.text)}"
+        yield f"    When: {cause.started_at.astimezone(incident.cases[0].log.zone):%Y-%m-%d %H:%M:%S}."
+        yield f"    Confidence: {cause.confidence.value}."
+        yield f"    Action: {cause.advice}"
+        if cause.ask:
+            yield f"    For more information, check {cause.ask}."
+        for event in cause.evidence[:MAX_EVIDENCE] if evidence else ():
+            yield f"      {file_of[id(event)]}, line {event.line.number}: {event.line.text}"
+    seen = dict[str, list[str]]()
+    for case in incident.cases:
+        seen.setdefault(quorum(case), []).append(case.here)
+    for state, nodes in seen.items():
+        yield f"  Quorum: {state}{f', as seen by {join_names(nodes)}' if len(incident.cases) > 1 else ''}."
+    yield f"  Timeline, in {incident.cases[0].log.clock}:"
+    steps = list(_collapse_runs(_timeline(incident, near_causes=True)))
+    width = max(len(case.here) for case in incident.cases) + 2 if len(incident.cases) > 1 else 0
+    day = ""
+    for case, event, more in steps[:MAX_STEPS]:
+        node_column = f"{case.here:<{width}}" if width else ""
+        when = event.line.at.astimezone(incident.cases[0].log.zone)
+        if day and day != f"{when:%Y-%m-%d}":
+            yield f"    {when:%Y-%m-%d}"
+        day = f"{when:%Y-%m-%d}"
+        also = f", and {more} more like it" if more else ""
+        yield f"    {when:%H:%M:%S}.{when.microsecond // 1000:03d}  {node_column}{sentence(case, event)}{also}"
+    if len(steps) > MAX_STEPS:
+        yield f"    ... and {len(steps) - MAX_STEPS} more; use --json to see all."
+    known, total = sum(len(case.events) for case in incident.cases), sum(case.log.total for case in incident.cases)
+    yield f"  Recognised {known} of {total} lines."
+
+
+def unknown_lines(incident: Incident) -> Iterator[str]:
+    """Yield the unrecognised warnings and errors, most frequent first, with numbers replaced by #."""
+    for case in incident.cases:
+        yield f"  Unrecognised warnings and errors in {case.log.name}:{'' if case.log.unknown else ' none'}"
+        for text, times in case.log.unknown.most_common(MAX_UNKNOWN):
+            yield f"    {times:>6}  {text}"
+
+
+def _heading(incident: Incident) -> str:
+    logs = [case.log for case in incident.cases]
+    version = next((f", Windows Server {log.version}" for log in logs if log.version), "")
+    if len(logs) == 1:
+        return f"{logs[0].name}: the log of {incident.cases[0].here}{version}"
+    return f"{', '.join(log.name for log in logs)}: one incident, seen by {len(logs)} nodes{version}"
+
+
+def _files(incident: Incident) -> dict[int, str]:
+    """Map the id() of each event to its file name, adding the node if several files share the name."""
+    names = Counter(case.log.name for case in incident.cases)
+    return {
+        id(event): case.log.name if names[case.log.name] == 1 else f"{case.log.name} of {case.here}"
+        for case in incident.cases
+        for event in case.events
+    }
+
+
+def _collapse_runs(steps: Iterable[tuple[Case, Event]]) -> Iterator[tuple[Case, Event, int]]:
+    """Collapse long runs of per-group events from one node. Yield (case, event, number of events omitted)."""
+    for (_, is_collapsible), same in groupby(steps, key=lambda step: (id(step[0]), step[1].kind in COLLAPSED)):
+        run = list(same)
+        if is_collapsible and len(run) > MAX_UNCOLLAPSED:
+            yield *run[0], len(run) - 1
+        else:
+            yield from ((case, event, 0) for case, event in run)
+
+
+def _timeline(incident: Incident, *, near_causes: bool) -> Iterator[tuple[Case, Event]]:
+    """Yield the timeline in order. With `near`, keep only events close to a cause, if there are causes."""
+    spans = (
+        [(cause.at - CAUSE_WINDOW, cause.evidence[-1].line.at + CAUSE_WINDOW) for cause in incident.causes]
+        if near_causes
+        else []
+    )
+    reported = dict[tuple[Kind, str], datetime]()
+    steps = ((case, event) for case in incident.cases for event in case.events if event.kind not in HIDDEN)
+    for case, event in sorted(steps, key=lambda step: step[1].line.at):
+        at, key = event.line.at, (event.kind, sentence(case, event))
+        if spans and not any(begin <= at <= end for begin, end in spans):
+            continue
+        if event.kind not in REPORTED_ONCE or key not in reported or at > reported[key] + CONSEQUENCE_WINDOW:
+            yield case, event
+        reported[key] = at
+
+
+def capital(text: str) -> str:
+    """Capitalise a sentence that starts with "node N" or "this node". Real names keep their case."""
+    return text[0].upper() + text[1:] if text.startswith(("node ", "this node ")) else text
+
+
+def sentence(case: Case, event: Event) -> str:
+    """Describe an event in plain English, with node names in place of ids."""
+    if event.description and event.kind is not Kind.SIGNATURE:
+        text = _NUMBERED.sub(lambda found: case.node(int(found[1])), event.description)
+        return f"{event.about['group']}: {text}" if event.about.get("group") else text
+    about = event.about | {}
+    for field in ("downers", "joiners", "left", "nodes"):
+        if field in about:
+            about[field] = ", ".join(map(case.node, event.numbers(field))) or "no node"
+    if "node" in about:
+        about["node"] = case.name(event)
+        if event.kind is Kind.VIEW:
+            return f"{about['node']} was removed from the membership"
+    return (event.description or event.kind.value).format_map(about)
+
+
+def as_document(incident: Incident) -> dict[str, Any]:
+    """Return the report as JSON data. Times are ISO 8601 with an offset; `line` counts from 1 in `file`."""
+    file_of = _files(incident)
+    return {
+        "is_guess": incident.is_guess,
+        "logs": [_log(case) for case in incident.cases],
+        "causes": [_cause(cause, file_of) for cause in incident.causes],
+        "story": [
+            {
+                "at": event.line.at.isoformat(),
+                "node": case.here,
+                "text": sentence(case, event),
+                "file": case.log.name,
+                "line": event.line.number,
+            }
+            for case, event in _timeline(incident, near_causes=False)
+        ],
+    }
+
+
+def _log(case: Case) -> dict[str, Any]:
+    return {
+        "file": case.log.name,
+        "node": case.here if case.own or case.log.node else None,
+        "version": case.log.version or None,
+        "clock": case.log.clock,
+        "quorum": quorum(case),
+        "event_ids": sorted({number for event in case.events for number in event.event_ids}),
+        "unknown": [{"text": text, "times": times} for text, times in case.log.unknown.most_common()],
+        "lines": case.log.total,
+        "known": len(case.events),
+    }
+
+
+def _cause(cause: Cause, file_of: dict[int, str]) -> dict[str, Any]:
+    return {
+        "name": cause.name,
+        "text": capital(cause.text),
+        "advice": cause.advice,
+        "sure": cause.confidence.name.lower(),
+        "lost": [*cause.lost],
+        "groups": [*cause.groups],
+        "ask": cause.ask or None,
+        "evidence": [
+            {"file": file_of[id(event)], "line": event.line.number, "text": event.line.text} for event in cause.evidence
+        ],
+    }
