@@ -1,1 +1,1 @@
-"""The array as a process. The modules directly in this folder join the other folders, which never import them."""
+"""The SAN array process. The top-level modules wire the subpackages together; subpackages never import them."""

@@ -1,9 +1,7 @@
-"""`python -m san`: one SAN array as a process.
+"""`python -m san`: runs one SAN array.
 
-Opens the data directory, makes the LUNs that the arguments name, and serves until it is told to stop.
-
-Exit status: 0 after a polite stop, 2 for bad arguments or a directory that cannot be used, 3 for a busy port, 4 when
-the medium failed while serving.
+Opens the data directory, creates the LUNs given on the command line, and serves until stopped. Exit status: 0 after a
+graceful stop, 2 for bad arguments or an unusable directory, 3 if a port is in use, 4 if the backing store failed.
 """
 
 from __future__ import annotations
@@ -28,7 +26,7 @@ from runtime.rpc import servers
 
 from .core.interface import AdminError, AdminEvent, CreateLun, ResizeLun, Unmask
 from .iscsi.portal import MAX_PORTALS, Portals, address_text
-from .services import CHAOS_SERVICES, GRPC, SERVICES, Admin, Chaos, Paths, numbers
+from .services import CHAOS_SERVICES, GRPC, SERVICES, Admin, Chaos, Paths, counter_rows
 from .target.backing_store import Media, MediaError
 from .target.command_journal import Journal
 from .target.driver import Target
@@ -40,7 +38,7 @@ EXIT_MEDIUM: Final = 4
 
 
 class SetupError(Exception):
-    """A LUN that was asked for cannot be made as asked."""
+    """The command line asks for LUNs, targets or secrets that cannot be set up."""
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -48,19 +46,19 @@ def _parser() -> argparse.ArgumentParser:
         prog="python -m san",
         description="A SAN array: LUNs with durable blocks and SCSI-3 persistent reservations, over gRPC.",
     )
-    parser.add_argument("--data", type=Path, required=True, metavar="DIR", help="directory of blocks and state")
+    parser.add_argument("--data", type=Path, required=True, metavar="DIR", help="directory for LUN data and state")
     parser.add_argument("--bind", default="127.0.0.1", metavar="ADDRESS", help="default: %(default)s")
     parser.add_argument(
-        "--port", type=int, action="append", metavar="PORT", help="serve here; again for a further path; 0: any"
+        "--port", type=int, action="append", metavar="PORT", help="gRPC port (0: any); repeat for more paths"
     )
-    parser.add_argument("--name", default=TARGET_NAME, help="the target name initiators ask for (%(default)s)")
+    parser.add_argument("--name", default=TARGET_NAME, help="target name (default: %(default)s)")
     parser.add_argument(
         "--lun",
         type=_lun,
         action="append",
         default=[],
         metavar="ID:BLOCKS",
-        help="make this LUN if it does not exist, or let it grow; blocks of 512 bytes",
+        help="create or grow this LUN; BLOCKS counts 512-byte blocks",
     )
     parser.add_argument(
         "--unmask",
@@ -68,43 +66,46 @@ def _parser() -> argparse.ArgumentParser:
         action="append",
         default=[],
         metavar="IDS:INITIATOR",
-        help="let this initiator see these LUNs: 2, or 1-4,7",
+        help="give this initiator access to these LUNs, for example 2 or 1-4,7",
     )
     parser.add_argument(
         "--iscsi-port", type=int, action="append", default=[], metavar="PORT",
-        help="serve iSCSI here as well; again for a further portal; 0: any",
+        help="iSCSI port (0: any); repeat for more portals",
     )  # fmt: skip
     parser.add_argument(
         "--target", type=_target, action="append", default=[], metavar="NAME=ID,...",
-        help="a further iSCSI target, which shows these LUNs alone",
+        help="add an iSCSI target that exposes only these LUNs",
     )  # fmt: skip
-    parser.add_argument("--keep-sizes", action="store_true", help="do not grow existing LUNs: a VHD loses its footer")
+    parser.add_argument("--keep-sizes", action="store_true", help="do not grow existing LUNs (protects VHD footers)")
     parser.add_argument(
-        "--removable", type=int, action="append", default=[], metavar="ID", help="this LUN has a removable medium"
+        "--removable", type=int, action="append", default=[], metavar="ID", help="give this LUN a removable medium"
     )
     parser.add_argument(
-        "--thick", type=int, action="append", default=[], metavar="ID", help="this LUN is fully provisioned"
+        "--thick", type=int, action="append", default=[], metavar="ID", help="make this LUN fully provisioned"
     )
     parser.add_argument(
         "--chap", type=Path, metavar="FILE",
-        help="initiators have to prove who they are: lines of NAME SECRET, and one `=NAME SECRET` for the array itself",
+        help="require CHAP; FILE has one NAME SECRET per line, and `=NAME SECRET` for the array's own secret",
     )  # fmt: skip
-    parser.add_argument("--metrics-port", type=int, metavar="PORT", help="tell Prometheus here; 0: any")
-    parser.add_argument("--allow-chaos", action="store_true", help="serve the calls that inject faults")
+    parser.add_argument("--metrics-port", type=int, metavar="PORT", help="port for Prometheus metrics (0: any)")
+    parser.add_argument("--allow-chaos", action="store_true", help="enable the fault injection service")
     parser.add_argument(
         "--power-loss-safe",
         action=argparse.BooleanOptionalAction,
         default=True,
-        help="flush to the device before answering; without it a killed array loses nothing, a killed machine may",
+        help="flush to disk before replying; without this, data survives an array crash but not a machine crash",
     )
     parser.add_argument(
         "--write-cache",
         choices=("on", "off"),
         default="off",
-        help="on: writes without FUA stay in memory until flushed, and a killed array loses them",
+        help="on: keep writes without FUA in memory until flushed; they are lost if the array is killed",
     )
     parser.add_argument(
-        "--aptpl", action=argparse.BooleanOptionalAction, default=True, help="registrations can outlive a loss of power"
+        "--aptpl",
+        action=argparse.BooleanOptionalAction,
+        default=True,
+        help="support reservations that survive a power loss",
     )
     parser.add_argument("--log", type=Path, metavar="FILE", help="default: standard error")
     parser.add_argument("--log-level", choices=logs.LEVELS, default="info")
@@ -135,17 +136,17 @@ def _unmask(text: str) -> tuple[list[LunId], str]:
     numbers, _, initiator = text.partition(":")
     luns: list[LunId] = []
     for part in numbers.split(","):
-        least, dash, most = part.partition("-")
-        most = most if dash else least
-        if not initiator or not least.isdecimal() or not most.isdecimal() or int(least) > int(most):
+        first, dash, last = part.partition("-")
+        last = last if dash else first
+        if not initiator or not first.isdecimal() or not last.isdecimal() or int(first) > int(last):
             example = "2:iqn.1991-05.com.microsoft:hv1 or 1-4,7:*"
             raise argparse.ArgumentTypeError(f"{text!r} is not IDS:INITIATOR, for example {example}")
-        luns += map(LunId, range(int(least), min(int(most), MAX_LUNS) + 1))
+        luns += map(LunId, range(int(first), min(int(last), MAX_LUNS) + 1))
     return luns, initiator
 
 
 async def _make_luns(target: Target, media: Media, options: argparse.Namespace) -> None:
-    """Bring LUNs and masks to what the arguments say; nothing is ever taken away. Raises SetupError."""
+    """Create, grow and unmask LUNs as the options specify. Never removes anything. Raises SetupError."""
 
     def check(what: str, error: AdminError | None) -> None:
         if error is not None:
@@ -170,7 +171,7 @@ def _unmasked(lun: LunId, name: str) -> Callable[[int], AdminEvent]:
 
 
 def _secrets(file: Path | None) -> Secrets | None:
-    """CHAP secrets of a file. Raises SetupError."""
+    """Load the CHAP secrets, if a file is given. Raises SetupError."""
     try:
         return None if file is None else chap_secrets.load(file)
     except chap_secrets.BadChapFile as error:
@@ -186,7 +187,9 @@ async def _serve(options: argparse.Namespace, media: Media, journal: Journal) ->
     await _make_luns(target, media, options)
     names = [options.name, *(name for name, _ in options.target)]
     if len(set(names)) < len(names) or max(len(names), len(options.iscsi_port)) > MAX_PORTALS:
-        raise SetupError(f"--target: give each a name of its own, and the array at most {MAX_PORTALS} of them")
+        raise SetupError(
+            f"--target: names must be unique, and the limit is {MAX_PORTALS} targets and {MAX_PORTALS} portals"
+        )
     portals = Portals(
         target,
         options.name,
@@ -195,12 +198,12 @@ async def _serve(options: argparse.Namespace, media: Media, journal: Journal) ->
         logs.OncePerSender(log),
         dict(options.target),
     )
-    doors: list[san_pb2.SanPortal] = []
+    grpc_portals: list[san_pb2.SanPortal] = []
 
     def register(server: grpc.aio.Server) -> None:
         paths = Paths(target, options.name, logs.OncePerSender(log))
         san_pb2_grpc.add_SanServicer_to_server(paths, server)
-        san_pb2_grpc.add_SanAdminServicer_to_server(Admin(target, media, journal, portals, doors), server)
+        san_pb2_grpc.add_SanAdminServicer_to_server(Admin(target, media, journal, portals, grpc_portals), server)
         if options.allow_chaos:
             san_pb2_grpc.add_SanChaosServicer_to_server(Chaos(target), server)
 
@@ -211,29 +214,29 @@ async def _serve(options: argparse.Namespace, media: Media, journal: Journal) ->
             served = await servers.serve(register, services, options.bind, port)
             stack.push_async_callback(served.stop)
             bound["grpc" if index == 0 else f"grpc{index + 1}"] = served.port
-            doors.append(san_pb2.SanPortal(transport=GRPC, address=address_text(options.bind, served.port)))
-        stack.push_async_callback(portals.close, "the array stops")
+            grpc_portals.append(san_pb2.SanPortal(transport=GRPC, address=address_text(options.bind, served.port)))
+        stack.push_async_callback(portals.close, "the array is shutting down")
         for index, port in enumerate(options.iscsi_port):
             bound["iscsi" if index == 0 else f"iscsi{index + 1}"] = await portals.serve(options.bind, port)
         if options.metrics_port is not None:
-            from . import metrics  # what serves HTTP takes longer to load than all else together
+            from . import metrics  # imported lazily: aiohttp takes longer to load than everything else together
 
-            port, end = await metrics.serve(lambda: numbers(target, portals), options.bind, options.metrics_port)
+            port, end = await metrics.serve(lambda: counter_rows(target, portals), options.bind, options.metrics_port)
             stack.push_async_callback(end)
             bound["metrics"] = port
-        log.info("array serves", name=options.name, ports=bound, luns=sorted(media.images))
+        log.info("array started", name=options.name, ports=bound, luns=sorted(media.images))
         ready.announce(options.ready_fd, options.ready_file, bound)
-        asked = asyncio.create_task(stop.event.wait(), name="stop signal")
-        await asyncio.wait((asked, target.failed), return_when=asyncio.FIRST_COMPLETED)
+        stop_requested = asyncio.create_task(stop.event.wait(), name="stop signal")
+        await asyncio.wait((stop_requested, target.failed), return_when=asyncio.FIRST_COMPLETED)
         if target.failed.done():
-            asked.cancel()
+            stop_requested.cancel()
             target.failed.result()
-        log.info("array stops", reason=stop.reason)
-        target.end_sessions("the array stops")
+        log.info("array stopping", reason=stop.reason)
+        target.end_sessions("the array is shutting down")
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run one array; returns the exit status."""
+    """Run the array and return the exit status."""
     options = _parser().parse_args(arguments)
     parent.tie(options.die_with_parent, options.parent_fd)
     termination.install(options.termination_file)
@@ -242,25 +245,25 @@ def main(arguments: Sequence[str] | None = None) -> int:
         media = Media(options.data, power_loss_safe=options.power_loss_safe, write_cache=options.write_cache == "on")
         journal = Journal(options.data)
     except (MediaError, OSError) as error:
-        return _give_up(EXIT_USAGE, str(error))
+        return _fail(EXIT_USAGE, str(error))
     try:
         loop.run(_serve(options, media, journal), options.loop)
     except SetupError as error:
-        return _give_up(EXIT_USAGE, str(error))
+        return _fail(EXIT_USAGE, str(error))
     except ports.PortBusy as error:
-        return _give_up(EXIT_BUSY_PORT, str(error))
+        return _fail(EXIT_BUSY_PORT, str(error))
     except Exception as error:
         termination.report(error)
-        log.error("the array cannot go on", error=str(error), exc_info=True)
-        return _give_up(EXIT_MEDIUM, f"cannot go on: {error}")
+        log.error("array failed", error=str(error), exc_info=True)
+        return _fail(EXIT_MEDIUM, f"fatal error: {error}")
     journal.close()
     media.close()
     return 0
 
 
-def _give_up(status: int, why: str) -> int:
-    termination.report(why)
-    print(f"san: {why}", file=sys.stderr)
+def _fail(status: int, reason: str) -> int:
+    termination.report(reason)
+    print(f"san: {reason}", file=sys.stderr)
     return status
 
 

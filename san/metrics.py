@@ -1,7 +1,4 @@
-"""Serves the array's numbers over HTTP, as text that Prometheus reads (exposition format 0.0.4).
-
-Nothing is counted here: the numbers come from `target/counters.py`.
-"""
+"""Serves the array's counters over HTTP in the Prometheus text format (version 0.0.4)."""
 
 from __future__ import annotations
 
@@ -18,7 +15,7 @@ TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 MAX_CONNECTIONS: Final = 32
 Labels = Mapping[str, str]
 Source = Callable[[], Iterable[tuple[str, Labels, Counters]]]
-"""What there is to tell: "lun" or "session", the labels that name it, its numbers."""
+"""Yields ("lun" or "session", labels, counters)."""
 _COMMANDS: Final = {"read": "reads", "write": "writes", "other": "others"}
 _BYTES: Final = {"read": "read_bytes", "write": "written_bytes"}
 
@@ -32,8 +29,8 @@ def _escaped(text: str) -> str:
     return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 
 
-def _head(name: str, kind: str, words: str) -> list[str]:
-    return [f"# HELP {name} {words}", f"# TYPE {name} {kind}"]
+def _head(name: str, kind: str, help_text: str) -> list[str]:
+    return [f"# HELP {name} {help_text}", f"# TYPE {name} {kind}"]
 
 
 def _histogram(name: str, labels: Labels, tally: Counters) -> Iterator[str]:
@@ -48,38 +45,38 @@ def _histogram(name: str, labels: Labels, tally: Counters) -> Iterator[str]:
 
 
 def text(source: Source) -> str:
-    """Every family once, with all its samples behind it, as the format wants it."""
+    """Render all metrics. The format requires the samples of each family to be grouped together."""
     rows = list(source())
     lines: list[str] = []
-    for what in ("lun", "session"):
-        mine = [(labels, tally) for kind, labels, tally in rows if kind == what]
-        name = f"hvcluster_san_{what}"
-        lines += _head(f"{name}_commands_total", "counter", f"SCSI commands executed, by {what}.")
-        for labels, tally in mine:
+    for scope in ("lun", "session"):
+        samples = [(labels, tally) for kind, labels, tally in rows if kind == scope]
+        name = f"hvcluster_san_{scope}"
+        lines += _head(f"{name}_commands_total", "counter", f"SCSI commands executed, by {scope}.")
+        for labels, tally in samples:
             lines += [
-                _line(f"{name}_commands_total", {**labels, "command": word}, getattr(tally, field))
-                for word, field in _COMMANDS.items()
+                _line(f"{name}_commands_total", {**labels, "command": command}, getattr(tally, field))
+                for command, field in _COMMANDS.items()
             ]
-        lines += _head(f"{name}_bytes_total", "counter", f"Bytes read and written, by {what}.")
-        for labels, tally in mine:
+        lines += _head(f"{name}_bytes_total", "counter", f"Bytes read and written, by {scope}.")
+        for labels, tally in samples:
             lines += [
-                _line(f"{name}_bytes_total", {**labels, "command": word}, getattr(tally, field))
-                for word, field in _BYTES.items()
+                _line(f"{name}_bytes_total", {**labels, "command": command}, getattr(tally, field))
+                for command, field in _BYTES.items()
             ]
-        lines += _head(f"{name}_reservation_conflicts_total", "counter", "Commands that a reservation forbade.")
-        lines += [_line(f"{name}_reservation_conflicts_total", labels, tally.conflicts) for labels, tally in mine]
-        lines += _head(f"{name}_command_seconds", "histogram", "From a command's arrival until it was durable.")
-        for labels, tally in mine:
+        lines += _head(f"{name}_reservation_conflicts_total", "counter", "Commands rejected by a reservation.")
+        lines += [_line(f"{name}_reservation_conflicts_total", labels, tally.conflicts) for labels, tally in samples]
+        lines += _head(f"{name}_command_seconds", "histogram", "Time from a command's arrival until it was durable.")
+        for labels, tally in samples:
             lines += _histogram(f"{name}_command_seconds", labels, tally)
     return "\n".join(lines) + "\n"
 
 
 async def serve(source: Source, host: str, port: int) -> tuple[int, Callable[[], Awaitable[None]]]:
-    """Answer GET /metrics; returns the port and what ends it. Raises PortBusy."""
+    """Serve GET /metrics. Return the port and a function that stops the server. Raises PortBusy."""
 
-    async def answer(_: web.Request) -> web.Response:
+    async def handle(_: web.Request) -> web.Response:
         return web.Response(body=text(source).encode(), headers={"Content-Type": TYPE})
 
     application = web.Application()
-    application.router.add_get("/metrics", answer)
+    application.router.add_get("/metrics", handle)
     return await http_server.serve(application, host, port, MAX_CONNECTIONS)

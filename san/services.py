@@ -1,7 +1,7 @@
-"""The array's gRPC services: paths for initiators, administration, and faults where chaos is allowed.
+"""The array's gRPC services: initiator paths, administration and fault injection.
 
-Translates between the wire and the target. A login that makes no sense is refused with the reason, counted, and logged
-once for each sender. `seen` lists all sessions, over gRPC and over iSCSI.
+They translate between protobuf messages and the target. An invalid login is refused with a reason, counted, and logged
+once per sender.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ ISCSI: Final = "iscsi"
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
-    """A session as administrators see it. `since_us`: the machine's monotonic clock."""
+class SessionInfo:
+    """A session as listed for administrators. `since_us` is on the machine's monotonic clock."""
 
     number: int
     transport: str
@@ -44,18 +44,18 @@ class Seen:
     since_us: int
 
 
-def seen(target: Target, portals: Portals) -> list[Seen]:
-    """All sessions, sorted by number."""
-    own = [Seen(each.number, GRPC, each.nexus, each.peer, each.since_us) for each in target.sessions()]
-    others = [Seen(each.number, ISCSI, each.nexus, each.line.peer, each.since_us) for each in portals.sessions()]
+def list_sessions(target: Target, portals: Portals) -> list[SessionInfo]:
+    """Return all gRPC and iSCSI sessions, sorted by number."""
+    own = [SessionInfo(each.number, GRPC, each.nexus, each.peer, each.since_us) for each in target.sessions()]
+    others = [SessionInfo(each.number, ISCSI, each.nexus, each.tcp.peer, each.since_us) for each in portals.sessions()]
     return sorted(own + others, key=lambda each: each.number)
 
 
-def numbers(target: Target, portals: Portals) -> Iterator[tuple[str, dict[str, str], Counters]]:
-    """What was counted, by LUN and by session, with the labels that name each."""
+def counter_rows(target: Target, portals: Portals) -> Iterator[tuple[str, dict[str, str], Counters]]:
+    """Yield (kind, labels, counters) for each LUN and each session."""
     for lun, tally in target.counters.luns().items():
         yield "lun", {"lun": str(lun)}, tally
-    for each in seen(target, portals):
+    for each in list_sessions(target, portals):
         labels = {"initiator": each.nexus.initiator, "port": each.nexus.port, "transport": each.transport}
         yield "session", {"session": str(each.number), **labels}, target.counters.session(each.number)
 
@@ -64,11 +64,11 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 SERVICES: Final = ("hvcluster.v1.San", "hvcluster.v1.SanAdmin")
 CHAOS_SERVICES: Final = ("hvcluster.v1.SanChaos",)
-JOURNAL_CHUNK_ROWS: Final = 512  # about 64 KiB in one message, and under 2 ms of the loop's time
+JOURNAL_CHUNK_ROWS: Final = 512  # about 64 KiB per message, which blocks the event loop for under 2 ms
 
 
 class Paths(san_pb2_grpc.SanServicer):
-    """One stream, one I_T nexus."""
+    """The data path. Each stream is one I_T nexus."""
 
     def __init__(self, target: Target, name: str, ignored: OncePerSender) -> None:
         self._target = target
@@ -78,25 +78,25 @@ class Paths(san_pb2_grpc.SanServicer):
     async def Path(
         self, request_iterator: AsyncIterator[san_pb2.PathRequest], context: Context
     ) -> AsyncIterator[san_pb2.PathResponse]:
-        """Log in, then serve until either side ends; a reinstated session ends with ABORTED."""
+        """Handle the login, then serve commands until either side closes. A reinstated session ends with ABORTED."""
         first = await anext(request_iterator, None)
         if first is None:
             return
         nexus, refusal = self._check(first)
         if nexus is None:
             self._ignored.report("login", context.peer(), refusal)
-            yield _login_answer(refusal)
+            yield _login_reply(refusal)
             return
         fault = self._target.faults.on(nexus)
         if fault is not None and fault.drop_requests:
-            await asyncio.Event().wait()  # the login never arrived: only the initiator ends this
+            await asyncio.Event().wait()  # simulate a lost login: wait until the initiator gives up
         session = self._target.open(nexus, context.peer())
         try:
             error = await session.accepted
             fault = self._target.faults.on(nexus)
             if fault is not None and fault.drop_answers:
                 await asyncio.Event().wait()
-            yield _login_answer("" if error is None else error.value)
+            yield _login_reply("" if error is None else error.value)
             if error is None:
                 async for response in self._serve(session, request_iterator):
                     yield response
@@ -124,74 +124,79 @@ class Paths(san_pb2_grpc.SanServicer):
                     self._ignored.report("second login on one stream", session.peer)
                     break
                 self._target.receive(session, request.commands)
-                await session.room()
+                await session.wait_for_capacity()
         finally:
-            session.end("the initiator left")
+            session.end("the initiator disconnected")
 
     def _check(self, request: san_pb2.PathRequest) -> tuple[Nexus | None, str]:
-        """The nexus that logs in, or None and why it may not."""
+        """Validate a login. Return (nexus, "") or (None, reason)."""
         login = request.login
         if not request.HasField("login") or request.commands:
-            return None, "the first message of a stream carries a login, and only that"
+            return None, "the first message of a stream must contain only a login"
         if login.protocol_version != scsi_codec.PROTOCOL_VERSION:
-            asked, known = login.protocol_version, scsi_codec.PROTOCOL_VERSION
-            return None, f"protocol version {asked} is asked for, this array speaks {known}"
+            requested, known = login.protocol_version, scsi_codec.PROTOCOL_VERSION
+            return None, f"protocol version {requested} is not supported; this array uses version {known}"
         if login.target != self._name:
-            return None, f"this is the array {self._name}, not {login.target[:80]}"
+            return None, f"unknown target {login.target[:80]}; this array is {self._name}"
         nexus = scsi_codec.nexus_from_wire(login.initiator, login.port)
         if nexus is None:
-            return None, "initiator names have 1 to 223 printable characters, port names 1 to 32"
+            return None, "initiator names must have 1 to 223 printable characters, and port names 1 to 32"
         fault = self._target.faults.on(nexus)
         if fault is not None and fault.refuse:
             return None, "the array refuses this initiator"
         return nexus, ""
 
 
-def _login_answer(refusal: str) -> san_pb2.PathResponse:
+def _login_reply(refusal: str) -> san_pb2.PathResponse:
     return san_pb2.PathResponse(login=san_pb2.PathLoginAnswer(accepted=not refusal, reason=refusal))
 
 
 class Admin(san_pb2_grpc.SanAdminServicer):
-    """What an administrator asks of the array."""
+    """The administration service."""
 
     def __init__(
-        self, target: Target, media: Media, journal: Journal, portals: Portals, doors: Sequence[san_pb2.SanPortal]
+        self,
+        target: Target,
+        media: Media,
+        journal: Journal,
+        portals: Portals,
+        grpc_portals: Sequence[san_pb2.SanPortal],
     ) -> None:
-        """`doors`: where the array's own protocol is served."""
+        """`grpc_portals` are the addresses that serve the array's gRPC protocol."""
         self._target = target
         self._media = media
         self._journal = journal
         self._portals = portals
-        self._doors = doors
+        self._grpc_portals = grpc_portals
 
     async def ListLuns(self, request: san_pb2.LunListRequest, context: Context) -> san_pb2.LunList:
-        """Every LUN, sorted by number."""
+        """List all LUNs, sorted by number."""
         return san_pb2.LunList(luns=[_lun_row(image) for image in self._target.image().luns])
 
     async def CreateLun(self, request: san_pb2.LunSizeRequest, context: Context) -> san_pb2.LunReply:
-        """A new LUN, hidden from all."""
-        return await self._ask(lambda number: CreateLun(number, LunId(request.lun), request.blocks))
+        """Create a LUN, masked from all initiators."""
+        return await self._administer(lambda number: CreateLun(number, LunId(request.lun), request.blocks))
 
     async def ResizeLun(self, request: san_pb2.LunSizeRequest, context: Context) -> san_pb2.LunReply:
-        """Let a LUN grow."""
-        return await self._ask(lambda number: ResizeLun(number, LunId(request.lun), request.blocks))
+        """Grow a LUN."""
+        return await self._administer(lambda number: ResizeLun(number, LunId(request.lun), request.blocks))
 
     async def DeleteLun(self, request: san_pb2.LunDeleteRequest, context: Context) -> san_pb2.LunReply:
-        """Delete a LUN and its blocks."""
-        return await self._ask(lambda number: DeleteLun(number, LunId(request.lun), request.force))
+        """Delete a LUN and its data."""
+        return await self._administer(lambda number: DeleteLun(number, LunId(request.lun), request.force))
 
     async def MaskLun(self, request: san_pb2.LunMaskRequest, context: Context) -> san_pb2.LunReply:
-        """Hide a LUN."""
-        return await self._ask(lambda number: Mask(number, LunId(request.lun), request.initiator))
+        """Hide a LUN from an initiator."""
+        return await self._administer(lambda number: Mask(number, LunId(request.lun), request.initiator))
 
     async def UnmaskLun(self, request: san_pb2.LunMaskRequest, context: Context) -> san_pb2.LunReply:
-        """Show a LUN."""
-        return await self._ask(lambda number: Unmask(number, LunId(request.lun), request.initiator))
+        """Give an initiator access to a LUN."""
+        return await self._administer(lambda number: Unmask(number, LunId(request.lun), request.initiator))
 
     async def ListSessions(self, request: san_pb2.SanSessionsRequest, context: Context) -> san_pb2.SanSessions:
-        """Who is logged in, sorted by number."""
+        """List all sessions, sorted by number."""
         rows = []
-        for each in seen(self._target, self._portals):
+        for each in list_sessions(self._target, self._portals):
             tally = self._target.counters.session(each.number)
             row = san_pb2.SanSessionRow(session=each.number, peer=each.peer, since_us=each.since_us)
             row.nexus.CopyFrom(scsi_codec.nexus_to_wire(each.nexus))
@@ -201,18 +206,18 @@ class Admin(san_pb2_grpc.SanAdminServicer):
         return san_pb2.SanSessions(sessions=rows)
 
     async def ListTargets(self, request: san_pb2.SanTargetsRequest, context: Context) -> san_pb2.SanTargets:
-        """Every target with all its portals; the array's own protocol reaches the first."""
+        """List all targets with their portals. The gRPC portals belong to the first target."""
         rows: list[san_pb2.SanTarget] = []
         for name, portals in self._portals.addresses():
             luns = self._portals.targets[name].luns
             row = san_pb2.SanTarget(name=name, all_luns=luns is None, luns=sorted(luns or ()))
-            row.portals.extend(() if rows else self._doors)
+            row.portals.extend(() if rows else self._grpc_portals)
             row.portals.extend(san_pb2.SanPortal(transport=ISCSI, address=at, group=group) for at, group in portals)
             rows.append(row)
         return san_pb2.SanTargets(targets=rows)
 
     async def Counters(self, request: san_pb2.SanCountersRequest, context: Context) -> san_pb2.SanCounters:
-        """Counts since the array started."""
+        """Return the counters accumulated since the array started."""
         media = {"image_commits": self._media.commits, "block_syncs": self._media.syncs}
         luns = {int(lun): _tally(tally) for lun, tally in self._target.counters.luns().items()}
         return san_pb2.SanCounters(counters={**self._target.counts, **media}, luns=luns)
@@ -220,7 +225,7 @@ class Admin(san_pb2_grpc.SanAdminServicer):
     async def ReadJournal(
         self, request: san_pb2.SanJournalRequest, context: Context
     ) -> AsyncIterator[san_pb2.SanJournalChunk]:
-        """The journal in chunks of at most `JOURNAL_CHUNK_ROWS`."""
+        """Stream the journal in chunks of at most `JOURNAL_CHUNK_ROWS` rows."""
         sequence = max(1, request.from_sequence)
         while True:
             rows = self._journal.read(sequence, JOURNAL_CHUNK_ROWS)
@@ -232,7 +237,7 @@ class Admin(san_pb2_grpc.SanAdminServicer):
             else:
                 return
 
-    async def _ask(self, make: Callable[[int], AdminEvent]) -> san_pb2.LunReply:
+    async def _administer(self, make: Callable[[int], AdminEvent]) -> san_pb2.LunReply:
         error: AdminError | None = await self._target.administer(make)
         if error is None:
             return san_pb2.LunReply(ok=True)
@@ -271,27 +276,27 @@ def _lun_row(image: LunImage) -> san_pb2.LunRow:
 
 
 class Chaos(san_pb2_grpc.SanChaosServicer):
-    """Faults on purpose; registered only where chaos is allowed."""
+    """The fault injection service. It is registered only with --allow-chaos."""
 
     def __init__(self, target: Target) -> None:
         self._target = target
 
     async def SetFault(self, request: san_pb2.SanFault, context: Context) -> san_pb2.SanFaults:
-        """Put one fault in force."""
+        """Inject a fault."""
         if request.delay_ms > MAX_DELAY_MS:
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"a delay is at most {MAX_DELAY_MS} ms")
+            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"the maximum delay is {MAX_DELAY_MS} ms")
         fault = Fault(request.delay_ms, request.drop_requests, request.drop_answers, request.refuse)
         if not self._target.put_fault(request.initiator, request.port, fault):
-            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"at most {MAX_FAULTS} faults at once")
+            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"at most {MAX_FAULTS} faults can be active")
         return self._listed()
 
     async def ClearFaults(self, request: san_pb2.SanFaultsRequest, context: Context) -> san_pb2.SanFaults:
-        """Heal one, or all."""
+        """Clear one fault, or all of them."""
         self._target.faults.clear(request.initiator, request.port)
         return self._listed()
 
     async def ListFaults(self, request: san_pb2.SanFaultsRequest, context: Context) -> san_pb2.SanFaults:
-        """What is in force."""
+        """List the active faults."""
         return self._listed()
 
     def _listed(self) -> san_pb2.SanFaults:

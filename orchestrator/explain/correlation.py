@@ -219,7 +219,7 @@ def _classify_silent_node(finding: _Finding, cases: Sequence[Case]) -> _Finding:
         return finding
     at = max(event.line.at for event in cause.evidence if event.kind is Kind.VIEW)
     if all(case.log.last and at - CAUSE_WINDOW < case.log.last <= at for case in logs):
-        text = f"{join_names(cause.lost)} stopped responding and logged nothing further: a power loss, crash or forced kill."
+        text = f"{join_names(cause.lost)} stopped responding and logging: a power loss, crash or forced kill."
         return replace(finding, cause=replace(cause, text=text, confidence=Confidence.CERTAIN, ask=""))
     if any(_missed(case, finding.case.here) for case in logs):
         names = join_names(cause.lost)

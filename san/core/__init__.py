@@ -1,1 +1,1 @@
-"""The array's decisions: which command is carried out, who is registered, who holds a reservation. No I/O, no clock."""
+"""The array's core: command execution, registrations and reservations, without I/O or clocks."""

@@ -1,10 +1,10 @@
-"""The core of the SAN array: decides what every login, command and administrative request does.
+"""The core of the SAN array: handles logins, SCSI commands and administrative requests.
 
-`Array.handle` takes an instant and an event and returns effects in the order in which they must be performed. It never
-raises for anything an initiator or an administrator can send; an AssertionError is a bug of ours or of the driver.
+`Array.handle` takes an event and returns effects in the order in which they must be performed. No input from an
+initiator or administrator makes it raise; an AssertionError is a bug in the core or the driver.
 
-Each command is executed whole before the next is looked at, so every command is atomic. That includes COMPARE AND
-WRITE: the driver answers its one read before any other event.
+Commands run to completion one at a time, so each is atomic. This includes COMPARE AND WRITE, because the driver
+completes its read before delivering any other event.
 """
 
 from __future__ import annotations
@@ -43,7 +43,8 @@ from model.storage.scsi import (
 )
 
 from . import sense
-from .command_checks import NEEDS_MEDIUM, refusal
+from .administration import Administration
+from .command_checks import NEEDS_MEDIUM, check_extent
 from .interface import (
     ArrayImage,
     BlocksMapped,
@@ -55,8 +56,8 @@ from .interface import (
     Event,
     FlushBlocks,
     Login,
-    LoginAnswer,
     LoginError,
+    LoginReply,
     Logout,
     LunImage,
     Mask,
@@ -65,19 +66,21 @@ from .interface import (
     Respond,
     Unmask,
 )
-from .logical_unit import Administration, LogicalUnit, describe, operate, reserved_for_another
-from .medium import CHANGE_NO_PERMIT, IoPermit, Medium, permitted
+from .io_permits import PERMIT_PRESERVING, IoPermit, permit_for
+from .logical_unit import LogicalUnit, describe, operate, reserved_for_another
+from .medium import Medium
 from .reservations import access_of
-from .responses import Effects, Session, UnitAttentions, good, journal, refuse, take
+from .responses import Effects, Session, good, journal, refuse
+from .unit_attentions import UnitAttentions, take
 
-_EVER: Final = frozenset({Topic.INQUIRY, Topic.REPORT_LUNS, Topic.REQUEST_SENSE})
-"""What is answered whatever is reserved, pending or missing (SPC-4 5.6)."""
+_ALWAYS_ANSWERED: Final = frozenset({Topic.INQUIRY, Topic.REPORT_LUNS, Topic.REQUEST_SENSE})
+"""Commands that are answered regardless of reservations, unit attentions or a missing LUN (SPC-4 5.6)."""
 
 
 class Array:
-    """The whole array.
+    """The state of the whole array.
 
-    Rebuilt from its saved image after a power loss; sessions and unit attentions start anew.
+    After a power loss it is rebuilt from the saved image, without sessions or unit attentions.
     """
 
     __slots__ = (
@@ -93,9 +96,9 @@ class Array:
         removable: frozenset[LunId] = frozenset(),
         ptpl: bool = True,
     ) -> None:
-        """`thick`: LUNs that are fully provisioned; `removable`: those with a removable medium.
+        """`thick` lists the fully provisioned LUNs, and `removable` those with a removable medium.
 
-        `ptpl`: whether registrations can persist through a loss of power; else APTPL is refused.
+        `ptpl` enables persistence through power loss; without it, commands that set APTPL are rejected.
         """
         self._ptpl = ptpl
         self._thick = thick
@@ -107,30 +110,30 @@ class Array:
         self._medium = Medium()
         self._administration = Administration(self._luns, self._attentions, self._unit)
         self.revision = 0
-        """Changes with every event that may change what anybody is allowed to do."""
+        """Incremented by every event that may invalidate an `IoPermit`."""
 
     def _unit(self, image: LunImage) -> LogicalUnit:
         thin, removable = image.lun not in self._thick, image.lun in self._removable
         return LogicalUnit(image, thin=thin, removable=removable, ptpl=self._ptpl)
 
     def image(self) -> ArrayImage:
-        """Every LUN as it is now, sorted by number."""
+        """Return the current state of all LUNs, sorted by number."""
         return ArrayImage(tuple(self._luns[lun].image() for lun in sorted(self._luns)))
 
     def image_of(self, lun: LunId) -> LunImage:
-        """One LUN as it is now; it must exist."""
+        """Return the current state of one LUN, which must exist."""
         return self._luns[lun].image()
 
     def handle(self, now: Instant, event: Event) -> Effects:
-        """Everything the event leads to, in the order in which it must be done."""
+        """Process one event and return its effects in order."""
         if type(event) is CommandReceived:
-            if type(event.command) not in CHANGE_NO_PERMIT:
+            if type(event.command) not in PERMIT_PRESERVING:
                 self.revision += 1
             return self._command(now, event)
         if type(event) is BlocksRead:
-            return self._medium.was_read(now, event)
+            return self._medium.on_blocks_read(now, event)
         if type(event) is BlocksMapped:
-            return self._medium.was_mapped(event)
+            return self._medium.on_blocks_mapped(event)
         self.revision += 1
         match event:
             case ResetUnit():
@@ -142,34 +145,34 @@ class Array:
             case CreateLun() | ResizeLun() | DeleteLun() | Mask() | Unmask():
                 return self._administration.handle(event)
             case CommandReceived() | BlocksRead() | BlocksMapped():
-                raise AssertionError("taken above")
+                raise AssertionError("handled above")
             case _:
                 assert_never(event)
 
     def permit(self, session: int, lun: LunId) -> IoPermit | None:
-        """What a session may read and write on a unit while `revision` stays the same; None: ask `handle` each time."""
+        """Return a permit that is valid until `revision` changes, or None if each command must go through `handle`."""
         found, unit = self._sessions.get(session), self._luns.get(lun)
-        return None if found is None or unit is None else permitted(found, unit)
+        return None if found is None or unit is None else permit_for(found, unit)
 
     # -- sessions ----------------------------------------------------------------------------------
 
     def _login(self, event: Login) -> Effects:
-        assert event.session not in self._sessions, "a driver gives each login a number of its own"
+        assert event.session not in self._sessions, "the driver must not reuse session numbers"
         queues = self._attentions.login(event.nexus, self._luns, self._needed)
         if queues is None:
-            return (LoginAnswer(event.session, LoginError.TOO_MANY_NEXUSES),)
+            return (LoginReply(event.session, LoginError.TOO_MANY_NEXUSES),)
         older = self._by_nexus.get(event.nexus)
         for lun in self._luns.values():
-            lun.lose(event.nexus)
+            lun.on_nexus_loss(event.nexus)
         session = Session(event.nexus, event.session, queues, event.max_blocks)
         self._sessions[event.session] = self._by_nexus[event.nexus] = session
         if older is None:
-            return (LoginAnswer(event.session),)
+            return (LoginReply(event.session),)
         del self._sessions[older.number]
-        return EndSession(older.number), LoginAnswer(event.session)
+        return EndSession(older.number), LoginReply(event.session)
 
     def _needed(self, nexus: Nexus) -> bool:
-        """Whether a nexus is logged in, or registered with a unit."""
+        """Return True if the nexus is logged in or registered with any LUN."""
         return nexus in self._by_nexus or any(lun.reservations.key_of(nexus) is not None for lun in self._luns.values())
 
     def _logout(self, event: Logout) -> Effects:
@@ -177,39 +180,38 @@ class Array:
         if session is not None:
             del self._by_nexus[session.nexus]
             for lun in self._luns.values():
-                lun.lose(session.nexus)
+                lun.on_nexus_loss(session.nexus)
         return ()
 
     def _reset(self, event: ResetUnit) -> Effects:
-        """LOGICAL UNIT RESET or TARGET RESET: every nexus that is logged in is told. There is no command to abort."""
+        """Handle LOGICAL UNIT RESET or TARGET RESET. No commands are in progress, so none need to be aborted."""
         session = self._sessions.get(event.session)
         if session is not None:
             for lun in self._luns.values():
-                if event.lun in (None, lun.id) and lun.shows(session.nexus.initiator):
+                if event.lun in (None, lun.id) and lun.is_visible_to(session.nexus.initiator):
                     lun.reset()
-                    for nexus in self._by_nexus:  # the others will be told of the loss of their nexus
+                    for nexus in self._by_nexus:  # logged-out nexuses get I_T NEXUS LOSS when they return
                         self._attentions.add(nexus, lun.id, sense.UNIT_RESET)
         return ()
 
     # -- commands ----------------------------------------------------------------------------------
 
     def _command(self, now: Instant, event: CommandReceived) -> Effects:
-        """Decide whether a command may run at all, in the order of SAM-4 5.3.3, then run it.
+        """Run the checks of SAM-4 5.3.3 in order, then execute the command.
 
-        First whether the unit is there, then unit attentions of the reset family, then RESERVATION CONFLICT,
-        then every other unit attention.
+        The order is: missing LUN, reset unit attentions, RESERVATION CONFLICT, other unit attentions.
         """
         session = self._sessions.get(event.session)
         if session is None:
             return ()
         nexus, lun, command = session.nexus, self._luns.get(event.lun), event.command
-        if type(command) is Ask and command.topic in _EVER:
+        if type(command) is Ask and command.topic in _ALWAYS_ANSWERED:
             return good(event, describe(session, self._luns.values(), lun, command))
-        if lun is None or not lun.shows(nexus.initiator):
+        if lun is None or not lun.is_visible_to(nexus.initiator):
             return refuse(now, session, event, None, sense.NOT_SUPPORTED)
         key = lun.reservations.key_of(nexus)
         waiting = session.attentions.get(lun.id)
-        if lun.prevented_by and type(command) is StartStop and command.load:  # this comes before unit attentions
+        if lun.prevented_by and type(command) is StartStop and command.load:  # takes precedence over unit attentions
             return refuse(now, session, event, key, sense.REMOVAL_PREVENTED)
         if waiting and waiting[0].asc == sense.RESET_FAMILY:
             return self._report_attention(now, session, event, key)
@@ -245,7 +247,7 @@ class Array:
             case GetLbaStatus():
                 return self._medium.status(now, session, lun, event, key)
             case Prefetch():
-                refused = refusal(command.lba, command.blocks, lun.blocks, lun.blocks)
+                refused = check_extent(command.lba, command.blocks, lun.blocks, lun.blocks)
                 return refuse(now, session, event, key, refused) if refused else good(event, GOOD)
             case StartStop() | PreventRemoval() | ReserveUnit() | ReleaseUnit():
                 result = operate(session, lun, command)
@@ -265,15 +267,15 @@ class Array:
         command: PersistentReserveOut,
         key: int | None,
     ) -> Effects:
-        outcome = lun.reservations.out(session.nexus, command, lun.shows)
-        for nexus, what in outcome.attentions:
-            self._attentions.add(nexus, lun.id, what)
+        outcome = lun.reservations.out(session.nexus, command, lun.is_visible_to)
+        for nexus, condition in outcome.attentions:
+            self._attentions.add(nexus, lun.id, condition)
         entry = journal(now, session, event, key, outcome.result)
-        answer = Respond(event.session, event.tag, outcome.result)
+        reply = Respond(event.session, event.tag, outcome.result)
         if not outcome.changed:
-            return entry, answer
-        return lun.save(), entry, answer
+            return entry, reply
+        return lun.save(), entry, reply
 
     def _report_attention(self, now: Instant, session: Session, event: CommandReceived, key: int | None) -> Effects:
-        what: Sense = take(session.attentions, event.lun)
-        return refuse(now, session, event, key, sense.attention(what))
+        condition: Sense = take(session.attentions, event.lun)
+        return refuse(now, session, event, key, sense.attention(condition))

@@ -1,4 +1,4 @@
-"""Limits of SCSI commands, the check of the blocks that a command names, and the names of commands in the journal."""
+"""Limits and range checks for SCSI commands, and their names in the journal."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ from model.storage.scsi import (
 
 from .sense import INVALID_FIELD, OUT_OF_RANGE
 
-MAX_LUN_BLOCKS: Final = 1 << 32  # 2 TiB: where READ CAPACITY (10) ends
-MAX_WRITE_SAME_BLOCKS: Final = 32_768  # 16 MiB in one command
-MAX_UNMAP_EXTENTS: Final = 256  # in one UNMAP
-MAX_OUTSTANDING_COMMANDS: Final = 1_024  # of one session: deep enough for 20 VMs a node; beyond it, BUSY
-MAX_NEXUSES: Final = 1_024  # 64 nodes with 16 ports each; strangers can make us remember no more
-MAX_INITIATORS: Final = 256  # names one LUN is unmasked for: 64 nodes, renamed a few times
+MAX_LUN_BLOCKS: Final = 1 << 32  # 2 TiB, the limit of READ CAPACITY (10)
+MAX_WRITE_SAME_BLOCKS: Final = 32_768  # 16 MiB per command
+MAX_UNMAP_EXTENTS: Final = 256  # per command
+MAX_OUTSTANDING_COMMANDS: Final = 1_024  # per session, enough for 20 VMs on a node; further commands get BUSY
+MAX_NEXUSES: Final = 1_024  # 64 nodes with 16 ports each; bounds the memory that foreign initiators can use
+MAX_INITIATORS: Final = 256  # per LUN: 64 nodes, each renamed a few times
 
 _NAMES: Final[dict[type[DeviceCommand], str]] = {
     TestUnitReady: "TEST UNIT READY",
@@ -75,14 +75,14 @@ NEEDS_MEDIUM: Final = frozenset(
         GetLbaStatus,
     }
 )
-"""Commands that a unit without a medium, or one that was stopped, answers with NOT READY."""
+"""Commands that fail with NOT READY while the medium is ejected."""
 _ACTION_NAMES: Final[dict[ReserveOut, str]] = {
     action: f"PERSISTENT RESERVE OUT {action.name.replace('_', ' ')}" for action in ReserveOut
 }
 
 
 def name_of(command: DeviceCommand) -> str:
-    """The command's name in capitals; PERSISTENT RESERVE OUT with its service action."""
+    """Return the command's SCSI name, including the service action for PERSISTENT RESERVE OUT."""
     if type(command) is PersistentReserveOut:
         return _ACTION_NAMES[command.action]
     if type(command) is Ask:
@@ -91,7 +91,7 @@ def name_of(command: DeviceCommand) -> str:
 
 
 def extent_of(command: DeviceCommand) -> tuple[int, int]:
-    """First block and number of whole blocks that a command names; (0, 0) for one that names none."""
+    """Return the LBA and block count that a command addresses, or (0, 0) if it has no single extent."""
     if isinstance(command, Read | Verify | WriteSame | Prefetch):
         return command.lba, command.blocks
     if isinstance(command, Write | CompareAndWrite | OrWrite):
@@ -101,8 +101,8 @@ def extent_of(command: DeviceCommand) -> tuple[int, int]:
     return 0, 0
 
 
-def refusal(lba: int, blocks: int, size: int, limit: int = MAX_TRANSFER_BLOCKS) -> Result | None:
-    """Why an extent of a unit of `size` blocks cannot be transferred, or None. Zero blocks are no error."""
+def check_extent(lba: int, blocks: int, size: int, limit: int = MAX_TRANSFER_BLOCKS) -> Result | None:
+    """Return the error for an invalid extent on a LUN of `size` blocks, or None. A length of zero is valid."""
     if blocks < 0 or blocks > limit or lba < 0:
         return INVALID_FIELD
     if lba + blocks > size:

@@ -1,4 +1,8 @@
-"""What goes into the array's core and what comes out of it: events and effects."""
+"""The events that the array's core consumes and the effects that it produces.
+
+The driver passes events to `Array.handle` one at a time, and performs the returned effects in order. `SaveImage` is a
+barrier: the image must be durable before any later effect is visible outside the process.
+"""
 
 from __future__ import annotations
 
@@ -9,18 +13,13 @@ from model.cluster.vocabulary import Instant, LunId
 from model.storage.scsi import MAX_TRANSFER_BLOCKS, DeviceCommand, Nexus, ReservationType, Result, Sense, Status
 from model.values import value
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Events: what can happen to the array, from its initiators, its medium and its administrator.
-#
-# The driver feeds them to `Array.handle` one at a time, in the order in which they happened.
-
 
 @value
 class Login:
-    """A nexus logs in. `session` is the driver's number for it, never used twice while the array runs.
+    """A nexus logs in. `session` is a number that the driver never reuses while the array runs.
 
-    Session reinstatement (as in RFC 7143 6.3.5): an older session of the same nexus is dead from here on;
-    nothing that arrives on it later is executed or answered. `max_blocks`: the most that one command may transfer.
+    This reinstates any older session of the same nexus (RFC 7143 6.3.5): its later commands are neither executed nor
+    answered. `max_blocks` is the largest transfer allowed in one command.
     """
 
     nexus: Nexus
@@ -30,14 +29,14 @@ class Login:
 
 @value
 class Logout:
-    """A session ended: logged out, or its transport was lost."""
+    """A session logged out or lost its transport."""
 
     session: int
 
 
 @value
 class CommandReceived:
-    """A command arrived. `tag` is the initiator's and comes back with the answer."""
+    """A command arrived. `tag` is chosen by the initiator and returned in the response."""
 
     session: int
     tag: int
@@ -47,7 +46,7 @@ class CommandReceived:
 
 @value
 class BlocksRead:
-    """The answer to `ReadBlocks`; `data` is None when the medium could not be read."""
+    """The result of `ReadBlocks`. `data` is None after a read error."""
 
     token: int
     data: bytes | None
@@ -55,7 +54,7 @@ class BlocksRead:
 
 @value
 class BlocksMapped:
-    """The answer to `MapBlocks`: `blocks` blocks from there are all mapped, or all unmapped."""
+    """The result of `MapBlocks`: a run of `blocks` blocks that are all mapped or all unmapped."""
 
     token: int
     blocks: int
@@ -64,7 +63,7 @@ class BlocksMapped:
 
 @value
 class ResetUnit:
-    """A task management function resets a unit: for `lun` None, all that the session sees."""
+    """A task management function resets one LUN or, if `lun` is None, all LUNs visible to the session."""
 
     session: int
     lun: LunId | None
@@ -72,7 +71,7 @@ class ResetUnit:
 
 @value
 class CreateLun:
-    """Make a LUN of `blocks` zeroed blocks. It is masked from everyone until unmasked."""
+    """Create a LUN of `blocks` zeroed blocks. It is initially masked from all initiators."""
 
     request: int
     lun: LunId
@@ -81,7 +80,7 @@ class CreateLun:
 
 @value
 class ResizeLun:
-    """Let a LUN grow to `blocks` blocks; initiators hear of it by unit attention."""
+    """Grow a LUN to `blocks` blocks. Initiators are notified by a unit attention."""
 
     request: int
     lun: LunId
@@ -90,7 +89,7 @@ class ResizeLun:
 
 @value
 class DeleteLun:
-    """Remove a LUN and its blocks; refused while anyone is registered, unless `force`."""
+    """Delete a LUN and its data. Refused while it has registrations, unless `force` is set."""
 
     request: int
     lun: LunId
@@ -99,7 +98,7 @@ class DeleteLun:
 
 @value
 class Mask:
-    """Hide a LUN from an initiator. What the initiator has registered stays until cleared or preempted."""
+    """Hide a LUN from an initiator. Its registrations remain until they are cleared or preempted."""
 
     request: int
     lun: LunId
@@ -108,7 +107,7 @@ class Mask:
 
 @value
 class Unmask:
-    """Let an initiator see a LUN."""
+    """Give an initiator access to a LUN."""
 
     request: int
     lun: LunId
@@ -119,18 +118,12 @@ AdminEvent: TypeAlias = CreateLun | ResizeLun | DeleteLun | Mask | Unmask
 Event: TypeAlias = Login | Logout | CommandReceived | BlocksRead | BlocksMapped | ResetUnit | AdminEvent
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Effects: what the array's core asks of its driver, performed in the order given.
-#
-# `SaveImage` is a barrier: what it holds is durable before any later effect is visible outside the process.
-
-
 @value
 class LunImage:
-    """Everything about one LUN but its blocks. As saved, without registrations that end with the power.
+    """The state of one LUN, excluding its blocks. A saved image has registrations only if APTPL is active.
 
-    `initiators` are the names it is there for, sorted. `registrations` are sorted by nexus. `type` is None
-    without a reservation; `holder` is None then, and for the two all-registrants types.
+    `initiators` are the sorted names for which the LUN is unmasked. `registrations` are sorted by nexus. `type` is None
+    if there is no reservation; `holder` is None in that case and for the two all-registrants types.
     """
 
     lun: LunId
@@ -144,7 +137,7 @@ class LunImage:
 
 @value
 class ArrayImage:
-    """What an array is rebuilt from after a power loss: its LUNs, sorted by number."""
+    """The state from which an array is rebuilt after a power loss: its LUNs, sorted by number."""
 
     luns: tuple[LunImage, ...] = ()
 
@@ -152,25 +145,25 @@ class ArrayImage:
 class LoginError(Enum):
     """Why a login was refused."""
 
-    TOO_MANY_NEXUSES = "The array knows as many I_T nexuses as it can."
+    TOO_MANY_NEXUSES = "The array has reached its limit of I_T nexuses."
 
 
 class AdminError(Enum):
     """Why an administrative request was refused."""
 
-    LUN_EXISTS = "A LUN of this number exists."
-    NO_SUCH_LUN = "There is no LUN of this number."
-    BAD_LUN = "LUN numbers go from 0 to 255."
-    BAD_SIZE = "A LUN has at least 1 block and at most 2^32 blocks of 512 bytes (2 TiB)."
-    SHRINK = "A LUN can only grow."
-    REGISTERED = "Initiators are registered with this LUN; delete with force if they are gone for good."
-    BAD_INITIATOR = "An initiator name has 1 to 223 characters."
-    TOO_MANY_INITIATORS = "A LUN is unmasked for as many initiators as it can be."
+    LUN_EXISTS = "A LUN with this number already exists."
+    NO_SUCH_LUN = "No LUN with this number exists."
+    BAD_LUN = "LUN numbers must be between 0 and 255."
+    BAD_SIZE = "A LUN must have between 1 and 2^32 blocks of 512 bytes (2 TiB)."
+    SHRINK = "A LUN cannot be shrunk."
+    REGISTERED = "Initiators are registered with this LUN; force the deletion if they no longer use it."
+    BAD_INITIATOR = "An initiator name must have 1 to 223 characters."
+    TOO_MANY_INITIATORS = "This LUN is already unmasked for the maximum number of initiators."
 
 
 @value
 class SaveImage:
-    """Make the state of one LUN durable; `image` is None for a LUN that was deleted."""
+    """Persist the state of one LUN. `image` is None for a deleted LUN."""
 
     lun: LunId
     image: LunImage | None
@@ -178,7 +171,7 @@ class SaveImage:
 
 @value
 class AllocateBlocks:
-    """Give a LUN a medium of `blocks` blocks. New ones read as zeros; with `fresh` all of them are new."""
+    """Size a LUN's backing store to `blocks` blocks. New blocks read as zeros; `fresh` creates the store."""
 
     lun: LunId
     blocks: int
@@ -187,14 +180,14 @@ class AllocateBlocks:
 
 @value
 class DiscardBlocks:
-    """The LUN is gone; so is its medium."""
+    """Remove the backing store of a deleted LUN."""
 
     lun: LunId
 
 
 @value
 class WriteBlocks:
-    """Write whole blocks at `lba`; with `durable`, on the medium before the command is answered."""
+    """Write whole blocks at `lba`. With `durable`, they must be on the medium before the response is sent."""
 
     lun: LunId
     lba: int
@@ -204,7 +197,7 @@ class WriteBlocks:
 
 @value
 class ReadBlocks:
-    """Read whole blocks now; feed `BlocksRead(token, data)` before any other event."""
+    """Read whole blocks. The driver must deliver `BlocksRead(token, data)` before any other event."""
 
     token: int
     lun: LunId
@@ -214,7 +207,7 @@ class ReadBlocks:
 
 @value
 class FillBlocks:
-    """Write one block of 512 bytes to all of `blocks`; None: they read as zeros and need no room."""
+    """Repeat one 512-byte block over an extent. If `block` is None, deallocate the extent so that it reads as zeros."""
 
     lun: LunId
     lba: int
@@ -224,7 +217,7 @@ class FillBlocks:
 
 @value
 class MapBlocks:
-    """See now how many blocks from `lba` on are alike, mapped or not; feed `BlocksMapped` before any other event."""
+    """Measure the mapped or unmapped run at `lba`. The driver must deliver `BlocksMapped` before any other event."""
 
     token: int
     lun: LunId
@@ -233,14 +226,14 @@ class MapBlocks:
 
 @value
 class FlushBlocks:
-    """Every write of this LUN so far is on the medium before the command is answered."""
+    """Make all earlier writes to this LUN durable before the response is sent."""
 
     lun: LunId
 
 
 @value
 class Respond:
-    """Answer a command. A session that is gone by the time the answer is ready gets none."""
+    """Send the response to a command. It is dropped if the session has ended by then."""
 
     session: int
     tag: int
@@ -248,10 +241,10 @@ class Respond:
 
 
 @value
-class LoginAnswer:
-    """A login is in force (error None) or refused.
+class LoginReply:
+    """Accept a login (`error` is None) or refuse it.
 
-    Once it is in force no command of an older session of the nexus will be executed.
+    Once a login is accepted, no command from an older session of the nexus is executed.
     """
 
     session: int
@@ -260,13 +253,13 @@ class LoginAnswer:
 
 @value
 class EndSession:
-    """A newer login of the nexus took this session's place: close its transport, answer nothing on it."""
+    """Close a session that a newer login of the same nexus replaced, without sending further responses."""
 
     session: int
 
 
 @value
-class AdminAnswer:
+class AdminReply:
     """The outcome of one administrative request."""
 
     request: int
@@ -275,11 +268,10 @@ class AdminAnswer:
 
 @value
 class JournalEntry:
-    """One line of the array's command journal: a command that changed something, or that was refused.
+    """A row of the command journal: a command that changed something or was refused.
 
-    `key` is the key registered for the nexus when the command arrived (None: not registered). `claimed_key`,
-    `service_key` and `type` are fields of a PERSISTENT RESERVE OUT; `lba` and `blocks` of a medium command.
-    `at` is on the array's own clock.
+    `key` is the key registered for the nexus when the command arrived, or None. `claimed_key`, `service_key` and `type`
+    come from PERSISTENT RESERVE OUT; `lba` and `blocks` from block commands. `at` is on the array's clock.
     """
 
     at: Instant
@@ -306,8 +298,8 @@ Effect: TypeAlias = (
     | MapBlocks
     | FlushBlocks
     | Respond
-    | LoginAnswer
+    | LoginReply
     | EndSession
-    | AdminAnswer
+    | AdminReply
     | JournalEntry
 )

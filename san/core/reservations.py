@@ -69,15 +69,15 @@ class Access(IntEnum):
     """What a command wants from the logical unit, as far as reservations care. Values index `NEEDED` rows."""
 
     ALWAYS = 0
-    """Allowed whatever is reserved: asks about the unit, not for its data."""
+    """Allowed under any reservation: queries the unit, not its data."""
     READS = 1
-    """Takes data from the medium: exclusive access forbids it to others, write exclusive does not."""
+    """Reads the medium. Exclusive access denies this to other nexuses; write exclusive does not."""
     WRITES = 2
-    """Changes the medium, or orders its changes: every reservation forbids it to others."""
+    """Writes or flushes the medium. Every reservation type restricts this."""
     REGISTRANTS = 3
-    """Reservation management that takes a registration, whatever the type."""
+    """Reservation management that requires a registration."""
     HOLDERS = 4
-    """Reservation management that takes the reservation itself, whatever the type."""
+    """Reservation management that requires holding the reservation."""
 
 
 COMMAND_ACCESS: Final[dict[type[DeviceCommand], Access]] = {
@@ -97,7 +97,7 @@ COMMAND_ACCESS: Final[dict[type[DeviceCommand], Access]] = {
     ReserveUnit: Access.ALWAYS,
     ReleaseUnit: Access.ALWAYS,
 }
-"""Commands whose type alone tells their access class; for the others a service action or a field decides."""
+"""Commands whose type determines their access class. For the others it depends on a service action or field."""
 
 ASKING: Final[dict[Topic, Access]] = {
     Topic.INQUIRY: Access.ALWAYS,
@@ -110,7 +110,7 @@ ASKING: Final[dict[Topic, Access]] = {
     Topic.COPY: Access.WRITES,
     Topic.COPY_RESULTS: Access.WRITES,
 }
-"""The access class of each question about a unit."""
+"""The access class of each query."""
 
 ACTION_ACCESS: Final[dict[ReserveOut, Access]] = {
     ReserveOut.REGISTER: Access.ALWAYS,
@@ -151,7 +151,6 @@ REGISTRANTS_ONLY: Final = frozenset(
 
 
 def access_of(command: DeviceCommand) -> Access:
-    """The access class of a command."""
     kind = type(command)
     access = COMMAND_ACCESS.get(kind)
     if access is not None:
@@ -175,8 +174,8 @@ _GENERATION_MASK: Final = 0xFFFF_FFFF  # PRgeneration is a 32-bit counter that w
 
 
 @value
-class Outcome:
-    """What one PERSISTENT RESERVE OUT came to, and the unit attentions to establish."""
+class ReserveOutcome:
+    """The result of one PERSISTENT RESERVE OUT, and the unit attentions to establish."""
 
     result: Result
     changed: bool = False
@@ -188,8 +187,8 @@ _REGISTERING: Final = (
     ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY,
     ReserveOut.REGISTER_AND_MOVE,
 )
-_REFUSED: Final = Outcome(CONFLICT)
-_NOTHING_DONE: Final = Outcome(GOOD)
+_REFUSED: Final = ReserveOutcome(CONFLICT)
+_NOTHING_DONE: Final = ReserveOutcome(GOOD)
 _TYPES: Final = tuple(ReservationType)
 
 
@@ -214,20 +213,20 @@ class Reservations:
         self._reserve(*((image.holder, image.type) if self._keys else (None, None)))
 
     def key_of(self, nexus: Nexus) -> int | None:
-        """The key registered for a nexus, or None."""
+        """Return the key registered for a nexus, or None."""
         return self._keys.get(nexus)
 
     def permits(self, access: Access, nexus: Nexus, key: int | None) -> bool:
-        """False means RESERVATION CONFLICT. `key` is what `key_of(nexus)` says."""
+        """Return False if the access gets RESERVATION CONFLICT. `key` must equal `key_of(nexus)`."""
         needed = self._needed[access]
         return needed == 0 or (key is not None and (needed == 1 or self._holds(nexus)))
 
     def parts(self) -> tuple[int, tuple[tuple[Nexus, int], ...], Nexus | None, ReservationType | None]:
-        """PRgeneration, registrations sorted by nexus, holder and type, as `LunImage` keeps them."""
+        """Return PRgeneration, the sorted registrations, the holder and the type, in `LunImage` order."""
         return self._generation, self._sorted, self._holder, self._type
 
     def read(self, action: ReserveIn) -> Payload:
-        """Parameter data of PERSISTENT RESERVE IN (SPC-4 6.15)."""
+        """Return the parameter data of PERSISTENT RESERVE IN (SPC-4 6.15)."""
         match action:
             case ReserveIn.READ_KEYS:
                 return Keys(self._generation, tuple(key for _, key in self._sorted))
@@ -245,22 +244,23 @@ class Reservations:
                 )
                 return FullStatus(self._generation, rows)
 
-    def out(self, nexus: Nexus, command: PersistentReserveOut, shows: Callable[[str], bool]) -> Outcome:
-        """Carry out one PERSISTENT RESERVE OUT; `shows` tells whether an initiator sees the logical unit.
+    def out(self, nexus: Nexus, command: PersistentReserveOut, is_visible_to: Callable[[str], bool]) -> ReserveOutcome:
+        """Execute one PERSISTENT RESERVE OUT. `is_visible_to` checks an initiator against the unit's mask.
 
-        The RESERVATION KEY must be the one registered for the nexus, except where the service action says
-        otherwise (SPC-4 6.16.3).
+        The RESERVATION KEY must match the nexus's registered key, unless the service action ignores it (SPC-4 6.16.3).
         """
-        outcome = self._carry_out(nexus, command, shows)
+        outcome = self._execute(nexus, command, is_visible_to)
         if outcome.changed:
             self._sorted = tuple(sorted(self._keys.items()))
             self._keys = dict(self._sorted)  # sorting what is nearly in order takes few comparisons
         return outcome
 
-    def _carry_out(self, nexus: Nexus, command: PersistentReserveOut, shows: Callable[[str], bool]) -> Outcome:
+    def _execute(
+        self, nexus: Nexus, command: PersistentReserveOut, is_visible_to: Callable[[str], bool]
+    ) -> ReserveOutcome:
         action, key = command.action, self._keys.get(nexus)
         if command.aptpl and not self._capable and action in _REGISTERING:
-            return Outcome(sense.INVALID_FIELD)
+            return ReserveOutcome(sense.INVALID_FIELD)
         if action is ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY:
             return self._register(nexus, command)
         if action is ReserveOut.REGISTER:
@@ -278,7 +278,7 @@ class Reservations:
                 # The core finishes every command before it takes the next, so there is never one to abort.
                 return self._preempt(nexus, command.service_key, command.type)
             case ReserveOut.REGISTER_AND_MOVE:
-                return self._move(nexus, command, shows)
+                return self._move(nexus, command, is_visible_to)
 
     # -- state -------------------------------------------------------------------------------------
 
@@ -295,23 +295,23 @@ class Reservations:
     def _count(self) -> None:
         self._generation = (self._generation + 1) & _GENERATION_MASK
 
-    def _tell_registrants(self, what: Sense, but: Nexus) -> tuple[tuple[Nexus, Sense], ...]:
-        return tuple((nexus, what) for nexus in sorted(self._keys) if nexus != but)
+    def _notify_registrants(self, condition: Sense, excluding: Nexus) -> tuple[tuple[Nexus, Sense], ...]:
+        return tuple((nexus, condition) for nexus in sorted(self._keys) if nexus != excluding)
 
     # -- service actions ---------------------------------------------------------------------------
 
-    def _register(self, nexus: Nexus, command: PersistentReserveOut) -> Outcome:
+    def _register(self, nexus: Nexus, command: PersistentReserveOut) -> ReserveOutcome:
         """REGISTER, also AND IGNORE EXISTING KEY (SPC-4 5.13.7); key 0 unregisters."""
         known, new = nexus in self._keys, command.service_key
         if new and not known and len(self._keys) >= MAX_REGISTRATIONS:
-            return Outcome(sense.NO_REGISTRATION_RESOURCES)
+            return ReserveOutcome(sense.NO_REGISTRATION_RESOURCES)
         self._count()
         self.persists = command.aptpl
         if new:
             self._keys[nexus] = new
         elif known:
-            return Outcome(GOOD, True, self._unregister(nexus))
-        return Outcome(GOOD, True)
+            return ReserveOutcome(GOOD, True, self._unregister(nexus))
+        return ReserveOutcome(GOOD, True)
 
     def _unregister(self, nexus: Nexus) -> tuple[tuple[Nexus, Sense], ...]:
         """Remove one registration, and with its last holder the reservation (SPC-4 5.13.11.3)."""
@@ -321,41 +321,41 @@ class Reservations:
             return ()
         self._reserve(None, None)
         if type in REGISTRANTS_ONLY:
-            return self._tell_registrants(sense.RESERVATIONS_RELEASED, nexus)
+            return self._notify_registrants(sense.RESERVATIONS_RELEASED, nexus)
         return ()
 
-    def _take(self, nexus: Nexus, type: ReservationType) -> Outcome:
-        """RESERVE (SPC-4 5.13.9): a holder may ask again for what it has, and for nothing else."""
+    def _take(self, nexus: Nexus, type: ReservationType) -> ReserveOutcome:
+        """RESERVE (SPC-4 5.13.9). The holder may repeat its reservation but not change the type."""
         if self._type is None:
             self._reserve(nexus, type)
-            return Outcome(GOOD, True)
+            return ReserveOutcome(GOOD, True)
         return _NOTHING_DONE if self._holds(nexus) and self._type is type else _REFUSED
 
-    def _release(self, nexus: Nexus, type: ReservationType) -> Outcome:
+    def _release(self, nexus: Nexus, type: ReservationType) -> ReserveOutcome:
         """RELEASE (SPC-4 5.13.11.2): not an error for a registrant that holds nothing."""
         if not self._holds(nexus):
             return _NOTHING_DONE
         if self._type is not type:
-            return Outcome(sense.INVALID_RELEASE)
+            return ReserveOutcome(sense.INVALID_RELEASE)
         self._reserve(None, None)
         if type in REGISTRANTS_ONLY or type in ALL_REGISTRANTS:
-            return Outcome(GOOD, True, self._tell_registrants(sense.RESERVATIONS_RELEASED, nexus))
-        return Outcome(GOOD, True)
+            return ReserveOutcome(GOOD, True, self._notify_registrants(sense.RESERVATIONS_RELEASED, nexus))
+        return ReserveOutcome(GOOD, True)
 
-    def _clear(self, nexus: Nexus) -> Outcome:
+    def _clear(self, nexus: Nexus) -> ReserveOutcome:
         """CLEAR (SPC-4 5.13.11.6): no reservation and no registration remains."""
-        told = self._tell_registrants(sense.RESERVATIONS_PREEMPTED, nexus)
+        told = self._notify_registrants(sense.RESERVATIONS_PREEMPTED, nexus)
         self._keys.clear()
         self._reserve(None, None)
         self._count()
-        return Outcome(GOOD, True, told)
+        return ReserveOutcome(GOOD, True, told)
 
-    def _preempt(self, nexus: Nexus, victim_key: int, type: ReservationType) -> Outcome:
-        """PREEMPT (SPC-4 5.13.11.4): which of its three meanings it has depends on whom the key names."""
+    def _preempt(self, nexus: Nexus, victim_key: int, type: ReservationType) -> ReserveOutcome:
+        """PREEMPT (SPC-4 5.13.11.4). The effect depends on whose key is named."""
         everyone = self._type in ALL_REGISTRANTS
         if victim_key == 0:
             if not everyone:
-                return Outcome(sense.INVALID_PARAMETER)
+                return ReserveOutcome(sense.INVALID_PARAMETER)
             return self._preempt_holder(nexus, [other for other in self._keys if other != nexus], type)
         victims = [other for other, key in self._keys.items() if key == victim_key]
         if not victims:
@@ -367,38 +367,40 @@ class Reservations:
         if everyone and not self._keys:
             self._reserve(None, None)
         self._count()
-        return Outcome(GOOD, True, self._tell_victims(victims, nexus))
+        return ReserveOutcome(GOOD, True, self._notify_victims(victims, nexus))
 
-    def _preempt_holder(self, nexus: Nexus, victims: list[Nexus], type: ReservationType) -> Outcome:
+    def _preempt_holder(self, nexus: Nexus, victims: list[Nexus], type: ReservationType) -> ReserveOutcome:
         """Take the reservation itself (SPC-4 5.13.11.4.3); preempting oneself keeps the registration."""
         changed = self._type is not type
         for victim in victims:
             del self._keys[victim]
         self._reserve(nexus, type)
         self._count()
-        told = self._tell_victims(victims, nexus)
+        told = self._notify_victims(victims, nexus)
         if changed:
-            told += self._tell_registrants(sense.RESERVATIONS_RELEASED, nexus)
-        return Outcome(GOOD, True, told)
+            told += self._notify_registrants(sense.RESERVATIONS_RELEASED, nexus)
+        return ReserveOutcome(GOOD, True, told)
 
-    def _tell_victims(self, victims: list[Nexus], but: Nexus) -> tuple[tuple[Nexus, Sense], ...]:
-        return tuple((victim, sense.REGISTRATIONS_PREEMPTED) for victim in sorted(victims) if victim != but)
+    def _notify_victims(self, victims: list[Nexus], excluding: Nexus) -> tuple[tuple[Nexus, Sense], ...]:
+        return tuple((victim, sense.REGISTRATIONS_PREEMPTED) for victim in sorted(victims) if victim != excluding)
 
-    def _move(self, nexus: Nexus, command: PersistentReserveOut, shows: Callable[[str], bool]) -> Outcome:
+    def _move(
+        self, nexus: Nexus, command: PersistentReserveOut, is_visible_to: Callable[[str], bool]
+    ) -> ReserveOutcome:
         """REGISTER AND MOVE (SPC-4 5.13.8): hand registration and reservation to another nexus, same type."""
         to = command.move_to
         if self._type is None:
-            return Outcome(sense.INVALID_FIELD)
+            return ReserveOutcome(sense.INVALID_FIELD)
         if not self._holds(nexus) or self._type in ALL_REGISTRANTS:
             return _REFUSED
-        if command.service_key == 0 or to is None or to == nexus or not shows(to.initiator):
-            return Outcome(sense.INVALID_PARAMETER)
+        if command.service_key == 0 or to is None or to == nexus or not is_visible_to(to.initiator):
+            return ReserveOutcome(sense.INVALID_PARAMETER)
         if to not in self._keys and len(self._keys) >= MAX_REGISTRATIONS:
-            return Outcome(sense.NO_REGISTRATION_RESOURCES)
+            return ReserveOutcome(sense.NO_REGISTRATION_RESOURCES)
         self._keys[to] = command.service_key
         self._holder = to
         self.persists = command.aptpl
         if command.unregister:
             del self._keys[nexus]
         self._count()
-        return Outcome(GOOD, True)
+        return ReserveOutcome(GOOD, True)

@@ -1,6 +1,6 @@
-"""Sense data, which says why the array refuses a command, under the names of the standards, and results that carry it.
+"""The sense codes that the array reports, and CHECK CONDITION results that carry them.
 
-The codes are from SPC-4 annex F (ASC and ASCQ assignments).
+Source: SPC-4 annex F (ASC and ASCQ assignments).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ NEXUS_LOSS_OCCURRED: Final = Sense(SenseKey.UNIT_ATTENTION, 0x29, 0x07)
 RESERVATIONS_PREEMPTED: Final = Sense(SenseKey.UNIT_ATTENTION, 0x2A, 0x03)
 """Another initiator's CLEAR removed this nexus's registration."""
 RESERVATIONS_RELEASED: Final = Sense(SenseKey.UNIT_ATTENTION, 0x2A, 0x04)
-"""The reservation this registrant relied on has been released or has changed its type."""
+"""The reservation was released or changed its type."""
 REGISTRATIONS_PREEMPTED: Final = Sense(SenseKey.UNIT_ATTENTION, 0x2A, 0x05)
 """Another initiator's PREEMPT removed this nexus's registration."""
 CAPACITY_CHANGED: Final = Sense(SenseKey.UNIT_ATTENTION, 0x2A, 0x09)
@@ -25,7 +25,7 @@ CAPACITY_CHANGED: Final = Sense(SenseKey.UNIT_ATTENTION, 0x2A, 0x09)
 UNIT_RESET: Final = Sense(SenseKey.UNIT_ATTENTION, 0x29, 0x03)
 """BUS DEVICE RESET FUNCTION OCCURRED: a task management function reset the unit."""
 RESET_FAMILY: Final = 0x29
-"""ASC of the unit attentions that outrank a reservation conflict (SAM-4 5.3.3)."""
+"""The ASC of the unit attentions that take precedence over a reservation conflict (SAM-4 5.3.3)."""
 
 
 def _check(key: SenseKey, asc: int, ascq: int) -> Result:
@@ -51,13 +51,13 @@ PARAMETER_LIST_LENGTH: Final = _check(SenseKey.ILLEGAL_REQUEST, 0x1A, 0x00)
 REMOVAL_PREVENTED: Final = _check(SenseKey.ILLEGAL_REQUEST, 0x53, 0x02)
 """MEDIUM REMOVAL PREVENTED."""
 NO_MEDIUM: Final = _check(SenseKey.NOT_READY, 0x3A, 0x00)
-"""MEDIUM NOT PRESENT: it was ejected."""
+"""MEDIUM NOT PRESENT: the medium was ejected."""
 UNREADABLE: Final = _check(SenseKey.MEDIUM_ERROR, 0x11, 0x00)
 """UNRECOVERED READ ERROR."""
 MISCOMPARE: Final = _check(SenseKey.MISCOMPARE, 0x1D, 0x00)
-"""MISCOMPARE DURING VERIFY OPERATION: the compare step of COMPARE AND WRITE found other data."""
+"""MISCOMPARE DURING VERIFY OPERATION: the blocks differ from the expected data."""
 
 
 def attention(sense: Sense) -> Result:
-    """The CHECK CONDITION that reports a unit attention."""
+    """Return the CHECK CONDITION that reports a unit attention."""
     return Result(Status.CHECK_CONDITION, sense)

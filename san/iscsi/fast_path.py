@@ -113,7 +113,7 @@ class FastCommands:
                 fast_path = self._fast_path(field)
                 if fast_path is None:
                     break
-            if lba + blocks > fast_path.blocks or blocks > fast_path.most:
+            if lba + blocks > fast_path.blocks or blocks > fast_path.max_blocks:
                 break
             if not code & 2:
                 if flags & 0xE0 != _READS or length or expected > segment or not fast_path.reads:

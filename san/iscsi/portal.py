@@ -1,10 +1,9 @@
-"""iSCSI over TCP: the array's portals, the targets that they show, and their connections.
+"""iSCSI over TCP: the array's portals, targets and connections.
 
-Everything that arrived together is executed, then made durable once, and only then do its answers leave.
+Commands that arrive together are executed, committed once, and only then answered.
 
-Each target shows all LUNs or some of them, through the same portals. A LUN that a target does not show does not exist
-for its sessions, whatever the masks say. Each target numbers its portal groups for itself, because these numbers are
-part of the names of its I_T nexuses.
+All targets share the same portals. A target exposes all LUNs or a subset; other LUNs do not exist for its sessions,
+regardless of masking. Each target has its own portal group tags, because the tag is part of an I_T nexus's name.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from runtime.process.logs import OncePerSender
 from san.scsi.device_server import NO_LUN, DeviceServer
 from san.scsi.operations import port_of
 from san.scsi.parameter_data import MAX_TRANSFER
-from san.target.counters import EVERY
+from san.target.counters import TIMING_INTERVAL
 from san.target.driver import Target
 
 from .connection import Connection
@@ -34,96 +33,105 @@ from .fast_path import FastPath
 from .interface import LoginStatus, Opened
 
 MAX_PORTALS: Final = 255
-"""A portal group's tag has 16 bits: 8 for the portal, 8 for the target."""
+"""A portal group tag has 16 bits: 8 for the portal and 8 for the target."""
 
 
 @dataclass(frozen=True, slots=True)
 class IscsiTarget:
-    """A target. `luns` is None where it shows all; `place` counts the array's targets from 0."""
+    """An iSCSI target. `luns` is None if it exposes all LUNs; `index` is its position in the array, from 0."""
 
     name: str
     luns: frozenset[LunId] | None = None
-    place: int = 0
+    index: int = 0
 
     def group(self, portal: int) -> int:
-        """The tag that this target gives to the group of a portal, counted from 1."""
-        return self.place * (MAX_PORTALS + 1) + portal
+        """Return this target's portal group tag for a portal number, counted from 1."""
+        return self.index * (MAX_PORTALS + 1) + portal
 
     def lun(self, lun: LunId) -> LunId:
-        """The LUN that a session of this target means."""
+        """Return `lun` if this target exposes it, otherwise NO_LUN."""
         return lun if self.luns is None or lun in self.luns else NO_LUN
 
     def result(self, result: Result) -> Result:
-        """What a session of this target may know of a result: no LUN that is not shown."""
+        """Remove the LUNs that this target does not expose from a result."""
         unit = result.payload
         if self.luns is None or not isinstance(unit, Unit):
             return result
         return replace(result, payload=replace(unit, luns=tuple(lun for lun in unit.luns if lun in self.luns)))
 
 
-LOGIN_S: Final = 15.0
-"""A connection that has not logged in by then is closed."""
+LOGIN_TIMEOUT_S: Final = 15.0
+"""A connection is closed if it has not logged in within this time."""
 MAX_CONNECTIONS: Final = 4_096
-"""And at most half of the file descriptors: the array needs the others for its LUNs and its journal."""
-_NAMES: Final = ("iqn.", "eui.", "naa.")
-"""What names of initiators begin with (RFC 7143 4.2.7)."""
-CLOSE_S: Final = 5.0
-"""How long a closed connection may take to send what is left."""
+"""Further limited to half of the file descriptors; the array needs the rest for its LUNs and journal."""
+_NAME_PREFIXES: Final = ("iqn.", "eui.", "naa.")
+"""The prefixes of initiator names (RFC 7143 4.2.7)."""
+CLOSE_TIMEOUT_S: Final = 5.0
+"""How long a closing connection may take to send its remaining data."""
 MAX_UNREAD: Final = 64 * 1024
-"""Bytes of commands that wait for their turn before nothing more is read; a full window of them is 6 KiB."""
-ONE_ANSWER: Final = 2
-"""Pieces of an answer: its header and its data."""
+"""Reading pauses while more bytes than this await processing. A full command window is 6 KiB."""
+SINGLE_RESPONSE_BUFFERS: Final = 2
+"""A single response consists of two buffers: header and data."""
 MAX_UNSENT: Final = 16 * 1024 * 1024
-"""Bytes that wait for a slow reader before nothing more is read from it."""
+"""Reading pauses while more bytes than this are waiting to be sent."""
 
 
 def address_text(host: str, port: int) -> str:
-    """host:port, with brackets around what has colons itself (RFC 7143 13.8)."""
+    """Format host:port, with brackets around an IPv6 address (RFC 7143 13.8)."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 class Session:
-    """A normal session as the array knows it."""
+    """The array's side of a normal (non-discovery) session."""
 
     def __init__(
-        self, portals: Portals, number: int, tsih: int, nexus: Nexus, group: int, line: Line, shown: IscsiTarget
+        self,
+        portals: Portals,
+        number: int,
+        tsih: int,
+        nexus: Nexus,
+        group: int,
+        tcp: TcpConnection,
+        iscsi_target: IscsiTarget,
     ) -> None:
         self._portals = portals
-        self._shown = shown
+        self._iscsi_target = iscsi_target
         self.number = number
         self.tsih = tsih
         self.nexus = nexus
-        self.line = line
+        self.tcp = tcp
         self.since_us = time.monotonic_ns() // 1_000
-        perform = self._perform if shown.luns is None else self._perform_shown
+        perform = self._perform if iscsi_target.luns is None else self._perform_filtered
         volatile = not portals.target.direct
-        self.device_server = DeviceServer(perform, portals.name, group, portals.is_thin, shown.name, volatile=volatile)
+        self.device_server = DeviceServer(
+            perform, portals.name, group, portals.is_thin, iscsi_target.name, volatile=volatile
+        )
 
     def _perform(self, lun: LunId, command: DeviceCommand) -> Result:
         return self._portals.target.execute(self.number, lun, command)
 
-    def _perform_shown(self, lun: LunId, command: DeviceCommand) -> Result:
-        return self._shown.result(self._perform(self._shown.lun(lun), command))
+    def _perform_filtered(self, lun: LunId, command: DeviceCommand) -> Result:
+        return self._iscsi_target.result(self._perform(self._iscsi_target.lun(lun), command))
 
     def fast_path(self, lun: LunId) -> FastPath | None:
-        """The short way for reads and writes of this session on a unit."""
-        return self._portals.target.fast_path(self.number, self._shown.lun(lun))
+        """Return this session's fast path to a LUN, if the core permits one."""
+        return self._portals.target.fast_path(self.number, self._iscsi_target.lun(lun))
 
     def reset(self, lun: LunId | None) -> None:
-        """A task management function of this session, on what it sees: the unit, or every one that its target shows."""
+        """Reset one LUN, or all LUNs visible to this session, and abort other sessions' tasks on them."""
         seen = self._perform(LunId(0), Ask(Topic.REPORT_LUNS)).payload
-        assert isinstance(seen, Unit), "that is answered whatever there is"
-        wanted = self._shown.luns if lun is None else {self._shown.lun(lun)}
+        assert isinstance(seen, Unit), "REPORT LUNS always succeeds"
+        wanted = self._iscsi_target.luns if lun is None else {self._iscsi_target.lun(lun)}
         for number in seen.luns if wanted is None else sorted(wanted.intersection(seen.luns)):
             each = LunId(number)
             self._portals.target.reset(self.number, each)
             for session in self._portals.sessions():
                 if session is not self:
-                    session.line.connection.abort_tasks(each)
+                    session.tcp.connection.abort_tasks(each)
 
 
 class Portals:
-    """All portals of the array; the host of their connections."""
+    """All portals of the array, with their connections and sessions."""
 
     def __init__(
         self,
@@ -132,18 +140,18 @@ class Portals:
         secrets: Secrets | None,
         is_thin: Callable[[LunId], bool],
         report: OncePerSender,
-        more: Mapping[str, frozenset[LunId]] | None = None,
+        extra_targets: Mapping[str, frozenset[LunId]] | None = None,
     ) -> None:
-        """`more`: further targets, and the LUNs that each shows."""
+        """`extra_targets` maps the names of additional targets to the LUNs that they expose."""
         self.target = target
         self.name = name
         self.is_thin = is_thin
         self.report = report
-        self.lines: set[Line] = set()
+        self.connections: set[TcpConnection] = set()
         self.limit = ConnectionLimit(min(MAX_CONNECTIONS, raise_open_file_limit() // 2))
         self.targets = {name: IscsiTarget(name)}
-        for place, (each, luns) in enumerate((more or {}).items(), 1):
-            self.targets[each] = IscsiTarget(each, luns, place)
+        for index, (each, luns) in enumerate((extra_targets or {}).items(), 1):
+            self.targets[each] = IscsiTarget(each, luns, index)
         self._secrets = secrets
         self._bound: list[tuple[str, int]] = []
         self._servers: list[asyncio.Server] = []
@@ -151,11 +159,11 @@ class Portals:
         self._tsih = 0
 
     async def serve(self, host: str, port: int, advertise: str = "") -> int:
-        """Open one more portal, under a target portal group of its own; returns its port. Raises PortBusy."""
+        """Open a portal in a new target portal group and return its port. Raises PortBusy."""
         group = len(self._bound) + 1
         loop = asyncio.get_running_loop()
         try:
-            server = await loop.create_server(lambda: Line(self, group), host, port, backlog=1_024)
+            server = await loop.create_server(lambda: TcpConnection(self, group), host, port, backlog=1_024)
         except OSError as error:
             raise (ports.busy(host, port) if ports.is_busy(error) else error) from None
         enable_keepalive(server)
@@ -164,21 +172,21 @@ class Portals:
         self._servers.append(server)
         return bound
 
-    async def close(self, why: str) -> None:
-        """End every connection and portal."""
+    async def close(self, reason: str) -> None:
+        """Close all connections and portals."""
         for server in self._servers:
             server.close()
-        for line in tuple(self.lines):
-            line.end(why)
+        for tcp in tuple(self.connections):
+            tcp.end(reason)
         for server in self._servers:
             await server.wait_closed()
 
     def sessions(self) -> list[Session]:
-        """Everyone who is logged in, by number."""
+        """Return the logged-in sessions, sorted by number."""
         return [self._sessions[number] for number in sorted(self._sessions)]
 
     def ended(self, session: Session) -> None:
-        """Its connection is gone."""
+        """Log out a session whose connection has closed."""
         if self._sessions.pop(session.number, None) is not None:
             self.target.log_out(session.number)
 
@@ -191,35 +199,35 @@ class Portals:
         return self.targets[target].group(portal)
 
     def secrets(self, initiator: str) -> Secrets | None:
-        """A secret that stands beside the name of an initiator is good for that one alone."""
+        """Return the secrets valid for an initiator. A secret stored under an initiator name is valid only for it."""
         known = self._secrets
         if known is None:
             return None
         own = known.users.get(initiator)
-        users = {name: secret for name, secret in known.users.items() if not name.startswith(_NAMES)}
+        users = {name: secret for name, secret in known.users.items() if not name.startswith(_NAME_PREFIXES)}
         return replace(known, users=users if own is None else {initiator: own})
 
     def addresses(self) -> list[tuple[str, list[tuple[str, int]]]]:
         return [
-            (name, [(address, shown.group(portal)) for address, portal in self._bound])
-            for name, shown in self.targets.items()
+            (name, [(address, iscsi_target.group(portal)) for address, portal in self._bound])
+            for name, iscsi_target in self.targets.items()
         ]
 
     def random(self, size: int) -> bytes:
         return os.urandom(size)
 
-    def opened(self, line: Line, initiator: str, isid: bytes, group: int, target: str) -> Opened | LoginStatus:
-        """A session on a connection."""
+    def opened(self, tcp: TcpConnection, initiator: str, isid: bytes, group: int, target: str) -> Opened | LoginStatus:
+        """Start a session on a connection, or return the status that refuses the login."""
         nexus = Nexus(initiator, port_of(isid, group))
-        number = self.target.log_in(nexus, MAX_TRANSFER, line.end)
+        number = self.target.log_in(nexus, MAX_TRANSFER, tcp.end)
         if number is None:
             return LoginStatus.OUT_OF_RESOURCES
         self._tsih = self._tsih % 0xFFFE + 1
-        session = self._sessions[number] = Session(self, number, self._tsih, nexus, group, line, self.targets[target])
+        session = self._sessions[number] = Session(self, number, self._tsih, nexus, group, tcp, self.targets[target])
         return session
 
 
-class Line(asyncio.Protocol):
+class TcpConnection(asyncio.Protocol):
     """One TCP connection."""
 
     def __init__(self, portals: Portals, group: int) -> None:
@@ -232,7 +240,7 @@ class Line(asyncio.Protocol):
         self._batches = 0
         self._slow = False
         self._reading = True
-        self._going_on = False
+        self._resume_scheduled = False
         self.connection = Connection(self, group)
 
     # -- Host, for one connection ------------------------------------------------------------------------------------
@@ -269,8 +277,8 @@ class Line(asyncio.Protocol):
         if not self._portals.limit.admit(self):
             self._transport.abort()
             return
-        self._portals.lines.add(self)
-        self._deadline = asyncio.get_running_loop().call_later(LOGIN_S, self._late)
+        self._portals.connections.add(self)
+        self._deadline = asyncio.get_running_loop().call_later(LOGIN_TIMEOUT_S, self._on_login_timeout)
 
     @property
     def busy(self) -> bool:
@@ -282,40 +290,40 @@ class Line(asyncio.Protocol):
         if self._transport is not None:
             self._transport.abort()
 
-    def _late(self) -> None:
+    def _on_login_timeout(self) -> None:
         self._deadline = None
         if not self.connection.login.done:
-            self.end("it did not log in in time")
+            self.end("login timed out")
 
     def data_received(self, data: bytes) -> None:
         connection, target = self.connection, self._portals.target
         self._batches += 1
-        began = 0 if self._batches % EVERY else time.monotonic_ns()
+        began = 0 if self._batches % TIMING_INTERVAL else time.monotonic_ns()
         try:
             connection.receive(data)
-        except Exception as error:  # noqa: BLE001 - nothing an initiator sends raises: the medium failed, or we erred
+        except Exception as error:  # noqa: BLE001 - initiator input never raises: this is a store failure or a bug
             target.fail(error)
-        if not target.settle():
+        if not target.commit():
             return
         if began and isinstance(connection.session, Session):
             target.counters.time(connection.session.number, (time.monotonic_ns() - began) // 1_000)
         out = connection.out
         if out and self._transport is not None:
-            if len(out) > ONE_ANSWER or not self._sent(out, self._transport):
+            if len(out) > SINGLE_RESPONSE_BUFFERS or not self._write_directly(out, self._transport):
                 self._transport.writelines(out)
             connection.out = []
         if connection.closing:
             self.end(connection.closing)
         elif connection.unread or not self._reading:
-            self._balance()
+            self._apply_flow_control()
 
-    def _sent(self, out: list[bytes | memoryview], transport: asyncio.Transport) -> bool:
-        """Hand an answer to the kernel now, as the loop would at the end of its turn; False where others wait."""
+    def _write_directly(self, out: list[bytes | memoryview], transport: asyncio.Transport) -> bool:
+        """Write a response directly to the socket. Return False if it has to go through the transport's buffer."""
         if transport.get_write_buffer_size():
             return False
         try:
             sent = os.writev(self._file, out)
-        except OSError:  # no room, or the connection is gone: the transport finds out which
+        except OSError:  # the buffer is full or the connection is closed; the transport handles both
             return False
         whole = sum(map(len, out))
         if sent < whole:
@@ -324,14 +332,14 @@ class Line(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         self._slow = True
-        self._balance()
+        self._apply_flow_control()
 
     def resume_writing(self) -> None:
         self._slow = False
-        self._balance()
+        self._apply_flow_control()
 
-    def _balance(self) -> None:
-        """Read as fast as the initiator takes its answers, and go on with what waits for its turn."""
+    def _apply_flow_control(self) -> None:
+        """Apply flow control: pause or resume reading, and schedule the processing of buffered input."""
         transport, unread = self._transport, len(self.connection.unread)
         if transport is None or transport.is_closing():
             return
@@ -339,36 +347,36 @@ class Line(asyncio.Protocol):
         if reads is not self._reading:
             self._reading = reads
             (transport.resume_reading if reads else transport.pause_reading)()
-        if unread and not self._slow and not self._going_on:
-            self._going_on = True
-            asyncio.get_running_loop().call_soon(self._go_on)
+        if unread and not self._slow and not self._resume_scheduled:
+            self._resume_scheduled = True
+            asyncio.get_running_loop().call_soon(self._resume)
 
-    def _go_on(self) -> None:
-        self._going_on = False
+    def _resume(self) -> None:
+        self._resume_scheduled = False
         if self._transport is not None and not self._transport.is_closing():
             self.data_received(b"")
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._deadline is not None:
             self._deadline.cancel()
-        self._portals.lines.discard(self)
+        self._portals.connections.discard(self)
         self._portals.limit.release(self)
         session = self.connection.session
         if isinstance(session, Session):
             self._portals.ended(session)
         self._transport = None
 
-    def end(self, why: str) -> None:
-        """Close it; what was answered is sent first."""
-        if why not in ("logged out", ""):
-            self._portals.report.report("iscsi", self.peer, why)
+    def end(self, reason: str) -> None:
+        """Close the connection after sending the responses that were already committed."""
+        if reason not in ("logged out", ""):
+            self._portals.report.report("iscsi", self.peer, reason)
         connection = self.connection
-        connection.out = []  # what has not left by now was not made durable
+        connection.out = []  # unsent responses here were never committed
         connection.announce_close()
-        connection.closing = connection.closing or why
+        connection.closing = connection.closing or reason
         if self._transport is not None:
             self._transport.writelines(connection.out)
             self._transport.close()
             if self._deadline is not None:
                 self._deadline.cancel()
-            self._deadline = asyncio.get_running_loop().call_later(CLOSE_S, self._transport.abort)
+            self._deadline = asyncio.get_running_loop().call_later(CLOSE_TIMEOUT_S, self._transport.abort)

@@ -1,1 +1,1 @@
-"""The array around its core: backing stores, the journal of commands, counters, and faults on request."""
+"""The shell around the array's core: driver, backing store, command journal, counters and injected faults."""

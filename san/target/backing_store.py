@@ -1,12 +1,12 @@
-"""The data directory of the array: blocks in one sparse file per LUN, and reservations in a small database.
+"""The array's data directory: one sparse file per LUN, and reservations in a SQLite database.
 
-Performs what the core ordered, in that order. `commit` makes everything so far durable; `driver` lets no answer out
-before it. A data directory that is not exactly what this module wrote is refused.
+Operations are applied in the order in which the core issued them. `commit` makes them durable, and `driver` sends no
+response before that. A damaged or inconsistent directory is refused.
 
     <directory>/array.sqlite    one row per LUN: its `LunImage` with a checksum (WAL, one connection)
-    <directory>/lun-<n>.blocks  the blocks of LUN n, 512 bytes each; never shorter than the image says
-    <directory>/lun-<n>.deleted the same, while the deletion of LUN n is being committed
-    <directory>/lock            held while an array runs here
+    <directory>/lun-<n>.blocks  the 512-byte blocks of LUN n; never shorter than the size in its image
+    <directory>/lun-<n>.deleted the same file while the deletion of LUN n is being committed
+    <directory>/lock            locked while an array uses the directory
 """
 
 from __future__ import annotations
@@ -26,29 +26,29 @@ from runtime.process import durable_files, sqlite_files
 from san.core.interface import ArrayImage, LunImage
 
 FORMAT: Final = 1
-MAX_CACHED_BLOCKS: Final = 65_536  # 32 MiB in the write cache, as small arrays have; then it is written out
+MAX_CACHED_BLOCKS: Final = 65_536  # 32 MiB, as on a small array; a full cache is flushed
 _DATABASE: Final = "array.sqlite"
 _DELETED: Final = ".deleted"
 
 
 class MediaError(Exception):
-    """The data directory cannot be used; the message names the file, what is wrong and what to do."""
+    """The data directory is unusable. The message gives the file, the problem and the remedy."""
 
-    def __init__(self, path: Path, wrong: str, remedy: str) -> None:
-        super().__init__(f"{path}: {wrong}. {remedy}")
+    def __init__(self, path: Path, problem: str, remedy: str) -> None:
+        super().__init__(f"{path}: {problem}. {remedy}")
         self.path = path
 
 
 class Media:
-    """The opened data directory of one array. Any `OSError` later means that the medium failed: stop the array.
+    """An array's open data directory. Any `OSError` after opening means that the store failed and the array must stop.
 
-    With `power_loss_safe` everything promised to be durable is flushed to the device; without it, it is handed to
-    the kernel, which survives the death of this process but not of the machine. With `write_cache` blocks written
-    without FUA stay in this process's memory until flushed, so that killing it loses them, as a power cut would.
+    With `power_loss_safe`, durable data is flushed to the device. Without it, data is only handed to the kernel, so it
+    survives a process crash but not a machine crash. With `write_cache`, blocks written without FUA stay in memory
+    until flushed, so killing the process loses them as a power cut would.
     """
 
     def __init__(self, directory: Path, *, power_loss_safe: bool = True, write_cache: bool = False) -> None:
-        """Open or create. Raises MediaError for a directory in use or not intact."""
+        """Open or create the directory. Raises MediaError if it is in use or damaged."""
         self._directory = directory
         self._safe = power_loss_safe
         self._caching = write_cache
@@ -69,11 +69,11 @@ class Media:
             on_error.pop_all()
 
     def image(self) -> ArrayImage:
-        """The saved state of every LUN, sorted by number."""
+        """Return the saved state of all LUNs, sorted by number."""
         return ArrayImage(tuple(self.images[lun] for lun in sorted(self.images)))
 
     def close(self) -> None:
-        """Make everything durable and let go of the directory."""
+        """Flush everything and unlock the directory."""
         for lun in sorted(self._cache):
             self.flush(lun)
         self.commit()
@@ -91,7 +91,7 @@ class Media:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             os.close(lock)
-            raise MediaError(path, "another array runs on this directory", "Stop it first.") from None
+            raise MediaError(path, "another array is using this directory", "Stop it first.") from None
         return lock
 
     def _open_database(self) -> sqlite3.Connection:
@@ -115,8 +115,8 @@ class Media:
                 )
                 database.execute(f"PRAGMA user_version={FORMAT}")
             elif version != FORMAT:
-                wrong = f"written by another version of the array (format {version}, this one knows {FORMAT})"
-                raise MediaError(path, wrong, "Start the version that wrote it, or give the array a new directory.")
+                problem = f"written by another version of the array (format {version}, expected {FORMAT})"
+                raise MediaError(path, problem, "Start the version that wrote it, or give the array a new directory.")
         except sqlite3.Error as error:
             if database is not None:
                 database.close()
@@ -147,8 +147,8 @@ class Media:
         unknown = sorted(set(self._directory.glob("lun-*.blocks")) - known)
         for path in unknown:
             if _has_data(path):
-                wrong = f"it holds data, but {_DATABASE} does not list this LUN"
-                raise MediaError(path, wrong, f"Restore {_DATABASE} from a copy, or move this file away.")
+                problem = f"it holds data, but {_DATABASE} does not list this LUN"
+                raise MediaError(path, problem, f"Restore {_DATABASE} from a copy, or move this file away.")
         for image in self.images.values():
             path = self._path(image.lun)
             if not path.exists() and path.with_suffix(_DELETED).exists():
@@ -156,21 +156,21 @@ class Media:
             try:
                 file = os.open(path, os.O_RDWR | os.O_CLOEXEC)
             except FileNotFoundError:
-                raise _corrupt(path, f"LUN {image.lun} has no blocks: the file is missing") from None
+                raise _corrupt(path, f"the data file of LUN {image.lun} is missing") from None
             self._files[image.lun] = file
             size, wanted = os.fstat(file).st_size, image.blocks * BLOCK_BYTES
             if size < wanted:
-                raise _corrupt(path, f"LUN {image.lun} is {wanted} bytes long, the file only {size}")
+                raise _corrupt(path, f"LUN {image.lun} needs {wanted} bytes, but the file has only {size}")
         for path in (*unknown, *self._directory.glob(f"lun-*{_DELETED}")):
             path.unlink()  # the array was killed while creating the LUN, or after committing its deletion
 
     def _path(self, lun: LunId) -> Path:
         return self._directory / f"lun-{lun}.blocks"
 
-    # -- what the core orders --------------------------------------------------------------------------------------
+    # -- effects of the core ---------------------------------------------------------------------------------------
 
     def save(self, lun: LunId, image: LunImage | None) -> None:
-        """Replace the saved state of one LUN; durable, with all that was ordered before, at the next `commit`."""
+        """Replace the saved state of one LUN. The change is durable after the next `commit`."""
         if not self._saving:
             self._database.execute("BEGIN IMMEDIATE")
             self._saving = True
@@ -183,7 +183,7 @@ class Media:
         self._database.execute("INSERT OR REPLACE INTO luns VALUES(?,?,?)", (lun, data, zlib.crc32(data)))
 
     def allocate(self, lun: LunId, blocks: int, fresh: bool) -> None:
-        """Give a LUN a file of that many blocks, or make its file longer."""
+        """Create (if `fresh`) or extend a LUN's file to `blocks` blocks."""
         if fresh:
             flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
             self._files[lun] = os.open(self._path(lun), flags, 0o600)
@@ -193,7 +193,7 @@ class Media:
             durable_files.sync_directory(self._directory)
 
     def discard(self, lun: LunId) -> None:
-        """Remove the file of a LUN that has been deleted."""
+        """Remove the file of a deleted LUN."""
         deleted = self._path(lun).with_suffix(_DELETED)
         with contextlib.suppress(FileNotFoundError):
             self._path(lun).rename(deleted)
@@ -207,36 +207,35 @@ class Media:
 
     @property
     def direct(self) -> bool:
-        """Whether the file of a LUN says what its blocks are: there is no write cache of ours."""
+        """True if there is no write cache, so a LUN's file always has its current blocks."""
         return not self._caching
 
     def file(self, lun: LunId) -> int:
-        """The descriptor of a LUN's file, to read from; good as long as the LUN is there."""
+        """Return the descriptor of a LUN's file for reading. It is valid until the LUN is deleted."""
         return self._files[lun]
 
     def write(self, lun: LunId, lba: int, data: bytes | memoryview, fua: bool) -> None:
-        """Write blocks; with `fua`, or without a write cache, durable at the next `commit`.
+        """Write blocks. With `fua` or without a write cache, they are durable after the next `commit`.
 
-        Saved state that is still waiting goes first: blocks must never be older than the reservation under which
-        they were accepted.
+        Pending state is committed first, so that a write never reaches the disk before the reservation that allowed it.
         """
         if self._saving:
             self._commit_saves()
         if self._caching:
             if not fua:
-                self._keep(lun, lba, data)
+                self._cache_blocks(lun, lba, data)
                 return
-            self._forget(lun, lba, len(data) // BLOCK_BYTES)
+            self._drop_cached(lun, lba, len(data) // BLOCK_BYTES)
         if os.pwrite(file := self._files[lun], data, lba * BLOCK_BYTES) != len(data):
             _write_all(file, data, lba * BLOCK_BYTES)
         if self._safe:
             self._unsynced.add(lun)
 
     def fill(self, lun: LunId, lba: int, blocks: int, block: bytes | None) -> None:
-        """Write one block to all of `blocks`; None: they read as zeros, and the file needs no room for them."""
+        """Repeat one block over an extent. If `block` is None, deallocate the extent so that it reads as zeros."""
         if self._saving:
             self._commit_saves()
-        self._forget(lun, lba, blocks)
+        self._drop_cached(lun, lba, blocks)
         file, at, size = self._files[lun], lba * BLOCK_BYTES, blocks * BLOCK_BYTES
         if block is not None or not durable_files.punch(file, at, size):
             piece = (block or bytes(BLOCK_BYTES)) * min(blocks, 2_048)
@@ -245,7 +244,7 @@ class Media:
         self._unsynced.add(lun)
 
     def mapped(self, lun: LunId, lba: int) -> tuple[int, bool]:
-        """How many blocks from `lba` on are alike: all with room in the file (True), or all without (False)."""
+        """Return the length in blocks of the run at `lba`, and whether it is allocated in the file."""
         self.flush(lun)  # blocks in the write cache are mapped too, but the file does not show them yet
         file, at = self._files[lun], lba * BLOCK_BYTES
         end = self.images[lun].blocks * BLOCK_BYTES
@@ -259,7 +258,7 @@ class Media:
         return max(1, (min(hole, end) - at) // BLOCK_BYTES), True
 
     def read(self, lun: LunId, lba: int, blocks: int) -> bytes | None:
-        """The blocks as last written; None if the device cannot read them."""
+        """Return the most recently written data, or None after a read error."""
         try:
             data = os.pread(self._files[lun], blocks * BLOCK_BYTES, lba * BLOCK_BYTES)
         except OSError:
@@ -273,7 +272,7 @@ class Media:
         return b"".join(cached.get(lba + index, block) for index, block in enumerate(old))
 
     def flush(self, lun: LunId) -> None:
-        """Every write of the LUN so far is durable at the next `commit`."""
+        """Write out the LUN's cached blocks. They are durable after the next `commit`."""
         cached = self._cache.pop(lun, None)
         if cached is not None:
             self._cached_blocks -= len(cached)
@@ -282,7 +281,7 @@ class Media:
             self._unsynced.add(lun)
 
     def commit(self) -> None:
-        """Everything ordered so far is durable when this returns, but what the write cache may keep."""
+        """Make all operations so far durable, except for blocks still in the write cache."""
         if self._saving:
             self._commit_saves()
         if self._unsynced:
@@ -300,7 +299,7 @@ class Media:
 
     # -- the write cache -------------------------------------------------------------------------------------------
 
-    def _keep(self, lun: LunId, lba: int, data: bytes | memoryview) -> None:
+    def _cache_blocks(self, lun: LunId, lba: int, data: bytes | memoryview) -> None:
         cached = self._cache.setdefault(lun, {})
         before = len(cached)
         for index in range(len(data) // BLOCK_BYTES):
@@ -310,7 +309,7 @@ class Media:
             for full in sorted(self._cache):
                 self.flush(full)
 
-    def _forget(self, lun: LunId, lba: int, blocks: int) -> None:
+    def _drop_cached(self, lun: LunId, lba: int, blocks: int) -> None:
         cached = self._cache.get(lun)
         if cached:
             for index in range(blocks):
@@ -334,7 +333,7 @@ def _write_all(file: int, data: bytes | memoryview, offset: int) -> None:
         written += os.pwrite(file, data[written:], offset + written)
 
 
-def _corrupt(path: Path, wrong: str) -> MediaError:
+def _corrupt(path: Path, problem: str) -> MediaError:
     return MediaError(
-        path, wrong, "Restore the directory from a copy, or start over without its data (`hvc up --fresh`)."
+        path, problem, "Restore the directory from a copy, or start over without its data (`hvc up --fresh`)."
     )

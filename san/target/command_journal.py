@@ -1,24 +1,23 @@
-"""The array's command journal: who sent which command, which key was registered for them, and how it ended.
+"""The array's command journal: the sender, registered key and status of each command.
 
-Rows are appended and read back, never changed. They are handed to the kernel before the answers they describe leave, so
-killing the array loses none that an initiator could know of. They are not flushed to the device: a machine that loses
-power may lose its newest rows, and pages of the file in any order. After a new boot the journal ends at its first
-damaged row; without one, a damaged row is an error.
+The journal is append-only. Rows reach the kernel before the matching responses are sent, so killing the array loses no
+row for a command that an initiator saw complete. Rows are not flushed to the device, so a machine crash can lose the
+newest rows, or pages in any order. After a reboot the journal is therefore truncated at the first damaged row;
+otherwise a damaged row is an error.
 
-    <directory>/journal.0  the file being written: records of length, checksum, row
-    <directory>/journal.1  the file before it; older ones are dropped
-    <directory>/boot       which boot of the machine the newest rows are from
+    <directory>/journal.0  the current file: records of length, checksum, row
+    <directory>/journal.1  the previous file; older ones are dropped
+    <directory>/boot       the boot id of the machine when the newest rows were written
 
-A row begins with a mark and the numbers that differ from one write to the next, each in a fixed place. The rest is a
-`SanJournalRow`, which is the same for most writes and is serialized once for all of them. The mark tells the checksum:
-0, a CRC-32 of the row; 1, the CRC-32 of the rest plus all numbers, which is cheaper and also finds a page that was
-lost. A row that begins with any other byte is a whole `SanJournalRow`, the older format.
+A row starts with a format byte and fixed-width fields that vary between writes. The rest is a `SanJournalRow`, which is
+identical for most writes and serialized only once. The format byte selects the checksum: 0 is a CRC-32 of the row; 1 is
+the CRC-32 of the `SanJournalRow` plus the sum of the fixed fields, which is cheaper and still detects a lost page. Any
+other first byte marks the older format, a plain `SanJournalRow`.
 """
 
 from __future__ import annotations
 
 import asyncio
-import mmap
 import os
 import struct
 import time
@@ -34,72 +33,18 @@ from runtime.rpc import scsi_codec
 from san.core.interface import JournalEntry
 
 from .backing_store import MediaError
+from .mapped_file import MappedFile
 
-STEP: Final = 1024 * 1024
-"""By how much the file grows. The room is allocated, for a disk that is full must be an error and not a SIGBUS."""
-_LENGTH: Final = 4
-
-
-class MappedFile:
-    """A file that grows at its end, written through memory that the kernel shares, without a system call.
-
-    What `append` has taken outlives the process, as after a write; a power cut may lose it. While the file is open it
-    is longer than its content, and zeros follow the last append. Each append begins with a length of 4 bytes that is
-    not zero. The length is written last: whoever finds it after a kill finds the rest as well.
-    """
-
-    __slots__ = ("_file", "_map", "_room", "size")
-
-    def __init__(self, path: Path, size: int) -> None:
-        """Open or create, and drop what is behind `size`. Raises OSError."""
-        self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        os.ftruncate(self._file, size)
-        self._map: mmap.mmap | None = None
-        self._room = 0
-        self.size = size
-
-    def extend(self, size: int) -> mmap.mmap:
-        """Make room for `size` bytes at the end, where the caller writes. Raises OSError, and nothing has changed."""
-        end = self.size + size
-        if end + _LENGTH > self._room:
-            self._grow(end + _LENGTH)
-        self.size = end
-        assert self._map is not None, "there is room"
-        return self._map
-
-    def append(self, data: bytes) -> None:
-        """Add to the end. Raises OSError, and nothing was added."""
-        at, end = self.size, self.size + len(data)
-        shared = self.extend(len(data))
-        shared[at + _LENGTH : end] = data[_LENGTH:]
-        shared[at : at + _LENGTH] = data[:_LENGTH]
-
-    def _grow(self, least: int) -> None:
-        room = -(-least // STEP) * STEP
-        os.posix_fallocate(self._file, 0, room)
-        if self._map is not None:
-            self._map.close()
-        self._map = mmap.mmap(self._file, room)
-        self._room = room
-
-    def close(self) -> None:
-        """Cut off the zeros behind the content, and close."""
-        if self._map is not None:
-            self._map.close()
-        os.ftruncate(self._file, self.size)
-        os.close(self._file)
-
-
-MAX_FILE_BYTES: Final = 64 * 1024 * 1024  # two such files hold about a million commands, a long day of a lab
-_MARK_EVERY: Final = 1_024  # records between two remembered offsets: a reader skips at most this many
+MAX_FILE_BYTES: Final = 64 * 1024 * 1024  # two such files hold about a million commands, roughly a day of lab use
+_MARK_EVERY: Final = 1_024  # records between two indexed offsets
 _HEADER: Final = struct.Struct("<II")
-_ROW: Final = struct.Struct("<BQQQQQ")  # mark, sequence, wall and monotonic microseconds, LBA, blocks
+_ROW: Final = struct.Struct("<BQQQQQ")  # format, sequence, wall and monotonic microseconds, LBA, blocks
 _SUMMED: Final = 1
 _SUM: Final = 0xFFFF_FFFF
 
 
-class Kind:
-    """All that rows of one kind have in common, and how one is written in place."""
+class RowTemplate:
+    """The serialized part shared by similar rows, and a packer that writes such a row in place."""
 
     __slots__ = ("common", "length", "pack_into", "size", "sum")
 
@@ -114,7 +59,7 @@ class Kind:
 
 @dataclass(slots=True)
 class _File:
-    """One journal file: the sequence number of its first record, its length, and offsets to start reading at."""
+    """One journal file: its first sequence number, its size, and a sparse index of record offsets."""
 
     path: Path
     first: int
@@ -130,10 +75,10 @@ class _File:
 
 
 class Journal:
-    """The opened journal. Not for use by several processes."""
+    """The open journal. Only one process may use it."""
 
     def __init__(self, directory: Path) -> None:
-        """Open or begin. A record cut short by a kill is dropped; raises MediaError for any other damage."""
+        """Open or create the journal. A truncated last record is dropped; any other damage raises MediaError."""
         self._directory = directory
         boot, now = directory / "boot", durable_files.boot_id()
         crashed = boot.exists() and boot.read_text(encoding="utf-8", errors="replace") != now
@@ -147,20 +92,20 @@ class Journal:
 
     @property
     def next_sequence(self) -> int:
-        """The number the next entry will get; the first of all is 1."""
+        """The sequence number of the next entry. Numbers start at 1."""
         return self._current.first + self._current.records
 
     def add(self, entry: JournalEntry) -> None:
-        """Take an entry for the next `flush`."""
+        """Queue an entry for the next `flush`."""
         self.pending.append(entry)
 
     @staticmethod
-    def kind(entry: JournalEntry) -> Kind:
-        """The `Kind` of entries that differ in nothing but their instant and extent."""
-        return Kind(_common(entry).SerializeToString())
+    def template(entry: JournalEntry) -> RowTemplate:
+        """Return a template for entries that differ from `entry` only in time and extent."""
+        return RowTemplate(_common(entry).SerializeToString())
 
     def flush(self) -> None:
-        """Write what was added and wake those who follow."""
+        """Write the queued entries and wake readers that follow the journal."""
         if not self.pending:
             return
         file, wall_ahead_us = self._current, time.time_ns() // 1_000 - time.monotonic_ns() // 1_000
@@ -175,17 +120,17 @@ class Journal:
         self._file.append(records)
         self._written()
 
-    def write(self, kind: Kind, lba: int, blocks: int) -> None:
-        """Write an entry of this instant at once, after those that were added. Made for tens of thousands a second."""
+    def write(self, template: RowTemplate, lba: int, blocks: int) -> None:
+        """Write one entry with the current time, after any queued entries. This is the hot path for writes."""
         if self.pending:
             self.flush()
         file, at, wall_us = self._current, time.monotonic_ns() // 1_000, time.time_ns() // 1_000
         begin, sequence = file.size, file.first + file.records
-        shared = self._file.extend(kind.size)
-        total = kind.sum + sequence + wall_us + at + lba + blocks & _SUM
-        kind.pack_into(shared, begin + 4, total, _SUMMED, sequence, wall_us, at, lba, blocks, kind.common)
-        shared[begin : begin + 4] = kind.length
-        file.note(kind.size)
+        shared = self._file.extend(template.size)
+        total = template.sum + sequence + wall_us + at + lba + blocks & _SUM
+        template.pack_into(shared, begin + 4, total, _SUMMED, sequence, wall_us, at, lba, blocks, template.common)
+        shared[begin : begin + 4] = template.length
+        file.note(template.size)
         if self._waiting or file.size >= MAX_FILE_BYTES:
             self._written()
 
@@ -198,17 +143,17 @@ class Journal:
         self._waiting.clear()
 
     async def appended(self) -> None:
-        """Wait for the next flush that writes something."""
+        """Wait until more rows are written."""
         waiter = asyncio.get_running_loop().create_future()
         self._waiting.append(waiter)
         try:
             await waiter
         finally:
-            if waiter in self._waiting:  # the reader left while the array was idle
+            if waiter in self._waiting:  # the reader was cancelled while the array was idle
                 self._waiting.remove(waiter)
 
     def read(self, sequence: int, limit: int) -> list[san_pb2.SanJournalRow]:
-        """At most `limit` rows from a sequence number on; from the oldest kept row if that one is gone."""
+        """Return up to `limit` rows starting at `sequence`, or at the oldest row if that one was rotated out."""
         rows: list[san_pb2.SanJournalRow] = []
         for file in (self._older, self._current):
             if len(rows) < limit and sequence < file.first + file.records:
@@ -216,7 +161,6 @@ class Journal:
         return rows
 
     def close(self) -> None:
-        """Write what is left."""
         self.flush()
         self._file.close()
 
@@ -260,9 +204,9 @@ def _row(body: bytes) -> san_pb2.SanJournalRow:
 
 
 def _scan(path: Path, first: int, crashed: bool) -> _File:
-    """Find the whole records of a file; after a crash of the machine, up to the first damaged one.
+    """Index the complete records of a file. After a machine crash, stop at the first damaged one.
 
-    Raises MediaError where something other than its end is damaged.
+    Raises MediaError for a damaged record if the machine did not crash.
     """
     found = _File(path, first)
     try:
@@ -274,7 +218,9 @@ def _scan(path: Path, first: int, crashed: bool) -> _File:
         if _checksum(body) != _HEADER.unpack_from(data, at)[1]:
             if crashed:
                 break
-            raise MediaError(path, f"the record at byte {at} does not match its checksum", "Remove the file to go on.")
+            raise MediaError(
+                path, f"the record at byte {at} does not match its checksum", "Remove the file to continue."
+            )
         if found.records == 0:
             found.first = _row(body).sequence
         found.note(length)
@@ -282,7 +228,7 @@ def _scan(path: Path, first: int, crashed: bool) -> _File:
 
 
 def _records(data: bytes) -> Iterator[tuple[int, int]]:
-    """Offset and whole length of each complete record."""
+    """Yield the offset and total length of each complete record."""
     at = 0
     while at + _HEADER.size <= len(data):
         size = _HEADER.unpack_from(data, at)[0]

@@ -1,8 +1,8 @@
-"""Counts what each session did on each LUN, in numbers that only rise.
+"""Monotonic command counters per session and LUN.
 
-The numbers of a LUN include those of sessions that have ended. Over iSCSI only one batch in `EVERY` of a session is
-timed, and its duration counts for all commands since the last one that was timed: clocks are read less often, and the
-histogram still has as many commands as were executed.
+A LUN's totals include sessions that have ended. Over iSCSI only one batch in `TIMING_INTERVAL` is timed, and its
+duration is applied to all commands since the previous timed batch. This saves clock reads while the histogram still
+counts every command.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from typing import Final
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.storage.scsi import DeviceCommand, Read, Result, Status, Write
 
-EVERY: Final = 16
+TIMING_INTERVAL: Final = 16
 BUCKETS: Final = 24
-"""Bucket n has what took less than 2^n microseconds, and more than bucket n - 1; the last one everything longer."""
+"""Bucket n counts durations from 2^(n-1) up to 2^n microseconds. The last bucket also counts all longer ones."""
 
 
 class Counters:
-    """Commands of a session on a LUN, or of all sessions. `took` are the buckets of the histogram."""
+    """Command counts for one session on one LUN, or a sum of such counts. `took` is the latency histogram."""
 
     __slots__ = (
         "conflicts", "others", "read_bytes", "reads", "refused", "spent_us", "timed", "took", "writes", "written_bytes",
@@ -39,11 +39,9 @@ class Counters:
 
     @property
     def commands(self) -> int:
-        """All of them."""
         return self.reads + self.writes + self.others
 
     def add(self, other: Counters) -> None:
-        """Count in what another one has."""
         for name in self.__slots__:
             if name != "took":
                 setattr(self, name, getattr(self, name) + getattr(other, name))
@@ -51,7 +49,7 @@ class Counters:
 
 
 class SessionCounters:
-    """The counters of all sessions, by their numbers. `luns`: the LUNs that exist."""
+    """The counters of all sessions, by session number. `luns` is a live view of the existing LUNs."""
 
     def __init__(self, luns: Container[LunId]) -> None:
         self._luns = luns
@@ -59,7 +57,7 @@ class SessionCounters:
         self._past: dict[LunId, Counters] = {}
 
     def of(self, session: int, lun: LunId) -> Counters:
-        """The tally of a session's commands on a LUN. That of a LUN that does not exist is not kept."""
+        """Return a session's counters for a LUN. Counters for a nonexistent LUN are not stored."""
         tally = self._now.get(session, {}).get(lun)
         if tally is None:
             tally = Counters()
@@ -68,7 +66,7 @@ class SessionCounters:
         return tally
 
     def count(self, session: int, lun: LunId, command: DeviceCommand, result: Result) -> None:
-        """A command was executed."""
+        """Count an executed command."""
         tally = self.of(session, lun)
         good = result.status is Status.GOOD
         if type(command) is Read:
@@ -85,7 +83,7 @@ class SessionCounters:
             tally.refused += 1
 
     def time(self, session: int, us: int) -> None:
-        """Each command of a session that was not timed yet took `us`, from its arrival until it was durable."""
+        """Record a latency of `us` microseconds for each of the session's commands that has none yet."""
         bucket = min(us.bit_length(), BUCKETS - 1)
         for tally in self._now.get(session, {}).values():
             new = tally.commands - tally.timed
@@ -94,19 +92,19 @@ class SessionCounters:
             tally.timed += new
 
     def end(self, session: int) -> None:
-        """A session is over: its numbers are added to those of its LUNs."""
+        """Fold the counters of an ended session into its LUNs' totals."""
         for lun, tally in self._now.pop(session, {}).items():
             self._past.setdefault(lun, Counters()).add(tally)
 
     def session(self, session: int) -> Counters:
-        """Everything that a session did."""
+        """Return a session's totals over all LUNs."""
         total = Counters()
         for tally in self._now.get(session, {}).values():
             total.add(tally)
         return total
 
     def luns(self) -> dict[LunId, Counters]:
-        """Everything that was done on each LUN there is."""
+        """Return the totals of each existing LUN."""
         totals: dict[LunId, Counters] = {}
         for each in (self._past, *self._now.values()):
             for lun, tally in each.items():

@@ -1,7 +1,6 @@
-"""Faults put into the array's answers on purpose: slow, lost, refused.
+"""Injected array faults: delayed responses, dropped messages and refused logins.
 
-Remembers which fault is in force for which nexus; `driver` and `services` act on it. There are none unless chaos is
-allowed.
+This module only stores the faults; `driver` and `services` apply them.
 """
 
 from __future__ import annotations
@@ -11,13 +10,13 @@ from typing import Final
 
 from model.storage.scsi import Nexus
 
-MAX_DELAY_MS: Final = 60_000  # a slower answer is better told as one that never comes
-MAX_FAULTS: Final = 1_024  # one for each nexus the array may know
+MAX_DELAY_MS: Final = 60_000  # for longer delays, drop the response instead
+MAX_FAULTS: Final = 1_024  # one per possible nexus
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """What goes wrong on the paths it is put on."""
+    """The misbehaviour injected on a set of paths."""
 
     delay_ms: int = 0
     drop_requests: bool = False
@@ -26,7 +25,7 @@ class Fault:
 
 
 class Faults:
-    """The faults in force, by initiator and port; an empty name stands for every one."""
+    """The active faults, by initiator and port. An empty name is a wildcard."""
 
     def __init__(self) -> None:
         self._faults: dict[tuple[str, str], Fault] = {}
@@ -35,20 +34,22 @@ class Faults:
         return bool(self._faults)
 
     def put(self, initiator: str, port: str, fault: Fault) -> bool:
-        """Put a fault in force, in place of the one for the same names; False where there are too many."""
+        """Set or replace the fault for these names. Return False if too many faults are active."""
         if (initiator, port) not in self._faults and len(self._faults) >= MAX_FAULTS:
             return False
         self._faults[initiator, port] = fault
         return True
 
     def clear(self, initiator: str, port: str) -> None:
-        """Heal what was put on exactly these names; both empty: everything."""
+        """Remove the fault set for exactly these names, or all faults if both are empty."""
         if not initiator and not port:
             self._faults.clear()
         self._faults.pop((initiator, port), None)
 
     def on(self, nexus: Nexus) -> Fault | None:
-        """The most particular fault that covers a nexus: its path, its initiator, its port name, everyone."""
+        """Return the most specific fault for a nexus, trying its path, its initiator, its port name, then the
+        wildcard.
+        """
         if not self._faults:
             return None
         names = nexus.initiator, str(nexus.port)
@@ -58,5 +59,5 @@ class Faults:
         return None
 
     def listed(self) -> list[tuple[str, str, Fault]]:
-        """Every fault in force, sorted by names."""
+        """Return (initiator, port, fault) for all active faults, sorted by name."""
         return [(*names, fault) for names, fault in sorted(self._faults.items(), key=lambda item: item[0])]

@@ -1,1 +1,1 @@
-"""Servers of a witness that is a file: a share, and a blob of a cloud."""
+"""Servers for the file share witness and the cloud witness."""

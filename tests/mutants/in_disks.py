@@ -44,7 +44,7 @@ from san.core import interface
 from san.core.array import Array
 from san.core.interface import Login, Logout
 from san.core.logical_unit import LogicalUnit
-from san.core.reservations import Access, Outcome, Reservations
+from san.core.reservations import Access, Reservations, ReserveOutcome
 from tests.mutants.patching import Patch, breaks
 
 # the reservation procedure
@@ -315,7 +315,7 @@ def the_array_keeps_who_is_preempted(patch: Patch) -> None:
     """PREEMPT takes the reservation, and leaves its old holder registered."""
     real = Reservations._preempt_holder
 
-    def preempt_holder(self: Reservations, nexus: Nexus, victims: list[Nexus], type: ReservationType) -> Outcome:
+    def preempt_holder(self: Reservations, nexus: Nexus, victims: list[Nexus], type: ReservationType) -> ReserveOutcome:
         return real(self, nexus, [], type)
 
     patch.set(Reservations, "_preempt_holder", preempt_holder)

@@ -1,4 +1,4 @@
-"""An array as a real process for the tests, and an initiator to talk to it."""
+"""Test helpers: an array running as a real process, and an initiator that connects to it."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ LUN = LunId(2)
 BLOCKS = 4_096
 PATH = PathName("A")
 DEADLINE_S = 20.0
-"""For everything that should take milliseconds: the machine may be busy."""
+"""The timeout for operations that normally take milliseconds. It is generous because the machine may be busy."""
 
 
 @dataclass
@@ -38,7 +38,7 @@ class SanProcess:
     options: Sequence[str] = ()
     initiators: Sequence[str] = ("a", "b")
     iscsi_port: int = 0
-    """Where it also speaks iSCSI; 0: nowhere."""
+    """0 disables iSCSI."""
     process: asyncio.subprocess.Process | None = None
     _channels: list[grpc.aio.Channel] = field(default_factory=list)
 
@@ -47,8 +47,8 @@ class SanProcess:
         return self.data.with_suffix(".log")
 
     def argv(self) -> list[str]:
-        """The command line, without what announces readiness."""
-        # It may be killed and loses nothing; that a flush of a busy disk takes seconds is no test's affair.
+        """Return the command line, without the readiness options."""
+        # A kill loses no data without fsync either, and fsync can take seconds on a busy disk.
         arguments = ["--no-power-loss-safe", "--data", str(self.data), "--port", str(self.port)]
         arguments += ["--lun", f"{LUN}:{BLOCKS}"]
         for name in self.initiators:
@@ -58,28 +58,28 @@ class SanProcess:
         return [sys.executable, "-m", "san", *arguments, *self.options, "--log", str(self.log)]
 
     async def start(self) -> None:
-        """Start and wait until it serves."""
-        with ready.Announcement() as said:
+        """Start the array and wait until it is ready."""
+        with ready.Announcement() as announcement:
             self.process = await asyncio.create_subprocess_exec(
-                *self.argv(), *said.arguments(), *parent.arguments(), pass_fds=(said.fd,)
+                *self.argv(), *announcement.arguments(), *parent.arguments(), pass_fds=(announcement.fd,)
             )
-            said.started()
-            await said.wait(self.process, "array", DEADLINE_S, self.log)
+            announcement.started()
+            await announcement.wait(self.process, "array", DEADLINE_S, self.log)
 
-    async def run_to_the_end(self) -> tuple[int, str]:
-        """Start it where it should not come up: exit status and what it said."""
+    async def run_until_exit(self) -> tuple[int, str]:
+        """Run an array that is expected to fail at startup. Return its exit status and standard error."""
         process = await asyncio.create_subprocess_exec(*self.argv(), stderr=asyncio.subprocess.PIPE)
         async with asyncio.timeout(DEADLINE_S):
-            _, said = await process.communicate()
+            _, stderr = await process.communicate()
         assert process.returncode is not None
-        return process.returncode, said.decode()
+        return process.returncode, stderr.decode()
 
     def signal(self, number: Signals) -> None:
         assert self.process is not None
         self.process.send_signal(number)
 
     async def end(self, number: Signals) -> int:
-        """Send a signal and wait for the end; the exit status."""
+        """Send a signal, wait for the exit, and return the exit status."""
         self.signal(number)
         assert self.process is not None
         return await self.process.wait()
@@ -91,7 +91,7 @@ class SanProcess:
             await self.end(SIGKILL)
 
     def channel(self) -> grpc.aio.Channel:
-        """A channel of its own, closed with the array."""
+        """Open a new channel, which `close` will close."""
         channel = channels.channel("127.0.0.1", self.port)
         self._channels.append(channel)
         return channel
@@ -103,7 +103,7 @@ class SanProcess:
         return san_pb2_grpc.SanChaosStub(self.channel())
 
     async def journal(self, sequence: int = 1) -> list[san_pb2.SanJournalRow]:
-        """Every row from a sequence number on."""
+        """Return all journal rows starting at `sequence`."""
         rows: list[san_pb2.SanJournalRow] = []
         async for chunk in self.admin().ReadJournal(
             san_pb2.SanJournalRequest(from_sequence=sequence), timeout=DEADLINE_S
@@ -114,7 +114,7 @@ class SanProcess:
 
 @contextlib.asynccontextmanager
 async def array(folder: Path, *options: str, iscsi: bool = False) -> AsyncIterator[SanProcess]:
-    """A running array with LUN 2, which a and b see; over iSCSI as well, if asked for."""
+    """Run an array with LUN 2 unmasked for initiators a and b, optionally with an iSCSI portal."""
     grpc_port, iscsi_port = ports.free(2)
     san = SanProcess(folder / "array", grpc_port, options, iscsi_port=iscsi_port if iscsi else 0)
     try:
@@ -124,10 +124,10 @@ async def array(folder: Path, *options: str, iscsi: bool = False) -> AsyncIterat
         await san.close()
 
 
-def set_patience(initiator: Initiator, path: PathName, seconds: float) -> None:
-    """How long a path waits for answers from now on, also for those to commands that are on their way.
+def set_command_timeout(initiator: Initiator, path: PathName, seconds: float) -> None:
+    """Change a path's command timeout, including for commands already in flight.
 
-    Only who wants a command to go unanswered has little patience, and only then: any process may stand still for long.
+    Use a short timeout only while a command is expected to get no response: any process can stall for a long time.
     """
     found = initiator._paths[path]
     found._patience = replace(found._patience, command_s=seconds)
@@ -139,7 +139,7 @@ def set_patience(initiator: Initiator, path: PathName, seconds: float) -> None:
 
 
 class Host:
-    """An initiator with one path, for a test to await."""
+    """An initiator with one path and an awaitable interface."""
 
     def __init__(
         self,
@@ -173,27 +173,27 @@ class Host:
                 await self._changed.wait()
 
     def submit(self, command: Command, lun: LunId = LUN) -> asyncio.Future[Result]:
-        """Send a command; the future gets its one answer."""
+        """Send a command and return a future for its result."""
         future: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         self.initiator.submit(PATH, lun, command, future.set_result)
         return future
 
-    async def ask(self, command: Command, lun: LunId = LUN) -> Result:
-        """The answer to a command."""
+    async def execute(self, command: Command, lun: LunId = LUN) -> Result:
+        """Send a command and return its result."""
         async with asyncio.timeout(DEADLINE_S):
             return await self.submit(command, lun)
 
     async def ready(self) -> None:
-        """Wait for the path and hear what the array has to tell."""
+        """Wait until the path is up, and drain the unit attentions."""
         async with asyncio.timeout(DEADLINE_S):
             await self.path(True)
-            while (await self.ask(UnitReady())).status is not Status.GOOD:
-                await self.path(True)  # it may have been the path of before, whose end was noticed only now
+            while (await self.execute(UnitReady())).status is not Status.GOOD:
+                await self.path(True)  # the path may have been an old one whose failure was only just noticed
 
 
 @contextlib.asynccontextmanager
 async def host(name: str, san: SanProcess, transport: Transport | None = None) -> AsyncIterator[Host]:
-    """A host whose path is up and whose unit attentions are heard; over iSCSI where the array speaks it."""
+    """Yield a connected host with no pending unit attentions. It uses iSCSI if the array offers it."""
     kind = transport or (Transport.ISCSI if san.iscsi_port else Transport.FC)
     found = Host(name, san.iscsi_port if kind is Transport.ISCSI else san.port, kind)
     running = asyncio.create_task(found.initiator.run(), name=f"host {name}")
@@ -207,7 +207,7 @@ async def host(name: str, san: SanProcess, transport: Transport | None = None) -
 
 
 def is_attention(result: Result) -> bool:
-    """Whether a result reports a unit attention."""
+    """Return True if the result is a unit attention."""
     return (
         result.status is Status.CHECK_CONDITION
         and isinstance(result.sense, Sense)

@@ -1,4 +1,4 @@
-"""The array dies under load from initiators that nobody here wrote, and comes back with all it acknowledged."""
+"""The array is killed under load from third-party initiators and must keep everything it acknowledged."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from tools.iscsi_kills import campaign
 KILLS = 3
 
 
-async def test_what_was_acknowledged_is_there_after_a_kill(tmp_path: Path) -> None:
-    """kill -9 at random instants: writes with FUA or a flush behind them, registrations, reservations."""
+async def test_acknowledged_writes_and_reservations_survive_kills(tmp_path: Path) -> None:
+    """Covers registrations, reservations, and writes that used FUA or were flushed."""
     needed()
     seed = random.SystemRandom().randrange(1 << 32)
-    print(f"make iscsi-kills ARGS='--seed {seed}' writes the same and kills at the same instants")
+    print(f"to reproduce: make iscsi-kills ARGS='--seed {seed}'")
     tally = await campaign(tmp_path, KILLS, seed)
     assert tally.kills == KILLS

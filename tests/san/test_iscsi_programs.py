@@ -1,4 +1,4 @@
-"""The array's iSCSI portals under programs that nobody here wrote."""
+"""The array's iSCSI portals, tested with third-party programs."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def needs(program: str, package: str) -> None:
 
 
 async def run(*command: str) -> str:
-    """A program that must succeed; what it printed."""
+    """Run a program, assert that it succeeds, and return its output."""
 
     def go() -> str:
         done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
@@ -33,8 +33,8 @@ async def run(*command: str) -> str:
     return await asyncio.to_thread(go)
 
 
-async def test_no_test_of_libiscsis_suite_fails(tmp_path: Path) -> None:
-    """Conformance: every family, on a thin unit with a removable medium, over two portals."""
+async def test_libiscsi_conformance_suite_passes(tmp_path: Path) -> None:
+    """All test families, on a thin LUN with a removable medium, over two portals."""
     needs("iscsi-test-cu", "libiscsi-bin")
     async with array(tmp_path) as (one, two):
         found = await asyncio.to_thread(suite, one, 1, two, "ALL")
@@ -43,8 +43,8 @@ async def test_no_test_of_libiscsis_suite_fails(tmp_path: Path) -> None:
     assert len(found.passed) + len(found.skipped) == 230
 
 
-def test_what_the_suite_says_is_read_test_by_test() -> None:
-    """The tool counts what it skips as passed; we do not."""
+def test_suite_output_parser_separates_skipped_from_passed() -> None:
+    """iscsi-test-cu itself reports skipped tests as passed."""
     text = """
 Suite: Read10
   Test: Simple ...passed
@@ -53,7 +53,7 @@ passed
   Test: Ends ...    [FAILED] READ10 failed.
 FAILED
     1. test.c:1  - CU_ASSERT_EQUAL(ret,0)
-  Test: Loud ...    [FAILED] a word on the way
+  Test: Loud ...    [FAILED] an intermediate message
 passed
 Run Summary:    Type  Total
 """
@@ -64,7 +64,7 @@ Run Summary:    Type  Total
 
 
 async def test_discovery_and_inquiry(tmp_path: Path) -> None:
-    """iscsi-ls and iscsi-inq: the target, its portals, its units."""
+    """iscsi-ls and iscsi-inq list the target, its portals and its LUNs."""
     needs("iscsi-ls", "libiscsi-bin")
     async with array(tmp_path) as (one, two):
         listed = await run("iscsi-ls", "-s", f"iscsi://127.0.0.1:{one}")
@@ -76,28 +76,27 @@ async def test_discovery_and_inquiry(tmp_path: Path) -> None:
         assert "Page:0xb2 LOGICAL_BLOCK_PROVISIONING" in pages
 
 
-async def test_a_further_target_shows_what_it_is_to_show(tmp_path: Path) -> None:
-    """Several targets: the LUNs of the others are not there, and sessions of one initiator with both do not meet."""
+async def test_additional_target_exposes_only_its_own_luns(tmp_path: Path) -> None:
+    """One initiator can have sessions with both targets at the same time."""
     needs("qemu-io", "qemu-utils, qemu-block-extra")
     needs("iscsi-ls", "libiscsi-bin")
     other = "iqn.2026-01.lab.hvcluster:backup"
     async with array(tmp_path, f"--target={other}=2") as (one, _):
         listed = (await run("iscsi-ls", "-s", f"iscsi://127.0.0.1:{one}")).splitlines()
         heads = [at for at, line in enumerate(listed) if line.startswith(f"Target:{other} ")]
-        assert sorted(listed[at][-4:] for at in heads) == [",257", ",258"], "portal groups of its own"
+        assert sorted(listed[at][-4:] for at in heads) == [",257", ",258"], "each target has its own portal group tags"
         assert [listed[at + 1][:6] for at in heads] == ["Lun:2 ", "Lun:2 "]
-        assert sum(line.startswith("Lun:1 ") for line in listed) == 2, "the array's own target shows both"
-        hidden, shown, same = (f"iscsi://127.0.0.1:{one}/{at}" for at in (f"{other}/1", f"{other}/2", f"{TARGET}/2"))
+        assert sum(line.startswith("Lun:1 ") for line in listed) == 2, "the default target exposes all LUNs"
+        hidden, exposed, same = (f"iscsi://127.0.0.1:{one}/{at}" for at in (f"{other}/1", f"{other}/2", f"{TARGET}/2"))
         with pytest.raises(AssertionError, match="LOGICAL_UNIT_NOT_SUPPORTED"):
             await run("qemu-io", "-f", "raw", "-c", "read 0 4k", hidden)
         image = tmp_path / "image.raw"
         image.write_bytes(bytes(range(256)) * 4096)
-        await run("qemu-img", "convert", "-n", "-f", "raw", "-O", "raw", str(image), shown)
-        assert "identical" in await run("qemu-img", "compare", "-f", "raw", "-F", "raw", shown, same)
+        await run("qemu-img", "convert", "-n", "-f", "raw", "-O", "raw", str(image), exposed)
+        assert "identical" in await run("qemu-img", "compare", "-f", "raw", "-F", "raw", exposed, same)
 
 
-async def test_qemu_reads_what_it_wrote(tmp_path: Path) -> None:
-    """qemu-img: convert, compare, check; an image goes onto a unit and comes back the same."""
+async def test_qemu_image_round_trips_through_a_lun(tmp_path: Path) -> None:
     needs("qemu-img", "qemu-utils, qemu-block-extra")
     image, back = tmp_path / "image.raw", tmp_path / "back.raw"
     image.write_bytes(b"".join(bytes((at % 251,)) * 4096 for at in range(512)) + bytes(102_760_448))
@@ -111,23 +110,23 @@ async def test_qemu_reads_what_it_wrote(tmp_path: Path) -> None:
 
 
 async def test_qemu_reads_writes_and_discards(tmp_path: Path) -> None:
-    """qemu-io: what is written is there, what is discarded is zeros, and its neighbours stay as they are."""
+    """Discarded blocks read as zeros, and adjacent blocks are unchanged."""
     needs("qemu-io", "qemu-utils, qemu-block-extra")
     async with array(tmp_path) as (one, _):
         unit = f"iscsi://127.0.0.1:{one}/{TARGET}/1"
-        said = await run(
+        output = await run(
             *("qemu-io", "-f", "raw", "-c", "write -P 0xa5 1M 256k", "-c", "write -z 1344k 64k", "-c", "flush"),
             *("-c", "read -P 0xa5 1M 256k", "-c", "read -P 0 1344k 64k", "-c", "discard 1M 128k"),
             *("-c", "read -P 0 1M 128k", "-c", "read -P 0xa5 1152k 128k", unit),
         )
-        assert "failed" not in said
-        assert said.count("bytes at offset") == 7
+        assert "failed" not in output
+        assert output.count("bytes at offset") == 7
         mapped = json.loads(await run("qemu-img", "map", "--output=json", "-f", "raw", unit))
-    assert next(row["start"] for row in mapped if row["data"]) == 1152 << 10, "what was discarded is not mapped"
+    assert next(row["start"] for row in mapped if row["data"]) == 1152 << 10, "discarded blocks must be unmapped"
 
 
-async def test_qemu_keeps_an_image_of_its_own_on_a_unit(tmp_path: Path) -> None:
-    """qemu-img check: a format with tables that a lost or misplaced write would break."""
+async def test_qcow2_image_on_a_lun_passes_qemu_img_check(tmp_path: Path) -> None:
+    """A lost or misplaced write would corrupt the qcow2 tables."""
     needs("qemu-img", "qemu-utils, qemu-block-extra")
     async with array(tmp_path) as (one, _):
         unit = f"iscsi://127.0.0.1:{one}/{TARGET}/2"
@@ -137,8 +136,8 @@ async def test_qemu_keeps_an_image_of_its_own_on_a_unit(tmp_path: Path) -> None:
         assert "failed" not in await run("qemu-io", "-f", "qcow2", "-c", "read -P 8 60M 1M", unit)
 
 
-async def test_a_unit_that_holds_a_vhd_is_one_to_others(tmp_path: Path) -> None:
-    """The disks of VMs lie on their LUNs as fixed VHDs: a stranger opens one over iSCSI and has its exact size."""
+async def test_fixed_vhd_on_a_lun_is_readable_by_qemu(tmp_path: Path) -> None:
+    """VM disks are stored on their LUNs as fixed VHDs; another program must see the exact size."""
     needs("qemu-img", "qemu-utils, qemu-block-extra")
     file, back = tmp_path / "D1.vhd", tmp_path / "back.raw"
     size = (BLOCKS - 1) * 512
@@ -155,9 +154,9 @@ async def test_a_unit_that_holds_a_vhd_is_one_to_others(tmp_path: Path) -> None:
     assert back.read_bytes() == file.read_bytes()[:size]
 
 
-async def test_one_unit_is_copied_onto_another(tmp_path: Path) -> None:
-    """iscsi-dd: fifty reads at a time, and a write in another session for each that is answered."""
-    needs("iscsi-dd", "none of Debian's; an example in libiscsi's sources")
+async def test_iscsi_dd_copies_one_lun_to_another(tmp_path: Path) -> None:
+    """iscsi-dd keeps fifty reads in flight and writes each result in a second session."""
+    needs("iscsi-dd", "not in Debian; build it from libiscsi's examples")
     image, back = tmp_path / "image.raw", tmp_path / "back.raw"
     image.write_bytes(b"".join(number.to_bytes(512, "big") for number in range(BLOCKS)))
     async with array(tmp_path) as (one, two):
@@ -168,8 +167,8 @@ async def test_one_unit_is_copied_onto_another(tmp_path: Path) -> None:
     assert back.read_bytes() == image.read_bytes()
 
 
-async def test_a_machine_boots_from_a_unit_and_goes_on_where_it_was(tmp_path: Path) -> None:
-    """A guest of QEMU's boots from iscsi:// and writes there; its disk outlives the machine and the array's process."""
+async def test_qemu_guest_boots_from_a_lun_and_keeps_its_data(tmp_path: Path) -> None:
+    """The guest's boot counter survives restarts of both the guest and the array."""
     needs("qemu-img", "qemu-utils, qemu-block-extra")
     needs("qemu-system-x86_64", "qemu-system-x86")
     image = tmp_path / "boot.raw"
@@ -185,7 +184,7 @@ async def test_a_machine_boots_from_a_unit_and_goes_on_where_it_was(tmp_path: Pa
 
 
 def machine(disk: str) -> list[str]:
-    """A PC without a display or a network, emulated in software, that ends when it resets itself."""
+    """Return the command for a headless, software-emulated PC that exits when it resets."""
     return [
         *("qemu-system-x86_64", "-machine", "pc,accel=tcg", "-m", "16", "-no-reboot", "-net", "none"),
         *("-display", "none", "-monitor", "none", "-serial", "stdio", "-drive", f"file={disk},format=raw,if=ide"),

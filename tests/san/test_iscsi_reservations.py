@@ -1,4 +1,4 @@
-"""Reservations through an initiator that nobody here wrote: what libiscsi's own suite leaves out."""
+"""Reservation features that libiscsi's own test suite omits, tested through libiscsi."""
 
 from __future__ import annotations
 
@@ -47,19 +47,19 @@ def _library() -> None:
 
 @asynccontextmanager
 async def served(folder: Path) -> AsyncIterator[tuple[SanProcess, int, int]]:
-    """An array whose LUN everyone sees, and two portals of it that stay the same when it is started again."""
+    """Run an array whose LUN is unmasked for all, with two portals that keep their ports across restarts."""
     one, two = ports.free(2)
     async with array(folder, f"--iscsi-port={one}", f"--iscsi-port={two}", f"--unmask={LUN}:*") as san:
         yield san, one, two
 
 
 def out(who: Initiator, action: int, key: int = 0, new: int = 0, *, type: int = 0, flags: int = 0) -> Reply:
-    """PERSISTENT RESERVE OUT for the one LUN."""
+    """Send PERSISTENT RESERVE OUT to the test LUN."""
     return commands.out(who, LUN, action, key, new, type=type, flags=flags)
 
 
 def move(who: Initiator, key: int, new: int, port: int, to: str, *, unregister: bool = False) -> Reply:
-    """REGISTER AND MOVE to an initiator port, through a target port."""
+    """Send REGISTER AND MOVE, naming an initiator port and a target port as the destination."""
     name = to.encode() + b"\0"
     name = name.ljust(-(-len(name) // 4) * 4, b"\0")
     transport = struct.pack(">BxH", 0x45, len(name)) + name
@@ -67,20 +67,20 @@ def move(who: Initiator, key: int, new: int, port: int, to: str, *, unregister: 
     return who.run(LUN, struct.pack(">BBB2xIx", 0x5F, MOVE, 0, len(data)), data=data)
 
 
-def ask(who: Initiator, action: int) -> bytes:
-    """PERSISTENT RESERVE IN for the one LUN."""
+def reserve_in(who: Initiator, action: int) -> bytes:
+    """Send PERSISTENT RESERVE IN to the test LUN."""
     return commands.reserve_in(who, LUN, action)
 
 
 def full_status(who: Initiator) -> list[tuple[int, int, int, int, str]]:
-    """Each registration: key, whether it holds, scope and type, target port, initiator port."""
-    data, rows = ask(who, FULL_STATUS), []
+    """Return (key, holder flag, scope and type, target port, initiator port) for each registration."""
+    data, rows = reserve_in(who, FULL_STATUS), []
     assert struct.unpack_from(">I", data, 4)[0] == len(data) - 8
     at = 8
     while at < len(data):
         key, holds, type, group, size = struct.unpack_from(">Q4xBB4xHI", data, at)
         transport = data[at + 24 : at + 24 + size]
-        assert transport[0] == 0x45, "iSCSI, the name with its ISID"
+        assert transport[0] == 0x45, "expected an iSCSI TransportID with an ISID"
         assert struct.unpack_from(">H", transport, 2)[0] == size - 4
         rows.append((key, holds, type, group, transport[4:].rstrip(b"\0").decode()))
         at += 24 + size
@@ -88,18 +88,18 @@ def full_status(who: Initiator) -> list[tuple[int, int, int, int, str]]:
 
 
 def capabilities(who: Initiator) -> tuple[int, int, int, int]:
-    """REPORT CAPABILITIES: length, PTPL_C, PTPL_A, and the mask of types."""
-    size, can, active, types = struct.unpack(">HBBH2x", ask(who, CAPABILITIES))
+    """Return the length, PTPL_C, PTPL_A and type mask from REPORT CAPABILITIES."""
+    size, can, active, types = struct.unpack(">HBBH2x", reserve_in(who, CAPABILITIES))
     return size, can & 0x01, active & 0x01, types
 
 
 def port_name(name: str, isid: int) -> str:
-    """An initiator port as SPC-4 writes it; libiscsi's ISIDs are of the random kind."""
+    """Format an initiator port name as in SPC-4. libiscsi uses ISIDs of the random type."""
     return f"{name},i,0x80{isid:06x}0000"
 
 
 async def test_full_status_names_every_initiator_and_target_port(tmp_path: Path) -> None:
-    """READ FULL STATUS: a row for each I_T nexus; the ports by their standard names, the holder with its type."""
+    """READ FULL STATUS has one row per I_T nexus, and gives the type for holders."""
     async with served(tmp_path) as (_, one, two):
         with (
             initiator(one, A, lun=LUN) as a,
@@ -120,8 +120,8 @@ async def test_full_status_names_every_initiator_and_target_port(tmp_path: Path)
             assert [row[1:3] for row in full_status(b)] == [(1, WE_AR)] * 3
 
 
-async def test_preempt_and_abort_fences_who_held_the_unit(tmp_path: Path) -> None:
-    """PREEMPT AND ABORT: the old holder hears of it once, and no write of its own gets through any more."""
+async def test_preempt_and_abort_fences_the_previous_holder(tmp_path: Path) -> None:
+    """The previous holder gets one unit attention, and all its writes are rejected."""
     async with served(tmp_path) as (_, one, two):
         with initiator(one, A, lun=LUN) as a, initiator(two, B, lun=LUN) as b:
             out(a, REGISTER, 0, 0xA)
@@ -132,19 +132,19 @@ async def test_preempt_and_abort_fences_who_held_the_unit(tmp_path: Path) -> Non
             assert a.run(LUN, WRITE, data=BLOCK).status == CONFLICT
             assert a.attentions(LUN) == [PREEMPTED]
             assert a.run(LUN, WRITE, data=BLOCK).status == CONFLICT
-            assert out(b, PREEMPT_AND_ABORT, 0xB, 0xA, type=WE_RO).status == CONFLICT, "a key that has gone"
+            assert out(b, PREEMPT_AND_ABORT, 0xB, 0xA, type=WE_RO).status == CONFLICT, "the key is no longer registered"
             assert b.run(LUN, WRITE, data=BLOCK).status == GOOD
 
 
-async def test_a_reservation_moves_to_a_port_that_is_named(tmp_path: Path) -> None:
-    """REGISTER AND MOVE: to a port that never logged in; who gave it away keeps its registration, or not."""
+async def test_register_and_move_transfers_the_reservation_to_the_named_port(tmp_path: Path) -> None:
+    """The destination need not have logged in, and the sender may keep or drop its registration."""
     async with served(tmp_path) as (_, one, two):
         with initiator(one, A, lun=LUN) as a:
             out(a, REGISTER, 0, 0xA)
-            assert move(a, 0xA, 0xB, 2, port_name(B, 1)).sense == (5, 0x24, 0), "there is nothing to move yet"
+            assert move(a, 0xA, 0xB, 2, port_name(B, 1)).sense == (5, 0x24, 0), "there is no reservation yet"
             assert out(a, RESERVE, 0xA, type=WE).status == GOOD
             assert move(a, 0xA, 0xB, 2, B).sense == INVALID_PARAMETER, "no ISID"
-            assert move(a, 0xA, 0, 2, port_name(B, 1)).sense == INVALID_PARAMETER, "no key for it"
+            assert move(a, 0xA, 0, 2, port_name(B, 1)).sense == INVALID_PARAMETER, "no service action key"
             assert move(a, 0xA, 0xB, 2, port_name(B, 1)).status == GOOD
             assert a.run(LUN, WRITE, data=BLOCK).status == CONFLICT
             with initiator(two, B, lun=LUN) as b:
@@ -154,8 +154,7 @@ async def test_a_reservation_moves_to_a_port_that_is_named(tmp_path: Path) -> No
                 assert full_status(a) == [(0xA, 1, WE, 1, port_name(A, 1))]
 
 
-async def test_reservations_outlive_the_array(tmp_path: Path) -> None:
-    """APTPL: REPORT CAPABILITIES says that it is active, and a killed array keeps registrations, holder and type."""
+async def test_reservations_with_aptpl_survive_a_kill(tmp_path: Path) -> None:
     async with served(tmp_path) as (san, one, two):
         with initiator(one, A, lun=LUN) as a, initiator(two, B, lun=LUN) as b:
             assert out(a, REGISTER, 0, 0xA, flags=1).status == GOOD
@@ -172,8 +171,7 @@ async def test_reservations_outlive_the_array(tmp_path: Path) -> None:
             assert a.run(LUN, WRITE, data=BLOCK).status == GOOD
 
 
-async def test_what_forgot_to_ask_for_it_is_gone_with_the_power(tmp_path: Path) -> None:
-    """The last REGISTER decides, here one without APTPL: the disk is open to anybody afterwards."""
+async def test_last_register_without_aptpl_loses_the_reservation_on_a_kill(tmp_path: Path) -> None:
     async with served(tmp_path) as (san, one, two):
         with initiator(one, A, lun=LUN) as a, initiator(two, B, lun=LUN) as b:
             assert out(a, REGISTER, 0, 0xA, flags=1).status == GOOD
@@ -187,8 +185,8 @@ async def test_what_forgot_to_ask_for_it_is_gone_with_the_power(tmp_path: Path) 
             assert b.run(LUN, WRITE, data=BLOCK).status == GOOD
 
 
-async def test_an_array_without_aptpl_refuses_to_be_asked_for_it(tmp_path: Path) -> None:
-    """--no-aptpl answers as tgt 1.0 does: INVALID FIELD IN CDB, and nobody is registered."""
+async def test_array_without_aptpl_support_rejects_the_bit(tmp_path: Path) -> None:
+    """With --no-aptpl the array returns INVALID FIELD IN CDB, as tgt 1.0 does, and registers no key."""
     async with array(tmp_path, f"--iscsi-port={(port := ports.free(1)[0])}", f"--unmask={LUN}:*", "--no-aptpl"):
         with initiator(port, A, lun=LUN) as a:
             assert capabilities(a) == (8, 0, 0, 0xEA01)
@@ -197,31 +195,29 @@ async def test_an_array_without_aptpl_refuses_to_be_asked_for_it(tmp_path: Path)
             assert out(a, REGISTER, 0, 0xA).status == GOOD
 
 
-async def test_nobody_is_registered_for_others(tmp_path: Path) -> None:
-    """SPEC_I_PT and ALL_TG_PT: REPORT CAPABILITIES says that neither is there, and asking for one registers nobody."""
+async def test_spec_i_pt_and_all_tg_pt_are_unsupported(tmp_path: Path) -> None:
     async with served(tmp_path) as (_, one, _two):
         with initiator(one, A, lun=LUN) as a:
-            assert ask(a, CAPABILITIES)[2] & 0x0C == 0
+            assert reserve_in(a, CAPABILITIES)[2] & 0x0C == 0
             for flags in (0x08, 0x04):
                 assert out(a, REGISTER, 0, 0xA, flags=flags).sense == INVALID_PARAMETER
                 assert out(a, IGNORE, 0, 0xA, flags=flags).sense == INVALID_PARAMETER
             assert full_status(a) == []
 
 
-async def test_a_reservation_binds_whoever_comes_by_another_way(tmp_path: Path) -> None:
-    """One core: what is reserved over the array's own protocol holds over iSCSI, and the other way round."""
+async def test_reservation_is_enforced_across_grpc_and_iscsi(tmp_path: Path) -> None:
 
     def reserve(action: ReserveOut, key: int, new: int = 0) -> PersistentReserveOut:
         return PersistentReserveOut(action, key, new, ReservationType.WRITE_EXCLUSIVE)
 
     async with served(tmp_path) as (san, one, _), host("a", san) as node:
         with initiator(one, A, lun=LUN) as a:
-            assert (await node.ask(reserve(ReserveOut.REGISTER, 0, 0xC))).status is Status.GOOD
-            assert (await node.ask(reserve(ReserveOut.RESERVE, 0xC))).status is Status.GOOD
+            assert (await node.execute(reserve(ReserveOut.REGISTER, 0, 0xC))).status is Status.GOOD
+            assert (await node.execute(reserve(ReserveOut.RESERVE, 0xC))).status is Status.GOOD
             assert a.run(LUN, WRITE, data=BLOCK).status == CONFLICT
-            assert (await node.ask(Write(0, BLOCK))).status is Status.GOOD
+            assert (await node.execute(Write(0, BLOCK))).status is Status.GOOD
 
             assert out(a, REGISTER, 0, 0xA).status == GOOD
             assert out(a, PREEMPT, 0xA, 0xC, type=WE).status == GOOD
-            assert (await node.ask(Write(0, BLOCK))).status is Status.RESERVATION_CONFLICT
+            assert (await node.execute(Write(0, BLOCK))).status is Status.RESERVATION_CONFLICT
             assert a.run(LUN, WRITE, data=BLOCK).status == GOOD

@@ -1,4 +1,4 @@
-"""The array as a process: killed, frozen, misused and lied to."""
+"""The array as a process: crashes, stalls, injected faults and invalid input."""
 
 from __future__ import annotations
 
@@ -46,11 +46,11 @@ from tests.san.san_process import (
     SanProcess,
     array,
     host,
-    set_patience,
+    set_command_timeout,
 )
 
-SOON_S = 0.3
-"""How long an answer is waited for that is not to come."""
+SHORT_TIMEOUT_S = 0.3
+"""How long to wait for a response that is not expected to arrive."""
 
 
 def block(number: int) -> bytes:
@@ -61,20 +61,20 @@ def register(key: int) -> PersistentReserveOut:
     return PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=key, aptpl=True)
 
 
-async def registrations(asker: Host) -> FullStatus:
-    result = await asker.ask(PersistentReserveIn(ReserveIn.READ_FULL_STATUS))
+async def registrations(reader: Host) -> FullStatus:
+    result = await reader.execute(PersistentReserveIn(ReserveIn.READ_FULL_STATUS))
     assert isinstance(result.payload, FullStatus)
     return result.payload
 
 
-async def written_in_vain(a: Host, b: Host, found: bytes) -> None:
-    """A write to the first block has no answer, though it went so far that `b` has `found` there."""
-    answer = a.submit(Write(0, block(1)))
+async def write_without_response(a: Host, b: Host, found: bytes) -> None:
+    """Have `a` write block 0, wait until `b` reads `found` there, and assert that the write's result is UNKNOWN."""
+    result = a.submit(Write(0, block(1)))
     async with asyncio.timeout(DEADLINE_S):
-        while (await b.ask(Read(0, 1))).payload != found:
+        while (await b.execute(Read(0, 1))).payload != found:
             pass
-    set_patience(a.initiator, PATH, SOON_S)
-    assert await answer == UNKNOWN
+    set_command_timeout(a.initiator, PATH, SHORT_TIMEOUT_S)
+    assert await result == UNKNOWN
 
 
 @pytest.fixture
@@ -85,33 +85,33 @@ async def san(tmp_path: Path) -> AsyncIterator[SanProcess]:
 
 @pytest.fixture(params=["fc", "iscsi"])
 async def either(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[SanProcess]:
-    """An array whose hosts come by gRPC, and one whose hosts come by iSCSI: what is promised is the same."""
+    """An array that hosts reach over gRPC or over iSCSI. The guarantees are the same."""
     async with array(tmp_path, iscsi=request.param == "iscsi") as running:
         yield running
 
 
 class TestKilling:
-    """Issue: kill -9 of the array at any instant loses no acknowledged write and no reservation."""
+    """SIGKILL at any moment loses no acknowledged write or reservation."""
 
-    async def test_no_acknowledged_write_is_ever_lost(self, either: SanProcess) -> None:
-        """Eight kills at random instants under a queue of writes; every acknowledged block is there after each."""
-        dice = random.Random(7)
-        written: dict[int, set[int]] = {}  # lba -> what it may hold
+    async def test_acknowledged_writes_survive_kills(self, either: SanProcess) -> None:
+        """Eight kills at random points in a queue of writes."""
+        rng = random.Random(7)
+        written: dict[int, set[int]] = {}  # lba -> possible contents
         async with host("a", either) as a:
             for round in range(8):
                 await a.ready()
-                asked: dict[asyncio.Future[Result], tuple[int, int]] = {}
+                pending: dict[asyncio.Future[Result], tuple[int, int]] = {}
                 for index in range(64):
                     lba, number = index, 1 + round * 1_000 + index
-                    asked[a.submit(Write(lba, block(number)))] = (lba, number)
-                needed = dice.randrange(1, 64)
-                while sum(future.done() for future in asked) < needed:
+                    pending[a.submit(Write(lba, block(number)))] = (lba, number)
+                needed = rng.randrange(1, 64)
+                while sum(future.done() for future in pending) < needed:
                     await asyncio.wait(
-                        [future for future in asked if not future.done()], return_when=asyncio.FIRST_COMPLETED
+                        [future for future in pending if not future.done()], return_when=asyncio.FIRST_COMPLETED
                     )
                 await either.end(signal.SIGKILL)
-                await asyncio.wait(asked)
-                for future, (lba, number) in asked.items():
+                await asyncio.wait(pending)
+                for future, (lba, number) in pending.items():
                     if future.result() == GOOD:
                         written[lba] = {number}
                     else:
@@ -120,20 +120,20 @@ class TestKilling:
                 await either.start()
                 await a.ready()
                 for lba, allowed in written.items():
-                    payload = (await a.ask(Read(lba, 1))).payload
+                    payload = (await a.execute(Read(lba, 1))).payload
                     assert payload in {block(number) for number in allowed}, lba
                     assert isinstance(payload, bytes)
                     written[lba] = {int.from_bytes(payload[:8], "big")}
 
-    async def test_no_acknowledged_reservation_is_ever_lost(self, either: SanProcess) -> None:
-        """Eight kills under a stream of registrations: the last acknowledged key, or a later one, is registered."""
-        dice = random.Random(8)
+    async def test_acknowledged_registrations_survive_kills(self, either: SanProcess) -> None:
+        """After each of eight kills, the last acknowledged key or a later one is registered."""
+        rng = random.Random(8)
         async with host("a", either) as a:
             last = 0
             for _ in range(8):
                 await a.ready()
                 futures = [a.submit(register(key)) for key in range(last + 1, last + 33)]
-                needed = dice.randrange(1, 32)
+                needed = rng.randrange(1, 32)
                 while not futures[needed - 1].done():
                     await asyncio.wait((futures[needed - 1],))
                 await either.end(signal.SIGKILL)
@@ -145,46 +145,43 @@ class TestKilling:
                 status = await registrations(a)
                 (row,) = status.registrations
                 assert last + acknowledged <= row.key <= last + 32
-                assert status.pr_generation == 0, "it counts from power on"
+                assert status.pr_generation == 0, "PRgeneration restarts at power on"
                 last = row.key
 
-    async def test_a_reservation_still_protects_after_a_kill(self, either: SanProcess) -> None:
-        """APTPL on a real process; the journal goes on where it stopped."""
+    async def test_reservation_and_journal_survive_a_kill(self, either: SanProcess) -> None:
         async with host("a", either) as a, host("b", either) as b:
-            await a.ask(register(0xA))
-            assert await a.ask(PersistentReserveOut(ReserveOut.RESERVE, 0xA)) == GOOD
+            await a.execute(register(0xA))
+            assert await a.execute(PersistentReserveOut(ReserveOut.RESERVE, 0xA)) == GOOD
             before = await either.journal()
             await either.end(signal.SIGKILL)
             await either.start()
             await b.ready()
-            assert await b.ask(Write(0, block(1))) == CONFLICT
+            assert await b.execute(Write(0, block(1))) == CONFLICT
             assert (await either.journal())[: len(before)] == before
 
-    async def test_a_volatile_write_cache_loses_what_was_not_flushed_and_only_that(self, tmp_path: Path) -> None:
-        """--write-cache on: a kill is a power cut for writes without FUA."""
+    async def test_write_cache_loses_only_unflushed_writes_on_a_kill(self, tmp_path: Path) -> None:
         async with array(tmp_path, "--write-cache", "on") as san, host("a", san) as a:
-            await a.ask(Write(0, block(1), fua=False))
-            await a.ask(SynchronizeCache())
-            await a.ask(Write(1, block(2), fua=False))
-            await a.ask(Write(2, block(3), fua=True))
-            assert (await a.ask(Read(0, 3))).payload == block(1) + block(2) + block(3)
+            await a.execute(Write(0, block(1), fua=False))
+            await a.execute(SynchronizeCache())
+            await a.execute(Write(1, block(2), fua=False))
+            await a.execute(Write(2, block(3), fua=True))
+            assert (await a.execute(Read(0, 3))).payload == block(1) + block(2) + block(3)
             await san.end(signal.SIGKILL)
             await san.start()
             await a.ready()
-            assert (await a.ask(Read(0, 3))).payload == block(1) + block(0) + block(3)
+            assert (await a.execute(Read(0, 3))).payload == block(1) + block(0) + block(3)
 
-    async def test_a_polite_stop_keeps_even_the_write_cache(self, tmp_path: Path) -> None:
-        """SIGTERM: exit status 0, everything flushed."""
+    async def test_graceful_stop_flushes_the_write_cache(self, tmp_path: Path) -> None:
         async with array(tmp_path, "--write-cache", "on") as san, host("a", san) as a:
-            await a.ask(Write(1, block(2), fua=False))
+            await a.execute(Write(1, block(2), fua=False))
             assert await san.end(signal.SIGTERM) == 0
             await san.start()
             await a.ready()
-            assert (await a.ask(Read(1, 1))).payload == block(2)
+            assert (await a.execute(Read(1, 1))).payload == block(2)
 
 
 class TestSessions:
-    """What makes UNKNOWN safe."""
+    """Session reinstatement, which makes it safe to retry after UNKNOWN."""
 
     async def login(
         self, san: SanProcess, initiator: str = "a"
@@ -197,59 +194,55 @@ class TestSessions:
         assert response.login.accepted, response.login.reason
         return call
 
-    async def test_a_second_login_ends_the_first_stream(self, san: SanProcess) -> None:
-        """The older stream of the same nexus is told why: ABORTED."""
+    async def test_second_login_aborts_the_first_stream(self, san: SanProcess) -> None:
         old = await self.login(san)
         await self.login(san)
         async with asyncio.timeout(DEADLINE_S):
             assert await old.code() is grpc.StatusCode.ABORTED
 
-    async def test_what_still_arrives_on_a_replaced_stream_is_not_executed(self, san: SanProcess) -> None:
-        """Session reinstatement: neither executed nor answered."""
+    async def test_command_on_a_replaced_stream_is_not_executed(self, san: SanProcess) -> None:
         old = await self.login(san)
         await self.login(san)
         late = san_pb2.PathRequest(commands=[scsi_codec.command_to_wire(1, LUN, Write(0, block(1)))])
         with contextlib.suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):  # the stream may have ended by now
             await old.write(late)
         async with asyncio.timeout(DEADLINE_S):
-            # INTERNAL is the client library's own word for a write that met the end of its stream.
+            # The client library reports INTERNAL for a write to a stream that has ended.
             assert await old.code() in (grpc.StatusCode.ABORTED, grpc.StatusCode.INTERNAL)
         async with host("b", san) as b:
-            assert (await b.ask(Read(0, 1))).payload == block(0)
+            assert (await b.execute(Read(0, 1))).payload == block(0)
 
-    async def test_a_frozen_arrays_backlog_is_not_executed_after_a_new_login(self, either: SanProcess) -> None:
-        """Writes stuck in a frozen array are UNKNOWN; once the path is back, none of them can land later."""
+    async def test_frozen_arrays_backlog_is_not_executed_after_a_new_login(self, either: SanProcess) -> None:
+        """Writes stuck in a frozen array are UNKNOWN, and none may take effect once the path is back."""
         async with host("a", either) as a:
             either.signal(signal.SIGSTOP)
-            set_patience(a.initiator, PATH, SOON_S)
+            set_command_timeout(a.initiator, PATH, SHORT_TIMEOUT_S)
             stuck = [a.submit(Write(lba, block(7))) for lba in range(20)]
             await asyncio.wait(stuck)
             assert {future.result() for future in stuck} == {UNKNOWN}
-            set_patience(a.initiator, PATH, DEADLINE_S)
+            set_command_timeout(a.initiator, PATH, DEADLINE_S)
             either.signal(signal.SIGCONT)
             await a.ready()
-            seen = (await a.ask(Read(0, 20))).payload
-            assert await a.ask(Write(30, block(8))) == GOOD
-            assert (await a.ask(Read(0, 20))).payload == seen
+            seen = (await a.execute(Read(0, 20))).payload
+            assert await a.execute(Write(30, block(8))) == GOOD
+            assert (await a.execute(Read(0, 20))).payload == seen
 
     @pytest.mark.parametrize("direction", Direction)
-    async def test_a_cut_path_answers_unknown_and_comes_back_when_healed(
+    async def test_cut_path_returns_unknown_and_recovers_when_healed(
         self, either: SanProcess, direction: Direction
     ) -> None:
-        """Cut in the node, either way; a path that is down answers UNKNOWN at once."""
         expected = block(1) if direction is Direction.IN else block(0)
         async with host("a", either) as a, host("b", either) as b:
             a.initiator.cut(PATH, direction)
-            await written_in_vain(a, b, expected)
+            await write_without_response(a, b, expected)
             await a.path(False)
-            assert await a.ask(Read(0, 1)) == UNKNOWN
-            set_patience(a.initiator, PATH, DEADLINE_S)
+            assert await a.execute(Read(0, 1)) == UNKNOWN
+            set_command_timeout(a.initiator, PATH, DEADLINE_S)
             a.initiator.heal(PATH)
             await a.ready()
-            assert (await a.ask(Read(0, 1))).payload == expected
+            assert (await a.execute(Read(0, 1))).payload == expected
 
-    async def test_a_killed_array_makes_the_path_down_and_a_started_one_up(self, either: SanProcess) -> None:
-        """on_path hears both, in order."""
+    async def test_path_goes_down_on_a_kill_and_up_on_a_restart(self, either: SanProcess) -> None:
         async with host("a", either) as a:
             await either.end(signal.SIGKILL)
             await a.path(False)
@@ -259,23 +252,23 @@ class TestSessions:
 
 
 class TestFaults:
-    """Chaos calls of the array."""
+    """The array's fault injection service."""
 
     @pytest.mark.parametrize("fault", ["drop_requests", "drop_answers"])
-    async def test_answers_that_never_come_are_unknown(self, san: SanProcess, fault: str) -> None:
-        """And of another initiator nothing is lost."""
+    async def test_dropped_command_is_unknown_and_other_initiators_are_unaffected(
+        self, san: SanProcess, fault: str
+    ) -> None:
         chaos = san.chaos()
         expected = block(1) if fault == "drop_answers" else block(0)
         async with host("a", san) as a, host("b", san) as b:
             await chaos.SetFault(san_pb2.SanFault(initiator="a", **{fault: True}))  # type: ignore[arg-type]
-            await written_in_vain(a, b, expected)
-            assert (await b.ask(Read(0, 1))).payload == expected
-            set_patience(a.initiator, PATH, DEADLINE_S)
+            await write_without_response(a, b, expected)
+            assert (await b.execute(Read(0, 1))).payload == expected
+            set_command_timeout(a.initiator, PATH, DEADLINE_S)
             await chaos.ClearFaults(san_pb2.SanFaultsRequest())
             await a.ready()
 
-    async def test_a_refused_initiator_loses_its_path_until_healed(self, san: SanProcess) -> None:
-        """Path lost, from the array's side."""
+    async def test_refused_initiator_loses_its_path_until_the_fault_is_cleared(self, san: SanProcess) -> None:
         chaos = san.chaos()
         async with host("a", san) as a:
             await chaos.SetFault(san_pb2.SanFault(initiator="a", refuse=True))
@@ -284,8 +277,7 @@ class TestFaults:
             await chaos.ClearFaults(san_pb2.SanFaultsRequest(initiator="a"))
             await a.path(True)
 
-    async def test_slow_answers_are_late_but_right_and_in_order(self, san: SanProcess) -> None:
-        """A delay per command."""
+    async def test_delayed_responses_keep_their_order(self, san: SanProcess) -> None:
         async with host("a", san) as a:
             await san.chaos().SetFault(san_pb2.SanFault(delay_ms=100))
             loop = asyncio.get_running_loop()
@@ -298,8 +290,8 @@ class TestFaults:
             assert loop.time() - began >= 0.09
             assert order == sorted(order)
 
-    async def test_commands_that_leave_late_keep_their_order_or_are_unknown(self, either: SanProcess) -> None:
-        """chaos.proto, Quality: a node may be slow as well; its own timeout counts from the command, not the wire."""
+    async def test_commands_delayed_in_the_node_keep_their_order_or_time_out(self, either: SanProcess) -> None:
+        """The timeout runs from when a command is submitted, not from when it is sent."""
         async with host("a", either) as a, host("b", either) as b:
             a.initiator.slow(0.02)
             order: list[int] = []
@@ -310,34 +302,32 @@ class TestFaults:
             assert {future.result().status for future in futures} == {Status.GOOD}
             assert order == sorted(order)
             a.initiator.slow(DEADLINE_S)
-            set_patience(a.initiator, PATH, SOON_S)
-            assert await a.ask(Write(0, block(9))) == UNKNOWN
-            assert (await b.ask(Read(0, 1))).payload == block(4)
-            set_patience(a.initiator, PATH, DEADLINE_S)
+            set_command_timeout(a.initiator, PATH, SHORT_TIMEOUT_S)
+            assert await a.execute(Write(0, block(9))) == UNKNOWN
+            assert (await b.execute(Read(0, 1))).payload == block(4)
+            set_command_timeout(a.initiator, PATH, DEADLINE_S)
             a.initiator.slow(0.0)
             await a.ready()
 
-    async def test_without_allow_chaos_there_is_no_chaos(self, tmp_path: Path) -> None:
-        """Security and limits."""
+    async def test_fault_injection_requires_allow_chaos(self, tmp_path: Path) -> None:
         async with array(tmp_path) as san:
             with pytest.raises(grpc.aio.AioRpcError) as refused:
                 await san.chaos().SetFault(san_pb2.SanFault(initiator="a", refuse=True))
             assert refused.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
-class TestTheJournal:
-    """Issue, must hold 6."""
+class TestJournal:
+    """The journal as read over gRPC."""
 
-    async def test_proves_that_a_preempted_owner_got_no_write_accepted(self, either: SanProcess) -> None:
-        """Every write of a after the preemption stands there, refused, without a registered key."""
+    async def test_journal_shows_that_the_preempted_owners_write_was_refused(self, either: SanProcess) -> None:
         async with host("a", either) as a, host("b", either) as b:
-            await a.ask(register(0xA))
-            await a.ask(PersistentReserveOut(ReserveOut.RESERVE, 0xA))
-            assert await a.ask(Write(0, block(1))) == GOOD
-            await b.ask(register(0xB))
-            assert await b.ask(PersistentReserveOut(ReserveOut.PREEMPT, 0xB, 0xA)) == GOOD
-            assert await a.ask(Write(0, block(2))) == CONFLICT
-            assert await b.ask(Write(0, block(3))) == GOOD
+            await a.execute(register(0xA))
+            await a.execute(PersistentReserveOut(ReserveOut.RESERVE, 0xA))
+            assert await a.execute(Write(0, block(1))) == GOOD
+            await b.execute(register(0xB))
+            assert await b.execute(PersistentReserveOut(ReserveOut.PREEMPT, 0xB, 0xA)) == GOOD
+            assert await a.execute(Write(0, block(2))) == CONFLICT
+            assert await b.execute(Write(0, block(3))) == GOOD
         rows = await either.journal()
         assert [row.sequence for row in rows] == list(range(1, len(rows) + 1))
         preempted = next(row.sequence for row in rows if row.command == "PERSISTENT RESERVE OUT PREEMPT")
@@ -350,31 +340,30 @@ class TestTheJournal:
         assert not writes[1].HasField("key")
         assert writes[0].sequence < preempted < writes[1].sequence
 
-    async def test_can_be_followed(self, san: SanProcess) -> None:
-        """The stream stays open and brings what happens later."""
+    async def test_following_the_journal_delivers_new_rows(self, san: SanProcess) -> None:
         stream = san.admin().ReadJournal(san_pb2.SanJournalRequest(follow=True), timeout=DEADLINE_S)
         async with host("a", san) as a:
-            await a.ask(Write(9, block(1)))
+            await a.execute(Write(9, block(1)))
             async for chunk in stream:
                 if any(row.command == "WRITE" and row.lba == 9 for row in chunk.rows):
                     break
 
 
 class TestAdministration:
-    """SanAdmin."""
+    """The SanAdmin service."""
 
-    async def test_a_lun_lives_its_whole_life(self, san: SanProcess) -> None:
-        """Create, unmask, write, grow, list, delete."""
+    async def test_lun_lifecycle(self, san: SanProcess) -> None:
+        """Create, unmask, write, grow, list and delete."""
         admin, lun = san.admin(), LunId(9)
         async with host("a", san) as a:
             assert (await admin.CreateLun(san_pb2.LunSizeRequest(lun=lun, blocks=8))).ok
-            assert (await a.ask(Read(0, 1), lun)).sense is not None
+            assert (await a.execute(Read(0, 1), lun)).sense is not None
             assert (await admin.UnmaskLun(san_pb2.LunMaskRequest(lun=lun, initiator="a"))).ok
-            assert await a.ask(Write(0, block(1)), lun) == GOOD
+            assert await a.execute(Write(0, block(1)), lun) == GOOD
             assert (await admin.ResizeLun(san_pb2.LunSizeRequest(lun=lun, blocks=16))).ok
-            assert (await a.ask(Read(15, 1), lun)).status is Status.CHECK_CONDITION  # capacity has changed
-            assert (await a.ask(Read(15, 1), lun)).payload == block(0)
-            await a.ask(register(0xA), lun)
+            assert (await a.execute(Read(15, 1), lun)).status is Status.CHECK_CONDITION  # capacity has changed
+            assert (await a.execute(Read(15, 1), lun)).payload == block(0)
+            await a.execute(register(0xA), lun)
             row = next(row for row in (await admin.ListLuns(san_pb2.LunListRequest())).luns if row.lun == lun)
             assert (row.blocks, list(row.initiators), row.registrations[0].key) == (16, ["a"], 0xA)
             reply = await admin.DeleteLun(san_pb2.LunDeleteRequest(lun=lun))
@@ -382,24 +371,23 @@ class TestAdministration:
             assert (await admin.DeleteLun(san_pb2.LunDeleteRequest(lun=lun, force=True))).ok
         assert sorted(path.name for path in san.data.glob("lun-*")) == ["lun-2.blocks"]
 
-    async def test_shows_sessions_of_both_transports(self, tmp_path: Path) -> None:
-        """`hvc san sessions`: the nexus of an iSCSI session is told by its ISID and portal group."""
+    async def test_sessions_of_both_transports_are_listed(self, tmp_path: Path) -> None:
+        """The port name of an iSCSI nexus consists of its ISID and portal group."""
         async with (
             array(tmp_path, iscsi=True) as san, host("a", san) as a, host("b", san, transport=Transport.FC) as b,
         ):  # fmt: skip
-            assert await a.ask(Write(0, block(1))) == GOOD
-            assert (await b.ask(Read(0, 1))).payload == block(1)
+            assert await a.execute(Write(0, block(1))) == GOOD
+            assert (await b.execute(Read(0, 1))).payload == block(1)
             rows = (await san.admin().ListSessions(san_pb2.SanSessionsRequest())).sessions
         assert [(row.nexus.initiator, row.nexus.port, row.transport) for row in rows] == [
             ("a", port_of(isid_of(PATH), 1), "iscsi"), ("b", PATH, "grpc"),
         ]  # fmt: skip
         assert all(row.commands >= 2 for row in rows)
 
-    async def test_shows_sessions_and_counters(self, san: SanProcess) -> None:
-        """Who is logged in, from where; how many of each command."""
+    async def test_sessions_and_counters_are_reported(self, san: SanProcess) -> None:
         admin = san.admin()
         async with host("a", san) as a:
-            await a.ask(Write(0, block(1)))
+            await a.execute(Write(0, block(1)))
             (session,) = (await admin.ListSessions(san_pb2.SanSessionsRequest())).sessions
             assert (session.nexus.initiator, session.nexus.port) == ("a", "A")
             assert session.peer.startswith("ipv4:127.0.0.1:")
@@ -408,7 +396,7 @@ class TestAdministration:
 
 
 class TestMisuse:
-    """Whatever comes over the wire or the command line is refused in words."""
+    """Invalid input from the network or the command line is refused with an explanation."""
 
     @pytest.mark.parametrize(
         "command",
@@ -424,10 +412,7 @@ class TestMisuse:
         ],
         ids=lambda command: str(command.WhichOneof("command")),
     )
-    async def test_a_command_that_makes_no_sense_is_an_illegal_request(
-        self, san: SanProcess, command: san_pb2.ScsiCommand
-    ) -> None:
-        """And the array goes on."""
+    async def test_malformed_command_is_an_illegal_request(self, san: SanProcess, command: san_pb2.ScsiCommand) -> None:
         call = await TestSessions().login(san)
         ready = san_pb2.ScsiCommand(tag=1, lun=2, test_unit_ready=san_pb2.ScsiTestUnitReady())
         command.tag = 2
@@ -450,10 +435,9 @@ class TestMisuse:
             None,
         ],
     )
-    async def test_a_login_that_makes_no_sense_is_refused_with_its_reason(
+    async def test_invalid_login_is_refused_with_a_reason(
         self, san: SanProcess, login: san_pb2.PathLogin | None
     ) -> None:
-        """A foreign or newer initiator learns why."""
         call = san_pb2_grpc.SanStub(san.channel()).Path(timeout=DEADLINE_S)
         await call.write(san_pb2.PathRequest(login=login))
         response = await call.read()
@@ -461,21 +445,18 @@ class TestMisuse:
         assert not response.login.accepted
         assert response.login.reason
 
-    async def test_a_second_array_on_a_directory_is_refused(self, san: SanProcess) -> None:
-        """Exit status 2."""
-        status, said = await SanProcess(san.data, 0).run_to_the_end()
+    async def test_second_array_on_the_same_directory_is_refused(self, san: SanProcess) -> None:
+        status, output = await SanProcess(san.data, 0).run_until_exit()
         assert status == 2
-        assert "another array runs on this directory" in said
+        assert "another array is using this directory" in output
 
-    async def test_a_busy_port_is_named(self, san: SanProcess, tmp_path: Path) -> None:
-        """Exit status 3, with who holds it."""
-        status, said = await SanProcess(tmp_path / "other", san.port).run_to_the_end()
+    async def test_busy_port_is_reported(self, san: SanProcess, tmp_path: Path) -> None:
+        status, output = await SanProcess(tmp_path / "other", san.port).run_until_exit()
         assert status == 3
-        assert f"127.0.0.1:{san.port} is busy" in said
+        assert f"127.0.0.1:{san.port} is busy" in output
 
     @pytest.mark.parametrize("damage", ["database", "blocks missing", "blocks short", "checksum"])
-    async def test_a_damaged_directory_is_refused_by_name(self, tmp_path: Path, damage: str) -> None:
-        """Never starts from half a file: exit status 2, the file, and the way back."""
+    async def test_damaged_directory_is_refused_with_file_and_remedy(self, tmp_path: Path, damage: str) -> None:
         async with array(tmp_path) as san:
             await san.end(signal.SIGTERM)
             file = san.data / ("array.sqlite" if damage in ("database", "checksum") else f"lun-{LUN}.blocks")
@@ -488,27 +469,25 @@ class TestMisuse:
             else:
                 with contextlib.closing(sqlite3.connect(file)) as database, database:
                     database.execute("UPDATE luns SET checksum = checksum + 1")
-            status, said = await san.run_to_the_end()
+            status, output = await san.run_until_exit()
             assert status == 2
-            assert str(file) in said
-            assert "Restore the directory" in said
+            assert str(file) in output
+            assert "Restore the directory" in output
 
-    async def test_a_lun_that_cannot_be_made_as_asked_is_refused(self, tmp_path: Path) -> None:
-        """Exit status 2, in words."""
-        status, said = await SanProcess(tmp_path / "array", 0, ("--lun", "300:5")).run_to_the_end()
+    async def test_invalid_lun_option_is_refused(self, tmp_path: Path) -> None:
+        status, output = await SanProcess(tmp_path / "array", 0, ("--lun", "300:5")).run_until_exit()
         assert status == 2
-        assert "LUN numbers go from 0 to 255" in said
+        assert "LUN numbers must be between 0 and 255" in output
 
     @pytest.mark.parametrize("luns", ["4-1", "1-", "-2", "1,", "x"])
-    async def test_luns_that_are_no_numbers_or_ranges_are_refused(self, tmp_path: Path, luns: str) -> None:
-        """Exit status 2: a range that is empty by mistake would hide its disks from everybody."""
-        status, said = await SanProcess(tmp_path / "array", 0, (f"--unmask={luns}:*",)).run_to_the_end()
+    async def test_malformed_unmask_range_is_refused(self, tmp_path: Path, luns: str) -> None:
+        """An accidentally empty range would leave the disks masked."""
+        status, output = await SanProcess(tmp_path / "array", 0, (f"--unmask={luns}:*",)).run_until_exit()
         assert status == 2
-        assert "is not IDS:INITIATOR" in said
+        assert "is not IDS:INITIATOR" in output
 
-    async def test_a_target_under_the_name_of_another_is_refused(self, tmp_path: Path) -> None:
-        """Exit status 2, in words; the same for one that names no LUN."""
-        for option, words in ((f"{TARGET}=2", "a name of its own"), ("iqn.2026-01.lab:x=", "is not NAME=ID")):
-            status, said = await SanProcess(tmp_path / "array", 0, ("--target", option)).run_to_the_end()
+    async def test_duplicate_or_empty_target_is_refused(self, tmp_path: Path) -> None:
+        for option, expected in ((f"{TARGET}=2", "names must be unique"), ("iqn.2026-01.lab:x=", "is not NAME=ID")):
+            status, output = await SanProcess(tmp_path / "array", 0, ("--target", option)).run_until_exit()
             assert status == 2
-            assert words in said
+            assert expected in output

@@ -1,4 +1,4 @@
-"""The array's files: the journal's torn end, its rotation, and blocks without a unit."""
+"""The array's files: journal truncation and rotation, and recovery of the backing store."""
 
 from __future__ import annotations
 
@@ -32,11 +32,10 @@ def lbas(journal: Journal, sequence: int = 1, limit: int = 10_000) -> list[int]:
     return [row.lba for row in journal.read(sequence, limit)]
 
 
-class TestTheJournal:
-    """The array's command journal on disk."""
+class TestJournal:
+    """The command journal on disk."""
 
-    def test_numbers_go_on_after_a_restart(self, tmp_path: Path) -> None:
-        """One sequence for the life of the array."""
+    def test_sequence_numbers_continue_after_a_restart(self, tmp_path: Path) -> None:
         written(tmp_path, 5, 6)
         written(tmp_path, 7)
         journal = Journal(tmp_path)
@@ -44,16 +43,15 @@ class TestTheJournal:
         assert journal.next_sequence == 4
 
     @pytest.mark.parametrize("cut", [1, 8, 11])
-    def test_a_record_cut_short_by_a_kill_is_dropped(self, tmp_path: Path, cut: int) -> None:
-        """It described an answer that never left."""
+    def test_truncated_last_record_is_dropped(self, tmp_path: Path, cut: int) -> None:
+        """The response that it describes was never sent."""
         written(tmp_path, 5, 6)
         file = tmp_path / "journal.0"
         file.write_bytes(file.read_bytes()[:-cut])
         written(tmp_path, 7)
         assert lbas(Journal(tmp_path)) == [5, 7]
 
-    def test_damage_anywhere_else_is_refused_by_name(self, tmp_path: Path) -> None:
-        """Evidence that was tampered with is none."""
+    def test_damaged_record_is_an_error_that_names_the_file(self, tmp_path: Path) -> None:
         written(tmp_path, 5, 6)
         file = tmp_path / "journal.0"
         data = bytearray(file.read_bytes())
@@ -62,8 +60,8 @@ class TestTheJournal:
         with pytest.raises(MediaError, match=r"journal\.0"):
             Journal(tmp_path)
 
-    def test_after_a_crash_of_the_machine_it_ends_at_the_first_damaged_row(self, tmp_path: Path) -> None:
-        """Its pages reach the device in any order: what is left is told, and the array starts."""
+    def test_journal_is_truncated_at_the_first_damaged_row_after_a_reboot(self, tmp_path: Path) -> None:
+        """Pages reach the device in any order, so a machine crash can damage any row."""
         written(tmp_path, 5, 6, 7)
         file = tmp_path / "journal.0"
         data = bytearray(file.read_bytes())
@@ -74,10 +72,9 @@ class TestTheJournal:
         written(tmp_path, 8)
         assert lbas(Journal(tmp_path)) == [5, 8]
 
-    def test_the_oldest_file_goes_when_the_newest_is_full(
+    def test_rotation_drops_the_oldest_file_and_keeps_sequence_numbers(
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """House style: a limit on everything; numbers stay right across files and restarts."""
         monkeypatch.setattr(journal_module, "MAX_FILE_BYTES", 2_000)
         journal = Journal(tmp_path)
         for lba in range(1, 201):
@@ -91,8 +88,7 @@ class TestTheJournal:
         assert lbas(again) == kept
         assert lbas(again, 198, 2) == [198, 199]
 
-    def test_any_part_of_a_long_file_can_be_read(self, tmp_path: Path) -> None:
-        """Across the remembered offsets."""
+    def test_any_range_can_be_read_across_index_offsets(self, tmp_path: Path) -> None:
         journal = Journal(tmp_path)
         for lba in range(1, 5_001):
             journal.add(entry(lba))
@@ -103,19 +99,19 @@ class TestTheJournal:
         assert lbas(journal, 5_001) == []
 
 
-class TestTheMedia:
-    """Blocks and images."""
+class TestBackingStore:
+    """LUN files and saved images."""
 
-    def test_blocks_without_a_saved_unit_are_removed_at_start(self, tmp_path: Path) -> None:
-        """A kill between making the blocks and saving the unit."""
+    def test_empty_orphaned_lun_file_is_removed_at_start(self, tmp_path: Path) -> None:
+        """The array was killed between allocating the file and saving the LUN."""
         media = Media(tmp_path)
         media.allocate(LUN, 8, True)
         media.close()
         Media(tmp_path).close()
         assert not list(tmp_path.glob("lun-*"))
 
-    def test_blocks_with_data_are_kept_when_the_database_does_not_list_them(self, tmp_path: Path) -> None:
-        """An older copy of the database does not cost a newer LUN its data."""
+    def test_orphaned_lun_file_with_data_is_kept(self, tmp_path: Path) -> None:
+        """Restoring an older copy of the database must not destroy a newer LUN."""
         media = Media(tmp_path)
         media.allocate(LUN, 8, True)
         media.write(LUN, 0, b"x" * 512, fua=True)
@@ -125,8 +121,8 @@ class TestTheMedia:
         assert (tmp_path / "lun-2.blocks").read_bytes().startswith(b"x")
 
     @pytest.mark.parametrize("committed", [False, True])
-    def test_a_kill_during_the_deletion_of_a_lun_is_recovered(self, tmp_path: Path, committed: bool) -> None:
-        """The LUN is either intact or gone, as the database has it."""
+    def test_interrupted_lun_deletion_is_recovered(self, tmp_path: Path, committed: bool) -> None:
+        """The database decides whether the LUN is intact or gone."""
         media = Media(tmp_path)
         media.allocate(LUN, 8, True)
         media.write(LUN, 0, b"x" * 512, fua=True)
@@ -137,8 +133,7 @@ class TestTheMedia:
         Media(tmp_path).close()
         assert [path.name for path in tmp_path.glob("lun-*")] == ([] if committed else ["lun-2.blocks"])
 
-    def test_what_was_committed_is_there_whole_after_a_restart(self, tmp_path: Path) -> None:
-        """Names, keys, holder and type."""
+    def test_committed_image_survives_a_restart(self, tmp_path: Path) -> None:
         media = Media(tmp_path)
         media.allocate(LUN, 8, True)
         media.save(LUN, LunImage(LUN, 8))
@@ -151,8 +146,7 @@ class TestTheMedia:
         assert media.images == {LUN: saved}
         media.close()
 
-    def test_a_write_never_overtakes_the_reservation_it_was_accepted_under(self, tmp_path: Path) -> None:
-        """Saved state goes to the device before later blocks go to the file."""
+    def test_pending_reservation_is_committed_before_a_write(self, tmp_path: Path) -> None:
         media = Media(tmp_path)
         media.allocate(LUN, 8, True)
         media.save(LUN, LunImage(LUN, 8))

@@ -48,7 +48,7 @@ async def main(portal: int, generation: int, victim: int) -> None:
         PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=key),
         PersistentReserveOut(ReserveOut.PREEMPT, key=key, service_key=victim),
     ):
-        while (result := await host.ask(command)).sense is not None:
+        while (result := await host.execute(command)).sense is not None:
             pass
         assert result == GOOD
     relay = DiskRelay(node, host.initiator, TARGET, structlog.get_logger())

@@ -34,7 +34,7 @@ async def test_a_path_comes_up_where_both_sides_prove_who_they_are(tmp_path: Pat
                 running = asyncio.create_task(node.initiator.run(), name="node")
                 try:
                     await node.ready()
-                    assert await node.ask(Write(0, bytes(BLOCK_BYTES))) == GOOD
+                    assert await node.execute(Write(0, bytes(BLOCK_BYTES))) == GOOD
                 finally:
                     running.cancel()
                     await asyncio.wait((running,))

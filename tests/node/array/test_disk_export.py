@@ -63,7 +63,7 @@ async def in_thread(work: Callable[[], T]) -> T:
 
 async def told(host: Host, command: Command) -> None:
     """A command that succeeds, past what the array has to tell first."""
-    while (result := await host.ask(command)).sense is not None:
+    while (result := await host.execute(command)).sense is not None:
         pass
     assert result == GOOD
 
@@ -93,7 +93,7 @@ class Owner:
 
     async def registered(self) -> list[tuple[str, str, int]]:
         """Initiator, port and key of every registration, as HyperV-2 sees them."""
-        while not isinstance(status := (await self.two.ask(FULL_STATUS)).payload, FullStatus):
+        while not isinstance(status := (await self.two.execute(FULL_STATUS)).payload, FullStatus):
             pass
         return [(row.nexus.initiator, row.nexus.port, row.key) for row in status.registrations]
 
@@ -149,7 +149,7 @@ async def test_a_program_writes_as_its_node_may_and_leaves_nothing_behind(owner:
     async with asyncio.timeout(DEADLINE_S):
         while len(await owner.registered()) > 1:
             pass
-    assert await owner.one.ask(Write(4, BLOCK)) == GOOD, "the node still holds its disk"
+    assert await owner.one.execute(Write(4, BLOCK)) == GOOD, "the node still holds its disk"
 
 
 async def test_who_preempts_the_node_fences_its_programs(owner: Owner) -> None:

@@ -40,7 +40,7 @@ from node.core.owner.redirected_io import path_through
 from node.net.wire_faults import Cuts, Direction, Wire
 from runtime.process import ports
 from runtime.rpc import channels, scsi_codec, servers
-from tests.san.san_process import DEADLINE_S, LUN, TARGET, SanProcess, set_patience
+from tests.san.san_process import DEADLINE_S, LUN, TARGET, SanProcess, set_command_timeout
 
 NAMES = ("HyperV-1", "HyperV-2")
 DEFINITION = ClusterDefinition("C", "c1", tuple(NodeDefinition(NodeId(n), name) for n, name in enumerate(NAMES, 1)))
@@ -174,10 +174,10 @@ async def test_a_command_is_unknown_when_something_on_the_way_dies(pair: Pair, w
             pair.cuts.cut(Wire.PEER, "1", Direction.BOTH)
         case _:
             await pair.san.end(SIGKILL)
-    set_patience(pair.sender, VIA, 0.5)
+    set_command_timeout(pair.sender, VIA, 0.5)
     assert await pair.ask(Write(3, BLOCK)) == UNKNOWN
     await until(lambda: not pair.sender.is_up(VIA))
-    set_patience(pair.sender, VIA, DEADLINE_S)
+    set_command_timeout(pair.sender, VIA, DEADLINE_S)
     pair.carrier.heal(OWN)
     pair.cuts.heal(Wire.PEER, "1")
     if what == "the array":

@@ -82,7 +82,7 @@ class Life(Generic[T]):
         if fate is Wire.LOST:
             return tuple(UNKNOWN for _ in ask.commands)
         who = nexus(initiator(self.node), ask.path)
-        answers = tuple(self.bench.ask(who, command, ask.lun) for command in ask.commands)
+        answers = tuple(self.bench.execute(who, command, ask.lun) for command in ask.commands)
         return answers if fate is Wire.WORKS else tuple(UNKNOWN for _ in ask.commands)
 
     def run(self, limit: int = 500) -> T:
@@ -111,14 +111,14 @@ def these(*paths: str) -> Paths:
 
 def registrations(bench: Bench, lun: LunId = LUN) -> set[tuple[str, str, int]]:
     """Who is registered: (initiator, port, key), as the array answers initiator d."""
-    payload = bench.ask(nexus("d"), PersistentReserveIn(ReserveIn.READ_FULL_STATUS), lun).payload
+    payload = bench.execute(nexus("d"), PersistentReserveIn(ReserveIn.READ_FULL_STATUS), lun).payload
     assert isinstance(payload, FullStatus)
     return {(row.nexus.initiator, row.nexus.port, row.key) for row in payload.registrations}
 
 
 def holder(bench: Bench, lun: LunId = LUN) -> set[int]:
     """The keys that hold the reservation."""
-    payload = bench.ask(nexus("d"), PersistentReserveIn(ReserveIn.READ_FULL_STATUS), lun).payload
+    payload = bench.execute(nexus("d"), PersistentReserveIn(ReserveIn.READ_FULL_STATUS), lun).payload
     assert isinstance(payload, FullStatus)
     return {row.key for row in payload.registrations if row.holder}
 
@@ -126,5 +126,5 @@ def holder(bench: Bench, lun: LunId = LUN) -> set[int]:
 def may_write(bench: Bench, node: int, ports: Sequence[str] = ("A",)) -> bool:
     """Whether a write of the node would be accepted on any of these ports."""
     data = bytes(BLOCK_BYTES)
-    answers = [bench.ask(nexus(initiator(node), port), Write(0, data)) for port in ports]
+    answers = [bench.execute(nexus(initiator(node), port), Write(0, data)) for port in ports]
     return any(answer.status is Status.GOOD for answer in answers)

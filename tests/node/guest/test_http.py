@@ -60,7 +60,7 @@ class San:
 
         def submit(path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:
             def execute() -> None:
-                answer(self.bench.ask(Nexus(name, path), command, lun))
+                answer(self.bench.execute(Nexus(name, path), command, lun))
 
             self.commands += 1
             if self.held is not None:
@@ -86,13 +86,13 @@ class San:
         """Another node registers, reserves and preempts, as at a failover."""
         for who, key in ((Nexus("a", A), 1), (Nexus(name, A), 2)):
             ignore = ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY
-            while self.bench.ask(who, TestUnitReady(), lun).status.name != "GOOD":
+            while self.bench.execute(who, TestUnitReady(), lun).status.name != "GOOD":
                 pass
             command = PersistentReserveOut(ignore, service_key=key)
-            assert self.bench.ask(who, command, lun).status.name == "GOOD"
+            assert self.bench.execute(who, command, lun).status.name == "GOOD"
         for action, service_key in ((ReserveOut.RESERVE, 0), (ReserveOut.PREEMPT, 1)):
             command = PersistentReserveOut(action, 2, service_key)
-            assert self.bench.ask(Nexus(name, A), command, lun).status.name == "GOOD"
+            assert self.bench.execute(Nexus(name, A), command, lun).status.name == "GOOD"
 
 
 @dataclass

@@ -156,11 +156,11 @@ async def test_a_guest_node_whose_disk_was_put_back_joins_empty(tmp_path: Path) 
         node.host.start("G1", FIRST, LUN, 0, (A, B))
         url = await node.online("G1")
         assert (await started(url))[0] is Origin.FOUNDED
-        checkpoint = san.bench.ask(Nexus("a", A), Read(0, 1024), LUN).payload
+        checkpoint = san.bench.execute(Nexus("a", A), Read(0, 1024), LUN).payload
         assert isinstance(checkpoint, bytes)
         assert (await started(url))[0] is Origin.KEPT
         node.host.stop("G1", FIRST, polite=False, reason="to be restored")
-        assert san.bench.ask(Nexus("a", A), Write(0, checkpoint, fua=True), LUN).status.name == "GOOD"
+        assert san.bench.execute(Nexus("a", A), Write(0, checkpoint, fua=True), LUN).status.name == "GOOD"
         node.host.start("G1", Generation(2), LUN, 0, (A, B))
         url = await node.online("G1", Generation(2))
         origin, state = await started(url)

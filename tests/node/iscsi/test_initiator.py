@@ -261,8 +261,8 @@ def test_full_status_includes_ports_of_other_transports() -> None:
     from_fc = Nexus(NAME, PathName("B"))
     host.bench.login(from_fc)
     register = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=5)
-    host.bench.ask(from_fc, UnitReady())
-    host.bench.ask(from_fc, register)
+    host.bench.execute(from_fc, UnitReady())
+    host.bench.execute(from_fc, register)
     assert pair.execute(register).status is Status.GOOD
     status = pair.execute(PersistentReserveIn(ReserveIn.READ_FULL_STATUS)).payload
     assert isinstance(status, FullStatus)

@@ -92,7 +92,7 @@ async def successor(owner: Owner) -> AsyncIterator[DiskRelay]:
 
 async def counter(owner: Owner) -> int:
     """What stands on the disk."""
-    data = (await owner.two.ask(Read(COUNTER_BLOCK, 1))).payload
+    data = (await owner.two.execute(Read(COUNTER_BLOCK, 1))).payload
     assert isinstance(data, bytes)
     assert len(data) == BLOCK_BYTES
     return int.from_bytes(data[:4], "little")

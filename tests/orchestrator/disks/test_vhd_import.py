@@ -39,11 +39,11 @@ async def test_who_brings_the_vm_online_ends_the_import(tmp_path: Path) -> None:
                     PersistentReserveOut(ReserveOut.RESERVE, key=mine),
                     PersistentReserveOut(ReserveOut.PREEMPT, key=mine, service_key=IMPORT_KEY),
                 ):
-                    assert (await owner.ask(command)).status is Status.GOOD
+                    assert (await owner.execute(command)).status is Status.GOOD
                 with pytest.raises(Failure, match="was brought online") as refused:
                     await vhd_copy.write(tool, disk, image, told.append)
         assert refused.value.status is Exit.REFUSED
-        footer = (await owner.ask(Read(BLOCKS - 1, 1))).payload
+        footer = (await owner.execute(Read(BLOCKS - 1, 1))).payload
         assert isinstance(footer, bytes)
         assert vhd.footer_problem(footer, BLOCKS) is None
         assert vhd.footer_problem(vhd_copy.UNFINISHED, BLOCKS) is not None

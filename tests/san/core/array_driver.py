@@ -1,4 +1,4 @@
-"""Drives the array's core in a test: sessions that ask and get answers, a medium of plain bytes, saved images."""
+"""A test driver for the array's core, with in-memory blocks and saved images."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from model.storage.scsi import (
 )
 from san.core.array import Array
 from san.core.interface import (
-    AdminAnswer,
     AdminError,
     AdminEvent,
+    AdminReply,
     AllocateBlocks,
     ArrayImage,
     BlocksMapped,
@@ -32,7 +32,7 @@ from san.core.interface import (
     FlushBlocks,
     JournalEntry,
     Login,
-    LoginAnswer,
+    LoginReply,
     Logout,
     LunImage,
     MapBlocks,
@@ -47,7 +47,6 @@ BLOCKS = 64
 
 
 def nexus(name: str, port: str = "A") -> Nexus:
-    """The nexus of an initiator called `name`."""
     return Nexus(name, PathName(port))
 
 
@@ -55,10 +54,10 @@ A, B, C, D = (nexus(name) for name in "abcd")
 
 
 class Bench:
-    """One array with one LUN that initiators a, b, c and d see, and everything it ever did."""
+    """An array with one LUN, visible to initiators a, b, c and d by default. Records all effects."""
 
     def __init__(self, initiators: Sequence[str] = "abcd", reported: bool = True, ptpl: bool = True) -> None:
-        """With `reported` the POWER ON unit attentions are out of the way. `ptpl`: as for `Array`."""
+        """With `reported`, consume the POWER ON unit attentions first. `ptpl` is passed to `Array`."""
         self._ptpl = ptpl
         self.media: dict[LunId, bytearray] = {LUN: bytearray(BLOCKS * BLOCK_BYTES)}
         self.images: dict[LunId, LunImage] = {LUN: LunImage(LUN, BLOCKS, tuple(sorted(initiators)))}
@@ -69,10 +68,10 @@ class Bench:
         self._numbers = 0
         if reported:
             for name in initiators:
-                self.ask(nexus(name), TestUnitReady())
+                self.execute(nexus(name), TestUnitReady())
 
     def feed(self, event: Event) -> list[Effect]:
-        """Hand over an event, perform its effects, and return them all in order."""
+        """Deliver an event, perform its effects, and return them in order."""
         done: list[Effect] = []
         waiting = [event]
         while waiting:
@@ -108,43 +107,42 @@ class Bench:
                 self.media[effect.lun][start : start + effect.blocks * BLOCK_BYTES] = block * effect.blocks
             case MapBlocks():
                 return BlocksMapped(effect.token, len(self.media[effect.lun]) // BLOCK_BYTES - effect.lba, True)
-            case FlushBlocks() | Respond() | LoginAnswer() | EndSession() | AdminAnswer() | JournalEntry():
+            case FlushBlocks() | Respond() | LoginReply() | EndSession() | AdminReply() | JournalEntry():
                 pass
         return None
 
     def login(self, who: Nexus) -> int:
-        """Log in, again if need be; the number of the session."""
+        """Start a new session and return its number."""
         self._numbers += 1
         self._sessions[who] = self._numbers
-        assert LoginAnswer(self._numbers) in self.feed(Login(who, self._numbers))
+        assert LoginReply(self._numbers) in self.feed(Login(who, self._numbers))
         return self._numbers
 
     def logout(self, who: Nexus) -> None:
-        """End the session of a nexus."""
         self.feed(Logout(self._sessions.pop(who)))
 
     def send(self, session: int, command: DeviceCommand, lun: LunId = LUN) -> list[Effect]:
-        """Everything one command on one session leads to."""
+        """Send a command on a session and return all of its effects."""
         return self.feed(CommandReceived(session, 7, lun, command))
 
-    def ask(self, who: Nexus, command: DeviceCommand, lun: LunId = LUN) -> Result:
-        """The answer to one command, logging in first if there is no session."""
+    def execute(self, who: Nexus, command: DeviceCommand, lun: LunId = LUN) -> Result:
+        """Return the result of a command, logging in first if necessary."""
         session = self._sessions.get(who) or self.login(who)
         answers = [effect for effect in self.send(session, command, lun) if isinstance(effect, Respond)]
         assert [(answer.session, answer.tag) for answer in answers] == [(session, 7)]
         return answers[0].result
 
     def administer(self, event: AdminEvent) -> AdminError | None:
-        """The outcome of an administrative request."""
+        """Return the error of an administrative request, or None."""
         last = self.feed(event)[-1]
-        assert isinstance(last, AdminAnswer)
+        assert isinstance(last, AdminReply)
         assert last.request == event.request
         return last.error
 
     def register(self, who: Nexus, key: int, *, aptpl: bool = True) -> Result:
-        """REGISTER AND IGNORE EXISTING KEY."""
+        """Send REGISTER AND IGNORE EXISTING KEY."""
         ignore = ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY
-        return self.ask(who, PersistentReserveOut(ignore, service_key=key, aptpl=aptpl))
+        return self.execute(who, PersistentReserveOut(ignore, service_key=key, aptpl=aptpl))
 
     def out(
         self,
@@ -154,10 +152,10 @@ class Bench:
         service_key: int = 0,
         type: ReservationType = ReservationType.WRITE_EXCLUSIVE_REGISTRANTS_ONLY,
     ) -> Result:
-        """Any other PERSISTENT RESERVE OUT."""
-        return self.ask(who, PersistentReserveOut(action, key, service_key, type))
+        """Send PERSISTENT RESERVE OUT."""
+        return self.execute(who, PersistentReserveOut(action, key, service_key, type))
 
     def power_cycle(self) -> None:
-        """The array dies and comes back from what it saved."""
+        """Restart the array from its saved images."""
         self.array = Array(ArrayImage(tuple(self.images[lun] for lun in sorted(self.images))), ptpl=self._ptpl)
         self._sessions.clear()

@@ -1,4 +1,4 @@
-"""The array around its reservations: sessions, unit attentions, media commands, masking, administration, journal."""
+"""The array's core apart from reservations: sessions, unit attentions, block I/O, masking, administration, journal."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ from san.core.interface import (
     FlushBlocks,
     JournalEntry,
     Login,
-    LoginAnswer,
     LoginError,
+    LoginReply,
     Logout,
     Mask,
     ResizeLun,
@@ -60,10 +60,10 @@ def entries(effects: list[Effect]) -> list[JournalEntry]:
 
 
 class TestSessions:
-    """Session reinstatement: what makes UNKNOWN safe to resolve by asking again."""
+    """Session reinstatement, which makes it safe to retry a command whose result is UNKNOWN."""
 
-    def test_a_newer_login_of_the_same_nexus_kills_the_older_session(self) -> None:
-        """A write that was stuck on the old session is neither executed nor answered."""
+    def test_new_login_of_same_nexus_ends_the_old_session(self) -> None:
+        """A write still queued on the old session is neither executed nor answered."""
         bench = Bench()
         old = bench.login(A)
         new = bench.login(A)
@@ -72,110 +72,103 @@ class TestSessions:
         assert bench.media[LUN] == bytes(BLOCKS * BLOCK_BYTES)
         assert bench.send(new, UnitReady()) != []
 
-    def test_the_old_session_ends_before_the_new_login_is_answered(self) -> None:
-        """Once a login is accepted, nothing of the past can happen any more."""
+    def test_old_session_ends_before_the_new_login_is_accepted(self) -> None:
         bench = Bench()
         old = bench.login(A)
-        assert bench.feed(Login(A, 1000)) == [EndSession(old), LoginAnswer(1000)]
+        assert bench.feed(Login(A, 1000)) == [EndSession(old), LoginReply(1000)]
 
-    def test_another_port_of_the_same_initiator_is_another_nexus(self) -> None:
-        """Two paths live side by side."""
+    def test_each_port_of_an_initiator_is_a_separate_nexus(self) -> None:
         bench = Bench()
         first = bench.login(A)
         bench.login(nexus("a", "B"))
         assert bench.send(first, UnitReady()) != []
 
-    def test_the_end_of_a_dead_session_does_not_touch_its_successor(self) -> None:
-        """Its transport may take long to notice."""
+    def test_late_logout_of_replaced_session_does_not_affect_the_new_one(self) -> None:
         bench = Bench()
         old, new = bench.login(A), bench.login(A)
         bench.feed(Logout(old))
         assert bench.send(new, UnitReady()) != []
 
-    def test_commands_after_a_logout_are_ignored(self) -> None:
-        """Nobody is there to be answered."""
+    def test_commands_after_logout_are_ignored(self) -> None:
         bench = Bench()
         session = bench.login(A)
         bench.logout(A)
         assert bench.send(session, Write(0, ONE)) == []
 
-    def test_a_login_beyond_the_nexuses_an_array_can_know_is_refused(self) -> None:
-        """Security and limits: every queue has a limit; the known ones still get in."""
+    def test_new_nexus_is_refused_when_the_table_is_full(self) -> None:
+        """Known nexuses can still log in."""
         bench = Bench(initiators="")
         for number in range(MAX_NEXUSES):
             bench.login(nexus(f"i{number}"))
-        assert bench.feed(Login(nexus("late"), 9999)) == [LoginAnswer(9999, LoginError.TOO_MANY_NEXUSES)]
+        assert bench.feed(Login(nexus("late"), 9999)) == [LoginReply(9999, LoginError.TOO_MANY_NEXUSES)]
         bench.login(nexus("i5"))
 
-    def test_initiators_that_take_another_name_each_time_keep_nobody_out(self) -> None:
-        """Who is logged in or registered is remembered; of the others the one that was first seen is forgotten."""
+    def test_idle_nexuses_are_evicted_oldest_first(self) -> None:
+        """Logged-in and registered nexuses are kept, so changing names cannot lock others out."""
         bench = Bench()
         bench.register(A, 5)
         bench.logout(A)
         for number in range(3 * MAX_NEXUSES):
             bench.login(nexus("b", f"{number}"))
             bench.logout(nexus("b", f"{number}"))
-        assert [bench.ask(A, UnitReady()) for _ in range(2)] == [NEXUS_LOSS, GOOD]
-        assert bench.ask(nexus("b", "0"), UnitReady()) == POWER_ON
+        assert [bench.execute(A, UnitReady()) for _ in range(2)] == [NEXUS_LOSS, GOOD]
+        assert bench.execute(nexus("b", "0"), UnitReady()) == POWER_ON
 
 
 class TestUnitAttentions:
     """SAM-4 5.14."""
 
-    def test_the_first_login_reports_power_on_once(self) -> None:
-        """To any command, PERSISTENT RESERVE OUT included, which is then not carried out."""
+    def test_first_login_reports_power_on_once(self) -> None:
+        """Any command reports it and is not executed, including PERSISTENT RESERVE OUT."""
         bench = Bench(reported=False)
         assert bench.register(A, 5) == POWER_ON
         assert bench.register(A, 5) == GOOD
         assert bench.images[LUN].registrations == ((A, 5),)
 
-    def test_a_later_login_reports_nexus_loss_once(self) -> None:
-        """The reservation outlives the session."""
+    def test_later_login_reports_nexus_loss_once(self) -> None:
+        """The registration outlives the session."""
         bench = Bench()
         bench.register(A, 5)
         bench.login(A)
-        assert [bench.ask(A, UnitReady()) for _ in range(2)] == [NEXUS_LOSS, GOOD]
+        assert [bench.execute(A, UnitReady()) for _ in range(2)] == [NEXUS_LOSS, GOOD]
         assert bench.images[LUN].registrations == ((A, 5),)
 
-    def test_a_power_on_nobody_heard_of_stays_a_power_on(self) -> None:
-        """SAM-4: it outranks the nexus loss."""
+    def test_unreported_power_on_takes_precedence_over_nexus_loss(self) -> None:
         bench = Bench(reported=False)
         bench.login(A)
         bench.login(A)
-        assert [bench.ask(A, UnitReady()) for _ in range(2)] == [POWER_ON, GOOD]
+        assert [bench.execute(A, UnitReady()) for _ in range(2)] == [POWER_ON, GOOD]
 
-    def test_a_reservation_conflict_outranks_a_preemption_but_not_a_nexus_loss(self) -> None:
-        """SAM-4 5.3.3: so the first write of a preempted owner gets RESERVATION CONFLICT."""
+    def test_conflict_is_reported_after_nexus_loss_but_before_preemption(self) -> None:
+        """SAM-4 5.3.3: the first write of a preempted owner gets RESERVATION CONFLICT."""
         bench = Bench()
         for who, key in ((A, 0xA), (B, 0xB)):
             bench.register(who, key)
         bench.out(A, ReserveOut.RESERVE, 0xA)
         bench.out(B, ReserveOut.PREEMPT, 0xB, 0xA)
-        assert bench.ask(A, Write(0, ONE)) == CONFLICT
+        assert bench.execute(A, Write(0, ONE)) == CONFLICT
         bench.login(A)
-        assert bench.ask(A, Write(0, ONE)) == NEXUS_LOSS
-        assert bench.ask(A, Write(0, ONE)) == CONFLICT
-        assert bench.ask(A, UnitReady()) == sense.attention(sense.REGISTRATIONS_PREEMPTED)
-        assert bench.ask(A, UnitReady()) == GOOD
+        assert bench.execute(A, Write(0, ONE)) == NEXUS_LOSS
+        assert bench.execute(A, Write(0, ONE)) == CONFLICT
+        assert bench.execute(A, UnitReady()) == sense.attention(sense.REGISTRATIONS_PREEMPTED)
+        assert bench.execute(A, UnitReady()) == GOOD
 
 
 class TestMedium:
     """SBC-3."""
 
-    def test_what_was_written_is_read_back(self) -> None:
-        """READ after WRITE, and READ CAPACITY."""
+    def test_read_returns_written_blocks(self) -> None:
         bench = Bench()
-        assert bench.ask(A, Write(3, ONE + TWO)) == GOOD
-        assert bench.ask(A, Read(2, 4)) == Result(
+        assert bench.execute(A, Write(3, ONE + TWO)) == GOOD
+        assert bench.execute(A, Read(2, 4)) == Result(
             Status.GOOD, None, bytes(BLOCK_BYTES) + ONE + TWO + bytes(BLOCK_BYTES)
         )
-        assert bench.ask(A, ReadCapacity()) == Result(Status.GOOD, None, Capacity(BLOCKS))
+        assert bench.execute(A, ReadCapacity()) == Result(Status.GOOD, None, Capacity(BLOCKS))
 
-    def test_fua_and_synchronize_cache_order_the_medium(self) -> None:
-        """What must be durable before GOOD is ordered before the answer."""
+    def test_fua_and_synchronize_cache_are_durable_before_the_response(self) -> None:
         bench = Bench()
         session = bench.login(A)
-        bench.ask(A, UnitReady())
+        bench.execute(A, UnitReady())
         assert bench.send(session, Write(0, ONE, fua=True))[0] == WriteBlocks(LUN, 0, ONE, True)
         assert bench.send(session, Write(0, ONE, fua=False))[0] == WriteBlocks(LUN, 0, ONE, False)
         assert bench.send(session, SynchronizeCache()) == [FlushBlocks(LUN), Respond(session, 7, GOOD)]
@@ -194,111 +187,101 @@ class TestMedium:
         ],
         ids=lambda value: type(value).__name__,
     )
-    def test_what_does_not_fit_is_refused_and_changes_nothing(self, command: Command, refusal: Result) -> None:
-        """ILLEGAL REQUEST with the right sense; nothing raises."""
+    def test_invalid_extent_is_an_illegal_request_and_changes_nothing(self, command: Command, refusal: Result) -> None:
         bench = Bench()
-        assert bench.ask(A, command) == refusal
+        assert bench.execute(A, command) == refusal
         assert bench.media[LUN] == bytes(BLOCKS * BLOCK_BYTES)
 
-    def test_zero_blocks_are_no_error(self) -> None:
-        """SBC-3 5.8: a transfer length of zero transfers nothing."""
+    def test_zero_length_transfer_succeeds(self) -> None:
+        """SBC-3 5.8."""
         bench = Bench()
-        assert bench.ask(A, Read(BLOCKS, 0)) == Result(Status.GOOD, None, b"")
-        assert bench.ask(A, Write(0, b"")) == GOOD
+        assert bench.execute(A, Read(BLOCKS, 0)) == Result(Status.GOOD, None, b"")
+        assert bench.execute(A, Write(0, b"")) == GOOD
 
-    def test_compare_and_write_changes_what_matches_and_nothing_else(self) -> None:
-        """MISCOMPARE leaves the medium as it was."""
+    def test_compare_and_write_writes_only_on_a_match(self) -> None:
         bench = Bench()
-        bench.ask(A, Write(0, ONE))
-        assert bench.ask(A, CompareAndWrite(0, TWO, ONE)) == sense.MISCOMPARE
-        assert bench.ask(A, CompareAndWrite(0, ONE, TWO)) == GOOD
-        assert bench.ask(A, Read(0, 1)).payload == TWO
+        bench.execute(A, Write(0, ONE))
+        assert bench.execute(A, CompareAndWrite(0, TWO, ONE)) == sense.MISCOMPARE
+        assert bench.execute(A, CompareAndWrite(0, ONE, TWO)) == GOOD
+        assert bench.execute(A, Read(0, 1)).payload == TWO
 
-    def test_an_unreadable_medium_is_a_medium_error(self) -> None:
-        """Neither READ nor COMPARE AND WRITE pretends."""
+    def test_read_error_is_reported_as_medium_error(self) -> None:
         bench = Bench()
         bench.readable = False
-        assert bench.ask(A, Read(0, 1)) == sense.UNREADABLE
-        assert bench.ask(A, CompareAndWrite(0, ONE, TWO)) == sense.UNREADABLE
+        assert bench.execute(A, Read(0, 1)) == sense.UNREADABLE
+        assert bench.execute(A, CompareAndWrite(0, ONE, TWO)) == sense.UNREADABLE
 
     @given(st.integers(-(2**70), 2**70), st.integers(-(2**40), 2**40))
-    def test_no_address_makes_the_core_raise(self, lba: int, blocks: int) -> None:
-        """Cores and shells: whatever an initiator sends is answered."""
+    def test_read_at_any_address_gets_a_response(self, lba: int, blocks: int) -> None:
         bench = Bench()
         fits = 0 <= lba <= lba + blocks <= BLOCKS and blocks >= 0
-        assert (bench.ask(A, Read(lba, blocks)).status is Status.GOOD) == fits
+        assert (bench.execute(A, Read(lba, blocks)).status is Status.GOOD) == fits
 
 
 class TestMasking:
-    """Security and limits: masking by initiator is always on."""
+    """LUN masking by initiator name is always enforced."""
 
-    def test_a_masked_unit_is_not_there(self) -> None:
-        """LOGICAL UNIT NOT SUPPORTED, as for a number nobody has."""
+    def test_masked_lun_looks_like_a_missing_lun(self) -> None:
         bench = Bench(initiators="a")
         bench.login(B)
-        assert bench.ask(B, UnitReady()) == sense.NOT_SUPPORTED
-        assert bench.ask(A, UnitReady(), LunId(99)) == sense.NOT_SUPPORTED
+        assert bench.execute(B, UnitReady()) == sense.NOT_SUPPORTED
+        assert bench.execute(A, UnitReady(), LunId(99)) == sense.NOT_SUPPORTED
 
-    def test_mask_and_unmask_take_effect_at_once_and_are_saved(self) -> None:
-        """For sessions that are logged in."""
+    def test_mask_changes_apply_to_active_sessions_and_are_saved(self) -> None:
         bench = Bench(initiators="a")
         assert bench.administer(Unmask(1, LUN, "b")) is None
         assert bench.images[LUN].initiators == ("a", "b")
-        assert bench.ask(B, UnitReady()) == POWER_ON
+        assert bench.execute(B, UnitReady()) == POWER_ON
         assert bench.administer(Mask(2, LUN, "b")) is None
-        assert bench.ask(B, UnitReady()) == sense.NOT_SUPPORTED
+        assert bench.execute(B, UnitReady()) == sense.NOT_SUPPORTED
 
-    def test_a_masked_initiators_registration_stays_until_preempted(self) -> None:
-        """Hiding a unit must not quietly release what protects it."""
+    def test_masking_an_initiator_keeps_its_reservation(self) -> None:
         bench = Bench()
         bench.register(A, 0xA)
         bench.out(A, ReserveOut.RESERVE, 0xA)
         bench.administer(Mask(1, LUN, "a"))
-        assert bench.ask(B, Write(0, ONE)) == CONFLICT
+        assert bench.execute(B, Write(0, ONE)) == CONFLICT
 
 
 class TestAdministration:
-    """Create, resize up, delete."""
+    """Creating, growing and deleting LUNs."""
 
-    def test_a_new_unit_has_its_blocks_before_it_is_saved(self) -> None:
-        """A kill in between leaves blocks without a unit, never a unit without blocks."""
+    def test_new_lun_is_allocated_before_it_is_saved(self) -> None:
+        """A crash in between leaves an orphaned file, never a LUN without blocks."""
         bench = Bench()
         effects = bench.feed(CreateLun(1, LunId(3), 10))
         assert [type(effect) for effect in effects[:2]] == [AllocateBlocks, SaveImage]
         bench.administer(Unmask(2, LunId(3), "a"))
-        assert bench.ask(A, ReadCapacity(), LunId(3)).payload == Capacity(10)
+        assert bench.execute(A, ReadCapacity(), LunId(3)).payload == Capacity(10)
 
-    def test_a_unit_grows_and_its_initiators_hear_of_it(self) -> None:
-        """CAPACITY DATA HAS CHANGED, once; old blocks stay, new ones are zero."""
+    def test_growing_a_lun_reports_capacity_changed_once(self) -> None:
+        """Existing blocks are kept and new ones read as zeros."""
         bench = Bench()
-        bench.ask(A, Write(0, ONE))
+        bench.execute(A, Write(0, ONE))
         assert bench.administer(ResizeLun(1, LUN, BLOCKS + 1)) is None
-        assert bench.ask(A, UnitReady()) == sense.attention(sense.CAPACITY_CHANGED)
-        assert bench.ask(A, Read(0, 1)).payload == ONE
-        assert bench.ask(A, Read(BLOCKS, 1)).payload == bytes(BLOCK_BYTES)
+        assert bench.execute(A, UnitReady()) == sense.attention(sense.CAPACITY_CHANGED)
+        assert bench.execute(A, Read(0, 1)).payload == ONE
+        assert bench.execute(A, Read(BLOCKS, 1)).payload == bytes(BLOCK_BYTES)
 
-    def test_a_unit_with_registrations_is_deleted_only_with_force(self) -> None:
-        """Someone may still rely on it."""
+    def test_deleting_a_lun_with_registrations_requires_force(self) -> None:
         bench = Bench()
         bench.register(A, 0xA)
         assert bench.administer(DeleteLun(1, LUN)) is AdminError.REGISTERED
         assert bench.feed(DeleteLun(2, LUN, force=True))[:2] == [SaveImage(LUN, None), DiscardBlocks(LUN)]
-        assert bench.ask(A, UnitReady()) == sense.NOT_SUPPORTED
+        assert bench.execute(A, UnitReady()) == sense.NOT_SUPPORTED
 
-    def test_a_unit_made_again_knows_nothing_of_the_old_one(self) -> None:
-        """No blocks, no registrations, no masks, no unit attentions."""
+    def test_recreated_lun_has_no_state_from_the_deleted_one(self) -> None:
         bench = Bench()
-        bench.ask(A, Write(0, ONE))
+        bench.execute(A, Write(0, ONE))
         bench.register(A, 0xA)
         bench.administer(DeleteLun(1, LUN, force=True))
         bench.administer(CreateLun(2, LUN, BLOCKS))
-        assert bench.ask(A, UnitReady()) == sense.NOT_SUPPORTED
+        assert bench.execute(A, UnitReady()) == sense.NOT_SUPPORTED
         bench.administer(Unmask(3, LUN, "a"))
-        assert bench.ask(A, Read(0, 1)).payload == bytes(BLOCK_BYTES)
+        assert bench.execute(A, Read(0, 1)).payload == bytes(BLOCK_BYTES)
         assert bench.images[LUN].registrations == ()
 
-    def test_bad_requests_are_refused_with_their_reason(self) -> None:
-        """And change nothing."""
+    def test_invalid_requests_are_refused_and_change_nothing(self) -> None:
         bench = Bench()
         for event, error in (
             (CreateLun(1, LUN, 5), AdminError.LUN_EXISTS),
@@ -315,16 +298,15 @@ class TestAdministration:
 
 
 class TestJournal:
-    """Issue, must hold 6: the array's own journal proves that a fenced owner never got a write accepted."""
+    """The journal is the evidence that no write of a fenced owner was accepted."""
 
-    def test_every_write_stands_in_it_with_the_key_registered_then(self) -> None:
-        """Accepted or refused."""
+    def test_accepted_and_refused_writes_are_journalled_with_the_registered_key(self) -> None:
         bench = Bench()
         bench.register(A, 0xA)
         bench.out(A, ReserveOut.RESERVE, 0xA)
         before = len(bench.effects)
-        bench.ask(A, Write(5, ONE + TWO))
-        bench.ask(B, Write(5, ONE))
+        bench.execute(A, Write(5, ONE + TWO))
+        bench.execute(B, Write(5, ONE))
         found = [
             (entry.nexus, entry.command, entry.status, entry.key, entry.lba, entry.blocks)
             for entry in entries(bench.effects[before:])
@@ -334,12 +316,11 @@ class TestJournal:
             (B, "WRITE", Status.RESERVATION_CONFLICT, None, 5, 1),
         ]
 
-    def test_a_reservation_change_stands_in_it_with_the_key_before(self) -> None:
-        """Together with the fields of the command."""
+    def test_reservation_change_is_journalled_with_the_previous_key(self) -> None:
         bench = Bench()
         bench.register(A, 0xA)
         before = len(bench.effects)
-        bench.ask(A, PersistentReserveOut(ReserveOut.REGISTER, 0xA, 0x1A))
+        bench.execute(A, PersistentReserveOut(ReserveOut.REGISTER, 0xA, 0x1A))
         (entry,) = entries(bench.effects[before:])
         assert (entry.command, entry.key, entry.claimed_key, entry.service_key) == (
             "PERSISTENT RESERVE OUT REGISTER",
@@ -348,14 +329,13 @@ class TestJournal:
             0x1A,
         )
 
-    def test_asking_leaves_no_trace_unless_it_is_refused(self) -> None:
-        """READ, TEST UNIT READY and their kind change nothing."""
+    def test_read_only_commands_are_journalled_only_when_they_fail(self) -> None:
         bench = Bench()
         before = len(bench.effects)
-        bench.ask(A, Read(0, 1))
-        bench.ask(A, UnitReady())
-        bench.ask(A, CompareAndWrite(0, TWO, ONE))
-        bench.ask(A, Read(0, BLOCKS + 1))
+        bench.execute(A, Read(0, 1))
+        bench.execute(A, UnitReady())
+        bench.execute(A, CompareAndWrite(0, TWO, ONE))
+        bench.execute(A, Read(0, BLOCKS + 1))
         assert [(entry.command, entry.status, entry.sense) for entry in entries(bench.effects[before:])] == [
             ("COMPARE AND WRITE", Status.CHECK_CONDITION, sense.MISCOMPARE.sense),
             ("READ", Status.CHECK_CONDITION, sense.OUT_OF_RANGE.sense),

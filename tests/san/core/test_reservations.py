@@ -1,4 +1,4 @@
-"""PERSISTENT RESERVE OUT and IN, service action by service action, as SPC-4 5.13 has them."""
+"""Each service action of PERSISTENT RESERVE OUT and IN, as specified in SPC-4 5.13."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ R = ReserveOut
 
 
 def read(bench: Bench, action: ReserveIn) -> Payload:
-    return bench.ask(D, PersistentReserveIn(action)).payload
+    return bench.execute(D, PersistentReserveIn(action)).payload
 
 
-def holds(bench: Bench) -> tuple[int | None, ReservationType | None]:
+def reservation_of(bench: Bench) -> tuple[int | None, ReservationType | None]:
     reservation = read(bench, ReserveIn.READ_RESERVATION)
     assert isinstance(reservation, Reservation)
     return reservation.key, reservation.type
@@ -56,16 +56,16 @@ def generation(bench: Bench) -> int:
     return found.pr_generation
 
 
-def told(bench: Bench, who: Nexus) -> list[Result]:
-    """The unit attentions a nexus is owed, taken one after the other."""
+def attentions(bench: Bench, who: Nexus) -> list[Result]:
+    """Drain and return the pending unit attentions of a nexus."""
     found = []
-    while (result := bench.ask(who, UnitReady())) != GOOD:
+    while (result := bench.execute(who, UnitReady())) != GOOD:
         found.append(result)
     return found
 
 
-def three(type: ReservationType | None = None) -> Bench:
-    """A, B and C are registered with 0xA, 0xB and 0xC; A has reserved with `type`."""
+def three_registered(type: ReservationType | None = None) -> Bench:
+    """Return an array where A, B and C are registered as 0xA, 0xB and 0xC, and A has reserved with `type`."""
     bench = Bench()
     for who, key in ((A, 0xA), (B, 0xB), (C, 0xC)):
         bench.register(who, key)
@@ -77,286 +77,268 @@ def three(type: ReservationType | None = None) -> Bench:
 class TestRegistering:
     """SPC-4 5.13.7."""
 
-    def test_registers_an_unregistered_nexus_only_with_reservation_key_zero(self) -> None:
-        """REGISTER from an unregistered nexus must not claim a key."""
+    def test_unregistered_nexus_must_use_reservation_key_zero(self) -> None:
         bench = Bench()
         assert bench.out(A, R.REGISTER, 0x1, 0xA) == CONFLICT
         assert bench.out(A, R.REGISTER, 0, 0xA) == GOOD
         assert keys(bench) == (0xA,)
 
-    def test_changes_the_key_only_for_who_knows_the_old_one(self) -> None:
-        """REGISTER from a registered nexus is a compare-and-swap of its own key."""
-        bench = three()
+    def test_changing_a_key_requires_the_old_key(self) -> None:
+        bench = three_registered()
         assert bench.out(A, R.REGISTER, 0xF, 0x1A) == CONFLICT
         assert bench.out(A, R.REGISTER, 0xA, 0x1A) == GOOD
         assert keys(bench) == (0x1A, 0xB, 0xC)
 
-    def test_ignoring_the_existing_key_registers_changes_and_unregisters(self) -> None:
-        """REGISTER AND IGNORE EXISTING KEY never looks at the RESERVATION KEY field."""
+    def test_ignore_existing_key_registers_changes_and_unregisters(self) -> None:
         bench = Bench()
         for key, left in ((0xA, (0xA,)), (0x1A, (0x1A,)), (0, ())):
             ignore = PersistentReserveOut(R.REGISTER_AND_IGNORE_EXISTING_KEY, 0xDEAD, key)
-            assert bench.ask(A, ignore) == GOOD
+            assert bench.execute(A, ignore) == GOOD
             assert keys(bench) == left
 
-    def test_unregistering_what_is_not_registered_is_no_error(self) -> None:
-        """Both keys zero from an unregistered nexus: nothing to do, GOOD."""
+    def test_unregistering_an_unregistered_nexus_succeeds(self) -> None:
         bench = Bench()
         assert bench.out(A, R.REGISTER, 0, 0) == GOOD
         assert keys(bench) == ()
 
-    def test_is_refused_when_the_unit_can_remember_no_more(self) -> None:
-        """INSUFFICIENT REGISTRATION RESOURCES; a registered nexus can still change its key."""
+    def test_registration_fails_when_the_table_is_full(self) -> None:
+        """A registered nexus can still change its key."""
         bench = Bench()
         for number in range(MAX_REGISTRATIONS):
             who = nexus("a", f"port{number}")
-            bench.ask(who, UnitReady())
+            bench.execute(who, UnitReady())
             assert bench.register(who, 1) == GOOD
         assert bench.register(B, 2) == sense.NO_REGISTRATION_RESOURCES
         assert bench.register(nexus("a", "port7"), 2) == GOOD
 
     @pytest.mark.parametrize("type", [WE, EA])
-    def test_a_holder_that_unregisters_releases_silently(self, type: ReservationType) -> None:
-        """SPC-4 5.13.11.3: no unit attention for a reservation that only the holder could use."""
-        bench = three(type)
+    def test_exclusive_holder_unregistering_releases_without_unit_attention(self, type: ReservationType) -> None:
+        """SPC-4 5.13.11.3."""
+        bench = three_registered(type)
         bench.register(A, 0)
-        assert holds(bench) == (None, None)
-        assert told(bench, B) == []
+        assert reservation_of(bench) == (None, None)
+        assert attentions(bench, B) == []
 
     @pytest.mark.parametrize("type", [WE_RO, EA_RO])
-    def test_a_registrants_only_holder_that_unregisters_releases_and_tells(self, type: ReservationType) -> None:
-        """SPC-4 5.13.11.3: the other registrants relied on it."""
-        bench = three(type)
+    def test_registrants_only_holder_unregistering_releases_and_notifies(self, type: ReservationType) -> None:
+        """SPC-4 5.13.11.3."""
+        bench = three_registered(type)
         bench.register(A, 0)
-        assert holds(bench) == (None, None)
-        assert told(bench, B) == told(bench, C) == [sense.attention(sense.RESERVATIONS_RELEASED)]
-        assert told(bench, A) == []
+        assert reservation_of(bench) == (None, None)
+        assert attentions(bench, B) == attentions(bench, C) == [sense.attention(sense.RESERVATIONS_RELEASED)]
+        assert attentions(bench, A) == []
 
     @pytest.mark.parametrize("type", [WE_AR, EA_AR])
-    def test_an_all_registrants_reservation_lives_as_long_as_one_registration(self, type: ReservationType) -> None:
-        """SPC-4 5.13.11.3: every registrant holds it."""
-        bench = three(type)
+    def test_all_registrants_reservation_lasts_until_the_last_unregistration(self, type: ReservationType) -> None:
+        """SPC-4 5.13.11.3."""
+        bench = three_registered(type)
         for who in (A, B):
             bench.register(who, 0)
-            assert holds(bench) == (0, type)
+            assert reservation_of(bench) == (0, type)
         bench.register(C, 0)
-        assert holds(bench) == (None, None)
+        assert reservation_of(bench) == (None, None)
 
 
 class TestReserving:
     """SPC-4 5.13.9."""
 
-    def test_needs_a_registration(self) -> None:
-        """An unregistered nexus cannot reserve."""
+    def test_unregistered_nexus_cannot_reserve(self) -> None:
         assert Bench().out(A, R.RESERVE, 0xA) == CONFLICT
 
     @pytest.mark.parametrize("type", ReservationType)
-    def test_again_with_the_same_type_changes_nothing_and_is_good(self, type: ReservationType) -> None:
-        """A retry after a lost answer must not fail; nothing is saved either."""
-        bench = three(type)
+    def test_repeating_a_reservation_succeeds_and_saves_nothing(self, type: ReservationType) -> None:
+        """A retry after a lost response must not fail."""
+        bench = three_registered(type)
         before = len(bench.effects)
         assert bench.out(A, R.RESERVE, 0xA, type=type) == GOOD
         assert not [effect for effect in bench.effects[before:] if isinstance(effect, SaveImage)]
 
-    def test_with_another_type_conflicts_even_for_the_holder(self) -> None:
-        """A type is changed by PREEMPT only."""
-        bench = three(WE_RO)
+    def test_holder_cannot_reserve_with_another_type(self) -> None:
+        """Only PREEMPT can change the type."""
+        bench = three_registered(WE_RO)
         assert bench.out(A, R.RESERVE, 0xA, type=EA_RO) == CONFLICT
-        assert holds(bench) == (0xA, WE_RO)
+        assert reservation_of(bench) == (0xA, WE_RO)
 
     @pytest.mark.parametrize("type", [WE_AR, EA_AR])
     def test_every_registrant_holds_an_all_registrants_reservation(self, type: ReservationType) -> None:
-        """SPC-4 5.13.10: so each may RESERVE again, and READ RESERVATION names key 0."""
-        bench = three(type)
+        """SPC-4 5.13.10: each may repeat RESERVE, and READ RESERVATION reports key 0."""
+        bench = three_registered(type)
         assert bench.out(B, R.RESERVE, 0xB, type=type) == GOOD
-        assert holds(bench) == (0, type)
+        assert reservation_of(bench) == (0, type)
 
 
 class TestReleasing:
     """SPC-4 5.13.11.2."""
 
     @pytest.mark.parametrize("type", SHARED)
-    def test_tells_the_other_registrants_of_a_shared_type(self, type: ReservationType) -> None:
-        """RESERVATIONS RELEASED, and registrations stay."""
-        bench = three(type)
+    def test_releasing_a_shared_type_notifies_the_other_registrants(self, type: ReservationType) -> None:
+        """Registrations are kept."""
+        bench = three_registered(type)
         assert bench.out(A, R.RELEASE, 0xA, type=type) == GOOD
-        assert holds(bench) == (None, None)
+        assert reservation_of(bench) == (None, None)
         assert keys(bench) == (0xA, 0xB, 0xC)
-        assert told(bench, B) == told(bench, C) == [sense.attention(sense.RESERVATIONS_RELEASED)]
-        assert told(bench, A) == []
+        assert attentions(bench, B) == attentions(bench, C) == [sense.attention(sense.RESERVATIONS_RELEASED)]
+        assert attentions(bench, A) == []
 
     @pytest.mark.parametrize("type", [WE, EA])
-    def test_tells_nobody_of_an_exclusive_type(self, type: ReservationType) -> None:
-        """Nobody else could use it."""
-        bench = three(type)
+    def test_releasing_an_exclusive_type_raises_no_unit_attention(self, type: ReservationType) -> None:
+        bench = three_registered(type)
         assert bench.out(A, R.RELEASE, 0xA, type=type) == GOOD
-        assert told(bench, B) == []
+        assert attentions(bench, B) == []
 
-    def test_by_a_registrant_that_holds_nothing_is_good_and_does_nothing(self) -> None:
-        """Not an error: so a release can be repeated."""
-        bench = three(WE_RO)
+    def test_release_by_a_non_holder_succeeds_without_effect(self) -> None:
+        """This makes a release safe to repeat."""
+        bench = three_registered(WE_RO)
         assert bench.out(B, R.RELEASE, 0xB, type=WE_RO) == GOOD
-        assert holds(bench) == (0xA, WE_RO)
+        assert reservation_of(bench) == (0xA, WE_RO)
 
-    def test_with_the_wrong_type_is_an_invalid_release(self) -> None:
-        """INVALID RELEASE OF PERSISTENT RESERVATION."""
-        bench = three(WE_RO)
+    def test_release_with_the_wrong_type_is_invalid(self) -> None:
+        bench = three_registered(WE_RO)
         assert bench.out(A, R.RELEASE, 0xA, type=EA_RO) == sense.INVALID_RELEASE
-        assert holds(bench) == (0xA, WE_RO)
+        assert reservation_of(bench) == (0xA, WE_RO)
 
 
-def test_clearing_removes_everything_and_tells_every_other_registrant() -> None:
-    """SPC-4 5.13.11.6: by any registrant; RESERVATIONS PREEMPTED."""
-    bench = three(WE_RO)
+def test_clear_removes_everything_and_notifies_the_other_registrants() -> None:
+    """SPC-4 5.13.11.6: any registrant may clear."""
+    bench = three_registered(WE_RO)
     assert bench.out(B, R.CLEAR, 0xB) == GOOD
-    assert (holds(bench), keys(bench)) == ((None, None), ())
-    assert told(bench, A) == told(bench, C) == [sense.attention(sense.RESERVATIONS_PREEMPTED)]
-    assert told(bench, B) == []
+    assert (reservation_of(bench), keys(bench)) == ((None, None), ())
+    assert attentions(bench, A) == attentions(bench, C) == [sense.attention(sense.RESERVATIONS_PREEMPTED)]
+    assert attentions(bench, B) == []
 
 
 @pytest.mark.parametrize("action", [R.PREEMPT, R.PREEMPT_AND_ABORT], ids=lambda action: action.name)
 class TestPreempting:
     """SPC-4 5.13.11.4."""
 
-    def test_the_holders_key_takes_the_reservation_and_removes_its_registration(self, action: ReserveOut) -> None:
-        """The act by which a failover fences the old owner."""
-        bench = three(WE_RO)
+    def test_preempting_the_holder_takes_the_reservation_and_unregisters_it(self, action: ReserveOut) -> None:
+        """This is how a failover fences the previous owner."""
+        bench = three_registered(WE_RO)
         assert bench.out(B, action, 0xB, 0xA, WE_RO) == GOOD
-        assert (holds(bench), keys(bench)) == ((0xB, WE_RO), (0xB, 0xC))
-        assert bench.ask(A, Write(0, bytes(BLOCK_BYTES))) == CONFLICT
-        assert told(bench, A) == [sense.attention(sense.REGISTRATIONS_PREEMPTED)]
-        assert told(bench, C) == []
+        assert (reservation_of(bench), keys(bench)) == ((0xB, WE_RO), (0xB, 0xC))
+        assert bench.execute(A, Write(0, bytes(BLOCK_BYTES))) == CONFLICT
+        assert attentions(bench, A) == [sense.attention(sense.REGISTRATIONS_PREEMPTED)]
+        assert attentions(bench, C) == []
 
-    def test_the_holders_key_with_another_type_tells_who_stays(self, action: ReserveOut) -> None:
-        """RESERVATIONS RELEASED to registrants whose reservation changed its type."""
-        bench = three(WE_RO)
+    def test_preempting_with_another_type_notifies_the_remaining_registrants(self, action: ReserveOut) -> None:
+        bench = three_registered(WE_RO)
         assert bench.out(B, action, 0xB, 0xA, EA_RO) == GOOD
-        assert told(bench, C) == [sense.attention(sense.RESERVATIONS_RELEASED)]
+        assert attentions(bench, C) == [sense.attention(sense.RESERVATIONS_RELEASED)]
 
-    def test_a_key_that_is_gone_conflicts_so_that_preempt_is_a_compare_and_swap(self, action: ReserveOut) -> None:
-        """Two challengers that name the same holder: exactly one wins."""
-        bench = three(WE_RO)
+    def test_preempting_a_removed_key_conflicts(self, action: ReserveOut) -> None:
+        """PREEMPT is a compare-and-swap: of two challengers that name the same holder, exactly one wins."""
+        bench = three_registered(WE_RO)
         assert bench.out(B, action, 0xB, 0xA, WE_RO) == GOOD
         assert bench.out(C, action, 0xC, 0xA, WE_RO) == CONFLICT
-        assert holds(bench) == (0xB, WE_RO)
+        assert reservation_of(bench) == (0xB, WE_RO)
 
-    def test_another_registrants_key_removes_only_its_registration(self, action: ReserveOut) -> None:
-        """SPC-4 5.13.11.4.4: the reservation and its type stay."""
-        bench = three(WE_RO)
+    def test_preempting_a_non_holder_removes_only_its_registration(self, action: ReserveOut) -> None:
+        """SPC-4 5.13.11.4.4."""
+        bench = three_registered(WE_RO)
         assert bench.out(B, action, 0xB, 0xC, EA) == GOOD
-        assert (holds(bench), keys(bench)) == ((0xA, WE_RO), (0xA, 0xB))
-        assert told(bench, C) == [sense.attention(sense.REGISTRATIONS_PREEMPTED)]
-        assert told(bench, A) == []
+        assert (reservation_of(bench), keys(bench)) == ((0xA, WE_RO), (0xA, 0xB))
+        assert attentions(bench, C) == [sense.attention(sense.REGISTRATIONS_PREEMPTED)]
+        assert attentions(bench, A) == []
 
-    def test_without_a_reservation_removes_registrations(self, action: ReserveOut) -> None:
-        """And makes none."""
-        bench = three()
+    def test_preempting_without_a_reservation_does_not_create_one(self, action: ReserveOut) -> None:
+        bench = three_registered()
         assert bench.out(B, action, 0xB, 0xC) == GOOD
-        assert (holds(bench), keys(bench)) == ((None, None), (0xA, 0xB))
+        assert (reservation_of(bench), keys(bench)) == ((None, None), (0xA, 0xB))
 
-    def test_every_path_that_shares_the_victims_key_loses_its_registration(self, action: ReserveOut) -> None:
-        """All paths of a node register one key."""
-        bench = three(WE_RO)
+    def test_preempting_a_key_unregisters_every_path_that_uses_it(self, action: ReserveOut) -> None:
+        """All paths of a node register the same key."""
+        bench = three_registered(WE_RO)
         other = nexus("a", "B")
-        told(bench, other)
+        attentions(bench, other)
         bench.register(other, 0xA)
         assert bench.out(B, action, 0xB, 0xA) == GOOD
         assert keys(bench) == (0xB, 0xC)
-        assert told(bench, other) == [sense.attention(sense.REGISTRATIONS_PREEMPTED)]
+        assert attentions(bench, other) == [sense.attention(sense.REGISTRATIONS_PREEMPTED)]
 
-    def test_the_holder_may_preempt_itself_to_change_the_type(self, action: ReserveOut) -> None:
-        """SPC-4 5.13.11.4.3: it keeps its registration, and other paths with its key lose theirs."""
-        bench = three(WE_RO)
+    def test_holder_can_preempt_itself_to_change_the_type(self, action: ReserveOut) -> None:
+        """SPC-4 5.13.11.4.3: it keeps its registration, but other paths with its key lose theirs."""
+        bench = three_registered(WE_RO)
         other = nexus("a", "B")
-        told(bench, other)
+        attentions(bench, other)
         bench.register(other, 0xA)
         assert bench.out(A, action, 0xA, 0xA, EA) == GOOD
-        assert (holds(bench), keys(bench)) == ((0xA, EA), (0xA, 0xB, 0xC))
-        assert told(bench, other) == [sense.attention(sense.REGISTRATIONS_PREEMPTED)]
-        assert told(bench, B) == [sense.attention(sense.RESERVATIONS_RELEASED)]
+        assert (reservation_of(bench), keys(bench)) == ((0xA, EA), (0xA, 0xB, 0xC))
+        assert attentions(bench, other) == [sense.attention(sense.REGISTRATIONS_PREEMPTED)]
+        assert attentions(bench, B) == [sense.attention(sense.RESERVATIONS_RELEASED)]
 
-    def test_ones_own_key_that_holds_nothing_unregisters_oneself(self, action: ReserveOut) -> None:
-        """SPC-4 5.13.11.4.4 makes no exception for the sender; nobody is told."""
-        bench = three(WE_RO)
+    def test_non_holder_preempting_its_own_key_unregisters_itself(self, action: ReserveOut) -> None:
+        """SPC-4 5.13.11.4.4 makes no exception for the sender, which gets no unit attention."""
+        bench = three_registered(WE_RO)
         assert bench.out(B, action, 0xB, 0xB) == GOOD
         assert keys(bench) == (0xA, 0xC)
-        assert told(bench, B) == []
+        assert attentions(bench, B) == []
 
     @pytest.mark.parametrize("type", [WE_AR, EA_AR])
-    def test_key_zero_takes_an_all_registrants_reservation_from_everyone(
-        self, action: ReserveOut, type: ReservationType
-    ) -> None:
-        """SPC-4 5.13.11.4.3: all other registrations go."""
-        bench = three(type)
+    def test_key_zero_preempts_an_all_registrants_reservation(self, action: ReserveOut, type: ReservationType) -> None:
+        """SPC-4 5.13.11.4.3: all other registrations are removed."""
+        bench = three_registered(type)
         assert bench.out(B, action, 0xB, 0, WE_RO) == GOOD
-        assert (holds(bench), keys(bench)) == ((0xB, WE_RO), (0xB,))
-        assert told(bench, A) == told(bench, C) == [sense.attention(sense.REGISTRATIONS_PREEMPTED)]
+        assert (reservation_of(bench), keys(bench)) == ((0xB, WE_RO), (0xB,))
+        assert attentions(bench, A) == attentions(bench, C) == [sense.attention(sense.REGISTRATIONS_PREEMPTED)]
 
     @pytest.mark.parametrize("type", [WE_AR, EA_AR])
-    def test_a_key_removes_registrations_from_under_an_all_registrants_reservation(
+    def test_preempting_the_last_key_ends_an_all_registrants_reservation(
         self, action: ReserveOut, type: ReservationType
     ) -> None:
-        """The reservation goes with its last registration."""
-        bench = three(type)
+        bench = three_registered(type)
         bench.register(B, 0xC)
         assert bench.out(A, action, 0xA, 0xC) == GOOD
-        assert (holds(bench), keys(bench)) == ((0, type), (0xA,))
+        assert (reservation_of(bench), keys(bench)) == ((0, type), (0xA,))
         assert bench.out(A, action, 0xA, 0xA) == GOOD
-        assert (holds(bench), keys(bench)) == ((None, None), ())
+        assert (reservation_of(bench), keys(bench)) == ((None, None), ())
 
     @pytest.mark.parametrize("type", [None, WE, EA, WE_RO, EA_RO])
-    def test_key_zero_is_an_invalid_parameter_for_every_other_type(
+    def test_key_zero_is_invalid_for_other_reservation_types(
         self, action: ReserveOut, type: ReservationType | None
     ) -> None:
-        """INVALID FIELD IN PARAMETER LIST."""
-        assert three(type).out(A, action, 0xA, 0) == sense.INVALID_PARAMETER
+        assert three_registered(type).out(A, action, 0xA, 0) == sense.INVALID_PARAMETER
 
 
 class TestMoving:
     """REGISTER AND MOVE, SPC-4 5.13.8."""
 
     def move(self, bench: Bench, to: Nexus | None, key: int = 0xA, new: int = 0xD, unregister: bool = False) -> Result:
-        return bench.ask(A, PersistentReserveOut(R.REGISTER_AND_MOVE, key, new, EA, to, unregister))
+        return bench.execute(A, PersistentReserveOut(R.REGISTER_AND_MOVE, key, new, EA, to, unregister))
 
-    def test_hands_the_reservation_to_an_unregistered_nexus_with_its_type(self) -> None:
-        """The destination is registered with the service key and becomes the holder."""
-        bench = three(WE_RO)
+    def test_move_registers_the_destination_and_keeps_the_type(self) -> None:
+        bench = three_registered(WE_RO)
         assert self.move(bench, D) == GOOD
-        assert (holds(bench), keys(bench)) == ((0xD, WE_RO), (0xA, 0xB, 0xC, 0xD))
+        assert (reservation_of(bench), keys(bench)) == ((0xD, WE_RO), (0xA, 0xB, 0xC, 0xD))
 
-    def test_may_unregister_the_mover_and_change_the_key_of_a_registered_destination(self) -> None:
-        """UNREG bit; registering a registered nexus is no error."""
-        bench = three(WE_RO)
+    def test_move_can_unregister_the_sender_and_replace_the_destinations_key(self) -> None:
+        bench = three_registered(WE_RO)
         assert self.move(bench, B, unregister=True) == GOOD
-        assert (holds(bench), keys(bench)) == ((0xD, WE_RO), (0xD, 0xC))
-        assert told(bench, B) == told(bench, C) == []
+        assert (reservation_of(bench), keys(bench)) == ((0xD, WE_RO), (0xD, 0xC))
+        assert attentions(bench, B) == attentions(bench, C) == []
 
-    def test_needs_a_reservation_of_a_type_that_one_nexus_holds(self) -> None:
-        """None at all: INVALID FIELD IN CDB; all registrants: RESERVATION CONFLICT."""
-        assert self.move(three(), D) == sense.INVALID_FIELD
-        assert self.move(three(WE_AR), D) == CONFLICT
+    def test_move_requires_a_reservation_with_a_single_holder(self) -> None:
+        assert self.move(three_registered(), D) == sense.INVALID_FIELD
+        assert self.move(three_registered(WE_AR), D) == CONFLICT
 
-    def test_may_go_to_anybody_where_everyone_sees_the_unit(self) -> None:
-        """A LUN that is unmasked for all is unmasked for the destination."""
+    def test_move_accepts_any_destination_if_the_lun_is_unmasked_for_all(self) -> None:
         bench = Bench("*")
-        assert told(bench, A) == told(bench, D) == [sense.attention(sense.POWER_ON_OCCURRED)]
+        assert attentions(bench, A) == attentions(bench, D) == [sense.attention(sense.POWER_ON_OCCURRED)]
         bench.register(A, 0xA)
         assert bench.out(A, R.RESERVE, 0xA, type=WE_RO) == GOOD
         assert self.move(bench, D) == GOOD
-        assert holds(bench) == (0xD, WE_RO)
+        assert reservation_of(bench) == (0xD, WE_RO)
 
-    def test_needs_a_destination_that_is_another_nexus_and_sees_the_unit(self) -> None:
-        """INVALID FIELD IN PARAMETER LIST."""
+    def test_move_requires_another_unmasked_nexus_and_a_key(self) -> None:
         for to, new in ((None, 0xD), (A, 0xD), (nexus("masked"), 0xD), (D, 0)):
-            assert self.move(three(WE_RO), to, new=new) == sense.INVALID_PARAMETER
+            assert self.move(three_registered(WE_RO), to, new=new) == sense.INVALID_PARAMETER
 
 
 class TestReading:
     """PERSISTENT RESERVE IN, SPC-4 6.15."""
 
-    def test_full_status_shows_every_registration_and_who_holds(self) -> None:
-        """Sorted by nexus; the type stands with the holders."""
-        bench = three(WE_RO)
+    def test_full_status_lists_registrations_and_the_holder(self) -> None:
+        """Rows are sorted by nexus, and only holders have a type."""
+        bench = three_registered(WE_RO)
         assert read(bench, ReserveIn.READ_FULL_STATUS) == FullStatus(
             3,
             (
@@ -366,17 +348,17 @@ class TestReading:
             ),
         )
 
-    def test_capabilities_name_persistence_and_all_six_types(self) -> None:
-        """PTPL_C is the array's; PTPL_A is what the last one to register asked for."""
+    def test_capabilities_report_persistence_and_all_six_types(self) -> None:
+        """PTPL_C is a property of the array; PTPL_A follows the last successful registration."""
         bench = Bench()
         assert read(bench, ReserveIn.REPORT_CAPABILITIES) == Capabilities(True, False, tuple(ReservationType))
         bench.register(A, 0xA)
-        bench.ask(B, PersistentReserveOut(R.REGISTER, 0xF, 0xB))
+        bench.execute(B, PersistentReserveOut(R.REGISTER, 0xF, 0xB))
         assert read(bench, ReserveIn.REPORT_CAPABILITIES) == Capabilities(True, True, tuple(ReservationType))
 
-    def test_the_generation_counts_registrations_and_preemptions_but_no_reservations(self) -> None:
-        """SPC-4 6.15.2: not RESERVE, RELEASE, anything refused, or PERSISTENT RESERVE IN."""
-        bench = three(WE_RO)
+    def test_generation_counts_registrations_and_preemptions_only(self) -> None:
+        """SPC-4 6.15.2: RESERVE, RELEASE, failed commands and PERSISTENT RESERVE IN do not count."""
+        bench = three_registered(WE_RO)
         assert generation(bench) == 3
         steps = [
             (PersistentReserveOut(R.RELEASE, 0xA), 3),
@@ -388,86 +370,85 @@ class TestReading:
             (PersistentReserveOut(R.CLEAR, 0xA), 6),
         ]
         for command, count in steps:
-            bench.ask(A, command)
+            bench.execute(A, command)
             assert generation(bench) == count, command
 
 
 class TestPowerLoss:
-    """SPC-4 5.13.5: the last command that registered, whoever sent it, decides for the whole unit."""
+    """SPC-4 5.13.5: the APTPL bit of the last registration, from any nexus, applies to the whole unit."""
 
     @staticmethod
     def cycle(bench: Bench) -> None:
         bench.power_cycle()
         for who in (A, B, C, D):
-            assert bench.ask(who, UnitReady()) == sense.attention(sense.POWER_ON_OCCURRED)
+            assert bench.execute(who, UnitReady()) == sense.attention(sense.POWER_ON_OCCURRED)
 
     @pytest.mark.parametrize("type", [None, *ReservationType])
-    def test_with_aptpl_everything_stays_but_the_generation(self, type: ReservationType | None) -> None:
-        """Registrations, reservation and type are as before, and still enforced; PRgeneration counts from zero."""
-        bench = three(type)
-        before = (read(bench, ReserveIn.READ_FULL_STATUS).registrations, holds(bench))  # type: ignore[union-attr]
+    def test_with_aptpl_everything_but_the_generation_survives(self, type: ReservationType | None) -> None:
+        bench = three_registered(type)
+        before = (read(bench, ReserveIn.READ_FULL_STATUS).registrations, reservation_of(bench))  # type: ignore[union-attr]
         self.cycle(bench)
-        assert (read(bench, ReserveIn.READ_FULL_STATUS).registrations, holds(bench)) == before  # type: ignore[union-attr]
+        assert (read(bench, ReserveIn.READ_FULL_STATUS).registrations, reservation_of(bench)) == before  # type: ignore[union-attr]
         assert generation(bench) == 0
         if type is not None:
-            assert bench.ask(D, Write(0, bytes(BLOCK_BYTES))) == CONFLICT
+            assert bench.execute(D, Write(0, bytes(BLOCK_BYTES))) == CONFLICT
         self.cycle(bench)
-        assert holds(bench) == before[1], "it persists through the next one as well"
+        assert reservation_of(bench) == before[1], "the reservation must survive a second power loss"
 
     @pytest.mark.parametrize("type", ReservationType)
-    def test_without_aptpl_nothing_stays(self, type: ReservationType) -> None:
-        """A script that forgets the flag finds its disk open to everybody."""
-        bench = three(type)
+    def test_without_aptpl_nothing_survives(self, type: ReservationType) -> None:
+        """A script that omits the flag leaves its disk unprotected."""
+        bench = three_registered(type)
         assert bench.register(B, 0xB, aptpl=False) == GOOD
         self.cycle(bench)
-        assert (keys(bench), holds(bench)) == ((), (None, None))
-        assert bench.ask(D, Write(0, bytes(BLOCK_BYTES))) == GOOD
+        assert (keys(bench), reservation_of(bench)) == ((), (None, None))
+        assert bench.execute(D, Write(0, bytes(BLOCK_BYTES))) == GOOD
 
-    def test_taking_a_registration_back_decides_too(self) -> None:
-        """It is a REGISTER like any other."""
+    def test_unregistering_also_sets_aptpl(self) -> None:
         for aptpl in (False, True):
-            bench = three(WE_RO)
+            bench = three_registered(WE_RO)
             assert bench.out(A, R.REGISTER, 0xA, 0xA) == GOOD
             assert bench.register(B, 0, aptpl=aptpl) == GOOD
             self.cycle(bench)
             assert keys(bench) == ((0xA, 0xC) if aptpl else ())
 
-    def test_what_was_refused_or_registers_nobody_decides_nothing(self) -> None:
-        """A REGISTER under a wrong key, and service actions in which the bit has no meaning."""
-        bench = three(WE_RO)
+    def test_failed_register_and_other_actions_leave_aptpl_unchanged(self) -> None:
+        bench = three_registered(WE_RO)
         assert bench.out(B, R.REGISTER, 0xF, 0x1) == CONFLICT
         assert bench.out(A, R.RESERVE, 0xA) == GOOD
         assert bench.out(A, R.PREEMPT, 0xA, 0xB) == GOOD
         self.cycle(bench)
         assert keys(bench) == (0xA, 0xC)
 
-    def test_what_the_last_registrant_said_is_saved_without_another_change(self) -> None:
-        """The same key again, only the wish is another."""
-        bench = three(WE_RO)
+    def test_change_of_aptpl_alone_is_saved(self) -> None:
+        bench = three_registered(WE_RO)
         for aptpl, left in ((False, 0), (True, 3)):
             assert bench.register(A, 0xA, aptpl=aptpl) == GOOD
             assert len(bench.images[LUN].registrations) == left
 
-    def test_an_array_that_cannot_refuses_to_be_asked(self) -> None:
-        """INVALID FIELD IN CDB, as tgt 1.0 answers; nobody is registered by it."""
+    def test_array_without_ptpl_rejects_aptpl(self) -> None:
+        """INVALID FIELD IN CDB, as in tgt 1.0. No key is registered."""
         bench = Bench(ptpl=False)
         assert bench.register(A, 0xA) == sense.INVALID_FIELD
         assert keys(bench) == ()
         assert read(bench, ReserveIn.REPORT_CAPABILITIES) == Capabilities(False, False, tuple(ReservationType))
         assert bench.register(A, 0xA, aptpl=False) == bench.out(A, R.RESERVE, 0xA) == GOOD
         move = PersistentReserveOut(R.REGISTER_AND_MOVE, 0xA, 0xB, move_to=B, aptpl=True)
-        assert bench.ask(A, move) == sense.INVALID_FIELD
-        assert holds(bench) == (0xA, WE_RO)
+        assert bench.execute(A, move) == sense.INVALID_FIELD
+        assert reservation_of(bench) == (0xA, WE_RO)
         self.cycle(bench)
         assert keys(bench) == ()
 
 
-def test_a_changed_reservation_is_saved_before_anyone_hears_of_it() -> None:
-    """Cores and shells: Save is a barrier, so it stands first among the effects."""
+def test_changed_reservation_is_saved_before_the_response() -> None:
+    """`SaveImage` is a barrier, so it must be the first effect."""
     bench = Bench()
     session = bench.login(A)
-    bench.ask(A, UnitReady())
+    bench.execute(A, UnitReady())
     effects = bench.send(session, PersistentReserveOut(R.REGISTER, 0, 0xA, aptpl=True))
     assert [type(effect).__name__ for effect in effects] == ["SaveImage", "JournalEntry", "Respond"]
-    assert effects[0].image.registrations == ((A, 0xA),)  # type: ignore[union-attr]
-    assert effects[0].lun == LUN  # type: ignore[union-attr]
+    saved = effects[0]
+    assert isinstance(saved, SaveImage)
+    assert saved.image is not None
+    assert saved.image.registrations == ((A, 0xA),)
+    assert saved.lun == LUN

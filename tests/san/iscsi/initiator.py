@@ -10,8 +10,8 @@ from model.storage.scsi import DeviceCommand, Nexus, Result
 from runtime.iscsi import keys
 from runtime.iscsi.chap import Secrets
 from runtime.iscsi.pdu import Framer, Opcode, Pdu
-from san.core.interface import CommandReceived, EndSession, Login, LoginAnswer, ResetUnit, Respond
-from san.core.medium import IoPermit
+from san.core.interface import CommandReceived, EndSession, Login, LoginReply, ResetUnit, Respond
+from san.core.io_permits import IoPermit
 from san.iscsi.connection import Connection
 from san.iscsi.interface import LoginStatus, Opened
 from san.scsi.device_server import DeviceServer
@@ -31,7 +31,7 @@ class FastPath:
         self.core = bench.array
         self.revision = bench.array.revision
         self.reads, self.writes = permit.reads, permit.writes
-        self.blocks, self.most = permit.blocks, permit.most
+        self.blocks, self.max_blocks = permit.blocks, permit.max_blocks
         self._medium = bench.media[LUN]
 
     def read(self, lba: int, size: int) -> bytes:
@@ -90,7 +90,7 @@ class Host:
         number = 100 + len(self.sessions)
         nexus = Nexus(initiator, port_of(isid, group))
         effects = self.bench.feed(Login(nexus, number, MAX_TRANSFER))
-        assert LoginAnswer(number) in effects
+        assert LoginReply(number) in effects
         for effect in effects:
             if isinstance(effect, EndSession):
                 self.sessions.pop(effect.session, None)

@@ -329,10 +329,10 @@ def test_reservation_from_another_transport_applies_to_iscsi() -> None:
     """All transports share one core, so the iSCSI write gets RESERVATION CONFLICT."""
     host = Host()
     link = ready(host=host)
-    host.bench.ask(A, WriteCommand(0, BLOCK))  # clears POWER ON
-    host.bench.ask(A, PersistentReserveOut(ReserveOut.REGISTER, 0, 7))
+    host.bench.execute(A, WriteCommand(0, BLOCK))  # clears POWER ON
+    host.bench.execute(A, PersistentReserveOut(ReserveOut.REGISTER, 0, 7))
     taken = PersistentReserveOut(ReserveOut.RESERVE, 7, 0, ReservationType.WRITE_EXCLUSIVE)
-    assert host.bench.ask(A, taken).status is Status.GOOD
+    assert host.bench.execute(A, taken).status is Status.GOOD
     assert status_of(link.command(write10(0, 1), data=BLOCK)[0]) == 0x18
     assert status_of(link.command(read10(0, 1), expected=512)[-1]) == 0
 
@@ -349,8 +349,8 @@ def test_iscsi_reservation_applies_to_other_transports() -> None:
     assert out(0, 0, 0, 0xABC) == 0
     assert out(1, 5, 0xABC, 0) == 0
     assert out(1, 0x15, 0xABC, 0) == 2  # unsupported scope
-    host.bench.ask(nexus("a"), WriteCommand(0, BLOCK))
-    assert host.bench.ask(nexus("a"), WriteCommand(0, BLOCK)).status is Status.RESERVATION_CONFLICT
+    host.bench.execute(nexus("a"), WriteCommand(0, BLOCK))
+    assert host.bench.execute(nexus("a"), WriteCommand(0, BLOCK)).status is Status.RESERVATION_CONFLICT
     (full,) = link.command(bytes((0x5E, 3)) + bytes(5) + b"\1\0\0", expected=256)
     data = bytes(full.data)
     assert struct.unpack_from(">II", data) == (1, len(data) - 8)

@@ -76,10 +76,10 @@ def test_copy_obeys_reservations_and_masks() -> None:
     units = [unit(name_of(link, LUN)), unit(name_of(link, OTHER))]
     bench = link.host.bench
     bench.administer(Unmask(3, OTHER, A.initiator))
-    bench.ask(A, WriteCommand(0, BLOCK), OTHER)
-    bench.ask(A, PersistentReserveOut(ReserveOut.REGISTER, 0, 7), OTHER)
+    bench.execute(A, WriteCommand(0, BLOCK), OTHER)
+    bench.execute(A, PersistentReserveOut(ReserveOut.REGISTER, 0, 7), OTHER)
     taken = PersistentReserveOut(ReserveOut.RESERVE, 7, 0, ReservationType.WRITE_EXCLUSIVE)
-    bench.ask(A, taken, OTHER)
+    bench.execute(A, taken, OTHER)
     bench.media[LUN][:512] = BLOCK
     assert copy(link, parameters(units, [segment(0, 1, 1, 0, 0)])) == (0xA, 0, 0)
     assert bytes(bench.media[OTHER][:512]) == bytes(512)

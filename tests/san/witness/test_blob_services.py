@@ -1,4 +1,6 @@
-"""A cloud witness on an account of a blob service: our own, and Azurite where it is installed (npm install azurite)."""
+"""A cloud witness with a storage account, on hvcluster's blob server and on Azurite if installed (npm install
+azurite).
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ from node.net.witness_client import NAME, ShareWire
 from runtime.process import ports
 from runtime.witness import blob_account
 from runtime.witness.blob_account import BlobAccount
-from tests.san.witness.test_witness_place import DEADLINE_S, ask
+from tests.san.witness.test_witness_server import DEADLINE_S, exchange
 
 AZURITE = shutil.which("azurite-blob")
 SERVICES = [
@@ -33,7 +35,7 @@ SERVICES = [
 
 @asynccontextmanager
 async def service(kind: str, folder: Path) -> AsyncIterator[BlobAccount]:
-    """A blob service on a free port, with one account."""
+    """Run a blob service with one account on a free port."""
     (port,) = ports.free(1)
     key = base64.b64encode(os.urandom(32)).decode()
     text = f"AccountName=lab;AccountKey={key};BlobEndpoint=http://{ports.LOOPBACK}:{port}/lab"
@@ -66,8 +68,8 @@ async def service(kind: str, folder: Path) -> AsyncIterator[BlobAccount]:
 
 
 @asynccontextmanager
-async def wire(account: BlobAccount, cluster: str = "c1") -> AsyncIterator[ShareWire]:
-    """A node's wire to it."""
+async def connection(account: BlobAccount, cluster: str = "c1") -> AsyncIterator[ShareWire]:
+    """Yield a node's connection to the blob service."""
     share = ShareWire(FileWitnessKind.CLOUD, account, cluster, Cuts({Wire.WITNESS: (NAME,)}), DEADLINE_S)
     try:
         yield share
@@ -77,31 +79,31 @@ async def wire(account: BlobAccount, cluster: str = "c1") -> AsyncIterator[Share
 
 @pytest.mark.conforms("cloud-witness")
 @pytest.mark.parametrize("kind", SERVICES)
-async def test_a_blob_of_an_account_is_a_lock(kind: str, tmp_path: Path) -> None:
-    """A new account gets its container; a blob is written only over the version that was read, by whoever is first."""
-    async with service(kind, tmp_path) as account, wire(account) as one, wire(account) as two:
-        assert await ask(one, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
-        said = await asyncio.gather(ask(one, WriteFile(b"a", NO_FILE)), ask(two, WriteFile(b"b", NO_FILE)))
-        assert sorted(answer.outcome.name for answer in said) == ["CHANGED", "DONE"]
-        first = next(answer for answer in said if answer.outcome is ShareOutcome.DONE)
-        second = await ask(two, WriteFile(b"next", first.version))
+async def test_conditional_writes_make_the_blob_a_lock(kind: str, tmp_path: Path) -> None:
+    """The container is created on first use, and only the first write over a version succeeds."""
+    async with service(kind, tmp_path) as account, connection(account) as one, connection(account) as two:
+        assert await exchange(one, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
+        replies = await asyncio.gather(exchange(one, WriteFile(b"a", NO_FILE)), exchange(two, WriteFile(b"b", NO_FILE)))
+        assert sorted(answer.outcome.name for answer in replies) == ["CHANGED", "DONE"]
+        first = next(answer for answer in replies if answer.outcome is ShareOutcome.DONE)
+        second = await exchange(two, WriteFile(b"next", first.version))
         assert second.outcome is ShareOutcome.DONE
-        late = await ask(one, WriteFile(b"late", first.version))
+        late = await exchange(one, WriteFile(b"late", first.version))
         assert late == ShareAnswer(ShareOutcome.CHANGED, b"next", second.version)
-        async with wire(account, "c2") as other:
-            assert await ask(other, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
-            none = await ask(other, WriteFile(b"x", first.version))
+        async with connection(account, "c2") as other:
+            assert await exchange(other, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
+            none = await exchange(other, WriteFile(b"x", first.version))
             assert none == ShareAnswer(ShareOutcome.CHANGED)
 
 
 @pytest.mark.conforms("cloud-witness")
 @pytest.mark.parametrize("kind", SERVICES)
-async def test_a_key_that_is_no_more_is_told_from_silence(kind: str, tmp_path: Path) -> None:
-    """1569: the service answers and refuses; nothing was read and nothing was written."""
-    async with service(kind, tmp_path) as account, wire(account) as share:
-        written = await ask(share, WriteFile(b"a", NO_FILE))
-        stranger = BlobAccount(account.name, b"another key", account.endpoint)
-        async with wire(stranger) as other:
-            assert await ask(other, ReadFile()) == TURNED_AWAY
-            assert await ask(other, WriteFile(b"b", written.version)) == TURNED_AWAY
-        assert (await ask(share, ReadFile())).data == b"a"
+async def test_wrong_key_is_reported_as_a_refusal_not_a_timeout(kind: str, tmp_path: Path) -> None:
+    """Event 1569: the service responds, but nothing is read or written."""
+    async with service(kind, tmp_path) as account, connection(account) as share:
+        written = await exchange(share, WriteFile(b"a", NO_FILE))
+        wrong_key = BlobAccount(account.name, b"another key", account.endpoint)
+        async with connection(wrong_key) as other:
+            assert await exchange(other, ReadFile()) == TURNED_AWAY
+            assert await exchange(other, WriteFile(b"b", written.version)) == TURNED_AWAY
+        assert (await exchange(share, ReadFile())).data == b"a"

@@ -57,10 +57,10 @@ def test_the_array_knows_the_node_by_its_key_and_the_type_by_its_number() -> Non
     """Key: generation (32 bits), node id (16), 0x734D; type 5: one holder, all registrants write, everyone reads."""
     bench = Bench()
     online(bench, 2, 3)
-    reserved = bench.ask(nexus("d"), PersistentReserveIn(ReserveIn.READ_RESERVATION)).payload
+    reserved = bench.execute(nexus("d"), PersistentReserveIn(ReserveIn.READ_RESERVATION)).payload
     assert isinstance(reserved, Reservation)
     assert (reserved.key, reserved.type) == (0x0000_0003_0002_734D, 5)
-    assert bench.ask(nexus("d"), Read(0, 1)).status is Status.GOOD
+    assert bench.execute(nexus("d"), Read(0, 1)).status is Status.GOOD
     assert not may_write(bench, 4)
 
 

@@ -138,11 +138,11 @@ def test_a_path_is_added_only_beside_one_that_never_lost_the_key() -> None:
     _, known = join(bench, 1, 1, "A")
     assert join(bench, 1, 1, "A", "B", known=known, idle=False)[0] is Adopted.DONE
     assert sorted(known) == ["A", "B"]
-    bench.ask(
+    bench.execute(
         nexus("a", "A"),
         PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=key(9, 1).encode()),
     )
-    bench.ask(
+    bench.execute(
         nexus("a", "B"),
         PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=key(9, 1).encode()),
     )
@@ -194,7 +194,7 @@ def test_a_claim_is_written_once_and_found_again() -> None:
         pass
     assert unanswered.result is None
     assert Life(bench, 1, stake(PathName("A"), LUN, EXTENT.first, claim)).run() == "ours"
-    block = bench.ask(nexus("a"), Read(EXTENT.first, 1)).payload
+    block = bench.execute(nexus("a"), Read(EXTENT.first, 1)).payload
     assert isinstance(block, bytes)
     assert Claim.decode(block) == claim
     assert Claim.decode(block[:-1] + b"!") is None
@@ -221,7 +221,7 @@ def test_keys_of_other_software_are_left_alone() -> None:
     """Whatever registered them, this cluster does not know what it does."""
     bench = Bench()
     join(bench, 1, 1)
-    bench.ask(nexus("c"), PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=0xABCD))
+    bench.execute(nexus("c"), PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=0xABCD))
     assert start(bench, 1, 1, database(1)).run() is DiskOutcome.FOREIGN
 
 
@@ -277,7 +277,7 @@ def test_the_bench_knows_what_a_refusal_is() -> None:
     bench = Bench()
     join(bench, 1, 1)
     assert not may_write(bench, 2)
-    assert bench.ask(Nexus("b", PathName("A")), Read(0, 1)).status is Status.GOOD
+    assert bench.execute(Nexus("b", PathName("A")), Read(0, 1)).status is Status.GOOD
 
 
 def planned(made: Database, *able: int, balances: bool = True) -> list[tuple[str, int]]:

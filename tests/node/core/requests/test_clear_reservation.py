@@ -65,7 +65,7 @@ def test_a_disk_that_a_stranger_took_comes_online_again(type: ReservationType, b
     assert outcome.ok
     assert "0xbacc of e" in outcome.text
     assert holder(bench) == {key(SPARE, by).encode()}
-    assert bench.ask(STRANGER, Write(0, bytes(BLOCK_BYTES))).status is Status.RESERVATION_CONFLICT
+    assert bench.execute(STRANGER, Write(0, bytes(BLOCK_BYTES))).status is Status.RESERVATION_CONFLICT
     assert starting(bench, 2, 3, "A", "B").run()[0] is DiskOutcome.ONLINE
     assert {row[0] for row in registrations(bench)} == {"b"}
 

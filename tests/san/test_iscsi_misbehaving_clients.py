@@ -1,4 +1,4 @@
-"""Who does not belong on an iSCSI portal, or does not behave there: nobody else notices."""
+"""Unauthorised or misbehaving iSCSI clients must not affect other sessions."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.san.san_process import DEADLINE_S, LUN, SanProcess, array
 
 HALF_OPEN = 1_000
 FILES = 1_024
-"""What a process may open on most machines, unless it asks for more."""
+"""The default open file limit on most machines."""
 BLOCK = bytes(range(256)) * 2
 GARBAGE = [
     b"GET / HTTP/1.1\r\nHost: array\r\n\r\n" * 4,
@@ -46,14 +46,14 @@ async def served(folder: Path, *options: str) -> AsyncIterator[tuple[SanProcess,
         yield san, port
 
 
-def works(session: Initiator) -> None:
-    """A session writes and reads."""
+def assert_works(session: Initiator) -> None:
+    """Assert that the session can write and read."""
     assert session.run(LUN, write(0, 1), data=BLOCK).status == GOOD
     assert session.run(LUN, read(0, 1), reads=512).data == BLOCK
 
 
-async def test_garbage_before_login_closes_that_connection_alone(tmp_path: Path) -> None:
-    """Noise, another protocol, endless segments, commands without a login: closed, and a session goes on."""
+async def test_garbage_before_login_closes_only_that_connection(tmp_path: Path) -> None:
+    """Covers random bytes, another protocol, oversized segments and commands without a login."""
     async with served(tmp_path) as (_, port):
         with initiator(port, NAME, lun=LUN) as session:
             for raw in GARBAGE:
@@ -61,27 +61,26 @@ async def test_garbage_before_login_closes_that_connection_alone(tmp_path: Path)
                 writer.write(raw)
                 async with asyncio.timeout(DEADLINE_S):
                     with contextlib.suppress(ConnectionResetError):
-                        assert len(await reader.read()) <= 256, "a refusal at most"
+                        assert len(await reader.read()) <= 256, "expected at most a login rejection"
                 writer.close()
-                works(session)
+                assert_works(session)
 
 
 @contextlib.contextmanager
-def open_files(most: int) -> Iterator[None]:
-    """Let this process, and what it starts meanwhile, have so many open files."""
+def open_files(limit: int) -> Iterator[None]:
+    """Temporarily set the open file limit for this process and its new children."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, hard))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
     try:
         yield
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-async def test_a_thousand_half_open_logins_stop_nobody(tmp_path: Path) -> None:
-    """Connections that say nothing, or half a login: a session works on, and others still get in."""
+async def test_thousand_half_open_logins_do_not_block_other_clients(tmp_path: Path) -> None:
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     if hard != resource.RLIM_INFINITY and hard < 2 * HALF_OPEN:
-        pytest.skip(f"this machine lets a process open {hard} files")
+        pytest.skip(f"the open file limit on this machine is only {hard}")
     port, grpc_port = ports.free(2)
     san = SanProcess(tmp_path / "array", grpc_port, (f"--iscsi-port={port}", f"--unmask={LUN}:*"))
     half = login_request(0x87, {"InitiatorName": NAME, "TargetName": TARGET})[:60]
@@ -95,10 +94,10 @@ async def test_a_thousand_half_open_logins_stop_nobody(tmp_path: Path) -> None:
                 if number % 2:
                     lines[-1].write(half)
                 if number % 100 == 0:
-                    works(session)
+                    assert_works(session)
             with initiator(port, NAME, isid=2, lun=LUN) as other:
-                works(other)
-            works(session)
+                assert_works(other)
+            assert_works(session)
     finally:
         for line in lines:
             line.close()
@@ -106,14 +105,14 @@ async def test_a_thousand_half_open_logins_stop_nobody(tmp_path: Path) -> None:
 
 
 def memory_bytes(san: SanProcess) -> int:
-    """What the array holds in memory."""
+    """Return the array's resident memory."""
     assert san.process is not None
     status = Path(f"/proc/{san.process.pid}/status").read_text()
     return int(status.partition("VmRSS:")[2].split()[0]) * 1024
 
 
-async def test_who_asks_for_much_and_takes_nothing_makes_nothing_grow(tmp_path: Path) -> None:
-    """Memory: reads far beyond the window from an initiator that never takes an answer; others are served."""
+async def test_initiator_that_never_reads_responses_uses_bounded_memory(tmp_path: Path) -> None:
+    """It sends reads far beyond the command window while another session keeps working."""
     async with served(tmp_path) as (san, port):
         with initiator(port, NAME, lun=LUN) as session:
             before = memory_bytes(san)
@@ -124,18 +123,17 @@ async def test_who_asks_for_much_and_takes_nothing_makes_nothing_grow(tmp_path: 
             pack = struct.Struct(">BB6x8sIIII16s").pack
             unit = bytes((0, LUN)) + bytes(6)
             writer.write(pack(0x01, 0x80, unit, 0, 0, 1, 0, bytes(16)))
-            works(session)
+            assert_works(session)
             for number in range(1, 1_000):
                 writer.write(pack(0x01, 0xC0, unit, number, 1 << 20, number + 1, 0, read(0, 2_048).ljust(16, b"\0")))
             for _ in range(200):
-                works(session)
+                assert_works(session)
             assert memory_bytes(san) - before < 256 * 1024 * 1024
             writer.transport.abort()
-            works(session)
+            assert_works(session)
 
 
-async def test_who_has_the_wrong_secret_or_target_stays_outside(tmp_path: Path) -> None:
-    """Bad input: a refusal names its reason, is logged once and without secrets, and who is inside works on."""
+async def test_wrong_secret_or_target_is_refused_and_logged_without_secrets(tmp_path: Path) -> None:
     secrets = tmp_path / "secrets"
     secrets.write_text("user a-secret-of-16-chars\n")
     async with served(tmp_path, f"--chap={secrets}") as (san, port):
@@ -147,9 +145,9 @@ async def test_who_has_the_wrong_secret_or_target_stays_outside(tmp_path: Path) 
                     Initiator(port, NAME, isid=2, chap=chap)
             with pytest.raises(Broken, match="Target not found"):
                 Initiator(port, NAME, isid=2, target="iqn.2026-01.lab:nobody", chap=("user", "a-secret-of-16-chars"))
-            works(session)
-            said = san.log.read_text()
-            assert (said.count("wrong CHAP name or secret"), said.count("unknown target")) == (2, 1)
-            assert "of-16-chars" not in said
+            assert_works(session)
+            output = san.log.read_text()
+            assert (output.count("wrong CHAP name or secret"), output.count("unknown target")) == (2, 1)
+            assert "of-16-chars" not in output
         finally:
             session.close()

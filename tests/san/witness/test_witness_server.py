@@ -1,4 +1,4 @@
-"""The place of a file share or cloud witness as a real process: what it answered is there after a kill."""
+"""The file share and cloud witness servers as real processes, and witnesses on a mounted share."""
 
 from __future__ import annotations
 
@@ -27,17 +27,23 @@ KINDS = list(FileWitnessKind)
 
 
 @asynccontextmanager
-async def place(kind: FileWitnessKind, data: Path, port: int) -> AsyncIterator[asyncio.subprocess.Process]:
-    """The process, serving."""
+async def server(kind: FileWitnessKind, data: Path, port: int) -> AsyncIterator[asyncio.subprocess.Process]:
+    """Run a witness server."""
     argv = ["-m", "san.witness", "--kind", kind.value, "--data", str(data), "--port", str(port)]
     log = data.with_suffix(".log")
-    with ready.Announcement() as said:
+    with ready.Announcement() as announcement:
         process = await asyncio.create_subprocess_exec(
-            sys.executable, *argv, "--log", str(log), *said.arguments(), *parent.arguments(), pass_fds=(said.fd,)
+            sys.executable,
+            *argv,
+            "--log",
+            str(log),
+            *announcement.arguments(),
+            *parent.arguments(),
+            pass_fds=(announcement.fd,),
         )
-        said.started()
+        announcement.started()
         try:
-            await said.wait(process, "witness", DEADLINE_S, log)
+            await announcement.wait(process, "witness", DEADLINE_S, log)
             yield process
         finally:
             if process.returncode is None:
@@ -46,8 +52,8 @@ async def place(kind: FileWitnessKind, data: Path, port: int) -> AsyncIterator[a
 
 
 @asynccontextmanager
-async def wire(kind: FileWitnessKind, port: int, cluster: str = "c1") -> AsyncIterator[tuple[ShareWire, Cuts]]:
-    """A node's wire to it."""
+async def connection(kind: FileWitnessKind, port: int, cluster: str = "c1") -> AsyncIterator[tuple[ShareWire, Cuts]]:
+    """Yield a node's connection to the witness server."""
     cuts = Cuts({Wire.WITNESS: (NAME,)})
     share = ShareWire(kind, (ports.LOOPBACK, port), cluster, cuts, DEADLINE_S)
     try:
@@ -56,93 +62,98 @@ async def wire(kind: FileWitnessKind, port: int, cluster: str = "c1") -> AsyncIt
         await share.close()
 
 
-async def ask(share: ShareWire, request: ShareRequest) -> ShareAnswer:
-    """One question; exactly one answer."""
+async def exchange(share: ShareWire, request: ShareRequest) -> ShareAnswer:
+    """Send one request and assert that it gets exactly one reply."""
     answers: list[ShareAnswer] = []
     answered = asyncio.Event()
 
-    def answer(said: ShareAnswer) -> None:
-        answers.append(said)
+    def answer(reply: ShareAnswer) -> None:
+        answers.append(reply)
         answered.set()
 
     share.ask(request, answer)
     async with asyncio.timeout(2 * DEADLINE_S):
         await answered.wait()
-    (said,) = answers
-    return said
+    (reply,) = answers
+    return reply
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_what_was_written_is_there_after_a_kill(kind: FileWitnessKind, tmp_path: Path) -> None:
-    """A vote and a tag that were answered are durable."""
+async def test_acknowledged_write_survives_a_kill(kind: FileWitnessKind, tmp_path: Path) -> None:
     (port,) = ports.free(1)
     data = tmp_path / "place"
-    async with wire(kind, port) as (share, _):
-        async with place(kind, data, port) as process:
-            assert await ask(share, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
-            first = await ask(share, WriteFile(b"one", ""))
-            second = await ask(share, WriteFile(b"two", first.version))
+    async with connection(kind, port) as (share, _):
+        async with server(kind, data, port) as process:
+            assert await exchange(share, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
+            first = await exchange(share, WriteFile(b"one", ""))
+            second = await exchange(share, WriteFile(b"two", first.version))
             assert (first.outcome, second.outcome) == (ShareOutcome.DONE, ShareOutcome.DONE)
             process.send_signal(SIGKILL)
             await process.wait()
-            assert await ask(share, ReadFile()) == UNANSWERED
-        async with place(kind, data, port):
-            found = await ask(share, ReadFile())
-            while found == UNANSWERED:  # the channel has not noticed yet that somebody listens again
-                found = await ask(share, ReadFile())
+            assert await exchange(share, ReadFile()) == UNANSWERED
+        async with server(kind, data, port):
+            found = await exchange(share, ReadFile())
+            while found == UNANSWERED:  # the channel has not reconnected yet
+                found = await exchange(share, ReadFile())
             assert found == ShareAnswer(ShareOutcome.DONE, b"two", second.version)
-            assert (await ask(share, WriteFile(b"late", first.version))) == ShareAnswer(
+            assert (await exchange(share, WriteFile(b"late", first.version))) == ShareAnswer(
                 ShareOutcome.CHANGED, b"two", second.version
             )
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_of_two_writes_over_one_version_one_is_carried_out(kind: FileWitnessKind, tmp_path: Path) -> None:
-    """The condition is what makes a lock of a file, whoever asks first."""
+async def test_only_one_of_two_writes_over_the_same_version_succeeds(kind: FileWitnessKind, tmp_path: Path) -> None:
     (port,) = ports.free(1)
-    async with place(kind, tmp_path / "place", port), wire(kind, port) as (one, _), wire(kind, port) as (two, _):
-        said = await asyncio.gather(ask(one, WriteFile(b"a", "")), ask(two, WriteFile(b"b", "")))
-        assert sorted(answer.outcome.name for answer in said) == ["CHANGED", "DONE"]
-        loser = next(answer for answer in said if answer.outcome is ShareOutcome.CHANGED)
-        assert (await ask(one, ReadFile())).data == loser.data
+    async with (
+        server(kind, tmp_path / "place", port),
+        connection(kind, port) as (one, _),
+        connection(kind, port) as (two, _),
+    ):
+        replies = await asyncio.gather(exchange(one, WriteFile(b"a", "")), exchange(two, WriteFile(b"b", "")))
+        assert sorted(answer.outcome.name for answer in replies) == ["CHANGED", "DONE"]
+        loser = next(answer for answer in replies if answer.outcome is ShareOutcome.CHANGED)
+        assert (await exchange(one, ReadFile())).data == loser.data
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_each_cluster_has_a_file_of_its_own(kind: FileWitnessKind, tmp_path: Path) -> None:
-    """wsfc.md 3.1: dedicated per cluster; a blob is named by the cluster's id."""
+async def test_each_cluster_has_its_own_file(kind: FileWitnessKind, tmp_path: Path) -> None:
     (port,) = ports.free(1)
-    async with place(kind, tmp_path / "place", port), wire(kind, port) as (one, _), wire(kind, port, "c2") as (two, _):
-        await ask(one, WriteFile(b"of c1", ""))
-        assert await ask(two, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
+    async with (
+        server(kind, tmp_path / "place", port),
+        connection(kind, port) as (one, _),
+        connection(kind, port, "c2") as (two, _),
+    ):
+        await exchange(one, WriteFile(b"of c1", ""))
+        assert await exchange(two, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
     assert (tmp_path / "place" / "c1" / FILE).read_bytes().endswith(b"of c1")
 
 
 @pytest.mark.parametrize(("direction", "written"), [(Direction.OUT, b""), (Direction.IN, b"once")])
-async def test_a_question_on_a_cut_wire_has_the_answer_unknown(
-    direction: Direction, written: bytes, tmp_path: Path
-) -> None:
-    """UNKNOWN: what was asked may have been carried out."""
+async def test_request_on_a_cut_link_is_unknown(direction: Direction, written: bytes, tmp_path: Path) -> None:
+    """The request may or may not have been executed."""
     (port,) = ports.free(1)
     kind = FileWitnessKind.FILE_SHARE
-    async with place(kind, tmp_path / "place", port), wire(kind, port) as (other, _):
+    async with server(kind, tmp_path / "place", port), connection(kind, port) as (other, _):
         cuts = Cuts({Wire.WITNESS: (NAME,)})
         share = ShareWire(kind, (ports.LOOPBACK, port), "c1", cuts, 1.0)
         cuts.cut(Wire.WITNESS, "", direction)
-        assert await ask(share, WriteFile(b"once", "")) == UNANSWERED
+        assert await exchange(share, WriteFile(b"once", "")) == UNANSWERED
         async with asyncio.timeout(DEADLINE_S):
-            while (await ask(other, ReadFile())).data != written:  # the question itself may have come too late
-                assert await ask(share, WriteFile(b"once", "")) == UNANSWERED
+            while (
+                await exchange(other, ReadFile())
+            ).data != written:  # the request may have timed out before it was sent
+                assert await exchange(share, WriteFile(b"once", "")) == UNANSWERED
         cuts.heal(None, "")
         cuts.degrade(Quality(witness_delay_us=2_000_000))
-        assert await ask(share, ReadFile()) == UNANSWERED
+        assert await exchange(share, ReadFile()) == UNANSWERED
         await share.close()
 
 
-async def test_a_blob_speaks_http(tmp_path: Path) -> None:
-    """GET, HEAD and PUT with a condition, as blob services have them; a PUT without one is refused."""
+async def test_blob_supports_get_head_and_conditional_put(tmp_path: Path) -> None:
+    """An unconditional PUT is refused."""
     (port,) = ports.free(1)
     url = f"http://{ports.LOOPBACK}:{port}/{CONTAINER}/c1"
-    async with place(FileWitnessKind.CLOUD, tmp_path / "place", port), ClientSession() as session:
+    async with server(FileWitnessKind.CLOUD, tmp_path / "place", port), ClientSession() as session:
         assert (await session.get(url)).status == 404
         assert (await session.put(url, data=b"x")).status == 400
         made = await session.put(url, data=b"x", headers={"If-None-Match": "*"})
@@ -155,10 +166,10 @@ async def test_a_blob_speaks_http(tmp_path: Path) -> None:
         assert (await session.put(f"{url}/../../evil", data=b"y", headers={"If-None-Match": "*"})).status >= 400
 
 
-async def test_one_directory_has_one_process(tmp_path: Path) -> None:
-    """Two processes that write one file would each know only their own versions."""
+async def test_second_server_on_the_same_directory_is_refused(tmp_path: Path) -> None:
+    """Two servers would not see each other's versions."""
     (port,) = ports.free(1)
-    async with place(FileWitnessKind.FILE_SHARE, tmp_path / "place", port):
+    async with server(FileWitnessKind.FILE_SHARE, tmp_path / "place", port):
         argv = [sys.executable, "-m", "san.witness", "--data", str(tmp_path / "place")]
         done = await asyncio.to_thread(
             subprocess.run, argv, capture_output=True, text=True, check=False, timeout=DEADLINE_S
@@ -169,7 +180,7 @@ async def test_one_directory_has_one_process(tmp_path: Path) -> None:
 
 @asynccontextmanager
 async def mounted(directory: Path, cluster: str = "c1") -> AsyncIterator[ShareWire]:
-    """A node's way to a share that it has mounted."""
+    """Yield a node's access to a mounted share."""
     share = ShareWire(FileWitnessKind.FILE_SHARE, directory, cluster, Cuts({Wire.WITNESS: (NAME,)}), DEADLINE_S)
     try:
         yield share
@@ -178,33 +189,33 @@ async def mounted(directory: Path, cluster: str = "c1") -> AsyncIterator[ShareWi
 
 
 @pytest.mark.conforms("usb-witness")
-async def test_a_directory_on_a_share_is_a_lock_for_all_who_have_mounted_it(tmp_path: Path) -> None:
-    """Of two writes over one version one is carried out; what was answered is in the file, and a late write is not."""
+async def test_mounted_share_is_a_lock_for_all_its_users(tmp_path: Path) -> None:
+    """Only one write over a version succeeds, and a stale write is rejected."""
     witness_file.prepare(tmp_path, "c1")
     async with mounted(tmp_path) as one, mounted(tmp_path) as two:
-        assert await ask(one, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
-        said = await asyncio.gather(*(ask(share, WriteFile(b"a", "")) for share in (one, two, one, two)))
-        assert sorted(answer.outcome.name for answer in said) == ["CHANGED"] * 3 + ["DONE"]
-        first = next(answer for answer in said if answer.outcome is ShareOutcome.DONE)
-        second = await ask(two, WriteFile(b"next", first.version))
-        assert await ask(one, WriteFile(b"late", first.version)) == ShareAnswer(
+        assert await exchange(one, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
+        replies = await asyncio.gather(*(exchange(share, WriteFile(b"a", "")) for share in (one, two, one, two)))
+        assert sorted(answer.outcome.name for answer in replies) == ["CHANGED"] * 3 + ["DONE"]
+        first = next(answer for answer in replies if answer.outcome is ShareOutcome.DONE)
+        second = await exchange(two, WriteFile(b"next", first.version))
+        assert await exchange(one, WriteFile(b"late", first.version)) == ShareAnswer(
             ShareOutcome.CHANGED, b"next", second.version
         )
     assert (tmp_path / "c1" / FILE).read_bytes().endswith(b"next")
 
 
 @pytest.mark.conforms("usb-witness")
-async def test_a_share_that_is_not_mounted_is_no_witness(tmp_path: Path) -> None:
-    """Where the share should be lies an empty directory: nobody makes a witness of his own there."""
+async def test_unmounted_share_is_not_used_as_a_witness(tmp_path: Path) -> None:
+    """A node must not create a private witness in the empty mount point."""
     async with mounted(tmp_path) as share:
-        assert await ask(share, WriteFile(b"mine", "")) == UNANSWERED
-        assert await ask(share, ReadFile()) == UNANSWERED
+        assert await exchange(share, WriteFile(b"mine", "")) == UNANSWERED
+        assert await exchange(share, ReadFile()) == UNANSWERED
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.conforms("usb-witness")
-async def test_a_lock_that_somebody_holds_is_waited_for_and_ends_with_its_holder(tmp_path: Path) -> None:
-    """A machine that dies in the middle of a write leaves the old file and no lock."""
+async def test_lock_is_awaited_and_released_when_its_holder_dies(tmp_path: Path) -> None:
+    """A machine that dies during a write leaves the old file and no lock."""
     witness_file.prepare(tmp_path, "c1")
     lock = tmp_path / "c1" / witness_file.LOCK
     hold = (
@@ -219,22 +230,21 @@ async def test_a_lock_that_somebody_holds_is_waited_for_and_ends_with_its_holder
         with pytest.raises(witness_file.Busy):
             witness_file.ask(tmp_path, "c1", ReadFile(), 0.02)
         async with mounted(tmp_path) as share:
-            asked = asyncio.create_task(ask(share, WriteFile(b"mine", "")))
+            pending = asyncio.create_task(exchange(share, WriteFile(b"mine", "")))
             holder.send_signal(SIGKILL)
-            assert (await asked).outcome is ShareOutcome.DONE
+            assert (await pending).outcome is ShareOutcome.DONE
     finally:
         if holder.returncode is None:
             holder.kill()
         await holder.wait()
 
 
-async def test_what_is_not_a_witness_file_is_left_alone(tmp_path: Path) -> None:
-    """Somebody's file under that name is neither a witness nor overwritten."""
+async def test_foreign_file_is_neither_used_nor_overwritten(tmp_path: Path) -> None:
     witness_file.prepare(tmp_path, "c1")
     (tmp_path / "c1" / FILE).write_bytes(b"a letter")
     async with mounted(tmp_path) as share:
-        found = await ask(share, ReadFile())
+        found = await exchange(share, ReadFile())
         assert TagRecord.decode(found.data) is None
         assert found.version
-        assert (await ask(share, WriteFile(b"mine", found.version))).outcome is ShareOutcome.CHANGED
+        assert (await exchange(share, WriteFile(b"mine", found.version))).outcome is ShareOutcome.CHANGED
     assert (tmp_path / "c1" / FILE).read_bytes() == b"a letter"

@@ -1,4 +1,4 @@
-"""The reservation code against a naive model of SPC-4 5.13, step by step over random commands and power losses."""
+"""Compares the reservation code with a naive model of SPC-4 5.13 over random commands and power losses."""
 
 from __future__ import annotations
 
@@ -35,31 +35,31 @@ KEYS = (0, 1, 2, 3)
 
 @dataclass
 class Unit:
-    """A logical unit as a person would keep it on paper: a key beside each name, and a list of holders."""
+    """The naive model of a logical unit's reservation state."""
 
     key: dict[Nexus, int] = field(default_factory=dict)
     type: ReservationType | None = None
     owner: Nexus | None = None
     generation: int = 0
-    capable: bool = True  # of keeping registrations through a loss of power
-    asked: bool = False  # to, by the last command that registered
-    owed: dict[Nexus, list[Sense]] = field(default_factory=lambda: {who: [] for who in EVERYONE})
+    capable: bool = True  # PTPL_C
+    aptpl: bool = False  # the APTPL bit of the last registration
+    pending: dict[Nexus, list[Sense]] = field(default_factory=lambda: {who: [] for who in EVERYONE})
 
     def holders(self) -> list[Nexus]:
         if self.type in (WE_AR, EA_AR):
             return sorted(self.key)
         return [self.owner] if self.owner is not None and self.type is not None else []
 
-    def tell(self, listeners: list[Nexus], what: Sense, sender: Nexus) -> None:
+    def notify(self, listeners: list[Nexus], what: Sense, sender: Nexus) -> None:
         for who in listeners:
-            if who != sender and what not in self.owed[who]:
-                self.owed[who].append(what)
+            if who != sender and what not in self.pending[who]:
+                self.pending[who].append(what)
 
     def free(self) -> None:
         self.type = self.owner = None
 
-    def ask(self, who: Nexus, command: PersistentReserveOut) -> Result:
-        """One PERSISTENT RESERVE OUT by the letter, or a unit attention, or a conflict, in that order of SAM-4."""
+    def execute(self, who: Nexus, command: PersistentReserveOut) -> Result:
+        """Apply one PERSISTENT RESERVE OUT, checking conflicts and unit attentions in SAM-4 order."""
         action = command.action
         registering = action in (ReserveOut.REGISTER, ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY)
         if self.type is not None and not registering:
@@ -67,8 +67,8 @@ class Unit:
                 return CONFLICT
             if action in (ReserveOut.RESERVE, ReserveOut.REGISTER_AND_MOVE) and who not in self.holders():
                 return CONFLICT
-        if self.owed[who]:
-            return sense.attention(self.owed[who].pop(0))
+        if self.pending[who]:
+            return sense.attention(self.pending[who].pop(0))
         if command.aptpl and not self.capable and (registering or action is ReserveOut.REGISTER_AND_MOVE):
             return sense.INVALID_FIELD
         if action is ReserveOut.REGISTER and command.key != self.key.get(who, 0):
@@ -77,7 +77,7 @@ class Unit:
             return CONFLICT
         if registering:
             self.generation += 1
-            self.asked = command.aptpl
+            self.aptpl = command.aptpl
             if command.service_key:
                 self.key[who] = command.service_key
             elif who in self.key:
@@ -91,7 +91,7 @@ class Unit:
         if held and not (type in (WE_AR, EA_AR) and self.key):
             self.free()
             if type in (WE_RO, EA_RO):
-                self.tell(sorted(self.key), sense.RESERVATIONS_RELEASED, who)
+                self.notify(sorted(self.key), sense.RESERVATIONS_RELEASED, who)
 
     def reserve(self, who: Nexus, command: PersistentReserveOut) -> Result:
         if self.type is None:
@@ -105,12 +105,12 @@ class Unit:
         if self.type is not command.type:
             return sense.INVALID_RELEASE
         if self.type not in (WE, EA):
-            self.tell(sorted(self.key), sense.RESERVATIONS_RELEASED, who)
+            self.notify(sorted(self.key), sense.RESERVATIONS_RELEASED, who)
         self.free()
         return GOOD
 
     def clear(self, who: Nexus, command: PersistentReserveOut) -> Result:
-        self.tell(sorted(self.key), sense.RESERVATIONS_PREEMPTED, who)
+        self.notify(sorted(self.key), sense.RESERVATIONS_PREEMPTED, who)
         self.key.clear()
         self.free()
         self.generation += 1
@@ -128,10 +128,10 @@ class Unit:
             victims = [name for name in victims if name != who]
         for name in victims:
             del self.key[name]
-        self.tell(victims, sense.REGISTRATIONS_PREEMPTED, who)
+        self.notify(victims, sense.REGISTRATIONS_PREEMPTED, who)
         if taking:
             if self.type is not command.type:
-                self.tell(sorted(self.key), sense.RESERVATIONS_RELEASED, who)
+                self.notify(sorted(self.key), sense.RESERVATIONS_RELEASED, who)
             self.type, self.owner = command.type, who
         elif shared and not self.key:
             self.free()
@@ -141,8 +141,8 @@ class Unit:
     preempt_and_abort = preempt
 
     def lose_power(self) -> None:
-        """SPC-4 5.13.5: all or nothing, and the count begins again."""
-        if not self.asked:
+        """SPC-4 5.13.5: keep everything or nothing, and reset PRgeneration."""
+        if not self.aptpl:
             self.key.clear()
             self.free()
         self.generation = 0
@@ -156,7 +156,7 @@ class Unit:
             return sense.INVALID_PARAMETER
         self.key[command.move_to] = command.service_key
         self.owner = command.move_to
-        self.asked = command.aptpl
+        self.aptpl = command.aptpl
         if command.unregister:
             del self.key[who]
         self.generation += 1
@@ -176,8 +176,8 @@ commands = st.builds(
 )
 
 
-class Twins(RuleBasedStateMachine):
-    """House style: a clever function has a dumb twin in its test."""
+class ModelComparison(RuleBasedStateMachine):
+    """Sends the same commands to the array and to the model."""
 
     @initialize(capable=st.booleans())
     def begin(self, capable: bool) -> None:
@@ -186,31 +186,31 @@ class Twins(RuleBasedStateMachine):
 
     @rule(who=nexuses, command=commands)
     def any_command(self, who: Nexus, command: PersistentReserveOut) -> None:
-        assert self.bench.ask(who, command) == self.unit.ask(who, command)
+        assert self.bench.execute(who, command) == self.unit.execute(who, command)
 
     @rule(who=nexuses, command=commands)
-    def a_command_that_knows_its_key(self, who: Nexus, command: PersistentReserveOut) -> None:
-        """Most random keys are wrong; this gets past that check."""
+    def command_with_registered_key(self, who: Nexus, command: PersistentReserveOut) -> None:
+        """Use the registered key, because most random keys fail the key check."""
         self.any_command(who, replace(command, key=self.unit.key.get(who, 0)))
 
     @rule(who=nexuses, aptpl=st.booleans())
     def unregister(self, who: Nexus, aptpl: bool) -> None:
-        """Of all random registrations few would be this one."""
+        """Random registrations rarely unregister."""
         self.any_command(who, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, aptpl=aptpl))
 
     @rule(command=commands)
-    def the_holder_commands(self, command: PersistentReserveOut) -> None:
-        """The service actions that only a holder gets to."""
+    def command_from_holder(self, command: PersistentReserveOut) -> None:
+        """Reach the service actions that require the holder."""
         for who in self.unit.holders()[:1]:
-            self.hear_everything(who)
-            self.a_command_that_knows_its_key(who, command)
+            self.drain_attentions(who)
+            self.command_with_registered_key(who, command)
 
     @rule(who=nexuses)
-    def hear_everything(self, who: Nexus) -> None:
-        """Take every unit attention that is waiting."""
-        while self.unit.owed[who]:
-            assert self.bench.ask(who, UnitReady()) == sense.attention(self.unit.owed[who].pop(0))
-        assert self.bench.ask(who, UnitReady()) == GOOD
+    def drain_attentions(self, who: Nexus) -> None:
+        """Drain the pending unit attentions."""
+        while self.unit.pending[who]:
+            assert self.bench.execute(who, UnitReady()) == sense.attention(self.unit.pending[who].pop(0))
+        assert self.bench.execute(who, UnitReady()) == GOOD
 
     @rule(
         keys=st.tuples(*[st.sampled_from(KEYS[1:])] * len(EVERYONE)),
@@ -221,27 +221,25 @@ class Twins(RuleBasedStateMachine):
     def all_register_and_one_reserves(
         self, keys: tuple[int, ...], holder: Nexus, type: ReservationType, persists: bool
     ) -> None:
-        """Random commands alone rarely get this far."""
+        """Set up a state that random commands rarely reach."""
         for who, key in zip(EVERYONE, keys, strict=True):
-            self.hear_everything(who)
+            self.drain_attentions(who)
             ignore = ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY
             self.any_command(who, PersistentReserveOut(ignore, 0, key, aptpl=persists and self.unit.capable))
         for who in EVERYONE:
-            self.a_command_that_knows_its_key(
-                who, PersistentReserveOut(ReserveOut.RELEASE, type=self.unit.type or type)
-            )
+            self.command_with_registered_key(who, PersistentReserveOut(ReserveOut.RELEASE, type=self.unit.type or type))
         for who in EVERYONE:
-            self.hear_everything(who)
-        self.a_command_that_knows_its_key(holder, PersistentReserveOut(ReserveOut.RESERVE, type=type))
+            self.drain_attentions(who)
+        self.command_with_registered_key(holder, PersistentReserveOut(ReserveOut.RESERVE, type=type))
         assert self.unit.type is type
 
     @rule(who=nexuses)
     def write(self, who: Nexus) -> None:
-        unit, result = self.unit, self.bench.ask(who, Write(0, bytes(BLOCK_BYTES)))
+        unit, result = self.unit, self.bench.execute(who, Write(0, bytes(BLOCK_BYTES)))
         if unit.type is not None and who not in (unit.holders() if unit.type in (WE, EA) else unit.key):
             assert result == CONFLICT
-        elif unit.owed[who]:
-            assert result == sense.attention(unit.owed[who].pop(0))
+        elif unit.pending[who]:
+            assert result == sense.attention(unit.pending[who].pop(0))
         else:
             assert result == GOOD
 
@@ -250,25 +248,25 @@ class Twins(RuleBasedStateMachine):
         self.bench.power_cycle()
         self.unit.lose_power()
         for who in EVERYONE:
-            self.unit.owed[who].clear()
-            assert self.bench.ask(who, UnitReady()) == sense.attention(sense.POWER_ON_OCCURRED)
+            self.unit.pending[who].clear()
+            assert self.bench.execute(who, UnitReady()) == sense.attention(sense.POWER_ON_OCCURRED)
 
     @invariant()
     def agree(self) -> None:
-        """READ FULL STATUS and READ RESERVATION, asked through a nexus that is owed nothing, say the same."""
-        asker = next((who for who in EVERYONE if not self.unit.owed[who]), None)
-        if asker is None:
+        """Compare READ FULL STATUS and READ RESERVATION with the model, via a nexus without unit attentions."""
+        reader = next((who for who in EVERYONE if not self.unit.pending[who]), None)
+        if reader is None:
             return
-        status = self.bench.ask(asker, PersistentReserveIn(ReserveIn.READ_FULL_STATUS)).payload
+        status = self.bench.execute(reader, PersistentReserveIn(ReserveIn.READ_FULL_STATUS)).payload
         assert isinstance(status, FullStatus)
         assert status.pr_generation == self.unit.generation
         assert {row.nexus: row.key for row in status.registrations} == self.unit.key
         assert [row.nexus for row in status.registrations if row.holder] == self.unit.holders()
-        held = self.bench.ask(asker, PersistentReserveIn(ReserveIn.READ_RESERVATION)).payload
+        held = self.bench.execute(reader, PersistentReserveIn(ReserveIn.READ_RESERVATION)).payload
         assert isinstance(held, Reservation)
         assert held.type is self.unit.type
-        assert held.type is None or self.unit.holders(), "a reservation has a holder"
+        assert held.type is None or self.unit.holders(), "a reservation must have a holder"
 
 
-TestTwins = Twins.TestCase
-TestTwins.settings = settings(max_examples=100, stateful_step_count=40, deadline=None)
+TestModelComparison = ModelComparison.TestCase
+TestModelComparison.settings = settings(max_examples=100, stateful_step_count=40, deadline=None)

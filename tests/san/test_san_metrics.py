@@ -1,4 +1,4 @@
-"""What the array tells of its sessions and LUNs: to administrators, and to Prometheus."""
+"""The array's counters, as reported to administrators and to Prometheus."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from runtime.process import ports
 from tests.san.san_process import DEADLINE_S, LUN, array, host
 
 SAMPLE = re.compile(r'([a-z_]+)\{((?:[a-z]+="(?:[^"\\\n]|\\.)*",?)*)\} ([0-9.e+-]+)')
-"""One line of the exposition format that is no comment, as we write it."""
+"""A sample line of the Prometheus text format."""
 
 
 def samples(text: str) -> dict[tuple[str, frozenset[tuple[str, str]]], float]:
@@ -29,17 +29,16 @@ def samples(text: str) -> dict[tuple[str, frozenset[tuple[str, str]]], float]:
     return found
 
 
-async def test_prometheus_reads_what_administrators_see(tmp_path: Path) -> None:
-    """Metrics per LUN and session: commands, bytes, conflicts and a histogram, the same by both ways."""
+async def test_prometheus_metrics_match_the_admin_counters(tmp_path: Path) -> None:
     (port,) = ports.free(1)
     async with array(tmp_path, "--metrics-port", str(port)) as san, host("a", san) as a, host("b", san) as b:
-        assert (await a.ask(Write(0, bytes(4 * BLOCK_BYTES)))).status is Status.GOOD
-        assert (await a.ask(Read(0, 1))).status is Status.GOOD
+        assert (await a.execute(Write(0, bytes(4 * BLOCK_BYTES)))).status is Status.GOOD
+        assert (await a.execute(Read(0, 1))).status is Status.GOOD
         for action in (ReserveOut.REGISTER, ReserveOut.RESERVE):
             first = action is ReserveOut.REGISTER
             claim = PersistentReserveOut(action, key=0 if first else 7, service_key=7 if first else 0)
-            assert (await a.ask(claim)).status is Status.GOOD
-        assert (await b.ask(Write(0, bytes(BLOCK_BYTES)))).status is Status.RESERVATION_CONFLICT
+            assert (await a.execute(claim)).status is Status.GOOD
+        assert (await b.execute(Write(0, bytes(BLOCK_BYTES)))).status is Status.RESERVATION_CONFLICT
         rows = (await san.admin().ListSessions(san_pb2.SanSessionsRequest(), timeout=DEADLINE_S)).sessions
         counted = await san.admin().Counters(san_pb2.SanCountersRequest(), timeout=DEADLINE_S)
         async with aiohttp.ClientSession() as client, client.get(f"http://127.0.0.1:{port}/metrics") as answer:

@@ -1,0 +1,101 @@
+"""Executes administrative requests: create, grow, delete, mask and unmask LUNs.
+
+Each request gets exactly one reply, and a refused request changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import assert_never
+
+from model.cluster.vocabulary import MAX_LUNS, LunId
+from model.storage.scsi import (
+    MAX_INITIATOR_NAME,
+)
+
+from . import sense
+from .command_checks import MAX_INITIATORS, MAX_LUN_BLOCKS
+from .interface import (
+    AdminError,
+    AdminEvent,
+    AdminReply,
+    AllocateBlocks,
+    CreateLun,
+    DeleteLun,
+    DiscardBlocks,
+    LunImage,
+    Mask,
+    ResizeLun,
+    SaveImage,
+    Unmask,
+)
+from .logical_unit import LogicalUnit
+from .responses import Effects
+from .unit_attentions import UnitAttentions
+
+
+class Administration:
+    """Executes administrative requests on the array's LUN table."""
+
+    __slots__ = ("_attentions", "_luns", "_make")
+
+    def __init__(
+        self, luns: dict[LunId, LogicalUnit], attentions: UnitAttentions, make: Callable[[LunImage], LogicalUnit]
+    ) -> None:
+        self._luns = luns
+        self._attentions = attentions
+        self._make = make
+
+    def handle(self, event: AdminEvent) -> Effects:
+        lun = self._luns.get(event.lun)
+        if isinstance(event, CreateLun):
+            return self._create(event)
+        if lun is None:
+            return (AdminReply(event.request, AdminError.NO_SUCH_LUN),)
+        match event:
+            case ResizeLun():
+                return self._resize(event, lun)
+            case DeleteLun():
+                return self._delete(event, lun)
+            case Mask():
+                lun.initiators.discard(event.initiator)
+            case Unmask():
+                if not 0 < len(event.initiator) <= MAX_INITIATOR_NAME:
+                    return (AdminReply(event.request, AdminError.BAD_INITIATOR),)
+                if event.initiator not in lun.initiators and len(lun.initiators) >= MAX_INITIATORS:
+                    return (AdminReply(event.request, AdminError.TOO_MANY_INITIATORS),)
+                lun.initiators.add(event.initiator)
+            case _:
+                assert_never(event)
+        return lun.save(), AdminReply(event.request)
+
+    def _create(self, event: CreateLun) -> Effects:
+        error = None
+        if not 0 <= event.lun < MAX_LUNS:
+            error = AdminError.BAD_LUN
+        elif event.lun in self._luns:
+            error = AdminError.LUN_EXISTS
+        elif not 0 < event.blocks <= MAX_LUN_BLOCKS:
+            error = AdminError.BAD_SIZE
+        if error is not None:
+            return (AdminReply(event.request, error),)
+        lun = self._luns[event.lun] = self._make(LunImage(event.lun, event.blocks))
+        return AllocateBlocks(lun.id, lun.blocks, True), lun.save(), AdminReply(event.request)
+
+    def _resize(self, event: ResizeLun, lun: LogicalUnit) -> Effects:
+        if not 0 < event.blocks <= MAX_LUN_BLOCKS:
+            return (AdminReply(event.request, AdminError.BAD_SIZE),)
+        if event.blocks < lun.blocks:
+            return (AdminReply(event.request, AdminError.SHRINK),)
+        if event.blocks == lun.blocks:
+            return (AdminReply(event.request),)
+        lun.blocks = event.blocks
+        self._attentions.add_for_all(lun.id, sense.CAPACITY_CHANGED)
+        return AllocateBlocks(lun.id, lun.blocks, False), lun.save(), AdminReply(event.request)
+
+    def _delete(self, event: DeleteLun, lun: LogicalUnit) -> Effects:
+        if lun.reservations.parts()[1] and not event.force:
+            return (AdminReply(event.request, AdminError.REGISTERED),)
+        del self._luns[lun.id]
+        self._attentions.forget(lun.id)
+        return SaveImage(lun.id, None), DiscardBlocks(lun.id), AdminReply(event.request)
