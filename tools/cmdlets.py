@@ -8,8 +8,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from orchestrator.cli.cmdlets.cmdlets import CMDLETS
-from orchestrator.cli.cmdlets.help import row
+from frontends.cli.cmdlets.cmdlets import CMDLETS
+from frontends.cli.cmdlets.help import row
 
 DOCUMENT: Final = Path(__file__).resolve().parents[1] / "docs" / "cmdlets.md"
 HEAD: Final = "| cmdlet |"

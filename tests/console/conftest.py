@@ -14,7 +14,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from orchestrator.errors import Exit
-from tests.orchestrator.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import LAB
 
 CHROMIUM = next((name for name in ("chromium", "chromium-browser", "google-chrome") if shutil.which(name)), None)
@@ -55,7 +55,7 @@ def ended(process: subprocess.Popen[str]) -> int:
 
 def started(hvc: Hvc, *options: str) -> subprocess.Popen[str]:
     """`hvc console` on a free port; its first line says where."""
-    command = [sys.executable, "-c", "from orchestrator.cli import main; main()", "console", "--port", "0", *options]
+    command = [sys.executable, "-c", "from frontends.cli import main; main()", "console", "--port", "0", *options]
     return subprocess.Popen(command, cwd=hvc.folder, env=hvc.environment, stdout=subprocess.PIPE, text=True)
 
 

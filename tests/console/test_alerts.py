@@ -25,7 +25,7 @@ from runtime.process import ports
 from runtime.rpc import channels
 from tests.console.conftest import Console, address_of, ended, started
 from tests.console.prometheus import MISSING, WATCH, Prometheus, until
-from tests.orchestrator.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import Hvc
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=f"not installed: {', '.join(MISSING)}")
 

@@ -16,7 +16,7 @@ from orchestrator.demos.catalogue import DEMOS
 from orchestrator.driver.state import marked
 from tests.conftest import WHOLE, sample
 from tests.console.conftest import SOON_MS, Console, address_of, needs_browser, started
-from tests.orchestrator.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import Hvc
 
 STEP_MS = 120_000
 """A step waits for VMs that boot, on a machine that may be busy."""

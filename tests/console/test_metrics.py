@@ -22,7 +22,7 @@ from orchestrator.observe.snapshot import Snapshot
 from tests.console.conftest import Console, address_of, ended, started
 from tests.console.prometheus import until
 from tests.console.test_api import ask
-from tests.orchestrator.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import Hvc
 
 Series = dict[tuple[str, frozenset[tuple[str, str]]], float]
 

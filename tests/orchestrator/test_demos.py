@@ -20,7 +20,7 @@ from orchestrator.errors import Exit
 from orchestrator.lab.lab import Lab
 from orchestrator.observe.snapshot import Snapshot
 from tests.conftest import sample
-from tests.orchestrator.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import Hvc
 
 BOTH = lab_files.read(lab_files.BOTH)
 

@@ -12,7 +12,7 @@ import pytest
 
 from orchestrator.driver.state import LabDir
 from orchestrator.errors import Exit
-from tests.orchestrator.cli.test_cli import Hvc, Seen, until_gone
+from tests.frontends.cli.test_cli import Hvc, Seen, until_gone
 
 LAB = """[cluster]
 name = "HOSTS"

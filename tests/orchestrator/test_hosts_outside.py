@@ -13,7 +13,7 @@ import pytest
 from model.cluster.vocabulary import ReservationKey
 from orchestrator.driver.state import marked
 from orchestrator.errors import Exit
-from tests.orchestrator.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import Lab
 from tests.san.iscsi.commands import GOOD, KEYS, PREEMPT, REGISTER, RESERVE, WE, WE_RO, out, reserve_in
 from tests.san.iscsi.libiscsi import Initiator, initiator, needed

@@ -16,7 +16,7 @@ import pytest
 from orchestrator.disks import vhd_file
 from orchestrator.driver.state import marked
 from orchestrator.errors import Exit
-from tests.orchestrator.cli.test_cli import PATIENCE_S, Hvc, Seen
+from tests.frontends.cli.test_cli import PATIENCE_S, Hvc, Seen
 
 LAB = """[cluster]
 name = "{name}"

@@ -11,15 +11,15 @@ from typing import Any
 
 import pytest
 
+from frontends.cli.terminal.options import Choice
 from model.storage.journal import client_capacity
-from orchestrator.cli.terminal.options import Choice
 from orchestrator.clients.probe import INTERVAL_S
 from orchestrator.disks import vhd_copy, vhd_file
 from orchestrator.errors import Exit
 from orchestrator.lab import lab_file
 from orchestrator.observe.observer import Observer
 from orchestrator.operate import nodes, vm
-from tests.orchestrator.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import Lab
 
 ROOT = Path(__file__).parents[2]

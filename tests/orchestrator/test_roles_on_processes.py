@@ -15,7 +15,7 @@ import pytest
 
 from orchestrator.driver.state import marked
 from orchestrator.errors import Exit
-from tests.orchestrator.cli.test_cli import PATIENCE_S, Hvc, until_gone
+from tests.frontends.cli.test_cli import PATIENCE_S, Hvc, until_gone
 
 LAB = """[cluster]
 name = "SHOP"

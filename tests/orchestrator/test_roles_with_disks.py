@@ -16,8 +16,8 @@ import pytest
 
 from orchestrator.clients.role_probe import RoleProbe
 from orchestrator.errors import Exit
+from tests.frontends.cli.test_cli import PATIENCE_S, Hvc, until_gone
 from tests.node.rhs.boot_image import boot_image
-from tests.orchestrator.cli.test_cli import PATIENCE_S, Hvc, until_gone
 
 NODES = ("HyperV-1", "HyperV-2", "HyperV-3")
 HEAD = """[cluster]

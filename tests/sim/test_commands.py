@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from sim import cli
+from frontends.cli import sim as cli
 
 SCENARIOS = Path(__file__).resolve().parents[2] / "scenarios"
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
+from frontends.cli.sim import exhaust
 from model.cluster.vocabulary import NOBODY, Incarnation, NodeId, StoreId
 from node.core.fencing import disk_online
 from node.core.interface.commands import Configure
@@ -17,7 +18,6 @@ from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Steps
 from node.core.leader import planner
 from node.core.raft.replication import Replication
-from sim.cli import exhaust
 from sim.exhaustive import steps
 from sim.exhaustive.fingerprint import digests, fingerprint
 from sim.exhaustive.search import BOUNDS, Bound, Limits, Report, Search, start

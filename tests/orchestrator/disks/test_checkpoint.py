@@ -19,7 +19,7 @@ from model.storage.journal import JOURNAL_LBA, Kind, encode, genesis
 from orchestrator.disks import vhd_file
 from orchestrator.driver.state import marked
 from orchestrator.errors import Exit
-from tests.orchestrator.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import Lab
 
 FAILED_WITHIN_S = 60
@@ -110,7 +110,7 @@ def test_what_cannot_be_done_costs_the_vm_nothing(lab: Lab, tmp_path: Path) -> N
         assert (refused.returncode, words in refused.stderr) == (status, True), refused.stderr
     assert lab.d1() == before or lab.fell_silent(before)
 
-    program = "from orchestrator.cli import main; main()"
+    program = "from frontends.cli import main; main()"
     line = [sys.executable, "-c", program, "checkpoint", "vm", "D1", str(file), "--lab", lab.name]
     person, terminal = os.openpty()
     termios.tcflow(terminal, termios.TCOOFF)  # so that it waits with the first percent until it is interrupted

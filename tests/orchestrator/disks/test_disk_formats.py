@@ -14,9 +14,9 @@ from uuid import UUID
 import pytest
 from click.testing import CliRunner
 
+from frontends.cli.cluster.disks import check
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.storage import vhd
-from orchestrator.cli.cluster.disks import check
 from orchestrator.disks import vhd_file
 from orchestrator.disks.vhd_file import DIFFERENCING, DYNAMIC, FIXED
 from orchestrator.errors import Failure

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from orchestrator.errors import Exit
-from tests.orchestrator.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.test_guest_clusters import LAB, NestedLab
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from click.testing import CliRunner
 
-from orchestrator.cli.lab.explain import explain
+from frontends.cli.lab.explain import explain
 from orchestrator.explain import replay
 from orchestrator.explain.correlation import incidents
 from tests.orchestrator.explain.inline_logs import causes, explained, log, lost

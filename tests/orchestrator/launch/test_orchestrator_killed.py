@@ -10,7 +10,7 @@ from pathlib import Path
 
 from orchestrator.driver.state import LabDir, marked
 from orchestrator.launch import launcher
-from tests.orchestrator.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import Lab
 
 STARTED_S = 30.0
@@ -26,7 +26,7 @@ def test_a_lab_forms_and_fails_over_although_its_orchestrator_was_killed(tmp_pat
     """Failure table, orchestrator killed: nothing else happens, and `hvc down` still finds and ends everything."""
     lab = Lab(Hvc(tmp_path), "ORPHAN")
     folder = lab.folder
-    program = "from orchestrator.cli import main; main()"
+    program = "from frontends.cli import main; main()"
     starter = subprocess.Popen(
         [sys.executable, "-c", program, "up", "ORPHAN.toml"],
         cwd=tmp_path,

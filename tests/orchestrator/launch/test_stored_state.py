@@ -20,11 +20,11 @@ from pathlib import Path
 
 import pytest
 
+from frontends.cli.terminal.options import Choice
 from model.cluster.vocabulary import NodeId
 from node.state.fact_log import FactLog
 from node.state.initial_state import Origin, begin
 from node.state.store import CorruptState
-from orchestrator.cli.terminal.options import Choice
 from orchestrator.driver import processes, stored
 from orchestrator.driver.state import RECORD, LabDir, labs, marked, start_time
 from orchestrator.errors import Exit, Failure
@@ -34,7 +34,7 @@ from runtime.process import logs, termination
 from san.target.backing_store import Media, MediaError
 from san.target.command_journal import Journal
 from tests.conftest import WHOLE
-from tests.orchestrator.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import Hvc
 
 LAB = """
 cluster = { name = "demo-1", timing = "lab" }

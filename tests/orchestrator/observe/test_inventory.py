@@ -7,16 +7,16 @@ from dataclasses import replace
 
 import pytest
 
+from frontends.cli.terminal.output import FORMS, render
 from hvcluster.v1 import node_pb2
 from model.cluster.policy import AffinityRule, GroupSet, RuleKind
 from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import NodeId
-from orchestrator.cli.terminal.output import FORMS, render
 from orchestrator.driver.driver import Address, Addresses, Member
 from orchestrator.driver.state import Life, Role
 from orchestrator.observe.inventory import NOUNS, Row, network_state, word
 from orchestrator.observe.snapshot import Snapshot
-from tests.orchestrator.cli.test_tables import answer, snapshot
+from tests.frontends.cli.test_tables import answer, snapshot
 
 WHERE = Addresses(vms={"D1": Address("127.0.0.1", 32243)})
 

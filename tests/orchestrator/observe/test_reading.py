@@ -10,7 +10,7 @@ import pytest
 
 from orchestrator.driver.state import marked
 from orchestrator.errors import Exit
-from tests.orchestrator.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.observe.test_cluster_log import LINE
 from tests.orchestrator.test_lab_end_to_end import Lab
 

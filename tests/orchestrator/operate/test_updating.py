@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from orchestrator.operate.nodes import order
-from tests.orchestrator.cli.test_tables import answer, snapshot
+from tests.frontends.cli.test_tables import answer, snapshot
 
 
 def test_members_alone_are_updated_those_with_the_fewest_vms_first() -> None:

@@ -75,7 +75,7 @@ def test_ctrl_c_after_the_kill_leaves_nothing(tmp_path: Path) -> None:
     file = tmp_path / "story.toml"
     file.write_text(LAB + KILL + "[[step]]\nwait_s = 600\n")
     home = tmp_path / "state"
-    program = "from orchestrator.cli import main; main()"
+    program = "from frontends.cli import main; main()"
     command = [sys.executable, "-c", program, "run", "-v", "--state", str(home), str(file)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as runner:
         assert runner.stderr is not None
@@ -98,7 +98,7 @@ def test_a_runner_that_is_killed_before_takes_its_lab_along(tmp_path: Path) -> N
     file = tmp_path / "story.toml"
     file.write_text(LAB + "[[step]]\nwait_s = 600\n" + KILL)
     home = tmp_path / "state"
-    program = "from orchestrator.cli import main; main()"
+    program = "from frontends.cli import main; main()"
     with subprocess.Popen([sys.executable, "-c", program, "run", "--state", str(home), str(file)]) as runner:
         end = time.monotonic() + 30
         while not (folders := list(home.glob("*"))) or len(marked(folders[0])) < PROCESSES:

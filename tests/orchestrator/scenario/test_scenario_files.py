@@ -202,7 +202,7 @@ def test_both_commands_refuse_a_file_alike(tmp_path: Path, content: str | None, 
         file.mkdir()
     elif content is not None:
         file.write_text(content)
-    program = "from orchestrator.cli import main; main()"
+    program = "from frontends.cli import main; main()"
     sim, real = (
         subprocess.run(
             [sys.executable, "-c", program, *command, str(file)],

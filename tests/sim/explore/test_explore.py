@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
+from frontends.cli.sim.explore import main
 from model.cluster.definition import FileWitnessKind
 from model.scenario.faults import FaultWord
-from sim.cli.explore import main
 from sim.explore.campaign import (
     FEWEST_BATCHES,
     PAIR_LINES,
@@ -199,7 +199,7 @@ def refused(journal: Path, capsys: pytest.CaptureFixture[str]) -> str:
 def test_ctrl_c_ends_a_campaign_of_large_labs_at_once(tmp_path: Path) -> None:
     """A worker does not finish its seed first, which takes a minute here; what to do next is said."""
     journal = tmp_path / "campaign.jsonl"
-    program = "import sys; from sim.cli import main; sys.exit(main())"
+    program = "import sys; from frontends.cli.sim import main; sys.exit(main())"
     arguments = ["explore", "--nodes", "40", "--vms", "100", "--workers", "1", "--journal", str(journal)]
     command = [sys.executable, "-c", program, *arguments]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True, start_new_session=True) as campaign:
@@ -318,7 +318,7 @@ def test_the_table_names_the_pairs_never_met_in_a_few_lines(never: set[str], nam
 def test_workers_end_with_the_campaign_that_was_killed(tmp_path: Path) -> None:
     """Clean-up: nothing is left behind, not even after SIGKILL."""
     journal = tmp_path / "campaign.jsonl"
-    command = "from sim.cli import main; main(['explore', '--seeds', '500', '--workers', '2', '--journal', "
+    command = "from frontends.cli.sim import main; main(['explore', '--seeds', '500', '--workers', '2', '--journal', "
     killed = subprocess.Popen([sys.executable, "-c", f"{command}{str(journal)!r}])"], stdout=subprocess.DEVNULL)
     try:
         until = time.monotonic() + 60

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from sim.cli.explore import main
+from frontends.cli.sim.explore import main
 from sim.explore.campaign import Assignment, Pool, Report, explore
 from sim.faults.labs import Plan
 

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from frontends.cli.sim.replay import main as replay
 from model.scenario.read_file import parse
 from model.scenario.write_file import text_of
 from node.core.raft.log import Log
-from sim.cli.replay import main as replay
 from sim.explore.shrink import History, Shrinker, as_scenario, kind_of
 from sim.explore.trace import story
 from sim.faults.labs import random_plan

@@ -31,7 +31,7 @@ for seed in (3, 5, 8):
 def traces(python: str, hash_seed: str) -> list[str]:
     """Digests of some stories and of some random histories, as one interpreter makes them."""
     env = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": SOURCES}
-    command = [python, "-c", "import sys; from sim.cli import main; sys.exit(main(sys.argv[1:]))"]
+    command = [python, "-c", "import sys; from frontends.cli.sim import main; sys.exit(main(sys.argv[1:]))"]
     ran = subprocess.run(
         [*command, "run", "--json", *STORIES], env=env, capture_output=True, text=True, check=True, timeout=240
     )

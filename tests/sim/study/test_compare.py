@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from sim.cli.compare import expectations, main, unmet
+from frontends.cli.sim.compare import expectations, main, unmet
 from sim.study.compare import DISK_FAULTS, FaultCase, ServiceTopology, measure_cell
 from sim.study.compare_report import TABLE_MARKS, format_cell
 from sim.study.report import replace_section

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from frontends.cli import run
+from frontends.cli.sim.compare import expectations, main
 from model.cluster.properties import DEFAULT_PROFILE, defaults
 from model.cluster.vocabulary import NOBODY, NodeId
-from orchestrator.cli import run
-from sim.cli.compare import expectations, main
 from sim.study.compare import Cell, FaultCase, ServiceTopology
 from sim.study.compare_report import draw, years_text
 from sim.study.compare_years import RATE_NAMES, TwoNodeQuorum, estimate_availability, noticed_incidents

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from sim.cli import study as study_cli
+from frontends.cli.sim import study as study_cli
 from sim.study.monte_carlo import REPLICATIONS
 from sim.study.report import BEGIN, END, replace_section
 from sim.study.study import run

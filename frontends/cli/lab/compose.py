@@ -1,0 +1,81 @@
+"""`hvc compose definition`, `switch` and `engine-proxy`: what the compose project itself runs.
+
+Helpers of compose.yaml; a lab of local processes needs none of them.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from frontends.cli.terminal.options import trust_option
+from orchestrator.errors import Exit, Failure
+
+from .setup import read_lab
+
+
+@click.group()
+def compose() -> None:
+    """Helpers of the compose project (see compose.yaml)."""
+
+
+@compose.command()
+@click.argument("lab", type=click.Path(path_type=Path))
+@click.argument("output", type=click.Path(path_type=Path))
+@trust_option
+def definition(lab: Path, output: Path, trust: bool) -> None:
+    """Write the cluster definition of a lab file as the JSON that nodes read."""
+    from model.formats import canonical_json
+    from orchestrator.driver.compose import definition_of
+    from orchestrator.lab.lab import count
+    from runtime.process import durable_files
+
+    if output.resolve() == lab.resolve():
+        raise Failure(Exit.USAGE, f"{output} is the lab file and would be overwritten", "name another file")
+    made = definition_of(read_lab(lab, trusted=trust))
+    durable_files.write(output, canonical_json.dump(made), mode=0o644)
+    sizes = f"{count(len(made.nodes), 'node')}, {count(len(made.groups), 'VM')}"
+    click.echo(f"{output}: cluster {made.name} ({made.id}), {sizes}")
+
+
+@compose.command()
+@click.argument("definition_file", type=click.Path(path_type=Path))
+def switch(definition_file: Path) -> int:
+    """Run the virtual switch of the project: a port per VM, from 8081 on."""
+    from orchestrator.driver.compose import FIRST_VM_PORT, Inside, node_address
+    from orchestrator.switch import __main__ as switch_process
+
+    made = Inside(definition_file).definition
+    arguments = ["--cluster-id", made.id, "--bus", "A=bus-a:1883", "--bus", "B=bus-b:1883"]
+    for node in made.nodes:
+        arguments += ["--node", f"{node.id}={node_address(node.name)}"]
+    for at, group in enumerate(made.groups):
+        arguments += ["--port", f"{group.name}=0.0.0.0:{FIRST_VM_PORT + at}"]
+    return switch_process.main(arguments)
+
+
+@compose.command("engine-proxy")
+@click.argument("project")
+@click.argument("ready_file", type=click.Path(path_type=Path))
+def engine_proxy(project: str, ready_file: Path) -> None:
+    """Let the console control the containers of PROJECT, and no others. Creates READY_FILE once it has started."""
+    import asyncio
+
+    from orchestrator.driver import engine
+    from orchestrator.driver.compose import NETWORKS
+    from orchestrator.driver.engine_proxy import EngineProxy
+    from runtime.process import loop
+
+    async def serve() -> None:
+        if engine.accepts_connections(engine.SOCKET):
+            await EngineProxy(engine.Engine(), project, NETWORKS).serve(Path(engine.PROXY_SOCKET), ready_file.touch)
+        else:  # keep running: `docker compose up --wait` fails if a service exits
+            click.echo("there is no Docker socket; the console cannot kill, freeze or start containers")
+            ready_file.touch()
+            await asyncio.Event().wait()
+
+    async def until_stopped() -> None:
+        await loop.until_stopped(loop.install(), serve(), "engine proxy")
+
+    asyncio.run(until_stopped())

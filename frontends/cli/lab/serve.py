@@ -1,0 +1,89 @@
+"""`hvc serve`: a lab for a program, which talks to its HTTP API and ends it by letting go of it.
+
+`hvcluster-client` starts labs so. Of the console only the API is loaded, while the lab's processes start.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+import tempfile
+import threading
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from frontends.cli.terminal.options import SECONDS, trust_option
+from orchestrator.errors import Exit
+
+from .console import require_libraries
+from .setup import DEFAULT_LAB, HEALTHY_S, healthy, read_lab, tell
+
+if TYPE_CHECKING:
+    from orchestrator.lab.lab import Lab
+    from runtime.process.loop import Stop
+
+
+@click.command()
+@click.argument("file", type=click.Path(path_type=Path), default=DEFAULT_LAB)
+@click.option("--port", type=click.IntRange(0, 65535), default=0, help="Of the HTTP API; 0: any that is free.  [0]")
+@click.option("--timeout", type=SECONDS, default=HEALTHY_S, show_default=True, help="Seconds to become healthy.")
+@trust_option
+def serve(file: Path, port: int, timeout: float, trust: bool) -> int:
+    """Run a lab for a program, until its standard input ends.
+
+    When the lab is healthy, one line of JSON on standard output says where its
+    HTTP API is, and where it keeps its state. Whether the program closes its end
+    of the pipe or is killed: nothing is left, neither processes nor files.
+
+    \b
+    hvc serve lab.toml            {"api": "http://127.0.0.1:40123/api/v1", "state": "..."}
+    """
+    require_libraries()
+    with tempfile.TemporaryDirectory(prefix="hvcluster-", ignore_cleanup_errors=True) as home:
+        return asyncio.run(_serve(read_lab(file, trusted=trust), Path(home), port, timeout))
+
+
+async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
+    from orchestrator.driver.state import LabDir
+    from orchestrator.launch import launcher
+    from runtime.process import loop, ports
+
+    directory = LabDir(home / lab.name)
+    stop = loop.install()
+    _ends_with_input(stop)
+
+    def ready(address: str) -> None:
+        click.echo(json.dumps({"api": f"{address}api/v1", "state": str(home)}))
+
+    async def work() -> None:
+        loading = asyncio.create_task(asyncio.to_thread(_load))
+        async with launcher.tied(lab, directory, progress=tell) as driver:
+            await healthy(driver, timeout_s)
+            await loading
+            from console import service
+            from console.feed.watch import Watch
+
+            await service.serve(service.application(Watch(lambda: driver)), ports.LOOPBACK, port, ready)
+
+    await loop.until_stopped(stop, work(), "serve")
+    return Exit.OK
+
+
+def _load() -> None:
+    """Import what takes long."""
+    import console.service  # noqa: F401
+
+
+def _ends_with_input(stop: Stop) -> None:
+    """Ask for an end when nobody holds the other end of standard input any more."""
+    events = asyncio.get_running_loop()
+
+    def read() -> None:
+        while sys.stdin.buffer.read(4096):
+            pass
+        events.call_soon_threadsafe(stop.request, "standard input ended")
+
+    threading.Thread(target=read, name="standard input", daemon=True).start()

@@ -1,0 +1,182 @@
+"""Cmdlets of the product and verbs with a noun: the same commands in other words, and a reason where there is none."""
+
+from __future__ import annotations
+
+import click
+import pytest
+
+from frontends.cli import options_of
+from frontends.cli.cmdlets.aliases import Call, heard
+from frontends.cli.cmdlets.cmdlets import NOT_EMULATED
+from orchestrator.errors import Exit, Failure
+
+
+def call(line: str) -> Call:
+    """What a line comes to; an underscore in a word stands for a space."""
+    return heard([word.replace("_", " ") for word in line.split()], options_of)
+
+
+def said(line: str) -> str:
+    """The plain command lines."""
+    return "; ".join(" ".join(words) for words in call(line).lines)
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("move group D1 --node HyperV-2", "move D1 --node HyperV-2"),
+        ("suspend node HyperV-2", "pause HyperV-2"),
+        ("suspend HyperV-2 --drain", "pause HyperV-2 --drain"),
+        ("resume node HyperV-2", "resume HyperV-2"),
+        ("start node HyperV-2", "start HyperV-2"),
+        ("stop node HyperV-2", "stop HyperV-2"),
+        ("start group D1 --lab X", "online D1 --lab X"),
+        ("stop group D1", "offline D1"),
+        ("start resource Shop_web", "online Shop web"),
+        ("freeze node HyperV-2", "freeze HyperV-2"),
+        ("why vm D1", "why D1"),
+        ("restore vm D1 D1.vhd", "restore-vm D1 D1.vhd"),
+        ("restore vm --help", "restore-vm --help"),
+        ("restore monday.json --dry-run", "restore monday.json --dry-run"),
+        ("move D1 --to HyperV-2", "move D1 --to HyperV-2"),
+        ("stop HyperV-3", "stop HyperV-3"),
+        ("move group --to HyperV-2", "move group --to HyperV-2"),
+        ("", ""),
+    ],
+)
+def test_a_verb_with_a_noun_is_the_plain_command(line: str, expected: str) -> None:
+    """`hvc VERB NOUN NAME` beside the verbs that were there; a VM that is called like a noun keeps its name."""
+    assert said(line) == expected
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("Get-ClusterNode", "get node"),
+        ("get-clusternode HyperV-1,HyperV-2 -o json", "get node HyperV-1 HyperV-2 -o json"),
+        ("GET-CLUSTER -Name TWO", "get cluster --lab TWO"),
+        ("Get-ClusterNode -Cluster .", "get node"),
+        ("Move-ClusterGroup D1 -Node HyperV-2", "move D1 --to HyperV-2 --type offline-action"),
+        ("Move-ClusterVirtualMachineRole D1 HyperV-2", "move D1 --to HyperV-2"),
+        ("Move-ClusterVirtualMachineRole D1 -Migr turnoff -Wait 0", "move D1 --type turn-off --wait 0"),
+        ("Move-ClusterVirtualMachineRole -Node HyperV-2 -Name D1", "move D1 --to HyperV-2"),
+        ("Move-ClusterVirtualMachineRole -No:HyperV-2 D1 --lab X", "move D1 --to HyperV-2 --lab X"),
+        ("Restore-VMSnapshot -Name D1.vhd -VMName D1", "restore-vm D1 D1.vhd"),
+        ("Checkpoint-VM -SnapshotName monday.vhd D1", "checkpoint vm D1 monday.vhd"),
+        ("Stop-ClusterGroup -Name D1", "offline D1 --kind group"),
+        ("Start-ClusterGroup D1", "online D1 --kind group"),
+        ("Stop-ClusterResource Shop_web -Wait 0", "offline Shop web --wait 0 --kind resource"),
+        ("Stop-ClusterNode HyperV-1", "stop HyperV-1"),
+        ("Start-ClusterNode HyperV-1 -FQ", "start HyperV-1 --force-quorum"),
+        ("Suspend-ClusterNode -Name HyperV-1 -Drain", "pause HyperV-1 --drain --wait 0"),
+        ("Suspend-ClusterNode -Name HyperV-1 -Drain -Wait", "pause HyperV-1 --drain"),
+        ("Suspend-ClusterNode HyperV-1 -Drain -Wait:$false", "pause HyperV-1 --drain --wait 0"),
+        ("Suspend-ClusterNode HyperV-1 HyperV-2 -Drain -ForceDrain -Wait",
+         "pause HyperV-1 --to HyperV-2 --drain --force"),
+        ("Suspend-ClusterNode HyperV-1, HyperV-2 -Wait", "pause HyperV-1; pause HyperV-2"),
+        ("Resume-ClusterNode -InputObject HyperV-1", "resume HyperV-1 --wait 0"),
+        ("Resume-ClusterNode HyperV-1", "resume HyperV-1 --wait 0"),
+        ("Resume-ClusterNode HyperV-1 -Failback NoFailback", "resume HyperV-1 --failback none --wait 0"),
+        ("Get-ClusterLog -UseLocalTime -TimeSpan 5 -Dest . -Node A,B",
+         "get log --use-local-time --time-span 5 --destination . --node A --node B"),
+        ("Get-ClusterLog -UseLocalTime:$false", "get log"),
+        ("Get-ClusterQuorum TWO", "get quorum --lab TWO"),
+        ("Get-ClusterNetworkInterface -Node HyperV-1 -Network Cluster_Network_A",
+         "get networkinterface --where Node=HyperV-1 --where Network=Cluster Network A"),
+        ("Remove-ClusterNode HyperV-1 -Force", "remove node HyperV-1 --force"),
+        ("Set-ClusterQuorum -NoWitness", "set quorum --node-majority"),
+        ("Set-ClusterQuorum -DiskWitness LUN1", "set quorum --disk-witness LUN1"),
+        ("Set-ClusterQuorum -DiskOnly LUN1", "set quorum --disk-only LUN1"),
+        ("Set-ClusterQuorum -FileShareWitness //fs/quorum", "set quorum --file-share-witness"),
+        ("Set-ClusterQuorum -CloudWitness -AccountName a -AccessKey b", "set quorum --cloud-witness"),
+        ("Add-ClusterGroupToAffinityRule apart D1,D2", "set affinityrule apart --add D1 --add D2"),
+        ("Set-ClusterOwnerNode -Owners HyperV-1,HyperV-2 -Group D1", "set group D1 preferred=HyperV-1,HyperV-2"),
+        ("Get-WinEvent Microsoft-Windows-FailoverClustering/Operational -MaxEvents 3",
+         "get events --channel Operational --last 3"),
+        ("Get-ClusterLog --use-local-time A --level 4", "get log --use-local-time --node A --level 4"),
+    ],
+)  # fmt: skip
+def test_a_cmdlet_is_a_command(line: str, expected: str) -> None:
+    """Names in any case, parameters with `-Name value`, by a beginning of theirs, by position, several with commas."""
+    assert said(line) == expected
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("Get-ClusterNode -Nmae HyperV-1", "has no -Nmae, in the product either; it has -Name"),
+        ("Stop-ClusterNode HyperV-1 -Force", "has no -Force, in the product either"),
+        ("Get-ClusterLog -Node", "needs a value"),
+        ("Get-ClusterQuorum ONE HyperV-1", "no further value"),
+        ("Get-ClusterLog -", "could be several"),
+        ("Suspend-ClusterNode HyperV-1 -TargetNode HyperV-2", "-TargetNode of .* means nothing without -Drain"),
+        ("Suspend-ClusterNode HyperV-1 -Force", "-ForceDrain of .* means nothing without -Drain"),
+        ("Remove-ClusterNode HyperV-1 -Confirm:", "write -Confirm:false or -Confirm:true"),
+        ("Suspend-ClusterNode -Drain", "-Name of Suspend-ClusterNode is missing"),
+        ("Move-ClusterVirtualMachineRole D1 -MigrationType Storage", "one of Live, Quick, Shutdown"),
+        ("Suspend-ClusterNode HyperV-1 -o csv", "one of table, wide, json"),
+    ],
+)
+def test_a_line_that_cannot_be_read_is_a_usage_error(line: str, words: str) -> None:
+    """Bad input: what is wrong with it is said, with the parameters that are known; nothing is done."""
+    with pytest.raises(click.UsageError, match=words):
+        said(line)
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("Stop-ClusterNode HyperV-1 -Wait 0", "hvc ends the process itself"),
+        ("Start-ClusterGroup D1 -ChooseBestNode", "it starts where it was last"),
+        ("Get-ClusterNode -ErrorAction SilentlyContinue", "is the exit status"),
+        ("Get-ClusterNode -OutVariable x", "PowerShell session"),
+    ],
+)
+def test_what_a_parameter_asks_for_and_nothing_here_can_do_is_refused_with_the_reason(line: str, words: str) -> None:
+    """It is never passed over silently, and what has been said besides is not done."""
+    with pytest.raises(Failure, match=words) as refused:
+        said(line)
+    assert refused.value.status is Exit.REFUSED
+
+
+def test_a_cmdlet_returns_the_object_that_it_was_about() -> None:
+    """After the commands comes a look at it, in the lab and the form that were asked for; some return nothing."""
+    resumed = call("Resume-ClusterNode HyperV-1,HyperV-2 -Cluster TWO -o json")
+    assert resumed.lines == tuple(("resume", f"HyperV-{n}", "--wait", "0", "--lab", "TWO") for n in (1, 2))
+    assert (resumed.returns, " ".join(resumed.looks)) == (True, "get node HyperV-1 HyperV-2 --lab TWO -o json")
+    assert not call("Set-ClusterOwnerNode -Group D1 -Owners HyperV-1").returns
+    assert not call("Set-ClusterAffinityRule apart -RuleType SameNode").returns
+    assert call("Set-ClusterAffinityRule apart -RuleType SameNode -PassThru").returns
+    assert call("Get-ClusterNode").looks == ()
+
+
+@pytest.mark.parametrize(
+    ("line", "asks"),
+    [
+        ("Remove-ClusterNode HyperV-1", True),
+        ("Remove-ClusterNode HyperV-1 -Force", False),
+        ("Remove-ClusterNode HyperV-1 -Confirm:$false", False),
+        ("Suspend-ClusterNode HyperV-1", False),
+        ("Suspend-ClusterNode HyperV-1 -Confirm", True),
+    ],
+)
+def test_what_asks_in_the_product_asks_here(line: str, asks: bool) -> None:
+    """A script that would stop at a question there stops here."""
+    assert call(line).asks is asks
+
+
+@pytest.mark.parametrize("name", sorted(NOT_EMULATED))
+def test_what_the_product_has_and_we_have_not_is_answered_with_the_reason(name: str) -> None:
+    """Nothing pretends: a cmdlet that is not emulated says why, or what to do instead."""
+    with pytest.raises(Failure, match=f"{name} is not emulated: ") as refused:
+        said(f"{name.lower()} -Anything goes")
+    assert refused.value.status is Exit.REFUSED
+
+
+def test_a_cmdlet_that_does_not_exist_is_not_found() -> None:
+    """A name that only looks like a cmdlet is answered with near ones; what is no cmdlet at all is left alone."""
+    with pytest.raises(Failure, match="Get-ClusterNoed") as missing:
+        said("Get-ClusterNoed")
+    assert missing.value.status is Exit.NOT_FOUND
+    assert "Get-ClusterNode" in missing.value.remedy
+    assert said("get-well soon") == "get-well soon"

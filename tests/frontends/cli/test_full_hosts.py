@@ -1,0 +1,69 @@
+"""Two hosts with memory for one VM each, on real processes: moves, a failover without room, and what is reported."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from orchestrator.errors import Exit
+from tests.frontends.cli.test_cli import Hvc
+from tests.orchestrator.test_lab_end_to_end import Lab
+
+TIGHT = """
+node = [{ name = "HV-1", memory_mb = 1500 }, { name = "HV-2", memory_mb = 1500 }]
+lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "16 MiB" }, { id = 3, size = "16 MiB" }]
+vm = [
+    { name = "D1", lun = 2, owner = "HV-1", offline_action = "turn-off" },
+    { name = "D2", lun = 3, owner = "HV-2", offline_action = "turn-off" },
+]
+[cluster]
+name = "TIGHT"
+timing = "lab"
+[witness]
+lun = 1
+"""
+
+
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Lab]:
+    made = Lab(Hvc(tmp_path), "TIGHT")
+    (tmp_path / "TIGHT.toml").write_text(TIGHT)
+    try:
+        made.up()
+        yield made
+    finally:
+        made.run("down", "--purge")
+
+
+def errors_about_d1(lab: Lab) -> list[int]:
+    """Return the ids of the error events that name D1, in ascending order."""
+    rows = map(json.loads, lab.ok("get", "events", "--json").splitlines())
+    return sorted(row["id"] for row in rows if row["level"] == "Error" and "'D1'" in row["message"])
+
+
+def test_full_host_takes_offline_vms_only_and_every_command_reports_why(lab: Lab, tmp_path: Path) -> None:
+    refused = lab.run("Move-ClusterVirtualMachineRole", "D1", "-Node", "HV-2")
+    assert (refused.returncode, "0x8007000E" in refused.stderr) == (Exit.REFUSED, True)
+    assert (lab.d1()["owner"], lab.d1()["state"]) == ("HV-1", "ONLINE")
+    assert errors_about_d1(lab) == [21502]
+
+    lab.ok("Stop-ClusterGroup", "D1")
+    lab.ok("Move-ClusterGroup", "D1", "-Node", "HV-2")
+    assert lab.ok("why", "D1").startswith("D1 is offline on HV-2, generation 1: an operator")
+    lab.ok("Start-ClusterGroup", "D1")
+    assert lab.d1()["owner"] == "HV-1", "HV-2 has no memory to start it"
+
+    lab.ok("kill", "HV-1")
+    lab.until(lambda d1: d1["state"] == "FAILED")
+    assert errors_about_d1(lab) == [1069, 1205, 21502, 21502]
+    assert "insufficient resources: no node has 1024 MB" in lab.ok("why", "D1").splitlines()[0]
+    refused = lab.run("online", "D1")
+    assert (refused.returncode, "476 MB" in refused.stderr) == (Exit.REFUSED, True)
+    lab.ok("get", "log", "--destination", str(tmp_path / "logs"))
+    assert "D1 stayed down: insufficient resources" in lab.hvc("explain", str(tmp_path / "logs")).stdout
+
+    lab.ok("offline", "D2")
+    assert lab.until(lambda d1: d1["state"] == "ONLINE")["owner"] == "HV-2"

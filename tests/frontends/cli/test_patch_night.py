@@ -1,0 +1,80 @@
+"""Cmdlets on a lab: the night of the patches as an administrator types it, and what else returns before it is done."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from orchestrator.driver.state import marked
+from orchestrator.errors import Exit
+from tests.frontends.cli.test_cli import Hvc
+from tests.orchestrator.test_lab_end_to_end import LAB, Lab
+
+LARGE = 'memory_mb = 4096\ndefault_move_type = "quick"\n'
+"""A VM that is saved for 4 s before it leaves its node: whoever looks meanwhile sees it there."""
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+    """A healthy lab of three nodes whose VM D1 is a large one; the tests leave all nodes up."""
+    made = Lab(Hvc(tmp_path_factory.mktemp("patches")), "PATCHES")
+    Path(made.hvc.folder, f"{made.name}.toml").write_text(LAB.format(name=made.name) + LARGE)
+    made.up()
+    yield made
+    made.run("down", "--purge")
+    assert marked(made.folder) == []
+
+
+def node(lab: Lab, name: str) -> dict[str, Any]:
+    """A node as Get-ClusterNode has it."""
+    (row,) = json.loads(lab.ok("Get-ClusterNode", name, "-o", "json"))
+    assert isinstance(row, dict)
+    return row
+
+
+@pytest.mark.conforms("drain")
+def test_a_drain_goes_on_behind_suspend_clusternode_unless_it_is_to_wait(lab: Lab) -> None:
+    """Suspend-ClusterNode -Drain returns at once, with VMs still there; who restarts the host then kills them."""
+    owner = lab.healthy()["owner"]
+    (begun,) = json.loads(lab.ok("Suspend-ClusterNode", "-Name", owner, "-Drain", "-o", "json"))
+    assert (begun["State"], begun["DrainStatus"], begun["Groups"]) == ("Paused", "InProgress", ["D1"])
+    lab.ok("Suspend-ClusterNode", "-Name", owner, "-Drain", "-Wait")
+    drained = node(lab, owner)
+    assert (drained["DrainStatus"], drained["Groups"]) == ("Completed", [])
+    assert lab.d1()["owner"] != owner
+    lab.ok("Resume-ClusterNode", "-Name", owner, "-Failback", "Immediate")
+    lab.until(lambda d1: d1["owner"] == owner and d1["state"] == "ONLINE")
+
+
+def test_wait_0_returns_while_a_vm_is_on_its_way(lab: Lab) -> None:
+    """Move-ClusterGroup -Wait 0 and Stop-ClusterGroup -Wait 0; without it, both return when it is done."""
+    before = lab.healthy()
+    owner = before["owner"]
+    (moving,) = json.loads(lab.ok("Move-ClusterGroup", "D1", "-Wait", "0", "-o", "json"))
+    assert (moving["OwnerNode"], moving["MovingTo"]) == (owner, next(n for n in ("HyperV-1", "HyperV-2") if n != owner))
+    d1 = lab.until(lambda d1: d1["owner"] != owner and d1["state"] == "ONLINE")
+    assert d1["owner"] == moving["MovingTo"] or lab.fell_silent(before)
+    assert lab.ok("Stop-ClusterGroup", "D1", "-Wait", "0").split()[-1] != "Offline"
+    assert lab.ok("Stop-ClusterGroup", "D1").split()[-1] == "Offline"
+    assert lab.ok("Start-ClusterGroup", "D1").split()[-1] == "Online"
+
+
+def test_a_drain_has_a_target_and_what_if_has_none_of_it(lab: Lab) -> None:
+    """-TargetNode, -WhatIf, -Confirm: in the lab as in the product."""
+    before = lab.healthy()
+    owner = before["owner"]
+    target = "HyperV-3" if owner != "HyperV-3" else "HyperV-2"
+    what_if = lab.ok("Suspend-ClusterNode", owner, "-Drain", "-WhatIf")
+    assert what_if == f'What if: Performing the operation "Suspend-ClusterNode" on target "{owner}".\n'
+    assert lab.run("Suspend-ClusterNode", "HyperV-9", "-WhatIf").returncode == Exit.NOT_FOUND
+    unanswered = lab.run("Remove-ClusterNode", target)
+    assert (unanswered.returncode, "nobody answers" in unanswered.stderr) == (Exit.REFUSED, True)
+    assert node(lab, owner)["State"] == node(lab, target)["State"] == "Up"
+    lab.ok("Suspend-ClusterNode", owner, "-Drain", "-TargetNode", target, "-Wait")
+    assert lab.d1()["owner"] == target or lab.fell_silent(before)
+    lab.ok("Resume-ClusterNode", owner)
+    assert lab.healthy()["owner"] != owner or lab.fell_silent(before)
