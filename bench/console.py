@@ -21,9 +21,10 @@ from typing import Any, Final, cast
 from fastapi import FastAPI
 
 from bench.usage import cpu_seconds, rss_mib
-from console import server, service
-from console.feed.watch import Lab, Watch
-from console.pages import live
+from frontends.api import service
+from frontends.api.feed.watch import Lab, Watch
+from frontends.console import server
+from frontends.console.pages import live
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.vocabulary import LunId, NodeId
 from orchestrator.observe.records import Recorded

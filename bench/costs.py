@@ -9,7 +9,7 @@ from typing import Any
 from unittest.mock import Mock
 
 from bench.large_lab import LargeLab
-from console.metrics.route import Scrape
+from frontends.api.metrics.route import Scrape
 from model.cluster.vocabulary import NOBODY
 from node.admin import Admin
 from node.core.interface.effects import Publish, Send

@@ -15,9 +15,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from console import service
-from console.api.routes import PREFIX
-from console.feed.watch import Watch
+from frontends.api import service
+from frontends.api.feed.watch import Watch
+from frontends.api.routes import PREFIX
 from orchestrator.driver.driver import Driver
 
 ROOT: Final = Path(__file__).resolve().parents[1]

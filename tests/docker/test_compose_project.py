@@ -32,8 +32,8 @@ from orchestrator.observe.array_status import accepted, executed, writes
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
-from tests.console.conftest import CHROMIUM, QUIET, SOON_MS, needs_browser
 from tests.docker import engine
+from tests.frontends.console.conftest import CHROMIUM, QUIET, SOON_MS, needs_browser
 
 PROJECT = "hvcluster-test"
 CONSOLE = f"http://127.0.0.1:{engine.CONSOLE_PORT}"

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from fastapi import FastAPI
 
-    from console.feed.recordings import Recording
+    from frontends.console.feed.recordings import Recording
     from orchestrator.driver.state import LabDir
     from orchestrator.explain.correlation import Incident
 
@@ -88,7 +88,8 @@ def console(port: int, host: str, names: tuple[str, ...], metrics_host: str, ope
     hvc console --port 9000 --lab TWO
     """
     require_libraries()
-    from console import server, service
+    from frontends.api import service
+    from frontends.console import server
 
     def ready(address: str) -> None:
         if "HVC_INSIDE" in os.environ:  # only the published port leads here
@@ -109,7 +110,7 @@ def console(port: int, host: str, names: tuple[str, ...], metrics_host: str, ope
 def of_history(facts: Any, start: Any) -> None:
     """Show a history until Ctrl-C: what the simulator gives `frontends.cli.sim.run.Show`. Raises Failure."""
     require_libraries()
-    from console.feed.recordings import History
+    from frontends.console.feed.recordings import History
 
     _read(History(facts, start))
 
@@ -117,13 +118,13 @@ def of_history(facts: Any, start: Any) -> None:
 def of_incident(incident: Incident) -> None:
     """Show what the logs of a real cluster tell until Ctrl-C. Raises Failure."""
     require_libraries()
-    from console.feed.recordings import Logs
+    from frontends.console.feed.recordings import Logs
 
     _read(Logs(incident))
 
 
 def _read(recording: Recording) -> None:
-    from console import server
+    from frontends.console import server
     from runtime.process import ports
 
     def ready(address: str) -> None:
@@ -136,7 +137,7 @@ def _read(recording: Recording) -> None:
 def _serve(
     application: Callable[[], FastAPI], host: str, port: int, ready: Callable[[str], None], metrics_host: str = ""
 ) -> None:
-    from console import service
+    from frontends.api import service
     from runtime.process import loop
 
     _stand_back()

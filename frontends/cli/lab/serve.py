@@ -63,8 +63,8 @@ async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
         async with launcher.tied(lab, directory, progress=tell) as driver:
             await healthy(driver, timeout_s)
             await loading
-            from console import service
-            from console.feed.watch import Watch
+            from frontends.api import service
+            from frontends.api.feed.watch import Watch
 
             await service.serve(service.application(Watch(lambda: driver)), ports.LOOPBACK, port, ready)
 
@@ -74,7 +74,7 @@ async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
 
 def _load() -> None:
     """Import what takes long."""
-    import console.service  # noqa: F401
+    import frontends.api.service  # noqa: F401
 
 
 def _ends_with_input(stop: Stop) -> None:

@@ -1,0 +1,1 @@
+"""The live state of one lab, shared by the HTTP API, the metrics and the console."""

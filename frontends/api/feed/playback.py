@@ -1,0 +1,347 @@
+"""Plays recorded facts into scenes: how a cluster was at any instant, told by what its nodes wrote down.
+
+Each fact changes a scene as little as it says. What no fact says stays unknown: a node that is killed writes nothing,
+and is seen to be gone when another one says so.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from frontends.api.feed.clocks import PROCESS
+from frontends.api.feed.scene import Scene, empty
+from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import NodeId
+from model.cluster.votes import majority
+from orchestrator.observe.records import Recorded
+
+KEYFRAME: Final = 2_000
+"""A copy of the scene is kept after so many facts, so that a jump back plays no more than these."""
+
+LIVE_FACTS: Final = 50_000
+"""The newest facts of a running lab that the console keeps: about 50 MB."""
+
+PAUSE_US: Final = 1_500_000
+"""On an axis of time, no pause is longer: a lab may run for days between two events."""
+
+
+class Playback:
+    """One cluster, as far as its facts have been played."""
+
+    def __init__(self, definition: ClusterDefinition) -> None:
+        self.scene: Scene = empty(definition)
+        self._definition = definition
+        self._silent: dict[str, set[tuple[str, int]]] = {name: set() for name in self.scene["nodes"]}
+        """Of each node: the routes on which it does not hear a peer."""
+        self._lost: dict[str, set[str]] = {name: set() for name in self.scene["nodes"]}
+        """Of each node: its paths to the array and its cables to the networks of VMs that are down."""
+        self._paused: set[str] = set()
+
+    def copy(self) -> Playback:
+        """The same state, to go on from apart."""
+        return copy.deepcopy(self, {id(self._definition): self._definition})
+
+    def correct(self, scene: Scene) -> None:
+        """Take over a scene that a look at the lab has shown."""
+        self.scene = scene
+
+    def apply(self, fact: Recorded) -> None:
+        """What a fact changes."""
+        play = _PLAYS.get(fact.kind)
+        if play is not None:
+            play(self, fact, self._name(fact.node))
+
+    def _name(self, node: int) -> str:
+        return self._definition.node_name(NodeId(node)) if node else ""
+
+    def _life(self, fact: Recorded, _: str) -> None:
+        """What the console has seen of a process itself."""
+        name, life = fact.about.get("process", ""), fact.about.get("life", "")
+        if name in self.scene["nodes"]:
+            self.scene["nodes"][name]["process"] = life
+        else:
+            self.scene["processes"][name] = life
+        self._count_the_living()
+
+    def _count_the_living(self) -> None:
+        """Where nobody is left, nobody records that quorum is lost."""
+        nodes = self.scene["nodes"].values()
+        if all(node["process"] == "dead" or node["state"] in ("Down", "Joining", "Evicted") for node in nodes):
+            self.scene["cluster"].update({"leader": "", "quorum": False})
+
+    # Each of these is one kind of fact. `me`: the node that recorded it.
+
+    def _started(self, fact: Recorded, me: str) -> None:
+        node = self.scene["nodes"][me]
+        node["process"] = "running"
+        if node["state"] == "Down":
+            node["state"] = "Joining"
+        self._silent[me].clear()
+        self._lost[me].clear()
+        self._wires(me)
+
+    def _stopped(self, fact: Recorded, me: str) -> None:
+        if self.scene["nodes"][me]["state"] != "Evicted":
+            self.scene["nodes"][me]["state"] = "Down"
+        self._forget_leader(me)
+        self._count_the_living()
+
+    def _forget_leader(self, me: str) -> None:
+        cluster = self.scene["cluster"]
+        if cluster["leader"] == me:
+            cluster["leader"], cluster["quorum"] = "", False
+        if cluster["witness_holder"] == me:
+            cluster["witness_holder"] = ""
+
+    def _leads(self, fact: Recorded, me: str) -> None:
+        self.scene["cluster"].update({"leader": me, "term": fact.number("term"), "quorum": True})
+
+    def _resigned(self, fact: Recorded, me: str) -> None:
+        if self.scene["cluster"]["leader"] == me:
+            self.scene["cluster"].update({"leader": "", "quorum": False})
+
+    def _held(self, fact: Recorded, me: str) -> None:
+        self.scene["cluster"].update({"leader": self._name(fact.number("leader")), "quorum": True})
+        self._state(me, "Up")
+
+    def _state(self, name: str, state: str) -> None:
+        node = self.scene["nodes"].get(name)
+        if node is not None:
+            node["state"] = "Paused" if state == "Up" and name in self._paused else state
+
+    def _up(self, fact: Recorded, _: str) -> None:
+        self._state(self._name(fact.number("peer")), "Up")
+
+    def _down(self, fact: Recorded, _: str) -> None:
+        name = self._name(fact.number("peer"))
+        if name in self.scene["nodes"] and self.scene["nodes"][name]["state"] not in ("Evicted", "Quarantined"):
+            self._state(name, "Down")
+        self._forget_leader(name)
+
+    def _isolated(self, fact: Recorded, _: str) -> None:
+        self._state(self._name(fact.number("peer")), "Isolated")
+
+    def _quarantined(self, fact: Recorded, _: str) -> None:
+        self._state(self._name(fact.number("peer")), "Quarantined")
+
+    def _released(self, fact: Recorded, _: str) -> None:
+        self._state(self._name(fact.number("peer")), "Joining")
+
+    def _evicted(self, fact: Recorded, _: str) -> None:
+        self._state(self._name(fact.number("peer")), "Evicted")
+
+    def _pause(self, fact: Recorded, _: str) -> None:
+        name = self._name(fact.number("peer"))
+        (self._paused.add if fact.number("paused") else self._paused.discard)(name)
+        if name in self.scene["nodes"] and self.scene["nodes"][name]["state"] in ("Up", "Paused"):
+            self._state(name, "Up")
+
+    def _votes(self, fact: Recorded, _: str) -> None:
+        voters = {int(number) for number in fact.about.get("nodes", "").split(",") if number.isdigit()}
+        for node in self.scene["nodes"].values():
+            node["vote"] = int(node["id"] in voters)
+        witness = fact.number("witness")
+        votes = len(voters) + witness
+        self.scene["cluster"].update({"votes": votes, "needed": majority(votes), "witness_vote": witness})
+
+    def _forced(self, fact: Recorded, _: str) -> None:
+        self.scene["cluster"]["forced"] = fact.kind == "QUORUM_FORCED"
+
+    def _witness(self, fact: Recorded, me: str) -> None:
+        cluster = self.scene["cluster"]
+        if fact.kind == "WITNESS_HELD":
+            cluster["witness_holder"] = me
+            self._reserve(cluster["witness_lun"], me)
+        elif cluster["witness_holder"] == me:
+            cluster["witness_holder"] = ""
+
+    def _reserve(self, lun: int, holder: str) -> None:
+        disk = self.scene["luns"].get(str(lun))
+        if disk is not None:
+            disk["holder"] = holder
+
+    def _assigned(self, fact: Recorded, _: str) -> None:
+        group = self.scene["groups"].get(fact.about.get("group", ""))
+        if group is not None:
+            group.update(
+                {
+                    "owner": self._name(fact.number("owner")),
+                    "generation": fact.number("generation"),
+                    "state": "Pending",
+                    "to": "",
+                    "why": fact.reason,
+                }
+            )
+
+    def _group(self, fact: Recorded, state: str) -> None:
+        group = self.scene["groups"].get(fact.about.get("group", ""))
+        if group is not None and fact.number("generation") in (0, group["generation"]):
+            group["state"] = state
+            if state == "Failed":
+                group["why"] = fact.reason
+
+    def _reported(self, fact: Recorded, _: str) -> None:
+        self._group(fact, fact.about.get("state", "").capitalize())
+
+    def _online(self, fact: Recorded, _: str) -> None:
+        self._group(fact, "Online")
+
+    def _ended(self, fact: Recorded, me: str) -> None:
+        group = self.scene["groups"].get(fact.about.get("group", ""))
+        if group is not None and group["owner"] == me:
+            self._group(fact, "Offline" if fact.about.get("cause") in ("saved", "shutdown") else "Pending")
+
+    def _failed(self, fact: Recorded, _: str) -> None:
+        self._group(fact, "Failed")
+
+    def _moved_offline(self, fact: Recorded, _: str) -> None:
+        group = self.scene["groups"].get(fact.about.get("group", ""))
+        if group is not None:
+            group["owner"], group["to"] = self._name(fact.number("owner")), ""
+
+    def _moving(self, fact: Recorded, _: str) -> None:
+        group = self.scene["groups"].get(fact.about.get("group", ""))
+        if group is not None:
+            group["to"] = self._name(fact.number("target"))
+
+    def _monitored(self, fact: Recorded, _: str) -> None:
+        state = "Unmonitored" if fact.kind == "VMS_UNMONITORED" else "Online"
+        for name in fact.about.get("groups", "").split(","):
+            if name in self.scene["groups"]:
+                self.scene["groups"][name]["state"] = state
+
+    def _disk(self, fact: Recorded, me: str) -> None:
+        self._reserve(fact.number("lun"), me)
+
+    def _route(self, fact: Recorded, me: str) -> None:
+        route = (fact.about.get("route", ""), fact.number("peer"))
+        (self._silent[me].discard if fact.kind == "ROUTE_UP" else self._silent[me].add)(route)
+        self._wires(me)
+
+    def _cable(self, fact: Recorded, me: str) -> None:
+        name = f"array:{fact.about['path']}" if "path" in fact.about else f"network:{fact.about.get('network', '')}"
+        (self._lost[me].discard if fact.kind in ("PATH_UP", "LINK_UP") else self._lost[me].add)(name)
+        self._wires(me)
+
+    def _wires(self, me: str) -> None:
+        """A wire is cut when nobody is heard on it while somebody is heard elsewhere."""
+        others = {node["id"] for name, node in self.scene["nodes"].items() if name != me}
+        buses = {route for route, _ in self._silent[me] if route != "direct"}
+        silent = {bus for bus in buses if {peer for route, peer in self._silent[me] if route == bus} >= others}
+        self.scene["nodes"][me]["cut"] = sorted({f"bus:{bus}" for bus in silent} | self._lost[me])
+
+
+_Play = Callable[[Playback, Recorded, str], None]
+_PLAYS: Final[dict[str, _Play]] = {
+    PROCESS: Playback._life,
+    "SERVICE_STARTED": Playback._started,
+    "SERVICE_STOPPED": Playback._stopped,
+    "QUORUM_LOST": Playback._stopped,
+    "QUORUM_YIELDED": Playback._stopped,
+    "NODE_REMOVED": Playback._stopped,
+    "LEADER_ELECTED": Playback._leads,
+    "LEADER_RESIGNED": Playback._resigned,
+    "QUORUM_HELD": Playback._held,
+    "NODE_UP": Playback._up,
+    "NODE_DOWN": Playback._down,
+    "NODE_ISOLATED": Playback._isolated,
+    "NODE_RETURNED": Playback._up,
+    "NODE_QUARANTINED": Playback._quarantined,
+    "QUARANTINE_ENDED": Playback._released,
+    "NODE_EVICTED": Playback._evicted,
+    "NODE_ADDED": Playback._released,
+    "NODE_PAUSED": Playback._pause,
+    "VOTES_CHANGED": Playback._votes,
+    "QUORUM_FORCED": Playback._forced,
+    "FORCED_ENDED": Playback._forced,
+    "WITNESS_HELD": Playback._witness,
+    "WITNESS_LOST": Playback._witness,
+    "WITNESS_REFUSED": Playback._witness,
+    "GROUP_ASSIGNED": Playback._assigned,
+    "GROUP_REPORTED": Playback._reported,
+    "GROUP_FAILED": Playback._failed,
+    "VM_START_FAILED": Playback._failed,
+    "GROUP_MOVED_OFFLINE": Playback._moved_offline,
+    "GROUP_MOVING": Playback._moving,
+    "MIGRATION_STARTED": Playback._moving,
+    "MIGRATION_ENDED": Playback._moving,
+    "VM_ONLINE": Playback._online,
+    "VM_STOPPED": Playback._ended,
+    "VMS_UNMONITORED": Playback._monitored,
+    "VMS_MONITORED": Playback._monitored,
+    "DISK_ONLINE": Playback._disk,
+    "ROUTE_UP": Playback._route,
+    "ROUTE_DOWN": Playback._route,
+    "PATH_UP": Playback._cable,
+    "PATH_DOWN": Playback._cable,
+    "LINK_UP": Playback._cable,
+    "LINK_DOWN": Playback._cable,
+}
+
+
+class Reel:
+    """The facts of a cluster in order of time, and the scene after any of them.
+
+    With a `limit`, the oldest facts are dropped, KEYFRAME at a time, as long as at least `limit` remain. Positions
+    count from the oldest fact that is kept; `dropped` is the number before it.
+    """
+
+    def __init__(self, definition: ClusterDefinition, facts: Sequence[Recorded] = (), limit: int | None = None) -> None:
+        self._limit = limit
+        self.dropped = 0
+        self.definition = definition
+        self.facts: list[Recorded] = []
+        self._last = Playback(definition)
+        self._keyframes: list[Playback] = [self._last.copy()]
+        self._numbers: dict[tuple[int, int, int], int] = {}
+        self.elapsed: list[int] = []
+        """For each fact, the time until then in microseconds; a pause in which nothing happened counts as PAUSE_US."""
+        self.extend(facts)
+
+    def extend(self, facts: Sequence[Recorded]) -> None:
+        """Add facts that are newer than all others."""
+        for fact in facts:
+            self.facts.append(fact)
+            self._numbers[_identity(fact)] = self.total
+            gap = fact.wall_us - self.facts[-2].wall_us if len(self.facts) > 1 else 0
+            self.elapsed.append((self.elapsed[-1] if self.elapsed else 0) + min(max(gap, 0), PAUSE_US))
+            self._last.apply(fact)
+            if len(self.facts) % KEYFRAME == 0:
+                self._keyframes.append(self._last.copy())
+                if self._limit is not None and len(self.facts) >= self._limit + KEYFRAME:
+                    self._drop_oldest()
+
+    def _drop_oldest(self) -> None:
+        for fact in self.facts[:KEYFRAME]:
+            self._numbers.pop(_identity(fact), None)
+        self.dropped += KEYFRAME
+        del self.facts[:KEYFRAME], self._keyframes[0]
+        start = self.elapsed[KEYFRAME]
+        self.elapsed = [us - start for us in self.elapsed[KEYFRAME:]]
+
+    @property
+    def total(self) -> int:
+        """The number of facts ever added, including dropped ones."""
+        return self.dropped + len(self.facts)
+
+    def since(self, total: int) -> list[Recorded]:
+        """Return the kept facts that were added after `self.total` had this value."""
+        return self.facts[max(0, total - self.dropped) :]
+
+    def after(self, count: int) -> Scene:
+        """The scene when the first `count` facts had been recorded."""
+        count = max(0, min(count, len(self.facts)))
+        playback = self._keyframes[count // KEYFRAME].copy()
+        for fact in self.facts[count // KEYFRAME * KEYFRAME : count]:
+            playback.apply(fact)
+        return playback.scene
+
+    def number(self, fact: Recorded) -> int:
+        """How many facts had been recorded with this one; 0 for one that is not here."""
+        return max(0, self._numbers.get(_identity(fact), 0) - self.dropped)
+
+
+def _identity(fact: Recorded) -> tuple[int, int, int]:
+    return fact.node, fact.sequence, fact.wall_us

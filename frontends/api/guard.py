@@ -1,0 +1,65 @@
+"""Protects the console, its WebSocket and the API from pages of other sites and from metrics scrapers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from fastapi import FastAPI
+from starlette.datastructures import Headers, MutableHeaders
+from starlette.middleware.trustedhost import TrustedHostMiddleware
+from starlette.requests import Request
+from starlette.responses import PlainTextResponse
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+from starlette.websockets import WebSocketClose
+
+from frontends.api import routes
+from runtime.process import origin
+
+RESPONSE_HEADERS: Final = {
+    "Content-Security-Policy": "frame-ancestors 'none'",
+    "X-Frame-Options": "DENY",
+    "X-Content-Type-Options": "nosniff",
+}
+
+
+def protect(app: FastAPI, hosts: Sequence[str]) -> None:
+    """Refuse a `Host` that is not in `hosts` (400) and a foreign `Origin` (403), and forbid framing."""
+    app.add_middleware(_SameOrigin)
+    app.add_middleware(TrustedHostMiddleware, allowed_hosts=list(hosts))
+
+
+class _SameOrigin:
+    def __init__(self, app: ASGIApp) -> None:
+        self._app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        async def send_with_headers(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                message.setdefault("headers", [])
+                MutableHeaders(scope=message).update(RESPONSE_HEADERS)
+            await send(message)
+
+        handler = self._app
+        if scope["type"] != "lifespan":
+            headers = Headers(scope=scope)
+            if origin.is_foreign(headers.get("origin"), headers.get("host"), names=None):
+                handler = routes.foreign_origin(Request(scope)) if scope["type"] == "http" else WebSocketClose()
+        await handler(scope, receive, send_with_headers)
+
+
+class MetricsOnly:
+    """Middleware that refuses everything except /metrics on connections to the local IP address `address`."""
+
+    def __init__(self, app: ASGIApp, address: str) -> None:
+        self._app = app
+        self._address = address
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        handler = self._app
+        if scope["type"] != "lifespan" and scope["server"][0] == self._address:
+            if scope["type"] == "websocket":
+                handler = WebSocketClose()
+            elif scope["path"] != "/metrics":
+                handler = PlainTextResponse("this address serves only /metrics", 403)
+        await handler(scope, receive, send)

@@ -1,0 +1,108 @@
+"""The HTTP API and the metrics of a lab, at one port: all that programs need. `server` puts the pages on top."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from typing import Final, Protocol
+
+import uvicorn
+from fastapi import FastAPI
+from fastapi.exceptions import RequestValidationError
+from fastapi_offline import FastAPIOffline
+from starlette.exceptions import HTTPException
+
+from frontends.api import guard, routes
+from frontends.api.feed.watch import Watch
+from frontends.api.http_protocol import limited_protocol
+from frontends.api.metrics import route as metrics
+from orchestrator.errors import Failure
+from runtime.process.connections import raise_open_file_limit
+
+LOCAL: Final = ("localhost", "127.0.0.1", "[::1]")
+"""By which names it may be reached: a page from elsewhere that points its own name here is refused."""
+MAX_CONNECTIONS: Final = 1_024
+DESCRIPTION: Final = """A failover cluster on this machine: look at it, break it, and read why it is as it is.
+
+Nouns are read with GET; every fault and every request of an operator is a POST. Errors are problems (RFC 9457) and say
+what to do next.
+"""
+
+
+class Runs(Protocol):
+    """What goes on for as long as something is served."""
+
+    async def run(self) -> None: ...
+
+
+def application(watch: Watch, *beside: Runs, hosts: Sequence[str] = LOCAL) -> FastAPI:
+    """The API and the metrics of the lab that is watched. `beside`: what runs as long; `hosts`: its names."""
+
+    @contextlib.asynccontextmanager
+    async def life(_: FastAPI) -> AsyncIterator[None]:
+        tasks = [asyncio.create_task(each.run(), name=type(each).__name__) for each in (watch, *beside)]
+        try:
+            yield
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+    app: FastAPI = FastAPIOffline(title="hvcluster", version="1", description=DESCRIPTION, lifespan=life)
+    app.add_exception_handler(Failure, routes.failed)
+    app.add_exception_handler(RequestValidationError, routes.invalid)
+    app.add_exception_handler(HTTPException, routes.refused)
+    guard.protect(app, hosts)
+    app.include_router(routes.router(watch))
+    app.include_router(metrics.router(watch))
+    return app
+
+
+class _Server(uvicorn.Server):
+    """Says when it serves, and leaves signals to the process."""
+
+    def __init__(self, config: uvicorn.Config) -> None:
+        super().__init__(config)
+        self.serves = asyncio.Event()
+
+    async def startup(self, sockets: list[socket.socket] | None = None) -> None:
+        await super().startup(sockets)
+        self.serves.set()
+
+    @contextlib.contextmanager
+    def capture_signals(self) -> Iterator[None]:
+        yield
+
+
+def _listen(host: str, port: int) -> socket.socket:
+    return socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+
+
+async def serve(app: FastAPI, host: str, port: int, ready: Callable[[str], None], metrics_host: str = "") -> None:
+    """Serve until cancelled, and call `ready` with the URL once started. Raises OSError if the port is taken.
+
+    `metrics_host`: a second address, with the same port, that serves only /metrics.
+    """
+    with contextlib.ExitStack() as stack:
+        bound = stack.enter_context(_listen(host, port))
+        listeners = [bound]
+        if metrics_host:
+            listeners.append(stack.enter_context(_listen(metrics_host, bound.getsockname()[1])))
+            app.add_middleware(guard.MetricsOnly, address=listeners[1].getsockname()[0])
+        http = limited_protocol(min(MAX_CONNECTIONS, raise_open_file_limit() // 2))
+        config = uvicorn.Config(app, http=http, log_level="warning", access_log=False, timeout_graceful_shutdown=1)
+        server = _Server(config)
+        serving = asyncio.create_task(server.serve(listeners), name="server")
+        starting = asyncio.create_task(server.serves.wait(), name="server started")
+        try:
+            await asyncio.wait((serving, starting), return_when=asyncio.FIRST_COMPLETED)
+            if server.serves.is_set():
+                shown = "127.0.0.1" if host in ("0.0.0.0", "::") else f"[{host}]" if ":" in host else host
+                ready(f"http://{shown}:{bound.getsockname()[1]}/")
+            await asyncio.shield(serving)
+        finally:
+            starting.cancel()
+            server.should_exit = True
+            await asyncio.wait((serving,))

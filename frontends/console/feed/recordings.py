@@ -1,0 +1,153 @@
+"""What is over and can be looked at as a lab is: a history of the simulator, or a real cluster's incident."""
+
+from __future__ import annotations
+
+import asyncio
+import bisect
+import contextlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final
+
+from frontends.api.feed.clocks import PROCESS, Clocks
+from frontends.api.feed.playback import Reel
+from frontends.api.feed.scene import Scene
+from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import NOBODY
+from model.history.facts import Fact
+from model.scenario.faults import Fault, FaultWord
+from orchestrator.explain import as_facts
+from orchestrator.explain.cause import Cause
+from orchestrator.explain.correlation import Incident
+from orchestrator.lab.lab import BUS_NAMES
+from orchestrator.observe.records import Recorded
+from sim.faults.schedule import ScheduledFault
+from sim.scenario.branches import Start
+
+# ----------------------------------------------------------------------------------------------------------------------
+# What is over and can be looked at: nothing changes any more.
+
+
+class Recording:
+    """A cluster from its first fact to its last. `undisturbed`: how many there were before anything went wrong."""
+
+    virtual = True
+
+    def __init__(self, definition: ClusterDefinition, facts: Sequence[Recorded], undisturbed: int) -> None:
+        self.definition = definition
+        self.undisturbed = undisturbed
+        self.reel = Reel(definition, facts)
+        self.clocks = Clocks()
+        for fact in facts:
+            self.clocks.hear(fact)
+
+    @property
+    def scene(self) -> Scene:
+        """How it ended."""
+        return self.reel.after(len(self.reel.facts))
+
+    def listening(self, listener: Callable[[], None]) -> contextlib.AbstractContextManager[None]:
+        """Nobody is ever called."""
+        return contextlib.nullcontext()
+
+
+class Shelf:
+    """The one recording that a console shows."""
+
+    def __init__(self, recording: Recording) -> None:
+        self.lab = recording
+
+    async def another(self, lab: object) -> None:
+        """There is no other one."""
+        if lab is self.lab:
+            await asyncio.Event().wait()
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Histories of the simulator, shown as a running lab is: the same facts in the same form.
+
+_LIVES: Final = {
+    FaultWord.KILL: "dead",
+    FaultWord.CRASH: "dead",
+    FaultWord.START: "running",
+    FaultWord.START_FORCED: "running",
+    FaultWord.START_PREVENTED: "running",
+    FaultWord.START_IGNORING: "running",
+    FaultWord.FREEZE: "frozen",
+    FaultWord.THAW: "running",
+}
+
+
+def recorded(
+    definition: ClusterDefinition, facts: Iterable[Fact], performed: Iterable[ScheduledFault] = ()
+) -> list[Recorded]:
+    """Facts of the simulator as nodes of a lab record them, and what became of processes; times are virtual."""
+    ids = {node.name: node.id for node in definition.nodes}
+    found = [
+        Recorded(
+            node=fact.node,
+            sequence=number,
+            wall_us=fact.at,
+            monotonic_us=fact.at,
+            kind=fact.kind.name,
+            reason=fact.reason,
+            line=fact.line(),
+            event_id=fact.kind.event_id,
+            about={name: str(value) for name, value in fact.about},
+        )
+        for number, fact in enumerate(facts, 1)
+    ]
+    for scheduled in performed:
+        for process, life in _lives(scheduled.fault, list(ids)):
+            about = {"process": process, "life": life, "node": str(ids.get(process, 0))}
+            text = f"{process} is {life}"
+            found.append(Recorded(NOBODY, 0, scheduled.at_us, scheduled.at_us, PROCESS, text, text, about=about))
+    return sorted(found, key=lambda fact: (fact.wall_us, fact.node, fact.sequence))
+
+
+def _lives(fault: Fault, nodes: list[str]) -> Iterator[tuple[str, str]]:
+    """Which processes a fault ends or begins, and how each of them lives then."""
+    if fault.word in _LIVES:
+        yield from ((name, _LIVES[fault.word]) for name in nodes if fault.target == name)
+    elif fault.word is FaultWord.KILL_ALL:
+        yield from ((name, "dead") for name in nodes)
+    elif fault.word is FaultWord.START_ALL:
+        yield from ((name, "running") for name in nodes)
+    elif fault.word in (FaultWord.BUS_KILL, FaultWord.BUS_START):
+        yield f"bus-{fault.target}", "dead" if fault.word is FaultWord.BUS_KILL else "running"
+    elif fault.word in (FaultWord.SAN_KILL, FaultWord.SAN_CRASH, FaultWord.SAN_POWER_LOSS, FaultWord.SAN_START):
+        yield "san", "running" if fault.word is FaultWord.SAN_START else "dead"
+    elif fault.word is FaultWord.MEND:
+        yield from ((name, "running") for name in (*nodes, "san", *(f"bus-{bus}" for bus in BUS_NAMES)))
+
+
+class History(Recording):
+    """A history of the simulator. `start`: from which it can be played again."""
+
+    def __init__(self, facts: Iterable[Fact], start: Start) -> None:
+        self.start = start
+        told = recorded(start.scenario.definition, facts, start.faults)
+        calm = len(told)
+        if start.faults:
+            calm = bisect.bisect_left(told, start.faults[0].at_us, key=lambda fact: fact.wall_us)
+        super().__init__(start.scenario.definition, told, calm)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# A real cluster's incident, shown as a lab is: what `hvc explain` has read out of its logs.
+
+
+class Logs(Recording):
+    """The incident that some logs tell. `causes`: what went wrong, the most likely one first."""
+
+    def __init__(self, incident: Incident) -> None:
+        told = as_facts.convert(incident)
+        self.causes = incident.causes
+        self._numbers: dict[int, int] = {}
+        for number, event in enumerate(told.events, 1):
+            self._numbers.setdefault(event, number)
+        proofs = [number for cause in self.causes for number, _ in self.evidence(cause)]
+        super().__init__(told.definition, told.facts, min(proofs, default=len(told.facts) + 1) - 1)
+
+    def evidence(self, cause: Cause) -> list[tuple[int, str]]:
+        """The lines that speak for a cause, each with the number of the fact that it is here."""
+        return [(self._numbers[id(event)], event.line.text) for event in cause.evidence]

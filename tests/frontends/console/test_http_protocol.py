@@ -1,0 +1,71 @@
+"""The console's HTTP server with clients that idle or half-close."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+
+import pytest
+from fastapi import FastAPI
+
+from frontends.api import service
+
+REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+
+
+async def test_silent_clients_are_evicted_and_a_half_closed_client_gets_its_reply(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Clients that never send a request cannot use up the console's connections."""
+    monkeypatch.setattr(service, "MAX_CONNECTIONS", 2)
+    app = FastAPI()
+
+    @app.get("/")
+    async def slow() -> str:
+        await asyncio.sleep(0.05)
+        return "done"
+
+    address: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+    server = asyncio.create_task(service.serve(app, "127.0.0.1", 0, address.set_result))
+    try:
+        async with asyncio.timeout(20):
+            port = int((await address).rstrip("/").rpartition(":")[2])
+            clients = [await asyncio.open_connection("127.0.0.1", port) for _ in range(3)]
+            reader, writer = clients[-1]
+            writer.write(REQUEST)
+            writer.write_eof()
+            assert (await reader.read()).endswith(b'"done"')
+            with pytest.raises(ConnectionResetError):
+                await clients[0][0].read()
+            for _, writer in clients:
+                writer.close()
+    finally:
+        server.cancel()
+        await asyncio.wait((server,))
+
+
+PAGES = """
+import asyncio, aiohttp, fastapi, nicegui
+from frontends.api import service
+from frontends.console import server
+
+async def main():
+    app = server.with_pages(fastapi.FastAPI(), server.Watch(lambda: None))
+    address = asyncio.get_running_loop().create_future()
+    serving = asyncio.create_task(service.serve(app, "127.0.0.1", 0, address.set_result))
+    async with aiohttp.ClientSession(await address, raise_for_status=True) as session:
+        for _ in range(10):
+            await (await session.get("/timeline")).read()
+    print(len(nicegui.Client.instances))
+    serving.cancel()
+
+server.MAX_UNCONNECTED_PAGES = 3
+asyncio.run(main())
+"""
+
+
+def test_pages_that_no_browser_connects_to_do_not_accumulate() -> None:
+    """After ten requests, only the limit and the newest page remain. NiceGUI's state is global, hence the process."""
+    done = subprocess.run([sys.executable, "-c", PAGES], capture_output=True, text=True, check=False)
+    assert done.stdout.split() == ["4"], done.stderr

@@ -1,0 +1,232 @@
+"""What `/metrics` says of a real lab, held against the names and numbers that windows_exporter has for a cluster."""
+
+from __future__ import annotations
+
+import json
+import re
+import urllib.request
+from http import HTTPStatus
+from pathlib import Path
+from typing import Final
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from frontends.api.metrics.emulator import PHASES, Tally
+from frontends.api.metrics.product import of_cluster
+from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
+from model.cluster.properties import PROFILES, defaults
+from model.cluster.vocabulary import LunId, NodeId
+from orchestrator.observe.records import Recorded
+from orchestrator.observe.snapshot import Snapshot
+from tests.frontends.cli.test_cli import Hvc
+from tests.frontends.console.conftest import Console, address_of, ended, started
+from tests.frontends.console.prometheus import until
+from tests.frontends.console.test_api import ask
+
+Series = dict[tuple[str, frozenset[tuple[str, str]]], float]
+
+SOON_S: Final = 60.0
+"""The console lets a busy lab rest between two looks, for four times as long as one took."""
+
+EXPORTED: Final = {
+    "cluster": """add_evict_delay admin_access_point auto_assign_node_site auto_balancer_level auto_balancer_mode
+        backup_in_progress block_cache_size clus_svc_hang_timeout clus_svc_regroup_opening_timeout
+        clus_svc_regroup_pruning_timeout clus_svc_regroup_stage_timeout clus_svc_regroup_tick_in_milliseconds
+        cluster_enforced_anti_affinity cluster_functional_level cluster_group_wait_delay cluster_log_level
+        cluster_log_size cluster_upgrade_version cross_site_delay cross_site_threshold cross_subnet_delay
+        cross_subnet_threshold csv_balancer database_read_write_mode default_network_role drain_on_shutdown
+        dynamic_quorum_enabled enable_shared_volumes fix_quorum group_dependency_timeout hang_recovery_action
+        ignore_persistent_state_on_startup log_resource_controls lower_quorum_priority_node_id max_number_of_nodes
+        minimum_never_preempt_priority minimum_preemptor_priority placement_options prevent_quorum quarantine_duration
+        quarantine_threshold quorum_arbitration_time_max quorum_arbitration_time_min quorum_type_value
+        request_reply_timeout resiliency_default_period resiliency_level route_history_length same_subnet_delay
+        same_subnet_threshold security_level shutdown_timeout_in_minutes witness_database_write_timeout
+        witness_dynamic_weight witness_restart_interval""",
+    "network": "characteristics flags metric role state",
+    "node": """build_number characteristics dynamic_weight flags major_version minor_version needs_prevent_quorum
+        node_drain_status node_highest_version node_lowest_version node_weight state status_information""",
+    "resource": """characteristics deadlock_timeout embedded_failure_action flags is_alive_poll_interval
+        looks_alive_poll_interval monitor_process_id owner_node pending_timeout resource_class restart_action
+        restart_delay restart_period restart_threshold retry_period_on_failure state subclass""",
+    "resourcegroup": """auto_failback_type characteristics cold_start_setting default_owner failback_window_end
+        failback_window_start failover_period failover_threshold flags group_type owner_node priority resiliency_period
+        state""",
+}
+"""The names of windows_exporter 0.31.8 after `windows_mscluster_` and the kind of object."""
+LABELS: Final = {"resource": {"type", "owner_group", "name"}}
+NEWER: Final = {"cluster_functional_level", "quarantine_threshold", "resiliency_level", "cross_site_delay"}
+"""Some of the properties that came with Windows Server 2016."""
+
+
+def scraped(address: str) -> Series:
+    """Every series by its name and labels."""
+    with urllib.request.urlopen(f"{address}metrics", timeout=20) as response:
+        assert response.status == HTTPStatus.OK
+        text = response.read().decode()
+    return {
+        (sample.name, frozenset(sample.labels.items())): sample.value
+        for family in text_string_to_metric_families(text)
+        for sample in family.samples
+    }
+
+
+def value(series: Series, name: str, /, **labels: str) -> float:
+    """The one series of that name which has these labels, and maybe more."""
+    (found,) = [number for (each, has), number in series.items() if each == name and labels.items() <= has]
+    return found
+
+
+def test_every_name_and_label_is_one_of_windows_exporter(console: Console) -> None:
+    """A: names and labels as the exporter really serves them, so that existing dashboards fit."""
+    console.healthy()
+    until(lambda: value(scraped(console.address), "hvcluster_up") == 1, SOON_S, "a first look")
+    known = {f"windows_mscluster_{kind}_{name}": kind for kind, names in EXPORTED.items() for name in names.split()}
+    told = {(name, frozenset(dict(labels))) for name, labels in scraped(console.address) if name.startswith("windows_")}
+    assert {name for name, _ in told} <= known.keys()
+    assert len(told) == len({name for name, _ in told}), "a name has the same labels everywhere"
+    for name, labels in told:
+        more = {"node_name"} if name.endswith("_owner_node") else set()
+        assert labels == LABELS.get(known[name], {"name"}) | more, name
+    assert {known[name] for name, _ in told} == EXPORTED.keys()
+
+
+def test_the_numbers_of_a_healthy_lab_are_the_products(console: Console) -> None:
+    """A: up is 0 for nodes and 3 for networks, online is 0 for groups and 2 for resources; one owner each."""
+    console.healthy()
+    owner = json.loads(console.hvc("status", "--json").stdout)["groups"][0]["owner"]
+
+    def seen() -> bool:
+        return value(scraped(console.address), "windows_mscluster_resourcegroup_owner_node", node_name=owner) == 1
+
+    until(seen, SOON_S, f"D1 on {owner}")
+    until(lambda: _healthy(scraped(console.address)), SOON_S, "a healthy lab in the metrics")
+    series = scraped(console.address)
+    hosted = [number for (name, _), number in series.items() if name == "windows_mscluster_resourcegroup_owner_node"]
+    assert sorted(hosted) == [0, 0, 1]
+    assert value(series, "windows_mscluster_cluster_same_subnet_delay", name="SHOWN") == 1000
+    assert value(series, "windows_mscluster_resource_state", owner_group="Cluster Group") == 2
+    assert value(series, "hvcluster_votes") >= value(series, "hvcluster_votes_needed")
+
+
+def _healthy(series: Series) -> bool:
+    good = {"node": 0, "resourcegroup": 0, "resource": 2, "network": 3}
+    return all(
+        number == good[kind]
+        for (name, _), number in series.items()
+        for kind in good
+        if name == f"windows_mscluster_{kind}_state"
+    )
+
+
+def test_a_failover_is_counted_with_the_time_of_each_part(console: Console) -> None:
+    """A: failover phases as histograms; a planned move is no failover. A kill by the console has its exact instant."""
+    console.healthy()
+    before = scraped(console.address)
+    console.hvc("move", "D1")
+    owner = json.loads(console.hvc("status", "--json", "--wait", "30").stdout)["groups"][0]["owner"]
+    assert ask(console, "kill", {"name": owner})[0] == HTTPStatus.OK
+
+    def counted() -> bool:
+        return _phase(scraped(console.address), "client") == _phase(before, "client") + 1
+
+    until(counted, SOON_S, "the failover, up to its first client")
+    after = scraped(console.address)
+    assert value(after, "hvcluster_failovers_total") == value(before, "hvcluster_failovers_total") + 1
+    assert [_phase(after, phase) - _phase(before, phase) for phase in PHASES] == [1] * len(PHASES)
+    console.hvc("start", owner)
+
+
+def _phase(series: Series, phase: str) -> float:
+    return value(series, "hvcluster_failover_phase_seconds_count", phase=phase)
+
+
+def test_a_console_without_a_lab_says_so(tmp_path: Path) -> None:
+    """A: 200 and `hvcluster_up 0`, so that Prometheus tells a missing lab from a missing console."""
+    process = started(Hvc(tmp_path))
+    try:
+        assert scraped(address_of(process)) == {("hvcluster_up", frozenset()): 0.0}
+    finally:
+        ended(process)
+
+
+def definition(profile: str) -> ClusterDefinition:
+    """Two nodes and a VM."""
+    nodes = tuple(NodeDefinition(NodeId(number), f"N{number}") for number in (1, 2))
+    return ClusterDefinition("C", "id", nodes, (GroupDefinition("D1", LunId(1)),), None, (), defaults(profile))
+
+
+@pytest.mark.parametrize("profile", PROFILES)
+def test_a_version_has_its_own_properties_and_no_newer_ones(profile: str) -> None:
+    """A: no series for what the version does not have; all others are there."""
+    told = of_cluster(Snapshot(definition(profile), ()))
+    assert told.keys() <= set(EXPORTED["cluster"].split())
+    assert (told.keys() >= NEWER) == (profile >= "ws2016")
+    assert told.keys().isdisjoint(NEWER) == (profile < "ws2016")
+
+
+def fact(at_ms: int, node: int, kind: str, **about: object) -> Recorded:
+    """One recorded fact."""
+    text = {name: str(what) for name, what in about.items()}
+    return Recorded(NodeId(node), at_ms, at_ms * 1000, at_ms * 1000, kind, "", "", about=text)
+
+
+def test_only_unwanted_changes_of_owner_are_failovers() -> None:
+    """A first owner, a restart where it was, a move and a start after a planned end are none."""
+    facts = [
+        fact(0, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=1),
+        fact(10, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=2),
+        fact(20, 1, "GROUP_MOVING", group="D1", target=2, generation=2),
+        fact(30, 1, "GROUP_ASSIGNED", group="D1", owner=2, generation=3),
+        fact(40, 1, "GROUP_REPORTED", group="D1", state="OFFLINE", generation=3),
+        fact(50, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=4),
+        fact(60, 2, "NODE_UNREACHABLE", peer=1),
+        fact(70, 2, "GROUP_ASSIGNED", group="D1", owner=2, generation=5),
+        fact(95, 2, "DISK_ONLINE", group="D1", generation=5),
+    ]
+    tally = Tally(definition("ws2012r2"))
+    for count in range(len(facts) + 1):
+        tally.read(facts[:count], now_us=0)
+    assert tally.failovers == {"D1": 1}
+    assert [phase.counts for phase in tally.phases.values()] == [[0] * len(tally.phases["start"].counts)] * 5
+    tally.read(facts, now_us=60_000_000)
+    assert tally.phases["decision"].sum_s == pytest.approx(0.010)
+    assert tally.phases["reservation"].buckets()[0] == ("0.01", 0)
+    assert tally.phases["reservation"].buckets()[1] == ("0.025", 1)
+
+
+def test_a_move_that_its_node_does_not_survive_is_a_failover() -> None:
+    """Nobody asked for that one; a live migration that came to nothing is forgotten as well."""
+    tally = Tally(definition("ws2012r2"))
+    facts = [
+        fact(0, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=1),
+        fact(10, 1, "GROUP_MOVING", group="D1", target=2, generation=1),
+        fact(20, 2, "NODE_DOWN", peer=1),
+        fact(30, 2, "GROUP_ASSIGNED", group="D1", owner=2, generation=2),
+        fact(40, 2, "GROUP_MOVING", group="D1", target=1, generation=2),
+        fact(50, 2, "MIGRATION_ENDED", group="D1", generation=2),
+        fact(60, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=3),
+    ]
+    tally.read(facts, now_us=0)
+    assert tally.failovers == {"D1": 2}
+
+
+def test_heartbeats_are_missed_on_a_silent_route_and_not_on_a_broken_connection() -> None:
+    """As many as SameSubnetThreshold, each time; a peer whose port refuses connections was not waited for."""
+    tally = Tally(definition("ws2012r2"))
+    facts = [
+        fact(0, 1, "ROUTE_DOWN", peer=2, route="A"),
+        fact(10, 1, "ROUTE_UP", peer=2, route="A"),
+        fact(20, 1, "CONNECTION_LOST", peer=2),
+        fact(30, 1, "ROUTE_DOWN", peer=2, route="A"),
+    ]
+    tally.read(facts, now_us=0)
+    assert tally.missed == {(2, "A"): 10}
+
+
+def test_each_series_of_ours_is_documented(console: Console) -> None:
+    """docs/metrics.md has a row for each, and none for what is not there."""
+    told = {name for name, _ in scraped(console.address) if name.startswith("hvcluster_")}
+    rows = (Path(__file__).parents[3] / "docs" / "metrics.md").read_text().splitlines()
+    named = {name for row in rows if row.startswith("| `hvcluster_") for name in re.findall(r"`(hvcluster_\w+)`", row)}
+    assert {re.sub(r"_(bucket|sum|count)$", "", name) for name in told} == named

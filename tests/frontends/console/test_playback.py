@@ -1,0 +1,80 @@
+"""A scene that is told by facts alone shows what the cluster itself knows."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from frontends.api.feed import playback
+from frontends.api.feed.playback import Reel
+from frontends.api.feed.scene import Scene
+from frontends.console.feed.recordings import recorded
+from model.cluster.vocabulary import US_PER_S
+from orchestrator.observe.inventory import word
+from sim.faults.labs import Plan, random_plan
+from sim.faults.run_seed import Play
+from sim.faults.schedule import draw
+from sim.judge.lab import Lab
+from tests.conftest import amount
+
+MINUTES = 1.0
+PATIENCE_S = 1_200
+
+
+def played(plan: Plan, seed: int) -> tuple[Lab, Reel]:
+    """A lab after its faults, healthy again, and what its facts tell."""
+    lab = Lab(plan.definition(), seed)
+    play = Play(lab, draw(plan, seed))
+    lab.start()
+    play.until(int(plan.minutes * 60 * US_PER_S))
+    play.mend()
+    for _ in range(PATIENCE_S):
+        if not lab.judge.problems():
+            break
+        lab.run_for(US_PER_S)
+    lab.run_for(20 * US_PER_S)
+    return lab, Reel(lab.definition, recorded(lab.definition, lab.facts, play.performed))
+
+
+def owners(scene: Scene) -> dict[str, tuple[str, int, str]]:
+    """Where the groups of a scene are."""
+    return {name: (look["owner"], look["generation"], look["state"]) for name, look in scene["groups"].items()}
+
+
+@pytest.mark.parametrize("seed", range(amount(4, 40)))
+def test_facts_alone_tell_where_everything_is(seed: int) -> None:
+    """Rewind: after any disasters, the scene that facts make is what the leader's database says."""
+    lab, reel = played(random_plan(seed, replace(Plan(), minutes=MINUTES)), seed)
+    scene = reel.after(len(reel.facts))
+    leader = max((m for m in lab.machines.values() if m.alive and m.core.state.leads), key=lambda m: m.core.state.term)
+    database = leader.core.replica.database
+    assert scene["cluster"]["leader"] == leader.name
+    assert scene["cluster"]["quorum"]
+    assert owners(scene) == {
+        group.name: (
+            lab.definition.node_name(group.owner) if group.owner else "",
+            group.generation,
+            word(group.state.name),
+        )
+        for group in database.groups.values()
+    }
+    up = {lab.definition.node_name(node): not member.outside for node, member in database.members.items()}
+    assert {name: look["state"] in ("Up", "Paused") for name, look in scene["nodes"].items()} == up
+
+
+def test_limited_reel_drops_old_facts_and_keeps_the_scenes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The console's memory is bounded; positions, scenes and streams stay correct for the facts that remain."""
+    monkeypatch.setattr(playback, "KEYFRAME", 10)
+    _, whole = played(replace(Plan(), minutes=MINUTES), 1)
+    limited, streamed, seen = Reel(whole.definition, limit=25), [], 0
+    for fact in whole.facts:
+        limited.extend([fact])
+        streamed += limited.since(seen)
+        seen = limited.total
+    assert streamed == whole.facts
+    assert 25 <= len(limited.facts) == len(limited.elapsed) < 35 < len(whole.facts)
+    assert limited.number(whole.facts[0]) == 0
+    for at, fact in enumerate(limited.facts, 1):
+        assert limited.number(fact) == at
+        assert limited.after(at) == whole.after(limited.dropped + at)
