@@ -57,11 +57,11 @@ A browser gives up what it loads whenever a network appears on its machine, so i
 """
 COMPUTING = (
     "tests/node/core/", "tests/node/iscsi/", "tests/san/core/", "tests/san/scsi/", "tests/san/iscsi/",
-    "tests/runtime/test_", "tests/orchestrator/explain/", "tests/orchestrator/observe/test_causes.py",
+    "tests/runtime/test_", "tests/analysis/explain/", "tests/orchestrator/observe/test_causes.py",
 )  # fmt: skip
 """Tests in those folders that only compute."""
 OF_STORIES = (
-    "tests/scenarios/test_in_simulator.py", "tests/orchestrator/explain/test_own_clusters.py",
+    "tests/scenarios/test_in_simulator.py", "tests/analysis/explain/test_own_clusters.py",
     "tests/orchestrator/observe/test_causes.py",
 )  # fmt: skip
 """They read the same simulated stories, which one worker plays once."""

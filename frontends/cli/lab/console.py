@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 
     from fastapi import FastAPI
 
+    from analysis.explain.correlation import Incident
     from frontends.console.feed.recordings import Recording
     from orchestrator.driver.state import LabDir
-    from orchestrator.explain.correlation import Incident
 
 PORT: Final = 8088
 NICENESS: Final = 10

@@ -15,7 +15,7 @@ from orchestrator import safe_output
 from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
-    from orchestrator.explain.logs.case import Case
+    from analysis.explain.logs.case import Case
 
 EXPORTED: Final = (".csv", ".xml")
 KINDS: Final = (".log", *EXPORTED)
@@ -48,7 +48,7 @@ def _read(files: Sequence[Path], asked: Sequence[Path], *, unknown: bool) -> Ite
 
     Raises Failure: a log that was `asked` for cannot be read, or none of a folder can.
     """
-    from orchestrator.explain.logs import case, exported_events
+    from analysis.explain.logs import case, exported_events
 
     cases: list[Case] = []
     failures: list[Failure] = []
@@ -105,8 +105,8 @@ def explain(
 
     The logs of a lab here are explained as well: hvc get log --destination .
     """
-    from orchestrator.explain import html_report, replay, report
-    from orchestrator.explain.correlation import incidents
+    from analysis.explain import html_report, replay, report
+    from analysis.explain.correlation import incidents
 
     files = [file for each in logs for file in (_logs_in(each) if each.is_dir() else [each])]
     if not files:

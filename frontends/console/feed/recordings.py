@@ -8,6 +8,9 @@ import contextlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
+from analysis.explain import as_facts
+from analysis.explain.cause import Cause
+from analysis.explain.correlation import Incident
 from frontends.api.feed.clocks import PROCESS, Clocks
 from frontends.api.feed.playback import Reel
 from frontends.api.feed.scene import Scene
@@ -15,9 +18,6 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NOBODY
 from model.history.facts import Fact
 from model.scenario.faults import Fault, FaultWord
-from orchestrator.explain import as_facts
-from orchestrator.explain.cause import Cause
-from orchestrator.explain.correlation import Incident
 from orchestrator.lab.lab import BUS_NAMES
 from orchestrator.observe.records import Recorded
 from sim.faults.schedule import ScheduledFault

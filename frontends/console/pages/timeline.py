@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from nicegui import events, ui
 
+from analysis.explain.report import capital
 from frontends.api.feed.clocks import CLIENT, PROCESS
 from frontends.api.feed.playback import Reel
 from frontends.console.feed.recordings import Logs
@@ -15,7 +16,6 @@ from frontends.console.feed.shown import Shown, Source
 from frontends.console.pages.frame import follow, frame
 from frontends.console.pages.widgets import Topology, cells, matters
 from model.history.event_ids import Level, level_of
-from orchestrator.explain.report import capital
 from orchestrator.observe import causes
 from orchestrator.observe.records import Recorded, named
 

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from analysis.explain.correlation import incidents
+from analysis.explain.logs.case import read, read_lines
 from frontends.console.feed.recordings import Logs
-from orchestrator.explain.correlation import incidents
-from orchestrator.explain.logs.case import read, read_lines
 from orchestrator.observe import causes
 
-LOGS = Path(__file__).parents[2] / "orchestrator" / "explain" / "logs"
+LOGS = Path(__file__).parents[2] / "analysis" / "explain" / "logs"
 
 
 def shown(name: str) -> Logs:

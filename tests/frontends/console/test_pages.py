@@ -160,7 +160,7 @@ def test_a_history_of_the_simulator_is_opened(tmp_path: Path, page: Page) -> Non
 
 def test_a_real_clusters_log_is_opened(tmp_path: Path, page: Page) -> None:
     """`hvc explain --console`: the cause stands beside the timeline, its proof leads there, and what if?"""
-    log = ROOT / "tests" / "orchestrator" / "explain" / "logs" / "owner-dies-disks-taken.log"
+    log = ROOT / "tests" / "analysis" / "explain" / "logs" / "owner-dies-disks-taken.log"
     with opened(page, tmp_path, "explain", "--console", str(log)):
         dead = page.locator(".host").filter(has_text="HV-12")
         expect(page.locator(".host").filter(has_text="HV-11")).to_contain_text("Billing")

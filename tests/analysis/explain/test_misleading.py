@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from orchestrator.explain import replay, report
-from orchestrator.explain.cause import Confidence
-from orchestrator.explain.causes import quorum
-from orchestrator.explain.logs import exported_events
-from orchestrator.explain.logs.case import read_lines
-from tests.orchestrator.explain.inline_logs import causes, explained, log, lost
+from analysis.explain import replay, report
+from analysis.explain.cause import Confidence
+from analysis.explain.causes import quorum
+from analysis.explain.logs import exported_events
+from analysis.explain.logs.case import read_lines
+from tests.analysis.explain.inline_logs import causes, explained, log, lost
 
 
 def test_graceful_reboot_does_not_hide_another_nodes_crash() -> None:

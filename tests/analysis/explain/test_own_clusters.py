@@ -8,10 +8,10 @@ from typing import Final
 
 import pytest
 
+from analysis.explain.cause import STAYED_DOWN, Cause, Confidence
+from analysis.explain.correlation import incidents
+from analysis.explain.logs.case import read_lines
 from model.scenario.faults import Fault, FaultWord
-from orchestrator.explain.cause import STAYED_DOWN, Cause, Confidence
-from orchestrator.explain.correlation import incidents
-from orchestrator.explain.logs.case import read_lines
 from orchestrator.observe import logs
 from orchestrator.observe.records import Recorded
 from tests.scenarios.test_in_simulator import played, read

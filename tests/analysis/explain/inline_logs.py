@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from orchestrator.explain import report
-from orchestrator.explain.cause import Cause
-from orchestrator.explain.correlation import Incident, incidents
-from orchestrator.explain.logs.case import Case, read_lines
+from analysis.explain import report
+from analysis.explain.cause import Cause
+from analysis.explain.correlation import Incident, incidents
+from analysis.explain.logs.case import Case, read_lines
 
 LOST = "INFO  [CORE] Node {here}: New View is <ViewChanged joiners=() downers=({lost}) newView=9({left}) oldView=8()/>"
 

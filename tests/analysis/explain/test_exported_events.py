@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from analysis.explain import replay
+from analysis.explain.correlation import incidents
+from analysis.explain.logs.case import read as read_log
+from analysis.explain.logs.exported_events import read
 from model.scenario.read_file import parse
 from orchestrator.errors import Failure
-from orchestrator.explain import replay
-from orchestrator.explain.correlation import incidents
-from orchestrator.explain.logs.case import read as read_log
-from orchestrator.explain.logs.exported_events import read
 from sim.scenario.run import run
 
 LOGS = Path(__file__).with_name("logs")

@@ -6,10 +6,10 @@ from pathlib import Path
 
 from click.testing import CliRunner
 
+from analysis.explain import replay
+from analysis.explain.correlation import incidents
 from frontends.cli.lab.explain import explain
-from orchestrator.explain import replay
-from orchestrator.explain.correlation import incidents
-from tests.orchestrator.explain.inline_logs import causes, explained, log, lost
+from tests.analysis.explain.inline_logs import causes, explained, log, lost
 
 GONE = "WARN  [NETWORK] Lost connection to node HV-{node}"
 NO_QUORUM = "ERR   [QUORUM] Node {node}: Lost quorum ({node})"

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from analysis.explain import html_report, report
+from analysis.explain.causes import find, quorum
+from analysis.explain.correlation import Incident, incidents
+from analysis.explain.logs.case import Case, read, read_lines
 from orchestrator.errors import Failure
-from orchestrator.explain import html_report, report
-from orchestrator.explain.causes import find, quorum
-from orchestrator.explain.correlation import Incident, incidents
-from orchestrator.explain.logs.case import Case, read, read_lines
 
 LOGS = Path(__file__).with_name("logs")
 
