@@ -1,6 +1,6 @@
 """`hvc study compare`, also `hvc sim compare`: which cluster helps against what, played out in the simulator.
 
-Reads arguments and files, prints and writes. `sim.study.compare` plays the faults, `sim.study.compare_years` lets the
+Reads arguments and files, prints and writes. `analysis.study.compare` plays the faults, `analysis.study.compare_years` lets the
 years pass.
 """
 
@@ -14,14 +14,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from analysis.study.compare import Cell, FaultCase, ServiceTopology, measure_cell
+from analysis.study.compare_report import TABLE_MARKS, YEARS_MARKS, cells_json, cells_text, draw, years_json, years_text
+from analysis.study.compare_years import RATE_NAMES, SHORT_S, estimate_availability
+from analysis.study.plot import SUFFIXES, PlottingUnavailable, load_pyplot
+from analysis.study.report import format_problems, replace_section
+from analysis.study.study_file import MAX_YEARS, RatesFile, StudyError, read_rates
+from analysis.study.worker_pool import WorkersLost, parallel_map
 from model.formats.diagnostics import NotToml, toml
-from sim.study.compare import Cell, FaultCase, ServiceTopology, measure_cell
-from sim.study.compare_report import TABLE_MARKS, YEARS_MARKS, cells_json, cells_text, draw, years_json, years_text
-from sim.study.compare_years import RATE_NAMES, SHORT_S, estimate_availability
-from sim.study.plot import SUFFIXES, PlottingUnavailable, load_pyplot
-from sim.study.report import format_problems, replace_section
-from sim.study.study_file import MAX_YEARS, RatesFile, StudyError, read_rates
-from sim.study.worker_pool import WorkersLost, parallel_map
 
 UNTIL_REPAIRED: Final = "until repaired"
 

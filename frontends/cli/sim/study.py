@@ -14,12 +14,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from sim.study.measure import ModelMismatch
-from sim.study.plot import SUFFIXES, PlottingUnavailable, draw, load_pyplot
-from sim.study.report import as_json, format_problems, replace_section, text
-from sim.study.study import SEEDS, TopologyResult, run
-from sim.study.study_file import MAX_YEARS, Study, StudyError, read
-from sim.study.worker_pool import WorkersLost
+from analysis.study.measure import ModelMismatch
+from analysis.study.plot import SUFFIXES, PlottingUnavailable, draw, load_pyplot
+from analysis.study.report import as_json, format_problems, replace_section, text
+from analysis.study.study import SEEDS, TopologyResult, run
+from analysis.study.study_file import MAX_YEARS, Study, StudyError, read
+from analysis.study.worker_pool import WorkersLost
 
 from . import compare, status_line
 

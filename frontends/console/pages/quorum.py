@@ -8,12 +8,12 @@ from dataclasses import replace
 
 from nicegui import ui
 
+from analysis.study.situation import MAX_NODES, WITNESSES, Setup, Situation, replay
+from analysis.study.situation_table import MAX_TABLE_NODES
 from frontends.console.feed.shown import Shown, Source
 from frontends.console.pages.frame import frame
 from frontends.console.pages.quorum_page import ADDRESS
 from frontends.console.pages.widgets import VERSIONS
-from sim.study.situation import MAX_NODES, WITNESSES, Setup, Situation, replay
-from sim.study.situation_table import MAX_TABLE_NODES
 
 
 class Calculator:

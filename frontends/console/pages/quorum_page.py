@@ -12,10 +12,10 @@ from typing import Final
 from fastapi import FastAPI
 from fastapi.responses import HTMLResponse, PlainTextResponse, Response
 
+from analysis.study.situation import Setup, replay
+from analysis.study.situation_table import MAX_TABLE_NODES, table
 from frontends.console.pages.frame import STYLE
 from frontends.console.pages.widgets import VERSIONS
-from sim.study.situation import Setup, replay
-from sim.study.situation_table import MAX_TABLE_NODES, table
 
 PAGE: Final = Path(__file__).with_name("quorum_page.html")
 ADDRESS: Final = "/quorum.html"

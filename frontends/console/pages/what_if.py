@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from nicegui import background_tasks, events, ui
 
+from analysis.study.situation import WITNESSES
 from frontends.console.feed import what_if
 from frontends.console.feed.recordings import History, Logs
 from frontends.console.feed.shown import Shown, Source
@@ -18,7 +19,6 @@ from frontends.console.pages.widgets import VERSIONS, Topology
 from model.scenario.faults import Fault, FaultWord
 from orchestrator.errors import Failure, unexpected
 from sim.scenario.branches import Change
-from sim.study.situation import WITNESSES
 
 MOST_ROWS: Final = 12
 """VMs that a branch names; it counts the others."""

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, TimeoutError, expect
 
-from sim.study.situation import Setup, Situation
+from analysis.study.situation import Setup, Situation
 from tests.frontends.console.conftest import SOON_MS, Console, needs_browser
 from tests.frontends.console.prometheus import until
 

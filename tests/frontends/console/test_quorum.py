@@ -6,10 +6,10 @@ import random
 
 import pytest
 
+from analysis.study.situation import Setup, Situation, parse_setup, replay
+from analysis.study.situation_table import MAX_TABLE_NODES, table
 from model.cluster.vocabulary import NodeId
 from sim.faults.labs import Plan
-from sim.study.situation import Setup, Situation, parse_setup, replay
-from sim.study.situation_table import MAX_TABLE_NODES, table
 from tests.sim.lab import running, wait
 
 NOTICED_S = 40

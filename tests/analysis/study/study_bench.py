@@ -5,11 +5,11 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
+from analysis.study.measure import IncidentKind, Samples, incidents
+from analysis.study.monte_carlo import Tally
+from analysis.study.study_file import Component, Distribution, RandomDuration, Rate, Study, Topology
+from analysis.study.years import ClusterModel
 from model.cluster.properties import defaults
-from sim.study.measure import IncidentKind, Samples, incidents
-from sim.study.monte_carlo import Tally
-from sim.study.study_file import Component, Distribution, RandomDuration, Rate, Study, Topology
-from sim.study.years import ClusterModel
 
 HOUR = 3600.0
 NEVER = Rate(RandomDuration(math.inf), RandomDuration(1.0))

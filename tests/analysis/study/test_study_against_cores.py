@@ -7,19 +7,19 @@ from dataclasses import replace
 
 import pytest
 
+from analysis.study.measure import Incident, IncidentKind, Samples, incidents, measure
+from analysis.study.monte_carlo import Part
+from analysis.study.quorum import Membership
+from analysis.study.study_file import Component, Topology
+from analysis.study.years import ClusterModel
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import NOBODY, US_PER_S, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from node.core.guest.guest import GuestState
 from sim.judge.lab import Lab
-from sim.study.measure import Incident, IncidentKind, Samples, incidents, measure
-from sim.study.monte_carlo import Part
-from sim.study.quorum import Membership
-from sim.study.study_file import Component, Topology
-from sim.study.years import ClusterModel
 from sim.world.machine import Machine
+from tests.analysis.study.study_bench import rate, study, topology
 from tests.conftest import sample
-from tests.sim.study.study_bench import rate, study, topology
 
 CLUSTERS = {
     "two hosts": topology(2),

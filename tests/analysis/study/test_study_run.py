@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from analysis.study.monte_carlo import REPLICATIONS
+from analysis.study.report import BEGIN, END, replace_section
+from analysis.study.study import run
+from analysis.study.worker_pool import MAX_DEATHS, WorkersLost, parallel_map
 from frontends.cli.sim import study as study_cli
-from sim.study.monte_carlo import REPLICATIONS
-from sim.study.report import BEGIN, END, replace_section
-from sim.study.study import run
-from sim.study.worker_pool import MAX_DEATHS, WorkersLost, parallel_map
-from tests.sim.study.study_bench import rate, study, topology
+from tests.analysis.study.study_bench import rate, study, topology
 
 FILE = """\
 why = "Is one host enough?"

@@ -9,18 +9,18 @@ from pathlib import Path
 
 import pytest
 
+from analysis.study.compare import Cell, FaultCase, ServiceTopology
+from analysis.study.compare_report import draw, years_text
+from analysis.study.compare_years import RATE_NAMES, TwoNodeQuorum, estimate_availability, noticed_incidents
+from analysis.study.monte_carlo import YEAR_S, Estimate
+from analysis.study.quorum import Membership
+from analysis.study.study_file import Rate, RatesFile, read_rates
 from frontends.cli import run
 from frontends.cli.sim.compare import expectations, main
 from model.cluster.properties import DEFAULT_PROFILE, defaults
 from model.cluster.vocabulary import NOBODY, NodeId
-from sim.study.compare import Cell, FaultCase, ServiceTopology
-from sim.study.compare_report import draw, years_text
-from sim.study.compare_years import RATE_NAMES, TwoNodeQuorum, estimate_availability, noticed_incidents
-from sim.study.monte_carlo import YEAR_S, Estimate
-from sim.study.quorum import Membership
-from sim.study.study_file import Rate, RatesFile, read_rates
+from tests.analysis.study.study_bench import NEVER, rate
 from tests.house import tree
-from tests.sim.study.study_bench import NEVER, rate
 
 CELLS = {place: Cell(within_s, 0) for place, within_s in expectations(tree.ROOT / "studies" / "compare.toml").items()}
 RATES = tree.ROOT / "studies" / "faults.toml"

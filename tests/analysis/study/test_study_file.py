@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from sim.study.study_file import Component, Distribution, StudyError, read
+from analysis.study.study_file import Component, Distribution, StudyError, read
 
 ROOT = Path(__file__).resolve().parents[3]
 

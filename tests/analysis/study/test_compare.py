@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from analysis.study.compare import DISK_FAULTS, FaultCase, ServiceTopology, measure_cell
+from analysis.study.compare_report import TABLE_MARKS, format_cell
+from analysis.study.report import replace_section
 from frontends.cli.sim.compare import expectations, main, unmet
-from sim.study.compare import DISK_FAULTS, FaultCase, ServiceTopology, measure_cell
-from sim.study.compare_report import TABLE_MARKS, format_cell
-from sim.study.report import replace_section
 from tests.conftest import sample
 from tests.house import tree
 

@@ -9,10 +9,10 @@ from dataclasses import replace
 
 import pytest
 
-from sim.study.monte_carlo import YEAR_S, Interval, nines
-from sim.study.study_file import Distribution, RandomDuration, Rate
-from sim.study.years import QUORUM
-from tests.sim.study.study_bench import HOUR, rate, run, study, topology, unavailability
+from analysis.study.monte_carlo import YEAR_S, Interval, nines
+from analysis.study.study_file import Distribution, RandomDuration, Rate
+from analysis.study.years import QUORUM
+from tests.analysis.study.study_bench import HOUR, rate, run, study, topology, unavailability
 
 MTTF, MTTR = 200.0, 10.0
 A = MTTF / (MTTF + MTTR)
