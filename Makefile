@@ -49,11 +49,11 @@ campaign: setup ## 20,000 seeds, another lab for each; goes on where it stopped
 
 .PHONY: study
 study: setup-dev ## Run the worked example of docs/studies.md again: its tables and its plot
-	@$(BIN)/python -m frontends.cli.sim.study studies/two-three-four.toml --plot docs/studies.svg --into docs/studies.md $(ARGS)
+	@$(BIN)/python -m frontends.cli.sim.study examples/studies/two-three-four.toml --plot docs/studies.svg --into docs/studies.md $(ARGS)
 
 .PHONY: comparison
 comparison: setup-dev ## Play the comparison of docs/guest-clusters.md again: its tables and its picture
-	@$(BIN)/hvc study compare --expect studies/compare.toml --rates studies/faults.toml \
+	@$(BIN)/hvc study compare --expect examples/studies/compare.toml --rates examples/studies/faults.toml \
 		--plot docs/guest-clusters.svg --into docs/guest-clusters.md $(ARGS)
 
 .PHONY: test
@@ -65,7 +65,7 @@ test-all: setup-dev ## The same without samples: every story on processes, more 
 	HVC_TESTS=all $(BIN)/python -m pytest -n $(TEST_JOBS) $(PYTEST_ARGS)
 
 .PHONY: stories
-stories: setup-dev ## Tell every story of scenarios/, and every demo, on real processes
+stories: setup-dev ## Tell every story of examples/scenarios/, and every demo, on real processes
 	HVC_TESTS=all $(BIN)/python -m pytest tests/orchestrator/scenario/test_scenarios.py tests/orchestrator/test_demos.py $(PYTEST_ARGS)
 
 .PHONY: iscsi-conformance

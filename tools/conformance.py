@@ -59,8 +59,8 @@ class Row:
         """Everything that is wrong with the row."""
         evidence = bool(self.tests or self.scenarios)
         for name in self.scenarios:
-            if not (root / "scenarios" / f"{name}.toml").is_file():
-                yield f"{self.id}: there is no scenarios/{name}.toml"
+            if not (root / "examples" / "scenarios" / f"{name}.toml").is_file():
+                yield f"{self.id}: there is no examples/scenarios/{name}.toml"
         if len(self.reasons) > 1:
             yield f"{self.id}: give one of {', '.join(self.reasons)}"
         elif not evidence and not self.reasons:
@@ -159,7 +159,7 @@ Profiles differ here only in the defaults that [divergence](divergence.md#not-th
 shown is there in every profile. What of a cluster changes at run time is said in [divergence](divergence.md) for every
 row. How the behaviour differs in detail, and why, is in [divergence](divergence.md) too.
 
-A scenario is a file in `scenarios/`, run in the simulator (`tests/scenarios/test_in_simulator.py`) and on real
+A scenario is a file in `examples/scenarios/`, run in the simulator (`tests/scenarios/test_in_simulator.py`) and on real
 processes (`make stories`; `make test` tells some).
 """
 _FOOT: Final = """\
@@ -214,7 +214,7 @@ def _here(row: Row) -> str:
     evidence: list[str] = []
     if row.scenarios:
         plural = "s" if len(row.scenarios) > 1 else ""
-        links = ", ".join(f"[{name}](../scenarios/{name}.toml)" for name in row.scenarios)
+        links = ", ".join(f"[{name}](../examples/scenarios/{name}.toml)" for name in row.scenarios)
         evidence.append(f"scenario{plural} {links}")
     for file in dict.fromkeys(file for file, _ in row.tests):
         tests = ", ".join(f"`{test}`" for of, test in row.tests if of == file)

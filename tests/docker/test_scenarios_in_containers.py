@@ -1,4 +1,4 @@
-"""Stories of `scenarios/` in containers, as `hvc run --compose` plays them: a project of its own for each.
+"""Stories of `examples/scenarios/` in containers, as `hvc run --compose` plays them: a project of its own for each.
 
 Needs a Docker engine, compose v2 and the image (built here unless HVC_IMAGE names one). Skipped with the reason if not.
 """
@@ -78,7 +78,7 @@ def verdicts(
     home = tmp_path_factory.mktemp("stories")
 
     async def tell(name: str, turn: asyncio.Semaphore) -> str:
-        file = engine.ROOT / "scenarios" / f"{name}.toml"
+        file = engine.ROOT / "examples" / "scenarios" / f"{name}.toml"
         async with turn:
             try:
                 return (await run(parse(str(file), file.read_bytes()), home, told.append, engine.IMAGE)).broken

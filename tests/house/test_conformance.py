@@ -38,8 +38,8 @@ def test_votes(n):
 def made(root: Path, rows: str = GOOD, tests: str = MARKED) -> list[conformance.Row]:
     """The rows of a small tree."""
     (root / "tests" / "house").mkdir(parents=True)
-    (root / "scenarios").mkdir()
-    (root / "scenarios" / "a-death.toml").touch()
+    (root / "examples" / "scenarios").mkdir(parents=True)
+    (root / "examples" / "scenarios" / "a-death.toml").touch()
     (root / conformance.ROWS).write_text(rows, encoding="utf-8")
     (root / "tests" / "test_votes.py").write_text(tests, encoding="utf-8")
     return conformance.read(root)
@@ -64,7 +64,7 @@ def test_a_row_is_shown_by_what_is_marked_and_named(tmp_path: Path) -> None:
     assert (death.word, death.tests, death.scenarios) == ("shown", votes.tests, ("a-death",))
     text = conformance.document([votes, death])
     assert "| Votes | `ws2012` | they are counted | **shown**<br>[test_votes.py](../tests/test_votes.py): `test" in text
-    assert "scenario [a-death](../scenarios/a-death.toml)" in text
+    assert "scenario [a-death](../examples/scenarios/a-death.toml)" in text
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_a_row_is_shown_by_what_is_marked_and_named(tmp_path: Path) -> None:
         ),
         (GOOD, MARKED.replace('conforms("votes")', "conforms(NAME)"), "test_votes.py:6: conforms takes ids of rows"),
         (GOOD, MARKED + '\npytestmark = pytest.mark.conforms("votes")\n', "conforms is read at tests alone"),
-        (GOOD.replace("a-death", "a-life"), MARKED, "oracle-1: there is no scenarios/a-life.toml"),
+        (GOOD.replace("a-death", "a-life"), MARKED, "oracle-1: there is no examples/scenarios/a-life.toml"),
         (GOOD, "", "votes: no test and no scenario shows it"),
         (GOOD + 'missing = ""', MARKED, "oracle-1: missing is no str, or empty"),
         (GOOD + 'not_yet = "later"', MARKED, "oracle-1: something shows it"),

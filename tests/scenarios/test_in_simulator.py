@@ -1,4 +1,4 @@
-"""Every story in `scenarios/`, the failure table among them, in the simulator."""
+"""Every story in `examples/scenarios/`, the failure table among them, in the simulator."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from model.scenario.scenario import Scenario, ScenarioError
 from sim.scenario.run import Outcome, run
 from tests.conftest import amount
 
-SCENARIOS = sorted((Path(__file__).parents[2] / "scenarios").glob("*.toml"))
+SCENARIOS = sorted((Path(__file__).parents[2] / "examples" / "scenarios").glob("*.toml"))
 
 
 def read(path: Path) -> Scenario:

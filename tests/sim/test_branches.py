@@ -15,7 +15,7 @@ from sim.scenario.branches import Change, Start, brought_to, changed, play
 from sim.scenario.run import run
 from tests.conftest import amount
 
-STORIES = sorted((Path(__file__).parents[2] / "scenarios").glob("*.toml"))
+STORIES = sorted((Path(__file__).parents[2] / "examples" / "scenarios").glob("*.toml"))
 
 
 def start_of(file: Path, at: float) -> tuple[Start, int]:

@@ -9,7 +9,7 @@ import pytest
 
 from frontends.cli import sim as cli
 
-SCENARIOS = Path(__file__).resolve().parents[2] / "scenarios"
+SCENARIOS = Path(__file__).resolve().parents[2] / "examples" / "scenarios"
 
 
 def status_of(*arguments: str) -> object:

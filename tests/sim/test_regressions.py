@@ -305,7 +305,7 @@ def test_wiped_voter_is_not_present() -> None:
 @fails_with(Quorum, "_leader_needs_witness", "self._nodes.is_present", "lambda v: self._beats.reachable(v.node)")
 def test_follower_does_not_count_a_wiped_voter_for_its_leader() -> None:
     """It concluded that the leader did not need the witness, and stopped waiting for the arbitration."""
-    path = Path(__file__).parents[2] / "scenarios" / "wiped-voter-during-arbitration.toml"
+    path = Path(__file__).parents[2] / "examples" / "scenarios" / "wiped-voter-during-arbitration.toml"
     assert run_scenario(parse(path.stem, path.read_text(encoding="utf-8"))).problem == ""
 
 

@@ -24,7 +24,7 @@ def unreadable() -> Iterator[None]:
     try:
         yield
     except FileNotFoundError as error:
-        remedy = "docs/scenarios.md says how to write one; scenarios/ has some"
+        remedy = "docs/scenarios.md says how to write one; examples/scenarios/ has some"
         raise Failure(Exit.NOT_FOUND, f"there is no scenario file {error.filename}", remedy) from None
     except IsADirectoryError as error:
         remedy = f"name the files in it: {error.filename}/*.toml"
@@ -71,10 +71,10 @@ def run(
     fault that only the simulator can make; 3 and 6 if a file is missing or bad; 4 if it needs --trust.
 
     \b
-    hvc run scenarios/node-killed.toml
-    hvc run -v scenarios/*.toml
-    hvc run --transport iscsi --transport fc scenarios/late-write-refused.toml
-    hvc run --compose scenarios/node-frozen.toml
+    hvc run examples/scenarios/node-killed.toml
+    hvc run -v examples/scenarios/*.toml
+    hvc run --transport iscsi --transport fc examples/scenarios/late-write-refused.toml
+    hvc run --compose examples/scenarios/node-frozen.toml
     """
     from model.scenario.read_file import parse
     from model.storage.scsi import Transport

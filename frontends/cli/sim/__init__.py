@@ -35,7 +35,7 @@ The cluster's own decision code, under a simulated network, array and clock; eve
 examples:
   hvc sim explore --seeds 200                       200 disasters in a lab of 5 nodes and 20 VMs
   hvc sim explore --first 7 --seeds 1 --facts       one of them, with every decision and its reason
-  hvc sim run scenarios/node-killed.toml            a story, in virtual time
+  hvc sim run examples/scenarios/node-killed.toml            a story, in virtual time
   hvc sim COMMAND --help                            what a command can do
 
 The same seed and the same options give the same history on any machine."""

@@ -33,9 +33,9 @@ data is lost. With --rates also what that comes to over virtual years, in nines 
 EPILOG: Final = """\
 examples:
   hvc study compare                                      the table, in some minutes
-  hvc study compare --rates studies/faults.toml          ... and availability over years, at these rates of faults
+  hvc study compare --rates examples/studies/faults.toml          ... and availability over years, at these rates of faults
   hvc study compare --plot out.svg                       ... and a picture (.svg or .png)
-  hvc study compare --expect studies/compare.toml        ... and whether each cell is as that file says
+  hvc study compare --expect examples/studies/compare.toml        ... and whether each cell is as that file says
   hvc demo both                                          the same on real processes, one story at a time
 
 A file of rates has for each fault the mean hours until it happens, and the mean time until it is mended:
@@ -116,7 +116,7 @@ def _question(asked: argparse.Namespace) -> RatesFile | None:
     """The rates, if years are to pass. Raises OSError, ValueError, StudyError."""
     if asked.rates is None:
         if asked.years is not None:
-            raise ValueError("--years needs --rates FILE: how often things fail; studies/faults.toml is one")
+            raise ValueError("--years needs --rates FILE: how often things fail; examples/studies/faults.toml is one")
         return None
     question = read_rates(str(asked.rates), asked.rates.read_bytes(), RATE_NAMES)
     if asked.years is None:

@@ -16,10 +16,10 @@ from sim.scenario.run import run
 
 EPILOG = """\
 examples:
-  hvc sim run scenarios/node-killed.toml              a story, in virtual time
-  hvc sim run --facts scenarios/node-killed.toml      with every decision and its reason
-  hvc sim run --seeds 20 scenarios/*.toml             all of them, under 20 seeds each
-  hvc sim run --console scenarios/node-killed.toml    in the browser, step by step, and what if
+  hvc sim run examples/scenarios/node-killed.toml              a story, in virtual time
+  hvc sim run --facts examples/scenarios/node-killed.toml      with every decision and its reason
+  hvc sim run --seeds 20 examples/scenarios/*.toml             all of them, under 20 seeds each
+  hvc sim run --console examples/scenarios/node-killed.toml    in the browser, step by step, and what if
 
 A file with a `seed` of its own is played with that one, once. docs/scenarios.md says how to write a file.
 Exit status 0: all is as the stories say; 1: it is not; 2: usage; 3: no such file; 6: mistakes in a file.

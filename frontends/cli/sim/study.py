@@ -38,8 +38,8 @@ COMPARE = "compare"
 EPILOG = """\
 examples:
   hvc study compare                                        host cluster, guest cluster or both: every fault against each
-  hvc study studies/two-three-four.toml                    tables
-  hvc study studies/two-three-four.toml --plot out.svg --plot out.png
+  hvc study examples/studies/two-three-four.toml                    tables
+  hvc study examples/studies/two-three-four.toml --plot out.svg --plot out.png
   hvc study mine.toml --years 1000 --samples 3             a first look, in seconds
   hvc study mine.toml --json                               one document for programs
 
@@ -112,7 +112,7 @@ def main(arguments: list[str] | None = None) -> int:
         return 2
     except (FileNotFoundError, IsADirectoryError) as error:
         what = "there is no file" if isinstance(error, FileNotFoundError) else "this is a directory:"
-        return _fail(f"{what} {error.filename}; docs/studies.md describes a study's file, studies/ has one", 2)
+        return _fail(f"{what} {error.filename}; docs/studies.md describes a study's file, examples/studies/ has one", 2)
     except (PlottingUnavailable, OSError, ValueError) as error:
         return _fail(f"{asked.into}: {error}" if type(error) is ValueError else str(error), 2)
     if asked.years is not None:

@@ -16,7 +16,7 @@ from orchestrator.observe import logs
 from orchestrator.observe.records import Recorded
 from tests.scenarios.test_in_simulator import played, read
 
-SCENARIOS = Path(__file__).parents[3] / "scenarios"
+SCENARIOS = Path(__file__).parents[3] / "examples" / "scenarios"
 BEGAN_US: Final = 1_700_000_000_000_000
 _VM: Final = frozenset({"resource-failed"})
 _STORAGE: Final = frozenset({"storage-lost"})

@@ -13,7 +13,7 @@ from frontends.cli.sim.compare import expectations, main, unmet
 from tests.conftest import sample
 from tests.house import tree
 
-EXPECTED = expectations(tree.ROOT / "studies" / "compare.toml")
+EXPECTED = expectations(tree.ROOT / "examples" / "studies" / "compare.toml")
 DOCUMENT = (tree.ROOT / "docs" / "guest-clusters.md").read_text(encoding="utf-8")
 CELLS = [(trouble, topology) for trouble in FaultCase for topology in sample(list(ServiceTopology), 2)]
 """Every fault, on a sample of two topologies per run."""
@@ -21,7 +21,7 @@ CELLS = [(trouble, topology) for trouble in FaultCase for topology in sample(lis
 
 @pytest.mark.parametrize(("trouble", "topology"), CELLS, ids=lambda each: each.name.lower())
 def test_measured_cell_matches_expectation_and_documentation(trouble: FaultCase, topology: ServiceTopology) -> None:
-    """The downtime is as studies/compare.toml expects, and the documented table shows the same result."""
+    """The downtime is as examples/studies/compare.toml expects, and the documented table shows the same result."""
     cell = measure_cell(topology, trouble)
     assert unmet(cell, EXPECTED[trouble, topology]) == ""
     assert (cell.lost > 0) is (trouble in DISK_FAULTS and not topology.nested), "only a restore loses data"

@@ -22,8 +22,11 @@ from model.cluster.vocabulary import NOBODY, NodeId
 from tests.analysis.study.study_bench import NEVER, rate
 from tests.house import tree
 
-CELLS = {place: Cell(within_s, 0) for place, within_s in expectations(tree.ROOT / "studies" / "compare.toml").items()}
-RATES = tree.ROOT / "studies" / "faults.toml"
+CELLS = {
+    place: Cell(within_s, 0)
+    for place, within_s in expectations(tree.ROOT / "examples" / "studies" / "compare.toml").items()
+}
+RATES = tree.ROOT / "examples" / "studies" / "faults.toml"
 
 
 def estimates(span: float, **rates: Rate) -> dict[ServiceTopology, Estimate]:
@@ -123,4 +126,4 @@ def test_all_spellings_of_compare_show_the_same_help(capsys: pytest.CaptureFixtu
             run([*argv, "--help"])
         outputs.append(capsys.readouterr().out)
     assert outputs[0] == outputs[1] == outputs[2]
-    assert "hvc study compare --rates studies/faults.toml" in outputs[0]
+    assert "hvc study compare --rates examples/studies/faults.toml" in outputs[0]

@@ -109,7 +109,7 @@ def test_malformed_file_is_rejected(text: str, part: str) -> None:
 
 def test_worked_example_is_valid_and_documented() -> None:
     """The example covers two to four nodes with and without a witness, and the docs list each topology."""
-    file = ROOT / "studies" / "two-three-four.toml"
+    file = ROOT / "examples" / "studies" / "two-three-four.toml"
     topologies = read(str(file), file.read_bytes()).topologies
     shapes = {(topology.hosts, topology.witness) for topology in topologies}
     assert {(hosts, witness) for hosts in (2, 3, 4) for witness in (False, True)} <= shapes

@@ -121,7 +121,7 @@ def test_commands_refuse_an_untrusted_file_and_start_nothing(
 
 def test_shipped_scenarios_need_no_trust() -> None:
     """The examples run as the documentation shows them."""
-    files = list(ROOT.glob("scenarios/**/*.toml"))
+    files = list(ROOT.glob("examples/scenarios/**/*.toml"))
     assert files
     assert [file.name for file in files if host_access(lab_for(parse(str(file), file.read_bytes())))] == []
 

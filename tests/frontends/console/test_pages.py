@@ -148,7 +148,7 @@ def opened(page: Page, folder: Path, *arguments: str) -> Iterator[None]:
 
 def test_a_history_of_the_simulator_is_opened(tmp_path: Path, page: Page) -> None:
     """Timeline: `hvc sim run S --console` shows it step by step, and branches begin at any instant of it."""
-    with opened(page, tmp_path, "sim", "run", "--console", str(ROOT / "scenarios" / "node-killed.toml")):
+    with opened(page, tmp_path, "sim", "run", "--console", str(ROOT / "examples" / "scenarios" / "node-killed.toml")):
         expect(page.get_by_role("link", name="Live")).to_have_count(0)
         expect(page.locator(".host")).to_have_count(3)
         page.get_by_role("button", name=re.compile("D1 Online")).click()

@@ -1,4 +1,4 @@
-"""The stories of `scenarios/` on real processes: the files that the simulator runs in virtual time.
+"""The stories of `examples/scenarios/` on real processes: the files that the simulator runs in virtual time.
 
 Each run tells as many as it takes to make every fault and to meet every kind of expectation and of witness once, and
 one more, which changes from run to run. `make stories` tells all.
@@ -45,7 +45,7 @@ def _covers(story: Scenario) -> frozenset[str]:
 
 def _chosen() -> list[Path]:
     """The fewest stories that show everything: whichever shows most that is new is next."""
-    files = sorted((ROOT / "scenarios").glob("*.toml"))
+    files = sorted((ROOT / "examples" / "scenarios").glob("*.toml"))
     if WHOLE:
         return files
     left = {file: _covers(parse(str(file), file.read_bytes())) for file in files}

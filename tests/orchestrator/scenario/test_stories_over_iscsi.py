@@ -11,7 +11,7 @@ from model.storage.scsi import Transport
 from orchestrator.scenario.run import run
 from tests.conftest import WHOLE
 
-SCENARIOS = Path(__file__).parents[3] / "scenarios"
+SCENARIOS = Path(__file__).parents[3] / "examples" / "scenarios"
 STORIES = (
     "late-write-refused",
     "array-killed",

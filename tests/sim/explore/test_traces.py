@@ -16,7 +16,7 @@ from tests.conftest import amount
 
 ROOT = Path(__file__).parents[3]
 SOURCES = os.pathsep.join(str(ROOT / part) for part in ("model", "node", "san", "sim"))
-STORIES = sorted(str(path) for path in (ROOT / "scenarios").glob("*.toml"))[: amount(2, 6)]
+STORIES = sorted(str(path) for path in (ROOT / "examples" / "scenarios").glob("*.toml"))[: amount(2, 6)]
 SEEDS = """
 from sim.faults.run_seed import Plan, run_seed
 from sim.faults.labs import random_plan

@@ -1,6 +1,6 @@
 """Live migration in a whole cluster: what an operator, a client and an administrator who reads the log see of it.
 
-What a scenario file can describe is in `scenarios/`.
+What a scenario file can describe is in `examples/scenarios/`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Policies and operators at work in a whole cluster: what only shows when leaders change, nodes return and time passes.
 
-What a scenario file can describe is in `scenarios/`.
+What a scenario file can describe is in `examples/scenarios/`.
 """
 
 from __future__ import annotations

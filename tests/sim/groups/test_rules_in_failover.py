@@ -1,7 +1,7 @@
 """VMs that affinity rules bind to each other, in failovers, drains and moves by hand.
 
 Either all of them get a place, or the answer names the rule that leaves none. What a scenario file can describe is in
-`scenarios/`.
+`examples/scenarios/`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The loss of the whole array, and of one LUN on an array that works: what counts as a failure, and what status says.
 
-The story of three outages is `scenarios/array-killed-three-times.toml`.
+The story of three outages is `examples/scenarios/array-killed-three-times.toml`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Cluster Shared Volumes in a whole cluster: who writes, who is fenced, and what the other VMs on a volume notice.
 
-What a scenario file can describe is in `scenarios/`.
+What a scenario file can describe is in `examples/scenarios/`.
 """
 
 from __future__ import annotations

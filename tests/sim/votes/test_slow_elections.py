@@ -18,7 +18,7 @@ from sim.judge.lab import Lab
 from sim.scenario.run import run
 from tests.sim.lab import leader, owners, running, since, wait
 
-SCENARIOS = Path(__file__).parents[3] / "scenarios"
+SCENARIOS = Path(__file__).parents[3] / "examples" / "scenarios"
 
 
 @pytest.mark.parametrize("slowness", [200, 1_000])
