@@ -113,7 +113,7 @@ proto: setup-dev ## Write the generated code again from protos/hvcluster/v1/*.pr
 	$(BIN)/python protos/generate.py
 
 .PHONY: client
-client: setup-dev ## Write the calls and actions of client/ again, from the HTTP API
+client: setup-dev ## Write the calls and actions of clients/python/ again, from the HTTP API
 	$(BIN)/python -m tools.client
 
 .PHONY: cmdlets

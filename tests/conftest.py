@@ -49,7 +49,7 @@ def sample(cases: Sequence[T], usual: int) -> list[T]:
 TURNS = (
     ("tests/docker/", "tests/frontends/console/test_pages.py", "tests/frontends/console/test_lessons.py"),
     ("tests/orchestrator/",),
-    ("tests/frontends/console/", "tests/client/", "tests/node/", "tests/san/", "tests/runtime/"),
+    ("tests/frontends/console/", "tests/clients/", "tests/node/", "tests/san/", "tests/runtime/"),
 )
 """Tests that start real processes, in turns of about the same length. Most of their time is spent waiting.
 

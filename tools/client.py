@@ -21,7 +21,7 @@ from frontends.api.routes import PREFIX
 from orchestrator.driver.driver import Driver
 
 ROOT: Final = Path(__file__).resolve().parents[1]
-CLIENT: Final = ROOT / "client"
+CLIENT: Final = ROOT / "clients" / "python"
 FILE: Final = CLIENT / "hvcluster_client" / "calls.py"
 ACTIONS: Final = CLIENT / "chaoshvcluster" / "actions.py"
 HEAD: Final = '''"""Every call of hvcluster's HTTP API. Written by `make client`; changes are lost."""

@@ -68,7 +68,7 @@ def run(folder: Path, *options: str, **files: str) -> subprocess.CompletedProces
 
 
 def test_the_examples_hold() -> None:
-    """client/examples: files that people copy."""
+    """clients/python/examples: files that people copy."""
     done = run(client.CLIENT / "examples", "-c", os.devnull, ".")
     assert "2 passed" in done.stdout, done.stdout
 

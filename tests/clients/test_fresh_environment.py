@@ -8,7 +8,7 @@ import sys
 import sysconfig
 from pathlib import Path
 
-from tests.client.test_pytest_plugin import TEN_LINES
+from tests.clients.test_pytest_plugin import TEN_LINES
 from tools import client
 
 
@@ -17,7 +17,7 @@ def test_two_wheels_and_ten_lines(tmp_path: Path) -> None:
 
     Libraries are those of this environment, by a path alone: nothing of this tree can be imported there.
     """
-    for tree in (client.ROOT, client.ROOT / "client"):
+    for tree in (client.ROOT, client.ROOT / "clients" / "python"):
         pip = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation"]
         subprocess.run([*pip, "--wheel-dir", str(tmp_path), str(tree)], check=True)
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "fresh"], check=True)
