@@ -11,7 +11,7 @@ ARG PIP_INDEX_URL=
 ARG PIP_TRUSTED_HOST=
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1
 RUN python3 -m venv /opt/hvcluster
-COPY requirements-console.lock ./
+COPY tools/locks/requirements-console.lock ./
 RUN /opt/hvcluster/bin/pip install --no-deps --no-compile --require-hashes -r requirements-console.lock \
  && /opt/hvcluster/bin/python -m compileall -q -j 0 /opt/hvcluster/lib || true # some ship examples of broken code
 

@@ -130,42 +130,42 @@ lock: ## Pin the dependencies again: make lock ARGS=--upgrade
 
 .PHONY: bench-failover bench-guest bench-migration bench-sim bench-idle bench-iscsi bench-scale bench-limit bench-explain bench-console
 bench-migration: setup ## Measure how long the clients of a VM wait while it is live-migrated
-	@$(BIN)/python -m bench.migration $(ARGS)
+	@$(BIN)/python -m tools.bench.migration $(ARGS)
 
 bench-failover: setup ## Measure the time from a node's death to its last VM online elsewhere
-	@$(BIN)/python -m bench.failover $(ARGS)
+	@$(BIN)/python -m tools.bench.failover $(ARGS)
 
 bench-guest: setup ## Measure the time from a guest node's death to its role online in another one
-	@$(BIN)/python -m bench.guest $(ARGS)
+	@$(BIN)/python -m tools.bench.guest $(ARGS)
 
 bench-sim: setup ## Measure how much faster than real time the simulator is
-	@$(BIN)/python -m bench.sim $(ARGS)
+	@$(BIN)/python -m tools.bench.sim $(ARGS)
 
 bench-idle: setup ## Measure what an idle node costs in CPU and memory
-	@$(BIN)/python -m bench.idle $(ARGS)
+	@$(BIN)/python -m tools.bench.idle $(ARGS)
 
 bench-scale: setup ## Measure a lab of 64 hosts and 1,000 VMs: until it is up, idle, and after the death of a host
-	@$(BIN)/python -m bench.scale $(ARGS)
+	@$(BIN)/python -m tools.bench.scale $(ARGS)
 
 bench-limit: setup ## Simulate 64 hosts and 8,000 VMs: one host dies, half of them die, a rack flaps for an hour
-	@$(BIN)/python -m bench.limit $(ARGS)
+	@$(BIN)/python -m tools.bench.limit $(ARGS)
 
 bench-explain: setup ## Measure how fast 300 MB of cluster logs are explained, and in how much memory
-	@$(BIN)/python -m bench.explain $(ARGS)
+	@$(BIN)/python -m tools.bench.explain $(ARGS)
 
 bench-console: setup-dev ## Measure the console's live page with 64 hosts and 1,000 VMs, in Chromium
-	@$(BIN)/python -m bench.console $(ARGS)
+	@$(BIN)/python -m tools.bench.console $(ARGS)
 
 bench-iscsi: setup ## Measure the array over iSCSI beside tgtd, under the same C programs
-	@$(BIN)/python -m bench.iscsi $(ARGS)
+	@$(BIN)/python -m tools.bench.iscsi $(ARGS)
 
 .PHONY: histories
 histories: setup ## One hash of 1,000 simulated histories: the same before and after a change that alters no behaviour
-	@$(BIN)/python -m bench.histories $(ARGS)
+	@$(BIN)/python -m tools.bench.histories $(ARGS)
 
 .PHONY: mutants
 mutants: setup ## Put deliberate faults into the protocol; the simulator must find each of them
-	@$(BIN)/python -m bench.mutants $(ARGS)
+	@$(BIN)/python -m tools.bench.mutants $(ARGS)
 
 .PHONY: docker-build
 docker-build: ## Build the image that all our processes run from
@@ -174,7 +174,7 @@ docker-build: ## Build the image that all our processes run from
 
 .PHONY: model-check
 model-check: ## Check the protocol's models with spin: make model-check ARGS=--list
-	@$(or $(PYTHON),python3) spec/check.py $(ARGS)
+	@$(or $(PYTHON),python3) tools/spec/check.py $(ARGS)
 
 .PHONY: hooks
 hooks: setup-dev ## Check every commit before it is made

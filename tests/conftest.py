@@ -65,7 +65,12 @@ OF_STORIES = (
     "tests/orchestrator/observe/test_causes.py",
 )  # fmt: skip
 """They read the same simulated stories, which one worker plays once."""
-WITH_DEADLINES = ("tests/house/", "tests/sim/explore/test_explore", "tests/sim/explore/test_traces.py", "tests/spec/")
+WITH_DEADLINES = (
+    "tests/house/",
+    "tests/sim/explore/test_explore",
+    "tests/sim/explore/test_traces.py",
+    "tests/tools/spec/",
+)
 """They compute in other processes and do not wait for those for ever: nothing for the worker that stands back."""
 SCOPES = frozenset(parts[0] for parts in TURNS)
 

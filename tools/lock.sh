@@ -47,7 +47,7 @@ PYTHON
 
 # Pins of the old locks are kept unless an option says otherwise.
 for lock in requirements.lock requirements-console.lock requirements-dev.lock; do
-  [ ! -f "$lock" ] || cp "$lock" "$work/$lock"
+  [ ! -f "tools/locks/$lock" ] || cp "tools/locks/$lock" "$work/$lock"
 done
 cd "$work"
 compile requirements.lock run.in "$@"
@@ -61,7 +61,7 @@ publish() { # LOCK LAW...
   { printf '# %s\n' "$@"; cat "$work/$lock"; } |
     sed -e '/considered to be unsafe/d' -e 's/-r run\.in/pyproject.toml/g' -e 's/-r dev\.in/pyproject.toml (dev)/g' -e 's/-r console\.in/pyproject.toml (console)/g' -e 's/-c requirements\(-console\)\?\.lock, //' \
       >"$work/$lock.new"
-  mv "$work/$lock.new" "$lock"
+  mv "$work/$lock.new" "tools/locks/$lock"
 }
 publish requirements.lock "What running hvcluster needs, and what installs it. Made by \`make lock\`; do not edit."
 publish requirements-console.lock "What running hvcluster with its console needs. Made by \`make lock\`; do not edit."

@@ -13,9 +13,9 @@ cd "$(dirname "$0")/.."
 
 kind=${1:-run}
 case $kind in
-  run) lock=requirements.lock ;;
-  console) lock=requirements-console.lock ;;
-  dev) lock=requirements-dev.lock ;;
+  run) lock=tools/locks/requirements.lock ;;
+  console) lock=tools/locks/requirements-console.lock ;;
+  dev) lock=tools/locks/requirements-dev.lock ;;
   *) echo "usage: tools/setup.sh run|console|dev" >&2; exit 2 ;;
 esac
 
@@ -99,7 +99,7 @@ pip check >/dev/null || fail "the installed packages contradict each other; '.ve
 # What needs less runs with it as well.
 mark() { made_from "$2" >".venv/.ready-$1"; }
 case $kind in
-  console) mark run requirements.lock ;;
-  dev) mark run requirements.lock && mark console requirements-console.lock ;;
+  console) mark run tools/locks/requirements.lock ;;
+  dev) mark run tools/locks/requirements.lock && mark console tools/locks/requirements-console.lock ;;
 esac
 printf '%s' "$want" >".venv/.ready-$kind"

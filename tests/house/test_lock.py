@@ -19,7 +19,7 @@ _PIN: Final = re.compile(r"^(?P<name>[A-Za-z0-9._-]+)==(?P<version>[^\s;]+)")
 
 
 def _pins(lock: str) -> dict[str, str]:
-    lines = (tree.ROOT / lock).read_text(encoding="utf-8").splitlines()
+    lines = (tree.ROOT / "tools" / "locks" / lock).read_text(encoding="utf-8").splitlines()
     return {canonicalize_name(found["name"]): found["version"] for line in lines if (found := _PIN.match(line))}
 
 
@@ -46,7 +46,7 @@ def test_the_lock_answers_pyproject(lock: str) -> None:
 @pytest.mark.parametrize("lock", LOCKS)
 def test_the_lock_names_no_place(lock: str) -> None:
     """docs/decisions/0001: the same lock installs from any index; it holds no address, option or path."""
-    lines = (tree.ROOT / lock).read_text(encoding="utf-8").splitlines()
+    lines = (tree.ROOT / "tools" / "locks" / lock).read_text(encoding="utf-8").splitlines()
     places = [
         f"{lock}:{number}: {line}"
         for number, line in enumerate(lines, 1)
@@ -58,7 +58,7 @@ def test_the_lock_names_no_place(lock: str) -> None:
 @pytest.mark.parametrize("lock", LOCKS)
 def test_every_pin_has_its_hashes(lock: str) -> None:
     """docs/decisions/0001: nothing is installed that is not the file that was locked."""
-    text = (tree.ROOT / lock).read_text(encoding="utf-8").replace("\\\n", " ")
+    text = (tree.ROOT / "tools" / "locks" / lock).read_text(encoding="utf-8").replace("\\\n", " ")
     bare = [line for line in text.splitlines() if _PIN.match(line) and "--hash=sha256:" not in line]
     assert not bare, f"pins without a hash: {bare}"
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from bench.costs import tapped
-from bench.large_lab import LargeLab
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from node.core.interface.commands import ReportGroup
 from sim.faults.labs import Plan
 from sim.judge.lab import Lab
 from tests.sim.lab import leader, owners, running, since, wait
+from tools.bench.costs import tapped
+from tools.bench.large_lab import LargeLab
 
 NODES = 12
 THRESHOLDS = pytest.mark.parametrize("threshold", [5, 10])

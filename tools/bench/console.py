@@ -20,7 +20,6 @@ from typing import Any, Final, cast
 
 from fastapi import FastAPI
 
-from bench.usage import cpu_seconds, rss_mib
 from frontends.api import service
 from frontends.api.feed.watch import Lab, Watch
 from frontends.console import server
@@ -28,6 +27,7 @@ from frontends.console.pages import live
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.vocabulary import LunId, NodeId
 from orchestrator.observe.records import Recorded
+from tools.bench.usage import cpu_seconds, rss_mib
 
 WATCHED: Final = """window.changes = []; new MutationObserver(() => window.changes.push(Date.now()))
 .observe(document.body, {subtree: true, childList: true, characterData: true, attributes: true})"""
@@ -145,7 +145,16 @@ def main() -> int:
     if asked.show:
         asyncio.run(show(asked.hosts, asked.vms))
         return 0
-    command = [sys.executable, "-m", "bench.console", "--show", "--hosts", str(asked.hosts), "--vms", str(asked.vms)]
+    command = [
+        sys.executable,
+        "-m",
+        "tools.bench.console",
+        "--show",
+        "--hosts",
+        str(asked.hosts),
+        "--vms",
+        str(asked.vms),
+    ]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as console:
         figures = measure(console, asked.events, asked.idle)
     print(f"{asked.hosts} hosts and {asked.vms} VMs on the live page, in Chromium")

@@ -8,7 +8,6 @@ from functools import partial
 from typing import Any
 from unittest.mock import Mock
 
-from bench.large_lab import LargeLab
 from frontends.api.metrics.route import Scrape
 from model.cluster.vocabulary import NOBODY
 from node.admin import Admin
@@ -19,6 +18,7 @@ from orchestrator.observe.observer import MOST_ROWS
 from orchestrator.observe.snapshot import Snapshot
 from sim.judge.lab import Lab
 from sim.world.machine import Machine
+from tools.bench.large_lab import LargeLab
 
 REST_S = 30
 

@@ -1,6 +1,6 @@
 """Compares the array's iSCSI front end with Debian's `tgtd`, under the same C programs and on the same file system.
 
-    python -m bench.iscsi [--rounds 7] [--seconds 1] [--only write_4k]
+    python -m tools.bench.iscsi [--rounds 7] [--seconds 1] [--only write_4k]
 
 `iscsi-perf` reads and `qemu-img bench` writes, 4 KiB and 64 KiB, at queue depths 1 and 32. The targets take turns
 within each round, so that a busy moment of the machine meets all of them; the medians are printed. Neither target
@@ -29,8 +29,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from bench.usage import cpu_seconds
 from runtime.process import parent, ports, ready
+from tools.bench.usage import cpu_seconds
 
 BLOCKS: Final = 524_288  # 256 MiB
 OURS, TGTD = "ours", "tgtd"

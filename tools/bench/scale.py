@@ -17,8 +17,6 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench.failover import first, last
-from bench.usage import cpu_seconds, pss_mib
 from model.cluster.definition import EXTENT_BLOCKS, Extent, volumes_of
 from model.cluster.properties import Timing, defaults, with_values
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, LunId, NodeId
@@ -30,6 +28,8 @@ from orchestrator.launch.launcher import StartOptions
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
+from tools.bench.failover import first, last
+from tools.bench.usage import cpu_seconds, pss_mib
 
 DEADLINE_S = 600.0
 SETTLE_S = 10.0

@@ -12,13 +12,13 @@ import time
 from collections.abc import Sequence
 from functools import partial
 
-from bench.san import BLOCKS, LUN, NAME, PATH, through_the_wire
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.storage import scsi
 from model.storage.journal import CHUNK_BLOCKS, JOURNAL_LBA
 from node.array.initiator import Initiator
 from node.core.fencing.reservation import READ_FULL_STATUS, READ_KEYS, READ_RESERVATION, REPORT_CAPABILITIES
 from orchestrator.launch.plan import KERNEL_SAVES
+from tools.bench.san import BLOCKS, LUN, NAME, PATH, through_the_wire
 
 CALLS = 3
 TIMES = 21

@@ -88,7 +88,7 @@ class Hunt:
 def main() -> int:
     """Hunt; returns the exit status."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.mutants",
+        prog="python -m tools.bench.mutants",
         description=__doc__,
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,

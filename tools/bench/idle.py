@@ -16,7 +16,6 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.usage import cpu_seconds, pss_mib, rss_mib
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import LunId, NodeId
 from orchestrator.driver.state import LabDir
@@ -24,6 +23,7 @@ from orchestrator.lab.lab import Lab, LabLun, LabNode, LabVm
 from orchestrator.launch import launcher
 from orchestrator.launch.launcher import StartOptions
 from orchestrator.observe.observer import Observer
+from tools.bench.usage import cpu_seconds, pss_mib, rss_mib
 
 VMS = 3
 HEALTHY_S = 120.0

@@ -1,6 +1,6 @@
 """How many SCSI commands a second the array carries, and how long one takes.
 
-    python -m bench.san [--seconds 3] [--no-power-loss-safe]
+    python -m tools.bench.san [--seconds 3] [--no-power-loss-safe]
 
 Starts one array on a directory of its own and measures 512-byte FUA writes and reads through the node's initiator at
 queue depths 1 and 32, reservation changes, and the array's core alone. The last line is JSON:

@@ -28,7 +28,7 @@ def _decision(fact: Fact) -> str:
 
 def main() -> int:
     """Simulate the seeds, each in its random lab; returns 1 when one of them breaks an invariant."""
-    parser = argparse.ArgumentParser(prog="python -m bench.histories", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tools.bench.histories", description=__doc__)
     parser.add_argument("--first", type=int, default=1, metavar="N", help="the first seed [1]")
     parser.add_argument("--seeds", type=int, default=1000, metavar="COUNT", help="how many from there on [1000]")
     parser.add_argument("--minutes", type=float, default=3.0, help="virtual minutes of faults in each [3]")

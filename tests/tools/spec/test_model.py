@@ -15,8 +15,8 @@ import pytest
 
 from tests.conftest import WHOLE
 
-ROOT = Path(__file__).resolve().parents[2]
-CHECK = ROOT / "spec" / "check.py"
+ROOT = Path(__file__).resolve().parents[3]
+CHECK = ROOT / "tools" / "spec" / "check.py"
 
 SPIN = shutil.which("spin")
 COMPILER = next((name for name in ("cc", "gcc", "clang") if shutil.which(name)), None)
@@ -33,7 +33,7 @@ def _run(*arguments: str, path: str | None = None) -> subprocess.CompletedProces
 
 def _fingerprint() -> str:
     """Return a hash of the models and searches. Recorded results stay valid while it is unchanged."""
-    files = [*sorted((ROOT / "spec").glob("*.pml")), CHECK]
+    files = [*sorted((ROOT / "tools" / "spec").glob("*.pml")), CHECK]
     return hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()[:16]
 
 

@@ -16,7 +16,6 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench.failover import DEADLINE_S, PROBE_S, QUIET_S, Kill, cut_up, figures, table
 from model.cluster.policy import Policy
 from model.cluster.properties import Timing, defaults, with_values
 from model.cluster.vocabulary import LunId, NodeId
@@ -30,6 +29,7 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 from orchestrator.operate.guest_lab import GuestLab
+from tools.bench.failover import DEADLINE_S, PROBE_S, QUIET_S, Kill, cut_up, figures, table
 
 ROLE = "Orders"
 PATIENT = Policy(restart_threshold=1000, restart_delay_ms=20_000)

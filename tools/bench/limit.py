@@ -11,7 +11,7 @@ import argparse
 import json
 import sys
 
-from bench.large_lab import LargeLab
+from tools.bench.large_lab import LargeLab
 
 STORIES = ("kill", "storm", "flap")
 

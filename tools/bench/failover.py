@@ -20,7 +20,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeAlias
 
-from bench import floor
 from hvcluster.v1 import node_pb2
 from model.cluster.properties import Timing, defaults, with_values
 from model.cluster.vocabulary import LunId, NodeId
@@ -33,6 +32,7 @@ from orchestrator.launch.launcher import StartOptions
 from orchestrator.observe.observer import Observer, Told
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
+from tools.bench import floor
 
 PROBED = 4
 """VMs that have a client of their own. More clients would take too much of the two cores."""
