@@ -26,7 +26,7 @@ repos:
         types: [python]
       - id: house-rules
         name: house rules
-        entry: .venv/bin/python -m pytest -q tests/house/test_tidy.py tests/house/test_imports.py
+        entry: .venv/bin/python -m pytest -q tests/repo/test_tidy.py tests/repo/test_imports.py
         language: system
         pass_filenames: false
       - id: generated-code

@@ -93,7 +93,7 @@ docker-chaos: setup ## Break random containers of the compose project for 30 min
 
 .PHONY: check
 check: lint ## For every save: style, types, contracts, and the tests of cores and codecs
-	$(BIN)/python -m pytest -n 2 tests/house tests/model tests/node/{core,iscsi} tests/san/{core,scsi,iscsi} \
+	$(BIN)/python -m pytest -n 2 tests/repo tests/model tests/node/{core,iscsi} tests/san/{core,scsi,iscsi} \
 		tests/runtime/test_*.py $(PYTEST_ARGS)
 
 .PHONY: lint

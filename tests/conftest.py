@@ -21,8 +21,8 @@ from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 from xdist.workermanage import WorkerController
 
-settings.register_profile("house", deadline=None)  # how long a test takes says what else the machine had to do
-settings.load_profile("house")
+settings.register_profile("default", deadline=None)  # how long a test takes says what else the machine had to do
+settings.load_profile("default")
 
 signal.signal(signal.SIGINT, signal.default_int_handler)
 """A shell lets what it runs in the background ignore Ctrl-C, and so would every program that a test starts."""
@@ -66,7 +66,7 @@ OF_STORIES = (
 )  # fmt: skip
 """They read the same simulated stories, which one worker plays once."""
 WITH_DEADLINES = (
-    "tests/house/",
+    "tests/repo/",
     "tests/sim/explore/test_explore",
     "tests/sim/explore/test_traces.py",
     "tests/tools/spec/",

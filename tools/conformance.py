@@ -1,6 +1,6 @@
 """`make conformance`: writes docs/conformance.md, which says what of the product is here and what shows it.
 
-Reads and writes text, and runs no test. The rows are in tests/house/conformance.toml. A test names the rows that it
+Reads and writes text, and runs no test. The rows are in tests/repo/conformance.toml. A test names the rows that it
 shows by the marker `conforms`, which is read from its source. A row is shown by something or says why it is not.
 
     python tools/conformance.py            write docs/conformance.md again
@@ -21,7 +21,7 @@ from typing import Any, Final
 from model.cluster.properties import PROFILES
 
 ROOT: Final = Path(__file__).resolve().parents[1]
-ROWS: Final = Path("tests/house/conformance.toml")
+ROWS: Final = Path("tests/repo/conformance.toml")
 DOCUMENT: Final = Path("docs/conformance.md")
 MARKER: Final = "conforms"
 
@@ -163,7 +163,7 @@ A scenario is a file in `examples/scenarios/`, run in the simulator (`tests/scen
 processes (`make stories`; `make test` tells some).
 """
 _FOOT: Final = """\
-`make conformance` writes this file from `tests/house/conformance.toml` and the marker `conforms` of the tests.
+`make conformance` writes this file from `tests/repo/conformance.toml` and the marker `conforms` of the tests.
 """
 
 

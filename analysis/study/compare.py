@@ -16,9 +16,9 @@ from model.cluster.policy import RestartAction
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.scenario.faults import OWNER_OF, Fault, FaultWord
 from model.storage.damage import Damage
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from sim.nested.labs import NestedPlan
 from sim.nested.world import NestedLab
 

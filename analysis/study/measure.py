@@ -15,7 +15,7 @@ from typing import Final
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NOBODY, US_PER_S, NodeId
 from model.history.facts import Fact, FactKind
-from sim.judge.lab import Lab
+from sim.checkers.lab import Lab
 from sim.world.machine import Machine
 
 from .quorum import Membership

@@ -23,8 +23,8 @@ from model.cluster.properties import Properties, Timing
 from node.core.interface.messages import Entry
 from node.core.interface.outbox import Outbox
 from node.core.interface.saved_state import Snapshot
-from sim.judge.judge import Judge
-from sim.judge.lab import Lab
+from sim.checkers.judge import Judge
+from sim.checkers.lab import Lab
 from sim.world.array import Link, SimArray
 from sim.world.machine import Machine
 from sim.world.network import Network

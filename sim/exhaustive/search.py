@@ -24,7 +24,7 @@ from model.cluster.vocabulary import US_PER_S, Instant, LunId, NodeId, PathName
 from model.history.facts import FactKind
 from node.core.interface.messages import Entry
 from node.core.interface.saved_state import Snapshot
-from sim.judge.lab import Lab
+from sim.checkers.lab import Lab
 from sim.world.interface import Broken
 
 from .fingerprint import Digests, digests, fingerprint

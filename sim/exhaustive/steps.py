@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from model.cluster.vocabulary import NOBODY, Instant, NodeId
 from node.core.interface import effects as ef
-from sim.judge.lab import Lab
+from sim.checkers.lab import Lab
 from sim.world.array import Link
 from sim.world.machine import Machine
 

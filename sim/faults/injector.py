@@ -46,7 +46,7 @@ from node.core.quorum.force_quorum import Start, refusal
 from node.core.quorum.witness import HoldState
 
 if TYPE_CHECKING:
-    from sim.judge.lab import Lab
+    from sim.checkers.lab import Lab
     from sim.world.machine import Machine
 
 

@@ -17,8 +17,8 @@ from heapq import heapify, heappop, heappush
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.history.facts import Fact
 from model.scenario.faults import Fault, FaultWord
-from sim.judge.lab import Lab, Sides
-from sim.judge.liveness import Joining, Keeping, Majority
+from sim.checkers.lab import Lab, Sides
+from sim.checkers.liveness import Joining, Keeping, Majority
 from sim.world.interface import Broken
 
 from .injector import FaultInjector, NoSuchTarget

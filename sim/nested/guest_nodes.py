@@ -21,7 +21,7 @@ from node.core.interface.messages import Heartbeat
 from node.core.interface.saved_state import SavedState
 from node.core.node import NodeCore
 from node.core.quorum.force_quorum import Start
-from sim.judge.lab import Lab
+from sim.checkers.lab import Lab
 from sim.world.array import Link
 from sim.world.interface import Vm
 from sim.world.machine import Machine

@@ -16,7 +16,7 @@ from node.core.guest import interface as gio
 from node.core.guest.health import InjectedFaults
 from node.core.interface import effects as ef
 from node.core.quorum.force_quorum import Start
-from sim.judge.lab import Lab
+from sim.checkers.lab import Lab
 from sim.world.machine import Machine
 from sim.world.vm import Clients, Host, SimGuest, guest_of
 

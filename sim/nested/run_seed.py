@@ -14,10 +14,10 @@ from typing import Final
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
 from model.scenario.faults import Fault, FaultWord
+from sim.checkers.lab import Sides
 from sim.faults.injector import FaultInjector, NoSuchTarget
 from sim.faults.run_seed import Play, Verdict, collecting_rarely, heal_limit_us, where
 from sim.faults.schedule import ScheduledFault
-from sim.judge.lab import Sides
 from sim.world.interface import Broken
 
 from .labs import NestedPlan

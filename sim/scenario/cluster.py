@@ -15,9 +15,9 @@ from model.scenario.faults import ON_BOTH, Fault, FaultWord
 from model.scenario.guest_cluster import for_guests, together
 from model.scenario.scenario import GroupSeen, Observation, Scenario
 from node.core.status import shown_node_state, shown_state
+from sim.checkers.lab import Lab, Sides
+from sim.checkers.liveness import Joining, Keeping, Majority
 from sim.faults.injector import FaultInjector
-from sim.judge.lab import Lab, Sides
-from sim.judge.liveness import Joining, Keeping, Majority
 from sim.nested.run_seed import OF_THE_ARRAY
 from sim.nested.world import NestedLab
 

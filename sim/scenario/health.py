@@ -5,7 +5,7 @@ from __future__ import annotations
 from model.cluster import health
 from node.core.interface.view import View
 from node.core.status import view_of
-from sim.judge.lab import Lab
+from sim.checkers.lab import Lab
 from sim.world.machine import Machine
 
 

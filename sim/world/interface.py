@@ -1,6 +1,6 @@
 """What the parts of a world know of a node's process and of a VM, and what they tell whoever watches them.
 
-A `Watcher` alone does nothing; `sim.judge` extends it. Nothing in a world depends on what a watcher makes of it.
+A `Watcher` alone does nothing; `sim.checkers` extends it. Nothing in a world depends on what a watcher makes of it.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ class World(Datacenter):
         self.clients = Clients(self, append_every_us)
 
     def watch(self) -> Watcher:
-        """Who is told what happens here; nobody, unless this is a `sim.judge.lab.Lab`."""
+        """Who is told what happens here; nobody, unless this is a `sim.checkers.lab.Lab`."""
         return Watcher()
 
     def start(self) -> None:

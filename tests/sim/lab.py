@@ -13,8 +13,8 @@ from model.history.facts import Fact, FactKind
 from node.core.interface import events as ev
 from node.core.interface.effects import Reply
 from san.core import interface as array_io
+from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from sim.world.machine import Machine
 
 

@@ -10,9 +10,9 @@ from typing import Final
 import pytest
 
 from model.scenario.faults import Fault, FaultWord
+from sim.checkers.liveness import Majority
 from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
-from sim.judge.liveness import Majority
 from sim.world.interface import Broken
 from tests.mutants.catalogue import MUTANTS, named
 from tests.mutants.hunt import hunted, known_seeds

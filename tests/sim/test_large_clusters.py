@@ -7,8 +7,8 @@ import pytest
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from node.core.interface.commands import ReportGroup
+from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import leader, owners, running, since, wait
 from tools.bench.costs import tapped
 from tools.bench.large_lab import LargeLab

@@ -10,9 +10,9 @@ from typing import Final
 
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.history.facts import FactKind
+from sim.checkers.lab import Lab
 from sim.faults.run_seed import Plan
-from sim.judge.lab import Lab
-from tests.house import tree
+from tests.repo import tree
 
 MOST_FILES: Final = 21
 ROW: Final = re.compile(r"\| \d+ \| `([\w/]+\.py)` \| (?:`([\w.]+)`)? *\|")

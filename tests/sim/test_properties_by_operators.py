@@ -11,8 +11,8 @@ from model.cluster.properties import CHANGEABLE, LIMITS, Properties
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from node.core.interface import events as ev
+from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import asked, database, leader, since, votes, wait
 from tests.sim.votes.test_votes_by_operators import lab
 

@@ -38,12 +38,12 @@ from node.core.quorum.lease import Quorum
 from node.core.quorum.witness import HoldState, Witness
 from node.core.raft.election import Election
 from node.core.raft.replication import Replication
+from sim.checkers.disks import Disks
+from sim.checkers.lab import Disturbances, Lab, Sides
+from sim.checkers.liveness import Joining, Majority
+from sim.checkers.raft import Consensus
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.disks import Disks
-from sim.judge.lab import Disturbances, Lab, Sides
-from sim.judge.liveness import Joining, Majority
-from sim.judge.raft import Consensus
 from sim.scenario.run import run as run_scenario
 from sim.world.interface import Broken
 from sim.world.machine import Machine

@@ -16,7 +16,7 @@ from node.core.interface.messages import Heartbeat
 from node.net import codec
 from orchestrator.observe.observer import MOST_ROWS
 from orchestrator.observe.snapshot import Snapshot
-from sim.judge.lab import Lab
+from sim.checkers.lab import Lab
 from sim.world.machine import Machine
 from tools.bench.large_lab import LargeLab
 

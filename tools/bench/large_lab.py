@@ -9,9 +9,9 @@ from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDef
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import US_PER_MS, US_PER_S, LunId, NodeId
 from model.history.facts import FactKind
+from sim.checkers.lab import Lab, Sides
+from sim.checkers.liveness import Joining, Keeping, Majority
 from sim.faults.run_seed import collecting_rarely
-from sim.judge.lab import Lab, Sides
-from sim.judge.liveness import Joining, Keeping, Majority
 from sim.world.machine import Machine
 
 VMS_OF_A_VOLUME = 125

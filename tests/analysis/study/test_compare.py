@@ -11,7 +11,7 @@ from analysis.study.compare_report import TABLE_MARKS, format_cell
 from analysis.study.report import replace_section
 from frontends.cli.sim.compare import expectations, main, unmet
 from tests.conftest import sample
-from tests.house import tree
+from tests.repo import tree
 
 EXPECTED = expectations(tree.ROOT / "examples" / "studies" / "compare.toml")
 DOCUMENT = (tree.ROOT / "docs" / "guest-clusters.md").read_text(encoding="utf-8")

@@ -20,7 +20,7 @@ from frontends.cli.sim.compare import expectations, main
 from model.cluster.properties import DEFAULT_PROFILE, defaults
 from model.cluster.vocabulary import NOBODY, NodeId
 from tests.analysis.study.study_bench import NEVER, rate
-from tests.house import tree
+from tests.repo import tree
 
 CELLS = {
     place: Cell(within_s, 0)

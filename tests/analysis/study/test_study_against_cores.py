@@ -16,7 +16,7 @@ from model.cluster.properties import defaults
 from model.cluster.vocabulary import NOBODY, US_PER_S, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from node.core.guest.guest import GuestState
-from sim.judge.lab import Lab
+from sim.checkers.lab import Lab
 from sim.world.machine import Machine
 from tests.analysis.study.study_bench import rate, study, topology
 from tests.conftest import sample

@@ -12,10 +12,10 @@ from frontends.api.feed.scene import Scene
 from frontends.console.feed.recordings import recorded
 from model.cluster.vocabulary import US_PER_S
 from orchestrator.observe.inventory import word
+from sim.checkers.lab import Lab
 from sim.faults.labs import Plan, random_plan
 from sim.faults.run_seed import Play
 from sim.faults.schedule import draw
-from sim.judge.lab import Lab
 from tests.conftest import amount
 
 MINUTES = 1.0

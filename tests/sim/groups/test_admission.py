@@ -12,9 +12,9 @@ from model.cluster.vocabulary import NOBODY, Failback, GroupState, MoveKind, Nod
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
 from node.core.interface import events as ev
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import asked, leader, owners, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)

@@ -10,8 +10,8 @@ from model.cluster.properties import defaults
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from node.core.interface import events as ev
+from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.groups.test_live_migration import TICKET
 from tests.sim.lab import boots, leader, owners, since, wait
 

@@ -13,8 +13,8 @@ from model.cluster.properties import defaults
 from model.cluster.vocabulary import MigrationState, MoveKind, NodeId
 from model.history.facts import FactKind
 from node.core.interface import events as ev
+from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import leader, owners, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)

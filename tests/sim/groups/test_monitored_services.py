@@ -10,8 +10,8 @@ from model.cluster.policy import Policy
 from model.cluster.properties import defaults
 from model.history.facts import FactKind
 from node.core.interface import events as ev
+from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import asked, leader, since, wait
 
 SPOOLER = "spooler"

@@ -8,8 +8,8 @@ import pytest
 
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
+from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import boots, leader, owners, since, wait
 
 THREE = NodeId(3)

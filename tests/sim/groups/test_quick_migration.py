@@ -14,8 +14,8 @@ from model.cluster.properties import defaults
 from model.cluster.vocabulary import GroupState, MoveKind, NodeId, OfflineAction
 from model.history.facts import FactKind
 from node.core.interface import events as ev
+from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.groups.test_live_migration import TICKET, ask
 from tests.sim.lab import boots, leader, owners, since, wait
 

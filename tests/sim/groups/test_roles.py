@@ -18,9 +18,9 @@ from model.scenario.faults import Fault, FaultWord
 from node.core.database.database import Group
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import asked, leader, wait
 
 SCRIPT = "Generic Script"

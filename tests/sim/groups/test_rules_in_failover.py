@@ -19,9 +19,9 @@ from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
 from node.core.interface import events as ev
 from node.core.placement.search import Seeker
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.conftest import amount
 from tests.node.core.placement.test_search import NODES, PLACES, every_placement
 from tests.sim.groups.test_operator_requests import lab

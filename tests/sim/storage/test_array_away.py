@@ -10,9 +10,9 @@ from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
 from node.core.interface.view import Problem
 from node.core.status import view_of
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import hide, leader, owners, running, since, wait
 
 

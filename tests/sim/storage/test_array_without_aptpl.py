@@ -13,9 +13,9 @@ from model.scenario.faults import Fault, FaultWord
 from model.scenario.read_file import parse
 from node.core.guest import guest
 from node.core.quorum.lease import Quorum
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from sim.world.interface import Broken
 from tests.sim.lab import leader, owners, running, since, wait
 

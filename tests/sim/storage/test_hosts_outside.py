@@ -11,9 +11,9 @@ from model.scenario.faults import Fault, FaultWord
 from model.storage.scsi import Command, Nexus, PersistentReserveOut, ReservationType, ReserveOut, Result
 from node.core.interface import events as ev
 from san.core import interface as array_io
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector, NoSuchTarget
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 
 SEEDS = 8
 ITS_KEY = 0xBACC

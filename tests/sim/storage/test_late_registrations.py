@@ -20,9 +20,9 @@ from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps
 from node.core.owner import groups
 from san.core import interface as array_io
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from sim.scenario.run import run
 from tests.sim.lab import leader, since, wait
 

@@ -10,7 +10,7 @@ import pytest
 from model.cluster.vocabulary import NodeId, VolumeState
 from model.history.facts import FactKind
 from node.core.interface import events as ev
-from sim.judge.lab import Lab
+from sim.checkers.lab import Lab
 from tests.sim.lab import asked, leader, owners, wait
 from tests.sim.storage.test_volumes import lab, nodes_registered, since, states, volume
 

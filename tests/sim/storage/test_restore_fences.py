@@ -6,9 +6,9 @@ import pytest
 
 from model.cluster.definition import initiator_name
 from model.scenario.faults import Fault, FaultWord
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import owners, wait
 
 

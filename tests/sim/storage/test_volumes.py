@@ -13,8 +13,8 @@ from model.cluster.vocabulary import NOBODY, LunId, MoveKind, NodeId, VolumeStat
 from model.history.facts import Fact, FactKind
 from node.core.interface import events as ev
 from node.core.status import view_of
+from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import asked, leader, owners, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)

@@ -12,9 +12,9 @@ from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import HOLDER, Fault, FaultWord
 from node.core.interface import events as ev
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import asked, database, leader, owners, since, votes, wait
 from tests.sim.votes.test_votes_by_operators import lab
 

@@ -15,9 +15,9 @@ from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
 from node.core.interface import events as ev
 from node.core.quorum.force_quorum import refusal
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import asked, database, leader, owners, since, votes, wait
 from tests.sim.votes.test_votes_by_operators import STATIC, lab
 

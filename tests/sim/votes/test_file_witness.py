@@ -10,9 +10,9 @@ from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
 from node.core.interface import events as ev
 from node.core.quorum.file_witness import TagRecord
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 
 RESTART_S = 900
 

@@ -8,9 +8,9 @@ import pytest
 
 from model.cluster.vocabulary import NodeId
 from model.scenario.faults import Fault, FaultWord
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
 from tests.sim.lab import leader, owners, wait
 
 PARIS, ROME = {1, 2}, {3, 4}

@@ -12,9 +12,9 @@ from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
 from model.scenario.read_file import parse
 from node.core.interface import events as ev
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
-from sim.judge.lab import Lab
 from sim.scenario.run import run
 from tests.sim.lab import leader, owners, running, since, wait
 

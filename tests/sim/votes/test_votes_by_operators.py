@@ -12,10 +12,10 @@ from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
 from node.core.interface import events as ev
+from sim.checkers.lab import Lab
+from sim.checkers.liveness import Majority
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.judge.lab import Lab
-from sim.judge.liveness import Majority
 from tests.sim.lab import asked, database, leader, owners, since, votes, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)

@@ -10,9 +10,9 @@ from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultWord
 from node.core.interface import events as ev
 from node.core.interface.operator_requests import SetNodeWeight
+from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
-from sim.judge.lab import Lab
 from sim.world.machine import Machine
 
 MOMENT = 6

@@ -9,8 +9,8 @@ import pytest
 from model.cluster.vocabulary import NOBODY, US_PER_S, GroupState, NodeId
 from model.history.facts import FactKind
 from node.core.interface import events as ev
+from sim.checkers.lab import Lab
 from sim.faults.run_seed import Plan, run_seed
-from sim.judge.lab import Lab
 from sim.world.machine import Machine
 
 TICKET = 7

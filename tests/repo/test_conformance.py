@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.house import tree
+from tests.repo import tree
 from tools import conformance
 
 GOOD = """
@@ -37,7 +37,7 @@ def test_votes(n):
 
 def made(root: Path, rows: str = GOOD, tests: str = MARKED) -> list[conformance.Row]:
     """The rows of a small tree."""
-    (root / "tests" / "house").mkdir(parents=True)
+    (root / "tests" / "repo").mkdir(parents=True)
     (root / "examples" / "scenarios").mkdir(parents=True)
     (root / "examples" / "scenarios" / "a-death.toml").touch()
     (root / conformance.ROWS).write_text(rows, encoding="utf-8")

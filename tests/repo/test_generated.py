@@ -11,7 +11,7 @@ import tomllib
 import pytest
 from packaging.requirements import Requirement
 
-from tests.house import tree
+from tests.repo import tree
 
 GENERATOR = tree.ROOT / "protos" / "generate.py"
 FOLDER = tree.ROOT / "protos" / "hvcluster" / "v1"

@@ -11,7 +11,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.house import tree
+from tests.repo import tree
 
 LOCKS: Final = ("requirements.lock", "requirements-console.lock", "requirements-dev.lock")
 """Each holds what the one before it holds, and more."""

@@ -16,8 +16,8 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.house import tree
-from tests.house.tree import imports
+from tests.repo import tree
+from tests.repo.tree import imports
 
 #: Top names that this tree itself gives.
 PRODUCT: Final = frozenset({*tree.IMPORT_ROOTS, "hvcluster"})

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.house import tree
+from tests.repo import tree
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from enum import Enum
 import pytest
 
 from model.cluster import vocabulary
-from tests.house import tree
+from tests.repo import tree
 
 STATES = [
     kind

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import re
 
-from tests.house import tree
+from tests.repo import tree
 
 #: Every clustering code base that let one module or function grow without end is feared for it.
 MAX_MODULE_LINES = 800
