@@ -1,4 +1,4 @@
-# One image for every process of ours: a node is `python -m node`, the array `python -m san`, the orchestrator and the
+# One image for every process of ours: a node is `hvc --module node`, the array `hvc --module san`, the orchestrator and the
 # console `hvc`. Dependencies come from the lock, in a layer that only a changed lock builds again.
 #
 # Behind a mirror: docker build --build-arg PIP_INDEX_URL=... (or `make docker-build`, which passes the setting of

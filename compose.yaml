@@ -73,8 +73,8 @@ services:
   array:
     <<: *image
     command:
-      - python
-      - -m
+      - hvc
+      - --module
       - san
       - --data=/data
       - --bind=0.0.0.0
@@ -93,8 +93,8 @@ services:
   hyperv-1:
     <<: *node
     command:
-      - python
-      - -m
+      - hvc
+      - --module
       - node
       - --definition=/definition/cluster.json
       - --data=/data
@@ -119,8 +119,8 @@ services:
   hyperv-2:
     <<: *node
     command:
-      - python
-      - -m
+      - hvc
+      - --module
       - node
       - --definition=/definition/cluster.json
       - --data=/data
@@ -145,8 +145,8 @@ services:
   hyperv-3:
     <<: *node
     command:
-      - python
-      - -m
+      - hvc
+      - --module
       - node
       - --definition=/definition/cluster.json
       - --data=/data

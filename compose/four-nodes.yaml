@@ -10,8 +10,8 @@ services:
 
   array: # a command is replaced, not added to
     command:
-      - python
-      - -m
+      - hvc
+      - --module
       - san
       - --data=/data
       - --bind=0.0.0.0
@@ -30,8 +30,8 @@ services:
   hyperv-4:
     extends: {file: compose.yaml, service: hyperv-3}
     command:
-      - python
-      - -m
+      - hvc
+      - --module
       - node
       - --definition=/definition/cluster.json
       - --data=/data

@@ -44,7 +44,7 @@ x-node: &node
     - bash
     - -c
     - >-
-      hvc compose definition /lab.toml /tmp/cluster.json && exec python -m node --definition=/tmp/cluster.json
+      hvc compose definition /lab.toml /tmp/cluster.json && exec hvc --module node --definition=/tmp/cluster.json
       --data=/data --genesis-marker=/genesis/marker --no-power-loss-safe --allow-chaos
       --node=$$NODE --advertise=hyperv-$$NODE --bind=0.0.0.0:7100 --guest-bind=0.0.0.0 --peer=*={}.cluster:7100
       --bus=A=bus-a:1883 --bus=B=bus-b:1883 --path=A=array.storage:7200
@@ -61,8 +61,8 @@ services:
   array:
     <<: *ours
     command:
-      - python
-      - -m
+      - hvc
+      - --module
       - san
       - --data=/data
       - --bind=0.0.0.0

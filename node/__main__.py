@@ -1,4 +1,4 @@
-"""`python -m node`: one Hyper-V node as a process.
+"""`hvc --module node`: one Hyper-V node as a process.
 
 Finds the saved state, joins driver and adapters, and serves until the node has left the cluster or cannot go on.
 """

@@ -31,7 +31,7 @@ from .net.witness_client import WitnessAddress
 # The addresses of everything that a node talks to.
 
 TARGET_NAME: Final = "iqn.2026-01.lab.hvcluster:array"
-"""The array's name when none is given: the default of `python -m san`."""
+"""The array's name when none is given: the default of `hvc --module san`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +69,7 @@ afterwards (see the service state in its status)."""
 
 EPILOG = """\
 example:
-  python -m node --definition lab/cluster.json --node 1 --data lab/hv1 --genesis-marker lab/genesis/hv1 \\
+  hvc --module node --definition lab/cluster.json --node 1 --data lab/hv1 --genesis-marker lab/genesis/hv1 \\
       --bind 127.0.0.1:7001 --peer 2=127.0.0.1:7002 --peer 3=127.0.0.1:7003 \\
       --bus A=127.0.0.1:1883 --bus B=127.0.0.1:1884 --path A=127.0.0.1:7100
 
@@ -114,7 +114,7 @@ class Options:
 def parser() -> argparse.ArgumentParser:
     """The arguments, with the help that explains them."""
     made = argparse.ArgumentParser(
-        prog="python -m node",
+        prog="hvc --module node",
         description=DESCRIPTION,
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,

@@ -1,4 +1,4 @@
-"""`python -m san`: runs one SAN array.
+"""`hvc --module san`: runs one SAN array.
 
 Opens the data directory, creates the LUNs given on the command line, and serves until stopped. Exit status: 0 after a
 graceful stop, 2 for bad arguments or an unusable directory, 3 if a port is in use, 4 if the backing store failed.
@@ -43,7 +43,7 @@ class SetupError(Exception):
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="python -m san",
+        prog="hvc --module san",
         description="A SAN array: LUNs with durable blocks and SCSI-3 persistent reservations, over gRPC.",
     )
     parser.add_argument("--data", type=Path, required=True, metavar="DIR", help="directory for LUN data and state")

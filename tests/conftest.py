@@ -48,7 +48,7 @@ def sample(cases: Sequence[T], usual: int) -> list[T]:
 
 TURNS = (
     ("tests/docker/", "tests/frontends/console/test_pages.py", "tests/frontends/console/test_lessons.py"),
-    ("tests/orchestrator/",),
+    ("tests/orchestrator/", "tests/frontends/cli/"),
     ("tests/frontends/console/", "tests/clients/", "tests/node/", "tests/san/", "tests/runtime/"),
 )
 """Tests that start real processes, in turns of about the same length. Most of their time is spent waiting.
@@ -139,7 +139,7 @@ class Folder(pytest.Package):
 
 def pytest_collect_directory(path: Path, parent: pytest.Collector) -> Folder | None:
     """The lab that the console's tests share would take a tenth of a core from all that come after them."""
-    return Folder.from_parent(parent, path=path) if path == Path(__file__).with_name("console") else None
+    return Folder.from_parent(parent, path=path) if path == Path(__file__).parent / "frontends" / "console" else None
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

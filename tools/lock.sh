@@ -40,8 +40,10 @@ import pathlib, sys, tomllib
 project = tomllib.loads(pathlib.Path(sys.argv[1]).read_text())
 work = pathlib.Path(sys.argv[2])
 groups = project["dependency-groups"]
+extras = project["project"]["optional-dependencies"]
+console = extras["api"] + extras["console"]
 (work / "run.in").write_text("\n".join(project["project"]["dependencies"] + groups["build"]) + "\n")
-(work / "console.in").write_text("\n".join(project["project"]["optional-dependencies"]["console"]) + "\n")
+(work / "console.in").write_text("\n".join(line for line in console if not line.startswith("hvcluster")) + "\n")
 (work / "dev.in").write_text("\n".join(groups["dev"]) + "\n")
 PYTHON
 

@@ -1,6 +1,7 @@
 """Judges a history of real processes by the array's own journal and the facts that nodes recorded.
 
-Each function returns sentences about what was broken, none when the invariant held. The simulator's judge (`sim/checkers`)
+Each function returns sentences about what was broken, none when the invariant held. The simulator's judge
+(`sim/checkers`)
 sees everything and so judges more; here only what was written down counts.
 """
 

@@ -53,8 +53,8 @@ class BadProgram(Exception):
 class ProgramFile:
     """How the program of a VM is run, the same on every host. `log`: for what it writes on its own, "" for nowhere.
 
-    `driver`: "node", a guest node, whose `arguments` are those of `python -m node`; "process": any command;
-    "qemu": a guest of QEMU's, whose `arguments` are those of `python -m node.rhs.services.qemu_program`.
+    `driver`: "node", a guest node, whose `arguments` are those of `hvc --module node`; "process": any command;
+    "qemu": a guest of QEMU's, whose `arguments` are those of `hvc --module node.rhs.services.qemu_program`.
     """
 
     driver: str

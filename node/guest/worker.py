@@ -1,4 +1,4 @@
-"""`python -m node.guest.worker`: the worker process of a VM whose program may change hosts.
+"""`hvc --module node.guest.worker`: the worker process of a VM whose program may change hosts.
 
 The program belongs to one host at a time. It stands still while that host does, and ends with all it has started when
 that host dies. It outlives a host in one case: the host has let go of it, and another one takes it within FREE_S. Then

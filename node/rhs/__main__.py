@@ -1,4 +1,4 @@
-"""`python -m node.rhs`: the resource monitor (RHS) of one node as a process.
+"""`hvc --module node.rhs`: the resource monitor (RHS) of one node as a process.
 
 Reads calls from its standard input and answers on its standard output until the node is gone. Then it ends itself and
 everything that its resources have started.

@@ -144,7 +144,7 @@ def _bus(name: str, folder: Path) -> Service:
 
 def _array(lab: Lab) -> list[str]:
     return [
-        *("python", "-m", "san", "--data=/data", "--bind=0.0.0.0", KERNEL_SAVES),
+        *("hvc", "--module", "san", "--data=/data", "--bind=0.0.0.0", KERNEL_SAVES),
         *(f"--port={compose.SAN_PORT + at}" for at in range(len(lab.san_ports))),
         *(f"--iscsi-port={compose.ISCSI_PORT + at}" for at in range(len(lab.paths)) if lab.speaks_iscsi),
         *(f"--lun={lun.id}:{lun.blocks}" for lun in lab.luns),
@@ -159,7 +159,7 @@ def _array(lab: Lab) -> list[str]:
 
 def _witness(kind: FileWitnessKind) -> list[str]:
     return [
-        *("python", "-m", "san.witness", f"--kind={kind.value}"),
+        *("hvc", "--module", "san.witness", f"--kind={kind.value}"),
         *("--data=/data", "--bind=0.0.0.0", f"--port={compose.WITNESS_PORT}", KERNEL_SAVES),
     ]
 
@@ -172,7 +172,7 @@ def _port(transport: Transport, at: int) -> str:
 
 def _node(lab: Lab, node: LabNode) -> list[str]:
     return [
-        *("python", "-m", "node"),
+        *("hvc", "--module", "node"),
         f"--definition={DEFINITION}",
         *("--data=/data", "--genesis-marker=/genesis/marker", f"--bind=0.0.0.0:{compose.NODE_PORT}"),
         KERNEL_SAVES,

@@ -1,4 +1,4 @@
-"""`python -m orchestrator.switch`: the clients' network, one port per VM.
+"""`hvc --module orchestrator.switch`: the clients' network, one port per VM.
 
 Forwards every VM's port to its newest owner. It decides nothing: it believes the highest announced generation, heard on
 the buses, or asked of the nodes where a bus is missing. It outlives the orchestrator, so it also rotates
@@ -192,7 +192,7 @@ class Switch:
 
 def _arguments(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
-        prog="python -m orchestrator.switch",
+        prog="hvc --module orchestrator.switch",
         description="The virtual switch of a lab: one port per VM, forwarded to the newest announced owner",
     )
     parser.add_argument("--cluster-id", required=True, help="announcements of other clusters are ignored")

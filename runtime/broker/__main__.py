@@ -1,4 +1,4 @@
-"""`python -m runtime.broker --port P --name A`: runs one heartbeat network in a process of its own."""
+"""`hvc --module runtime.broker --port P --name A`: runs one heartbeat network in a process of its own."""
 
 from __future__ import annotations
 
@@ -211,7 +211,7 @@ BUSY_EXIT_STATUS = 3
 
 def _arguments(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
-        prog="python -m runtime.broker",
+        prog="hvc --module runtime.broker",
         description="MQTT 3.1.1 broker: one heartbeat network of a lab",
     )
     parser.add_argument("--bind", default=ports.LOOPBACK, metavar="ADDRESS", help="default: %(default)s")

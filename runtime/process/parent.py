@@ -5,7 +5,8 @@ Every process of a lab that was asked to be tied calls `tie` before anything els
 is SIGKILLed. `--parent-fd FD` works everywhere: the parent keeps the writing end of a pipe, and its end of file ends
 the process. A lab started to outlive its orchestrator uses neither.
 
-`python -m runtime.process.parent [--parent PID] -- program arguments...` ties a program that cannot call `tie` itself,
+`hvc --module runtime.process.parent [--parent PID] -- program arguments...` ties a program that cannot call
+`tie` itself,
 such as Mosquitto: it sets the tie, then becomes the program (same pid, same standard streams).
 
 The kernel counts the *thread* that started the child as its parent: a launcher starts children from a thread that lives
@@ -110,7 +111,7 @@ def tied(program: Sequence[str], parent_pid: int | None = None) -> list[str]:
 def main(arguments: Sequence[str] | None = None) -> int:
     """Returns an exit status only if the program could not be run."""
     parser = argparse.ArgumentParser(
-        prog="python -m runtime.process.parent", description="Tie a program to its parent."
+        prog="hvc --module runtime.process.parent", description="Tie a program to its parent."
     )
     parser.add_argument("--parent", type=int, default=None, metavar="PID", help="default: whoever is the parent now")
     parser.add_argument("program", nargs=argparse.REMAINDER, metavar="-- program argument...")

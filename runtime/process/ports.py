@@ -182,7 +182,7 @@ def _program(pid: int) -> str:
         words = Path(f"/proc/{pid}/cmdline").read_bytes().decode(errors="replace").split("\0")
     except OSError:
         return "unknown"
-    line = " ".join(word for word in [os.path.basename(words[0]), *words[1:]] if word)
+    line = " ".join(word for word in [os.path.basename(words[0]), *words[1:]] if word and word != "-P")
     return line if len(line) <= 80 else line[:77] + "..."
 
 

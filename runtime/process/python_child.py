@@ -12,9 +12,14 @@ from typing import Final
 SAFE_PATH_VARIABLE: Final = "PYTHONSAFEPATH"
 
 
+def hvc(*arguments: str) -> tuple[str, ...]:
+    """Return the command line that runs `hvc` in this interpreter without importing from the current folder."""
+    return (sys.executable, "-P", "-m", "hvcluster", *arguments)
+
+
 def command(module: str, *arguments: str) -> tuple[str, ...]:
-    """Return the command line that runs `module` in this interpreter without importing from the current folder."""
-    return (sys.executable, "-P", "-m", module, *arguments)
+    """Return the command line that runs one of our modules as a program."""
+    return hvc("--module", module, *arguments)
 
 
 def arguments_of(argv: Sequence[str], module: str) -> Sequence[str] | None:

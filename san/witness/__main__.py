@@ -1,4 +1,4 @@
-"""`python -m san.witness`: runs a file share witness or a cloud witness.
+"""`hvc --module san.witness`: runs a file share witness or a cloud witness.
 
 Serves until it is stopped or a disk operation fails. Exit status: 0 after a graceful stop, 2 for bad arguments or an
 unusable directory, 3 if the port is in use, 4 after a disk error.
@@ -34,7 +34,7 @@ End = Callable[[], Awaitable[None]]
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="python -m san.witness",
+        prog="hvc --module san.witness",
         description="A file share (gRPC) or a blob container (HTTP) that keeps one small file for each cluster.",
     )
     kinds = [kind.value for kind in FileWitnessKind]

@@ -16,6 +16,8 @@ from typing import Final
 from distributed import Client, Future, as_completed
 from distributed.scheduler import KilledWorker
 
+from hvcluster.bootstrap import call_pickled
+
 from .campaign import Assignment, Done, run_one
 from .source_hash import source_hash
 
@@ -27,7 +29,7 @@ class VersionMismatch(Exception):
     """A worker has different sources than the process that started the campaign."""
 
 
-def _run_on_worker(task: bytes, seed: int, sources: str) -> Done:
+def _run_on_worker(task: bytes, sources: str, seed: int) -> Done:
     """Run the pickled `task` for a seed. It is unpickled only after the versions are known to match."""
     if source_hash(with_simulator=True) != sources:
         raise VersionMismatch("has another version of hvcluster; install the one that the campaign is started from")
@@ -48,15 +50,14 @@ class DaskCluster:
             client = Client(self._address, timeout=self._timeout_s, set_as_default=False)
         except OSError as error:
             raise ValueError(f"no Dask scheduler answers at {self._address}: {error}") from None
-        task, sources = pickle.dumps(partial(run_one, assignment)), source_hash(with_simulator=True)
+        run = pickle.dumps(partial(run_one, assignment))
+        task = pickle.dumps(partial(_run_on_worker, run, source_hash(with_simulator=True)))
         waiting = iter(seeds)
         running: dict[Future[Done], int] = {}
 
         def more(count: int) -> list[Future[Done]]:
             """Hand out the next seeds."""
-            new = {
-                client.submit(_run_on_worker, task, seed, sources, pure=False): seed for seed in islice(waiting, count)
-            }
+            new = {client.submit(call_pickled, task, seed, pure=False): seed for seed in islice(waiting, count)}
             running.update(new)
             return list(new)
 

@@ -1,45 +1,78 @@
-"""A new user's way: two wheels, a test of ten lines, pytest."""
+"""The two wheels, installed in a new environment and used from a project with modules named like ours."""
 
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import sysconfig
+import urllib.request
+import zipfile
 from pathlib import Path
+
+import pytest
 
 from tests.clients.test_pytest_plugin import TEN_LINES
 from tools import client
 
 
-def test_two_wheels_and_ten_lines(tmp_path: Path) -> None:
-    """The wheels hold all that a lab needs, and pytest finds the plugin by itself.
-
-    Libraries are those of this environment, by a path alone: nothing of this tree can be imported there.
-    """
-    for tree in (client.ROOT, client.ROOT / "clients" / "python"):
-        pip = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation"]
-        subprocess.run([*pip, "--wheel-dir", str(tmp_path), str(tree)], check=True)
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "fresh"], check=True)
-    python = tmp_path / "fresh" / "bin" / "python"
-    site = next((tmp_path / "fresh" / "lib").glob("python*/site-packages"))
+@pytest.fixture(scope="module")
+def venv(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a virtual environment with both wheels. It borrows our libraries, but cannot import from this tree."""
+    folder = tmp_path_factory.mktemp("venv")
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", folder], check=True)
+    pip = [sys.executable, "-m", "pip", "--quiet"]
+    for tree in (client.ROOT, client.CLIENT):
+        subprocess.run([*pip, "wheel", "--no-deps", "--no-build-isolation", "-w", str(folder), str(tree)], check=True)
+    wheels = map(str, folder.glob("*.whl"))
+    subprocess.run([*pip, "--python", str(folder / "bin" / "python"), "install", "--no-deps", *wheels], check=True)
+    site = next((folder / "lib").glob("python*/site-packages"))
     (site / "libraries.pth").write_text(sysconfig.get_path("purelib") + "\n")
-    wheels = sorted(tmp_path.glob("*.whl"))
-    assert len(wheels) == 2
-    install = [
-        sys.executable,
-        "-m",
-        "pip",
-        "--python",
-        str(python),
-        "install",
-        "--quiet",
-        "--no-deps",
-        *map(str, wheels),
-    ]
-    subprocess.run(install, check=True)
-    (tmp_path / "test_mine.py").write_text(TEN_LINES)
-    environment = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "HVC_STATE")}
-    command = [str(python), "-m", "pytest", "-p", "no:cacheprovider", "test_mine.py"]
-    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
-    assert "1 passed" in done.stdout, done.stdout + done.stderr
+    return folder
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Path:
+    """Return a user's project whose own modules have the names of our private packages."""
+    (tmp_path / "runtime").mkdir()
+    for name in ("model.py", "node.py", "console.py", "sim.py", "runtime/__init__.py"):
+        (tmp_path / name).write_text("OWNER = 'user'\n")
+    return tmp_path
+
+
+def run(venv: Path, project: Path, program: str, *arguments: str) -> str:
+    """Run a program of the environment in the project with PYTHONPATH=. and return its output."""
+    inherited = {name: value for name, value in os.environ.items() if name != "HVC_STATE"}
+    environment = {**inherited, "PYTHONPATH": str(project), "XDG_STATE_HOME": str(project / "state")}
+    command = [str(venv / "bin" / program), *arguments]
+    done = subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_wheel_has_one_top_level_name_and_the_examples(venv: Path) -> None:
+    with zipfile.ZipFile(next(venv.glob("hvcluster-*.whl"))) as wheel:
+        names = wheel.namelist()
+    assert {name.split("/")[0] for name in names if ".dist-info/" not in name} == {"hvcluster"}
+    assert "hvcluster/app/examples/scenarios/node-killed.toml" in names
+
+
+def test_pytest_fixture_works_beside_the_users_modules(venv: Path, project: Path) -> None:
+    own_modules = "\n\ndef test_mine():\n    import model, runtime\n    assert model.OWNER == runtime.OWNER == 'user'\n"
+    (project / "test_mine.py").write_text(TEN_LINES + own_modules)
+    assert "2 passed" in run(venv, project, "python", "-m", "pytest", "-p", "no:cacheprovider", "test_mine.py")
+
+
+def test_lab_and_console_start_beside_the_users_modules(venv: Path, project: Path) -> None:
+    run(venv, project, "hvc", "new", "lab")
+    try:
+        address = re.findall(r"http://\S+", run(venv, project, "hvc", "up", "--console"))[-1]
+        with urllib.request.urlopen(address, timeout=60) as page:
+            assert b"<title>" in page.read()
+    finally:
+        run(venv, project, "hvc", "down", "--purge")
+
+
+def test_simulator_workers_start_beside_the_users_modules(venv: Path, project: Path) -> None:
+    run(venv, project, "hvc", "sim", "explore", "--seeds", "2", "--minutes", "0.2", "--nodes", "2", "--vms", "1")

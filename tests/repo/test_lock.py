@@ -26,7 +26,9 @@ def _pins(lock: str) -> dict[str, str]:
 def _asked_for(lock: str) -> list[Requirement]:
     project = tomllib.loads((tree.ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     groups = project["dependency-groups"]
-    more = [[], project["project"]["optional-dependencies"]["console"], groups["dev"]]
+    extras = project["project"]["optional-dependencies"]
+    console = [line for line in extras["api"] + extras["console"] if not line.startswith("hvcluster")]
+    more = [[], console, groups["dev"]]
     lines = [line for part in more[: LOCKS.index(lock) + 1] for line in part]
     return [Requirement(line) for line in [*project["project"]["dependencies"], *groups["build"], *lines]]
 

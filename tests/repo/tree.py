@@ -11,9 +11,9 @@ from typing import Final
 ROOT: Final = Path(__file__).resolve().parents[2]
 
 #: The folders of the product, in the order of the design: packages all, but for protos, which has one in it.
-IMPORT_ROOTS: Final = ("protos", "model", "node", "san", "orchestrator", "sim", "runtime", "console")
+IMPORT_ROOTS: Final = ("protos", "model", "node", "san", "orchestrator", "sim", "runtime", "analysis", "frontends")
 
-_WRITTEN: Final = (*IMPORT_ROOTS, "client", "bench", "tests", "tools", "docs", ".ci")
+_WRITTEN: Final = (*IMPORT_ROOTS, "hvcluster", "clients", "tests", "tools", "docs", ".ci")
 _BY_MAKE_CLIENT: Final = frozenset(
     {"clients/python/hvcluster_client/calls.py", "clients/python/chaoshvcluster/actions.py"}
 )

@@ -1,6 +1,7 @@
 """Which events a cluster records, on which nodes and when, in scenarios whose outcome is published for Windows.
 
-Plays files of `examples/scenarios/` in the simulator, under the versions for which the outcome is published, and reads facts.
+Plays files of `examples/scenarios/` in the simulator, under the versions for which the outcome is published,
+and reads facts.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-"""Scenarios of Windows clusters whose outcome is published (oracles), where no file in `examples/scenarios/` describes them.
+"""Scenarios of Windows clusters whose outcome is published (oracles), where no file in `examples/scenarios/`
+describes them.
 
 A figure that the product publishes is written out here and not read from a property. docs/conformance.md says which
 scenario is which.

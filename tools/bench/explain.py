@@ -60,7 +60,7 @@ def main() -> None:
         for node in (1, 2):
             write(Path(folder, f"HV-{node}_cluster.log"), node, options.mib // 2)
         began = time.perf_counter()
-        command = [sys.executable, "-c", "from frontends.cli import main; main()", "explain", "--json", folder]
+        command = [sys.executable, "-m", "hvcluster", "explain", "--json", folder]
         with subprocess.Popen(command, stdout=subprocess.PIPE) as told:
             assert told.stdout is not None
             found = json.load(told.stdout)

@@ -12,12 +12,12 @@ import os
 import subprocess
 import sys
 import webbrowser
-from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from frontends.cli.terminal.extras import require_extra
 from frontends.cli.terminal.options import Choice, lab_options
 from orchestrator.errors import Exit, Failure
 
@@ -34,13 +34,6 @@ PORT: Final = 8088
 NICENESS: Final = 10
 
 
-def require_libraries() -> None:
-    """Raises Failure where the extra `console` is not installed."""
-    if find_spec("nicegui") is None:
-        remedy = "install its extra: `make setup-console`, or `pip install '.[console]'` in this tree"
-        raise Failure(Exit.FAILED, "the console's libraries are not installed", remedy)
-
-
 def beside(directory: LabDir, *, tied: bool) -> str:
     """Start a console for a lab that runs; returns its address. It ends with the lab. Raises Failure.
 
@@ -51,7 +44,7 @@ def beside(directory: LabDir, *, tied: bool) -> str:
 
     port = PORT if ports.is_free(PORT) else 0
     lab = ("--lab", directory.name, "--state", str(directory.path.parent))
-    command = python_child.command("frontends.cli", "console", "--port", str(port), *lab)
+    command = python_child.hvc("console", "--port", str(port), *lab)
     with directory.log("console").open("ab", buffering=0) as log:
         started = subprocess.Popen(
             parent.tied(command) if tied else command,
@@ -87,7 +80,7 @@ def console(port: int, host: str, names: tuple[str, ...], metrics_host: str, ope
     hvc console --open
     hvc console --port 9000 --lab TWO
     """
-    require_libraries()
+    require_extra("console")
     from frontends.api import service
     from frontends.console import server
 
@@ -109,7 +102,7 @@ def console(port: int, host: str, names: tuple[str, ...], metrics_host: str, ope
 
 def of_history(facts: Any, start: Any) -> None:
     """Show a history until Ctrl-C: what the simulator gives `frontends.cli.sim.run.Show`. Raises Failure."""
-    require_libraries()
+    require_extra("console")
     from frontends.console.feed.recordings import History
 
     _read(History(facts, start))
@@ -117,7 +110,7 @@ def of_history(facts: Any, start: Any) -> None:
 
 def of_incident(incident: Incident) -> None:
     """Show what the logs of a real cluster tell until Ctrl-C. Raises Failure."""
-    require_libraries()
+    require_extra("console")
     from frontends.console.feed.recordings import Logs
 
     _read(Logs(incident))

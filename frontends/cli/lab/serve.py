@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 
 import click
 
+from frontends.cli.terminal.extras import require_extra
 from frontends.cli.terminal.options import SECONDS, trust_option
 from orchestrator.errors import Exit
 
-from .console import require_libraries
 from .setup import DEFAULT_LAB, HEALTHY_S, healthy, read_lab, tell
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ def serve(file: Path, port: int, timeout: float, trust: bool) -> int:
     \b
     hvc serve lab.toml            {"api": "http://127.0.0.1:40123/api/v1", "state": "..."}
     """
-    require_libraries()
+    require_extra("api")
     with tempfile.TemporaryDirectory(prefix="hvcluster-", ignore_cleanup_errors=True) as home:
         return asyncio.run(_serve(read_lab(file, trusted=trust), Path(home), port, timeout))
 

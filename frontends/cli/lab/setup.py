@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from frontends.cli.terminal.extras import require_extra
 from frontends.cli.terminal.options import SECONDS, Choice, lab_options, trust_option
 from orchestrator import safe_output
 from orchestrator.errors import Exit, Failure
@@ -173,10 +174,10 @@ async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, 
     from orchestrator.operate.guest_lab import GuestLab
     from runtime.process import loop
 
-    from .console import beside, require_libraries
+    from .console import beside
 
     if console:
-        require_libraries()
+        require_extra("console")
     stop = loop.install()
     directory = LabDir(path)
 

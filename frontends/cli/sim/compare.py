@@ -1,6 +1,7 @@
 """`hvc study compare`, also `hvc sim compare`: which cluster helps against what, played out in the simulator.
 
-Reads arguments and files, prints and writes. `analysis.study.compare` plays the faults, `analysis.study.compare_years` lets the
+Reads arguments and files, prints and writes. `analysis.study.compare` plays the faults,
+`analysis.study.compare_years` lets the
 years pass.
 """
 
@@ -33,7 +34,7 @@ data is lost. With --rates also what that comes to over virtual years, in nines 
 EPILOG: Final = """\
 examples:
   hvc study compare                                      the table, in some minutes
-  hvc study compare --rates examples/studies/faults.toml          ... and availability over years, at these rates of faults
+  hvc study compare --rates examples/studies/faults.toml  ... and availability over years, at these rates of faults
   hvc study compare --plot out.svg                       ... and a picture (.svg or .png)
   hvc study compare --expect examples/studies/compare.toml        ... and whether each cell is as that file says
   hvc demo both                                          the same on real processes, one story at a time

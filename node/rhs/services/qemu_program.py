@@ -1,4 +1,4 @@
-"""`python -m node.rhs.services.qemu_program`: the program of a VM that is a guest of QEMU's (driver "qemu").
+"""`hvc --module node.rhs.services.qemu_program`: the program of a VM that is a guest of QEMU's (driver "qemu").
 
 It runs as long as its guest, and ends with status 1 when the guest stops by itself, as it does when its disk refuses a
 write. The disk is $HVC_LUN, where the VM's journal begins behind the boot image.
@@ -27,7 +27,7 @@ SHUT_DOWN_S: Final = 10.0
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the guest; returns the exit status."""
-    made = argparse.ArgumentParser(prog="python -m node.rhs.services.qemu_program", description=__doc__)
+    made = argparse.ArgumentParser(prog="hvc --module node.rhs.services.qemu_program", description=__doc__)
     text = f"what a blank disk begins with: {JOURNAL_LBA} blocks at most"
     made.add_argument("--image", type=Path, metavar="FILE", help=text)
     made.add_argument("--memory-mb", type=int, default=64, metavar="N", help="(%(default)d)")

@@ -211,7 +211,7 @@ def test_html_report_escapes_names_from_the_log() -> None:
 
 
 def test_command_explains_every_log_in_a_folder(tmp_path: Path) -> None:
-    hvc = [sys.executable, "-c", "from frontends.cli import main; main()", "explain", str(LOGS)]
+    hvc = [sys.executable, "-m", "hvcluster", "explain", str(LOGS)]
     output = subprocess.run(
         [*hvc, "--evidence", "--html", tmp_path / "page.html"], capture_output=True, text=True, check=True
     ).stdout

@@ -234,7 +234,7 @@ def test_empty_log_is_skipped_unless_named_explicitly(tmp_path: Path) -> None:
     """A node that was powered off leaves an empty log."""
     (tmp_path / "HV-1_cluster.LOG").write_text(f"00000b1c.00000a0c::2024/05/01-10:00:00.000 {lost(2, '1 3')}\n")
     (tmp_path / "HV-2_cluster.log").touch()
-    hvc = [sys.executable, "-c", "from frontends.cli import main; main()", "explain", "--json"]
+    hvc = [sys.executable, "-m", "hvcluster", "explain", "--json"]
     output = subprocess.run([*hvc, str(tmp_path)], capture_output=True, text=True, check=True)
     assert json.loads(output.stdout)[0]["causes"][0]["lost"] == ["node 2"]
     assert "HV-2_cluster.log contains no cluster log lines" in output.stderr

@@ -55,7 +55,7 @@ def ended(process: subprocess.Popen[str]) -> int:
 
 def started(hvc: Hvc, *options: str) -> subprocess.Popen[str]:
     """`hvc console` on a free port; its first line says where."""
-    command = [sys.executable, "-c", "from frontends.cli import main; main()", "console", "--port", "0", *options]
+    command = [sys.executable, "-m", "hvcluster", "console", "--port", "0", *options]
     return subprocess.Popen(command, cwd=hvc.folder, env=hvc.environment, stdout=subprocess.PIPE, text=True)
 
 

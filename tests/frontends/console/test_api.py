@@ -144,7 +144,7 @@ def test_a_console_without_a_lab_waits_for_one(tmp_path: Path) -> None:
 def test_a_demo_is_broken_in_the_browser_and_leaves_nothing(tmp_path: Path) -> None:
     """What must hold, 1: one command starts a lab with its console, and Ctrl-C ends both."""
     hvc = Hvc(tmp_path)
-    command = [sys.executable, "-c", "from frontends.cli import main; main()", "demo", "--console"]
+    command = [sys.executable, "-m", "hvcluster", "demo", "--console"]
     demo = subprocess.Popen(command, cwd=tmp_path, env=hvc.environment, stdout=subprocess.PIPE, text=True)
     assert demo.stdout is not None
     line = next(line for line in demo.stdout if "browser" in line)

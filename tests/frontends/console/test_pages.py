@@ -133,7 +133,7 @@ def test_branches_of_a_running_lab_are_laid_side_by_side(console: Console, page:
 @contextmanager
 def opened(page: Page, folder: Path, *arguments: str) -> Iterator[None]:
     """A page on what a command shows in the browser until it is interrupted."""
-    command = [sys.executable, "-c", "from frontends.cli import main; main()", *arguments]
+    command = [sys.executable, "-m", "hvcluster", *arguments]
     process = subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True)
     try:
         assert process.stdout is not None

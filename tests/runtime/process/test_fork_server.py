@@ -57,7 +57,7 @@ async def test_a_forked_program_is_our_child_and_looks_like_one_that_was_started
         status = Path(f"/proc/{child.pid}/stat").read_text().rpartition(")")[2].split()
         assert (int(status[1]), int(status[3])) == (os.getpid(), child.pid), "parent and session"
         words = Path(f"/proc/{child.pid}/cmdline").read_bytes().rstrip(b"\0").split(b"\0")
-        assert words[1:5] == [b"-P", b"-m", b"small", b"serve"]
+        assert words[1:7] == [b"-P", b"-m", b"hvcluster", b"--module", b"small", b"serve"]
         assert b"SMALL=yes" in Path(f"/proc/{child.pid}/environ").read_bytes().split(b"\0")
         assert (tmp_path / "log").read_text().startswith("hello from serve")
         assert child.poll() is None

@@ -1,0 +1,18 @@
+"""Checks that the optional dependencies of a command are installed."""
+
+from __future__ import annotations
+
+from importlib.util import find_spec
+from typing import Final
+
+from orchestrator.errors import Exit, Failure
+
+_MODULES: Final = {"api": "fastapi_offline", "console": "nicegui"}
+"""A module that each extra installs."""
+
+
+def require_extra(extra: str) -> None:
+    """Raise Failure, with the install command, unless the extra is installed."""
+    if find_spec(_MODULES[extra]) is None:
+        remedy = f"reinstall from the hvcluster source folder: pip install '.[{extra}]'"
+        raise Failure(Exit.FAILED, f"this command needs the {extra} extra, which is not installed", remedy)
