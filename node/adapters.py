@@ -172,7 +172,7 @@ class Adapters:
             bus.identify(incarnation)
 
     def publish(self, heartbeat: Heartbeat, to: NodeId) -> None:
-        """Publish a heartbeat on every bus, for one node or for all (NOBODY); it is encoded once."""
+        """Publish a heartbeat on every bus, for one node or for all (NO_NODE); it is encoded once."""
         payload = codec.heartbeat_bytes(self._definition.id, heartbeat)
         for bus in self.buses:
             bus.publish(payload, to)

@@ -14,7 +14,7 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition
 from model.cluster.policy import RestartAction
 from model.cluster.vocabulary import US_PER_S, NodeId
-from model.scenario.faults import OWNER_OF, Fault, FaultWord
+from model.scenario.faults import OWNER_OF, Fault, FaultKind
 from model.storage.damage import Damage
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
@@ -79,12 +79,12 @@ class FaultCase(Enum):
 
 
 _VM_FAULTS: Final = {
-    FaultCase.VM_CRASHED: FaultWord.CRASH_VM,
-    FaultCase.GUEST_HANGS: FaultWord.HANG_VM,
-    FaultCase.OS_CORRUPTED: FaultWord.CORRUPT_OS,
-    FaultCase.APP_CORRUPTED: FaultWord.CORRUPT_APP,
-    FaultCase.VIRUS: FaultWord.INFECT,
-    FaultCase.DISK_FULL: FaultWord.FILL_DISK,
+    FaultCase.VM_CRASHED: FaultKind.CRASH_VM,
+    FaultCase.GUEST_HANGS: FaultKind.HANG_VM,
+    FaultCase.OS_CORRUPTED: FaultKind.CORRUPT_OS,
+    FaultCase.APP_CORRUPTED: FaultKind.CORRUPT_APP,
+    FaultCase.VIRUS: FaultKind.INFECT,
+    FaultCase.DISK_FULL: FaultKind.FILL_DISK,
 }
 DISK_FAULTS: Final = frozenset({FaultCase.OS_CORRUPTED, FaultCase.APP_CORRUPTED, FaultCase.VIRUS, FaultCase.DISK_FULL})
 """Faults that can only be repaired by restoring the VM's disk."""
@@ -199,16 +199,16 @@ class Service:
         host = self.host_faults.machine(OWNER_OF + vm)
         match fault:
             case FaultCase.HOST_KILLED:
-                self.host_faults.inject(Fault(FaultWord.KILL, host.name))
+                self.host_faults.inject(Fault(FaultKind.KILL, host.name))
             case FaultCase.HOST_FROZEN:
-                self.host_faults.inject(Fault(FaultWord.FREEZE, host.name))
+                self.host_faults.inject(Fault(FaultKind.FREEZE, host.name))
             case FaultCase.PATH_LOST:
-                self.host_faults.inject(Fault(FaultWord.CUT_ARRAY, host.name))
-                self._inject_into_guests(host.node, lambda name: Fault(FaultWord.CUT_ARRAY, name))
+                self.host_faults.inject(Fault(FaultKind.CUT_ARRAY, host.name))
+                self._inject_into_guests(host.node, lambda name: Fault(FaultKind.CUT_ARRAY, name))
             case FaultCase.ARRAY_KILLED:
-                self._inject_array_fault(FaultWord.SAN_KILL)
+                self._inject_array_fault(FaultKind.SAN_KILL)
             case FaultCase.APP_CRASHED:
-                self.service_faults.inject(Fault(FaultWord.CRASH_APP, self.name))
+                self.service_faults.inject(Fault(FaultKind.CRASH_APP, self.name))
             case _:
                 self.host_faults.inject(Fault(_VM_FAULTS[fault], vm))
 
@@ -217,7 +217,7 @@ class Service:
             if node.body is not None and node.body.machine.node == host:
                 self.service_faults.inject(fault(node.name))
 
-    def _inject_array_fault(self, kind: FaultWord) -> None:
+    def _inject_array_fault(self, kind: FaultKind) -> None:
         self.host_faults.inject(Fault(kind))
         if self.nested is not None:
             self.service_faults.inject(Fault(kind))
@@ -225,13 +225,13 @@ class Service:
     def repair(self, fault: FaultCase, vm: str) -> None:
         """Repair the fault as an operator would. A single VM with a damaged disk is restored from its checkpoint."""
         if fault in DISK_FAULTS and self.nested is None:
-            self.host_faults.inject(Fault(FaultWord.RESTORE_VM, vm))
+            self.host_faults.inject(Fault(FaultKind.RESTORE_VM, vm))
         elif fault not in DISK_FAULTS:
-            self.host_faults.inject(Fault(FaultWord.MEND))
+            self.host_faults.inject(Fault(FaultKind.MEND))
             if self.nested is not None:
-                self.service_faults.inject(Fault(FaultWord.MEND))
+                self.service_faults.inject(Fault(FaultKind.MEND))
             self.wait(SETTLE_S)
-            self.host_faults.inject(Fault(FaultWord.ONLINE, vm))
+            self.host_faults.inject(Fault(FaultKind.ONLINE, vm))
 
 
 def measure_cell(topology: ServiceTopology, fault: FaultCase, seed: int = 1) -> Cell:
@@ -239,7 +239,7 @@ def measure_cell(topology: ServiceTopology, fault: FaultCase, seed: int = 1) -> 
     service = Service(topology, seed)
     service.start()
     if service.nested is None:
-        service.host_faults.inject(Fault(FaultWord.CHECKPOINT_VM, service.name))
+        service.host_faults.inject(Fault(FaultKind.CHECKPOINT_VM, service.name))
         service.wait(CHECKPOINT_S)
     service.wait(CHECKPOINT_S)
     vm, records_before = service.vm(), service.records()

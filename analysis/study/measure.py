@@ -13,7 +13,7 @@ from random import Random
 from typing import Final
 
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import NOBODY, US_PER_S, NodeId
+from model.cluster.vocabulary import NO_NODE, US_PER_S, NodeId
 from model.history.facts import Fact, FactKind
 from sim.checkers.lab import Lab
 from sim.world.machine import Machine
@@ -78,7 +78,7 @@ def _after_losses(topology: Topology, up: int) -> Membership | None:
     for node in sorted(votes.up - {votes.leader}, reverse=True)[: topology.hosts - up]:
         votes.fail(node)
         votes.notice(node)
-    return votes if votes.leader != NOBODY else None
+    return votes if votes.leader != NO_NODE else None
 
 
 def _survives(topology: Topology, up: int, leader: bool) -> bool:
@@ -87,7 +87,7 @@ def _survives(topology: Topology, up: int, leader: bool) -> bool:
     if votes is None:
         return False
     votes.fail(votes.leader if leader else max(votes.up - {votes.leader}))
-    return votes.leader != NOBODY
+    return votes.leader != NO_NODE
 
 
 def _can_form_without_one_host(topology: Topology) -> bool:
@@ -151,7 +151,7 @@ class _Measurement:
         play: dict[IncidentKind, Callable[[], Sequence[float]]] = {
             IncidentKind.FAILOVER: self._failover,
             IncidentKind.STOP: self._stop,
-            IncidentKind.BACK: lambda: self._form(NOBODY),
+            IncidentKind.BACK: lambda: self._form(NO_NODE),
             IncidentKind.AWAY: lambda: self._form(self._spare_host()),
             IncidentKind.STALL: self._stall,
             IncidentKind.ACCESS: self._access,
@@ -279,7 +279,7 @@ class _Measurement:
         for machine in self.world.machines.values():
             if machine.node != absent:
                 machine.start()
-        groups = owned[absent] if absent != NOBODY else set().union(*owned.values())
+        groups = owned[absent] if absent != NO_NODE else set().union(*owned.values())
         return self._seconds_until_online(groups, since, "did not form")
 
     def _stall(self) -> list[float]:

@@ -11,7 +11,7 @@ import copy
 from collections.abc import Callable, Collection, Hashable
 
 from model.cluster.properties import Properties
-from model.cluster.vocabulary import NOBODY, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, NodeId, StoreId
 from model.cluster.votes import Configuration, Electorate, Voter, keeps_vote, next_step
 
 MAX_STEPS = 200  # each vote changes at most a few times; more steps mean an endless loop
@@ -26,7 +26,7 @@ def _ignore(_: str) -> None:
 
 
 class Membership:
-    """The hosts, votes and leader of one cluster. `leader` is NOBODY while there is no quorum.
+    """The hosts, votes and leader of one cluster. `leader` is NO_NODE while there is no quorum.
 
     `weightless` lists the hosts whose NodeWeight is 0. `on_change` is called with the reason for each vote change.
     """
@@ -98,18 +98,18 @@ class Membership:
         return self._is_quorum(self.configuration)
 
     def _candidate(self, waiting: set[NodeId]) -> NodeId:
-        """Return the node that would win an election, or NOBODY.
+        """Return the node that would win an election, or NO_NODE.
 
         A node with a stale log can win only by acquiring the witness and reading it first. Nodes in `waiting` campaign
         before nodes that have just started; ties go to the lowest id.
         """
         configuration = self.configuration
         if not self.has_quorum:
-            return NOBODY
+            return NO_NODE
         eligible = self.up - self._stale
         if not configuration.is_quorum(self.is_up, witness=False) or not eligible:
             eligible = self.up & self._reaching if configuration.witness else set()
-        return min(eligible, key=lambda node: (node not in waiting, node), default=NOBODY)
+        return min(eligible, key=lambda node: (node not in waiting, node), default=NO_NODE)
 
     def fail(self, node: NodeId) -> None:
         """Mark a host as down. The leader does not detect this until `notice` is called."""
@@ -119,13 +119,13 @@ class Membership:
     def reach(self, nodes: set[NodeId]) -> None:
         """Set the hosts that can reach the array, and with it the disk witness."""
         self._reaching = set(nodes)
-        self._update_leader(NOBODY)
+        self._update_leader(NO_NODE)
 
     def _update_leader(self, gone: NodeId) -> None:
-        if self.leader == NOBODY:
+        if self.leader == NO_NODE:
             return
         if not self.has_quorum:
-            self.leader = NOBODY
+            self.leader = NO_NODE
         elif self.leader == gone:
             self.leader = self._candidate(set())
 
@@ -139,15 +139,15 @@ class Membership:
         for survivors in (here, self.up - here):
             self.up = set(survivors)
             if survivors and self.has_quorum:
-                self._update_leader(self.leader if self.leader not in survivors else NOBODY)
-                if self.leader != NOBODY:
+                self._update_leader(self.leader if self.leader not in survivors else NO_NODE)
+                if self.leader != NO_NODE:
                     return survivors
-        self.up, self.leader = before, NOBODY
+        self.up, self.leader = before, NO_NODE
         return set()
 
     def notice(self, *nodes: NodeId) -> None:
         """Let the leader detect that these hosts have failed or returned, and adjust the votes."""
-        if self.leader == NOBODY:
+        if self.leader == NO_NODE:
             return
         for node in nodes:
             if node in self.up:
@@ -164,10 +164,10 @@ class Membership:
 
     def try_form(self, waiting: set[NodeId]) -> bool:
         """Form the cluster if possible, and return True if it formed. `waiting`: the hosts that were already up."""
-        if self.leader != NOBODY:
+        if self.leader != NO_NODE:
             return False
         self.leader = self._candidate(waiting)
-        if self.leader == NOBODY:
+        if self.leader == NO_NODE:
             return False
         self._believed_up = set(self.up)
         self._stale = set(self._all - self.up)
@@ -176,7 +176,7 @@ class Membership:
 
     def settle(self) -> None:
         """Apply every pending vote change that can be committed."""
-        if self.leader != NOBODY:
+        if self.leader != NO_NODE:
             self._settle()
 
     def _settle(self) -> None:
@@ -197,7 +197,7 @@ class Membership:
         entitled = tuple(_voter(node) for node in sorted((self._believed_up | kept) - self._weightless))
         lower_priority = NodeId(self._properties.lower_quorum_priority_node_id)
         if not (lower_priority or self._properties.dynamic_witness):
-            lower_priority = min(self._believed_up, default=NOBODY)
+            lower_priority = min(self._believed_up, default=NO_NODE)
         return Electorate(
             leader=self.leader,
             entitled=entitled,

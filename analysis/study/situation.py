@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from model.cluster.properties import PROFILES, defaults
-from model.cluster.vocabulary import NOBODY, NodeId
+from model.cluster.vocabulary import NO_NODE, NodeId
 
 from .quorum import Membership
 
@@ -170,7 +170,7 @@ class Situation:
     @property
     def runs(self) -> bool:
         """True if the cluster has quorum."""
-        return self._members.leader != NOBODY
+        return self._members.leader != NO_NODE
 
     def seats(self) -> list[Seat]:
         """Return the state of every node, in id order."""
@@ -223,7 +223,7 @@ class Situation:
                     trial._members.reach(set())
                 for node in lost:
                     trial._members.fail(node)
-                if trial._members.leader == NOBODY:
+                if trial._members.leader == NO_NODE:
                     named = [_names(set(lost))] if lost else []
                     what = " and ".join([*named, *(["the witness"] if witness else [])])
                     return f"Fewest simultaneous failures that stop the cluster: {size}, such as {what}."

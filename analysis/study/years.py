@@ -12,7 +12,7 @@ from typing import Final
 
 from model.cluster.definition import GroupDefinition
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import NOBODY, US_PER_S, NodeId
+from model.cluster.vocabulary import NO_NODE, US_PER_S, NodeId
 from node.core.placement.placement import Candidates, Why, choose
 
 from .measure import Incident, IncidentKind, Samples
@@ -83,8 +83,8 @@ class ClusterModel(Simulation[Component]):
             Vm(
                 group,
                 self._nodes[at % len(self._nodes)],
-                self._part(Component.GUEST_OS, NOBODY, at),
-                self._part(Component.APPLICATION, NOBODY, at),
+                self._part(Component.GUEST_OS, NO_NODE, at),
+                self._part(Component.APPLICATION, NO_NODE, at),
             )
             for at, group in enumerate(groups)
         ]
@@ -94,11 +94,11 @@ class ClusterModel(Simulation[Component]):
                 self._schedule_failure(self._part(Component.PATH, node, number))
         self._schedule_failure(self._part(Component.ARRAY))
         for number in range(self._topology.buses):
-            self._schedule_failure(self._part(Component.BUS, NOBODY, number))
+            self._schedule_failure(self._part(Component.BUS, NO_NODE, number))
         for vm in self._vms:
             self._booted(vm)
 
-    def _part(self, component: Component, node: NodeId = NOBODY, number: int = 0) -> Part[Component]:
+    def _part(self, component: Component, node: NodeId = NO_NODE, number: int = 0) -> Part[Component]:
         return Part(component, node, self._rates[component], Random(f"{self._seed}/{component.value}/{node}/{number}"))
 
     def _fails(self, part: Part[Component]) -> None:
@@ -164,14 +164,14 @@ class ClusterModel(Simulation[Component]):
 
     def _host_fails(self, node: NodeId) -> None:
         members = self._members
-        up, led, had_quorum = len(members.up), members.leader == node, members.leader != NOBODY
+        up, led, had_quorum = len(members.up), members.leader == node, members.leader != NO_NODE
         members.fail(node)
-        if had_quorum and members.leader == NOBODY:
+        if had_quorum and members.leader == NO_NODE:
             self._quorum_lost()
         elif had_quorum:
             self._after(self._draw(IncidentKind.VOTES), self._notice, node)
         # Attribute the outage to quorum only if another host could otherwise have run the VM.
-        votes = members.leader == NOBODY and any(self._can_host(other) for other in self._nodes)
+        votes = members.leader == NO_NODE and any(self._can_host(other) for other in self._nodes)
         for vm in self._vms:
             if vm.owner == node:
                 vm.stalled_since = None
@@ -191,13 +191,13 @@ class ClusterModel(Simulation[Component]):
                 self._after(self._draw(IncidentKind.STOP), self._lease_expires, vm, vm.epoch)
 
     def _lease_expires(self, vm: Vm, epoch: int) -> None:
-        if vm.epoch == epoch and self._members.leader == NOBODY:
+        if vm.epoch == epoch and self._members.leader == NO_NODE:
             self._stops(vm, QUORUM)
 
     def _host_returns(self, node: NodeId) -> None:
         members, waiting = self._members, set(self._members.up)
         members.restore(node)
-        if members.leader != NOBODY:
+        if members.leader != NO_NODE:
             self._after(self._draw(IncidentKind.VOTES), self._notice, node)
             disturbed_s = self._draw(IncidentKind.RETURN, len(waiting))
             for vm in self._vms:
@@ -221,10 +221,10 @@ class ClusterModel(Simulation[Component]):
         if reaching == self._reaching:
             return
         self._reaching = reaching
-        had_quorum = members.leader != NOBODY
+        had_quorum = members.leader != NO_NODE
         members.reach(reaching)
         cause = Component.PATH.value if self._array else Component.ARRAY.value
-        if had_quorum and members.leader == NOBODY:
+        if had_quorum and members.leader == NO_NODE:
             self._quorum_lost()
         elif had_quorum:
             self._after(self._detection, members.settle)
@@ -241,7 +241,7 @@ class ClusterModel(Simulation[Component]):
 
     def _regain(self, vm: Vm) -> None:
         """Resume a waiting VM whose disk came back within the guest's timeout, or else try to place it."""
-        if vm.phase is not VmPhase.WAITING or self._members.leader == NOBODY:
+        if vm.phase is not VmPhase.WAITING or self._members.leader == NO_NODE:
             return
         since = vm.stalled_since
         if since is not None and self._can_host(vm.owner) and self._now - since < self._guest_timeout:
@@ -254,7 +254,7 @@ class ClusterModel(Simulation[Component]):
 
     def _place(self, vm: Vm, why: Why, kind: IncidentKind, up: int = 0, leader: bool = False) -> None:
         """Start a waiting VM on the host that the placement rules choose, if any host can run it."""
-        if vm.phase is not VmPhase.WAITING or self._members.leader == NOBODY:
+        if vm.phase is not VmPhase.WAITING or self._members.leader == NO_NODE:
             return
         counts = {node: 0 for node in self._nodes if self._can_host(node)}
         for other in self._vms:

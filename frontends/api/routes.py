@@ -18,7 +18,7 @@ from typing_extensions import TypedDict
 
 from frontends.api.feed.actions import ACTIONS, Action
 from frontends.api.feed.watch import Lab, Watch
-from model.cluster.vocabulary import NOBODY, NodeId
+from model.cluster.vocabulary import NO_NODE, NodeId
 from model.formats.control_characters import escape_controls
 from model.history.facts import FactKind
 from orchestrator.driver.driver import member
@@ -254,7 +254,7 @@ def _records(api: APIRouter, watch: Watch) -> None:
         found = [
             logs.row(entry)
             for entry in logs.entries((fact for fact in lab.reel.facts if fact.node), lab.definition)
-            if wanted in (NOBODY, entry.fact.node) and id in (None, entry.event.id)
+            if wanted in (NO_NODE, entry.fact.node) and id in (None, entry.event.id)
         ]
         return found[-last:]
 
@@ -290,7 +290,7 @@ def _records(api: APIRouter, watch: Watch) -> None:
         def wanted(fact: Recorded) -> bool:
             if not fact.node or fact.wall_us <= since:
                 return False
-            return number in (NOBODY, fact.node) and (not kinds or fact.kind in kinds)
+            return number in (NO_NODE, fact.node) and (not kinds or fact.kind in kinds)
 
         found = [_fact(fact, lab) for fact in lab.reel.facts if wanted(fact)][-last:]
         if not follow:
@@ -299,8 +299,8 @@ def _records(api: APIRouter, watch: Watch) -> None:
 
 
 async def _number(observer: Observer, name: str | None) -> NodeId:
-    """The node of that name; NOBODY where none is named. Raises Failure."""
-    return NOBODY if name is None else (await member(observer.driver, name, Role.NODE)).node
+    """The node of that name; NO_NODE where none is named. Raises Failure."""
+    return NO_NODE if name is None else (await member(observer.driver, name, Role.NODE)).node
 
 
 def _fact(fact: Recorded, lab: Lab) -> json_models.Fact:

@@ -10,7 +10,7 @@ from enum import Enum, IntEnum
 from typing import Final, NewType
 
 NodeId = NewType("NodeId", int)
-"""1..64, fixed when the node is added; 0 (NOBODY) stands for no node."""
+"""1..64, fixed when the node is added; 0 (NO_NODE) stands for no node."""
 
 Instant = NewType("Instant", int)
 """Microseconds on a process's own monotonic clock. Instants of two processes are never compared."""
@@ -31,7 +31,7 @@ LunId = NewType("LunId", int)
 PathName = NewType("PathName", str)
 """One initiator port of a node, e.g. "A": one path is one I_T nexus with the array."""
 
-NOBODY: Final = NodeId(0)
+NO_NODE: Final = NodeId(0)
 NO_LIFE: Final = Incarnation(0)
 """The incarnation of a node that has never started."""
 MAX_NODES: Final = 64  # Windows Server 2012 and later; 16 in 2008 R2

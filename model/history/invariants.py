@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from model.cluster.definition import Extent
-from model.cluster.vocabulary import NOBODY, Generation, LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import NO_NODE, Generation, LunId, NodeId, ReservationKey
 
 from .facts import FactKind
 
@@ -55,7 +55,7 @@ def one_writer(executed: Iterable[Executed], luns: Mapping[LunId, str]) -> list[
         if key is None:
             found.append(f"{group}: {row.command} of {row.initiator} was executed without a registered key of ours")
             continue
-        if key.node == NOBODY:
+        if key.node == NO_NODE:
             continue  # an operator puts a disk back; the next owner of the VM takes that key away before it writes
         before = newest.get(row.lun, Generation(0))
         if key.generation < before:
@@ -86,7 +86,7 @@ def one_writer_an_extent(
         where = f"{volumes[row.lun]}, block {row.lba}"
         if key is None:
             found.append(f"{where}: {row.command} of {row.initiator} was executed without a registered key of ours")
-        elif key.node == NOBODY:
+        elif key.node == NO_NODE:
             continue
         elif not owners:
             found.append(f"{where}: {row.command} of node {key.node} is in no VM's extent")

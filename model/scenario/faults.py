@@ -13,7 +13,7 @@ from typing import Final
 from model.cluster.properties import MAX_CLOCK_DRIFT
 
 
-class FaultWord(Enum):
+class FaultKind(Enum):
     """The fault and what it stands for. Words without a target concern the whole lab."""
 
     KILL = "SIGKILL of a node's process"
@@ -100,55 +100,55 @@ class Target(Enum):
     """A property of the cluster that may change while it runs, by its name."""
 
 
-TARGETS: Final[dict[FaultWord, Target]] = {
-    FaultWord.KILL: Target.NODE,
-    FaultWord.START: Target.NAMED_NODE,
-    FaultWord.START_FORCED: Target.NAMED_NODE,
-    FaultWord.START_PREVENTED: Target.NAMED_NODE,
-    FaultWord.START_IGNORING: Target.NAMED_NODE,
-    FaultWord.FREEZE: Target.NODE,
-    FaultWord.THAW: Target.NAMED_NODE,
-    FaultWord.STOP: Target.NODE,
-    FaultWord.SHUTDOWN: Target.NODE,
-    FaultWord.CRASH: Target.NODE,
-    FaultWord.WIPE: Target.NAMED_NODE,
-    FaultWord.PAUSE: Target.NODE,
-    FaultWord.RESUME: Target.NAMED_NODE,
-    FaultWord.DRAIN: Target.NODE,
-    FaultWord.WEIGH: Target.NODE,
-    FaultWord.EVICT: Target.NODE,
-    FaultWord.ADD_NODE: Target.NAMED_NODE,
-    FaultWord.MOVE: Target.VM,
-    FaultWord.CANCEL_MOVE: Target.VM,
-    FaultWord.FAIL_RESOURCE: Target.RESOURCE,
-    FaultWord.OFFLINE_RESOURCE: Target.RESOURCE,
-    FaultWord.ONLINE_RESOURCE: Target.RESOURCE,
-    FaultWord.CRASH_RESOURCE: Target.RESOURCE,
-    FaultWord.CRASH_MONITOR: Target.NODE,
-    FaultWord.HANG_MONITOR: Target.NODE,
-    FaultWord.OFFLINE: Target.VM,
-    FaultWord.ONLINE: Target.VM,
-    FaultWord.HANG_VM: Target.VM,
-    FaultWord.CRASH_APP: Target.VM,
-    FaultWord.CORRUPT_OS: Target.VM,
-    FaultWord.CORRUPT_APP: Target.VM,
-    FaultWord.INFECT: Target.VM,
-    FaultWord.FILL_DISK: Target.VM,
-    FaultWord.CHECKPOINT_VM: Target.VM,
-    FaultWord.RESTORE_VM: Target.VM,
-    FaultWord.CRASH_VM: Target.VM,
-    FaultWord.CUT_BUSES: Target.NODE,
-    FaultWord.CUT_PEERS: Target.NODE,
-    FaultWord.CUT_ARRAY: Target.NODE,
-    FaultWord.CUT_WITNESS: Target.NODE,
-    FaultWord.CUT_NETWORK: Target.NODE,
-    FaultWord.HOLD_PATH: Target.NODE,
-    FaultWord.SLOW_OFF: Target.NODE,
-    FaultWord.HEAL: Target.NODE_OR_ALL,
-    FaultWord.DRIFT: Target.NAMED_NODE,
-    FaultWord.BUS_KILL: Target.BUS,
-    FaultWord.BUS_START: Target.BUS,
-    FaultWord.SET_PROPERTY: Target.PROPERTY,
+TARGETS: Final[dict[FaultKind, Target]] = {
+    FaultKind.KILL: Target.NODE,
+    FaultKind.START: Target.NAMED_NODE,
+    FaultKind.START_FORCED: Target.NAMED_NODE,
+    FaultKind.START_PREVENTED: Target.NAMED_NODE,
+    FaultKind.START_IGNORING: Target.NAMED_NODE,
+    FaultKind.FREEZE: Target.NODE,
+    FaultKind.THAW: Target.NAMED_NODE,
+    FaultKind.STOP: Target.NODE,
+    FaultKind.SHUTDOWN: Target.NODE,
+    FaultKind.CRASH: Target.NODE,
+    FaultKind.WIPE: Target.NAMED_NODE,
+    FaultKind.PAUSE: Target.NODE,
+    FaultKind.RESUME: Target.NAMED_NODE,
+    FaultKind.DRAIN: Target.NODE,
+    FaultKind.WEIGH: Target.NODE,
+    FaultKind.EVICT: Target.NODE,
+    FaultKind.ADD_NODE: Target.NAMED_NODE,
+    FaultKind.MOVE: Target.VM,
+    FaultKind.CANCEL_MOVE: Target.VM,
+    FaultKind.FAIL_RESOURCE: Target.RESOURCE,
+    FaultKind.OFFLINE_RESOURCE: Target.RESOURCE,
+    FaultKind.ONLINE_RESOURCE: Target.RESOURCE,
+    FaultKind.CRASH_RESOURCE: Target.RESOURCE,
+    FaultKind.CRASH_MONITOR: Target.NODE,
+    FaultKind.HANG_MONITOR: Target.NODE,
+    FaultKind.OFFLINE: Target.VM,
+    FaultKind.ONLINE: Target.VM,
+    FaultKind.HANG_VM: Target.VM,
+    FaultKind.CRASH_APP: Target.VM,
+    FaultKind.CORRUPT_OS: Target.VM,
+    FaultKind.CORRUPT_APP: Target.VM,
+    FaultKind.INFECT: Target.VM,
+    FaultKind.FILL_DISK: Target.VM,
+    FaultKind.CHECKPOINT_VM: Target.VM,
+    FaultKind.RESTORE_VM: Target.VM,
+    FaultKind.CRASH_VM: Target.VM,
+    FaultKind.CUT_BUSES: Target.NODE,
+    FaultKind.CUT_PEERS: Target.NODE,
+    FaultKind.CUT_ARRAY: Target.NODE,
+    FaultKind.CUT_WITNESS: Target.NODE,
+    FaultKind.CUT_NETWORK: Target.NODE,
+    FaultKind.HOLD_PATH: Target.NODE,
+    FaultKind.SLOW_OFF: Target.NODE,
+    FaultKind.HEAL: Target.NODE_OR_ALL,
+    FaultKind.DRIFT: Target.NAMED_NODE,
+    FaultKind.BUS_KILL: Target.BUS,
+    FaultKind.BUS_START: Target.BUS,
+    FaultKind.SET_PROPERTY: Target.PROPERTY,
 }
 """Faults that hit somebody; the others concern the whole lab."""
 
@@ -163,75 +163,75 @@ class Amount:
     optional: bool = False
 
 
-AMOUNTS: Final[dict[FaultWord, Amount]] = {
-    FaultWord.CRASH: Amount("effects", 1, 1000),
-    FaultWord.FREEZE: Amount("effects", 0, 1000, optional=True),
-    FaultWord.WEIGH: Amount("NodeWeight", 0, 1),
-    FaultWord.USE_WITNESS: Amount("used", 0, 2),
-    FaultWord.SET_PROPERTY: Amount("value", -1, 3001),
-    FaultWord.HOLD_PATH: Amount("seconds", 0.001, 600),
-    FaultWord.SLOW_OFF: Amount("seconds", 0, 60),
-    FaultWord.SAN_CRASH: Amount("effects", 1, 1000),
-    FaultWord.SAN_SLOW: Amount("ms", 0, 60_000),
-    FaultWord.WITNESS_SLOW: Amount("ms", 0, 60_000),
-    FaultWord.LOSS: Amount("share", 0.0, 0.9),
-    FaultWord.DOUBLING: Amount("share", 0.0, 0.9),
-    FaultWord.SLOWNESS: Amount("factor", 1.0, 1000.0),
-    FaultWord.DRIFT: Amount("share", -MAX_CLOCK_DRIFT / 2, MAX_CLOCK_DRIFT / 2),
+AMOUNTS: Final[dict[FaultKind, Amount]] = {
+    FaultKind.CRASH: Amount("effects", 1, 1000),
+    FaultKind.FREEZE: Amount("effects", 0, 1000, optional=True),
+    FaultKind.WEIGH: Amount("NodeWeight", 0, 1),
+    FaultKind.USE_WITNESS: Amount("used", 0, 2),
+    FaultKind.SET_PROPERTY: Amount("value", -1, 3001),
+    FaultKind.HOLD_PATH: Amount("seconds", 0.001, 600),
+    FaultKind.SLOW_OFF: Amount("seconds", 0, 60),
+    FaultKind.SAN_CRASH: Amount("effects", 1, 1000),
+    FaultKind.SAN_SLOW: Amount("ms", 0, 60_000),
+    FaultKind.WITNESS_SLOW: Amount("ms", 0, 60_000),
+    FaultKind.LOSS: Amount("share", 0.0, 0.9),
+    FaultKind.DOUBLING: Amount("share", 0.0, 0.9),
+    FaultKind.SLOWNESS: Amount("factor", 1.0, 1000.0),
+    FaultKind.DRIFT: Amount("share", -MAX_CLOCK_DRIFT / 2, MAX_CLOCK_DRIFT / 2),
 }
 """Faults of which there is more or less; the others have no amount."""
 
 WITH_DIRECTION: Final = (
-    FaultWord.CUT_BUSES, FaultWord.CUT_PEERS, FaultWord.CUT_ARRAY, FaultWord.CUT_WITNESS, FaultWord.HOLD_PATH,
+    FaultKind.CUT_BUSES, FaultKind.CUT_PEERS, FaultKind.CUT_ARRAY, FaultKind.CUT_WITNESS, FaultKind.HOLD_PATH,
 )  # fmt: skip
 """Faults that may hit one direction of a wire alone."""
-WITH_SIDE: Final = (FaultWord.PARTITION, FaultWord.CUT_PEERS)
+WITH_SIDE: Final = (FaultKind.PARTITION, FaultKind.CUT_PEERS)
 """Faults that may name several nodes in `side`."""
 REQUESTS: Final = (
-    FaultWord.MOVE, FaultWord.CANCEL_MOVE, FaultWord.OFFLINE, FaultWord.ONLINE, FaultWord.STOP, FaultWord.PAUSE,
-    FaultWord.DRAIN, FaultWord.RESUME, FaultWord.FAIL_RESOURCE, FaultWord.OFFLINE_RESOURCE, FaultWord.ONLINE_RESOURCE,
-    FaultWord.WEIGH, FaultWord.USE_WITNESS, FaultWord.EVICT, FaultWord.ADD_NODE, FaultWord.SET_PROPERTY,
+    FaultKind.MOVE, FaultKind.CANCEL_MOVE, FaultKind.OFFLINE, FaultKind.ONLINE, FaultKind.STOP, FaultKind.PAUSE,
+    FaultKind.DRAIN, FaultKind.RESUME, FaultKind.FAIL_RESOURCE, FaultKind.OFFLINE_RESOURCE, FaultKind.ONLINE_RESOURCE,
+    FaultKind.WEIGH, FaultKind.USE_WITNESS, FaultKind.EVICT, FaultKind.ADD_NODE, FaultKind.SET_PROPERTY,
 )  # fmt: skip
 """What an operator asks of the cluster; `via` may name the node that is asked."""
-ONE_WIRE: Final = (FaultWord.CUT_BUSES, FaultWord.CUT_ARRAY, FaultWord.HOLD_PATH, FaultWord.CUT_NETWORK)
+ONE_WIRE: Final = (FaultKind.CUT_BUSES, FaultKind.CUT_ARRAY, FaultKind.HOLD_PATH, FaultKind.CUT_NETWORK)
 """Faults that may hit one wire of several."""
 ON_THE_FILE: Final = (
-    FaultWord.WITNESS_KILL, FaultWord.WITNESS_START, FaultWord.WITNESS_SLOW, FaultWord.CUT_WITNESS,
+    FaultKind.WITNESS_KILL, FaultKind.WITNESS_START, FaultKind.WITNESS_SLOW, FaultKind.CUT_WITNESS,
 )  # fmt: skip
 """Faults of a lab whose witness is a file share or in the cloud."""
 OF_RESOURCES: Final = (
-    FaultWord.FAIL_RESOURCE, FaultWord.OFFLINE_RESOURCE, FaultWord.ONLINE_RESOURCE, FaultWord.CRASH_RESOURCE,
+    FaultKind.FAIL_RESOURCE, FaultKind.OFFLINE_RESOURCE, FaultKind.ONLINE_RESOURCE, FaultKind.CRASH_RESOURCE,
 )  # fmt: skip
 """Faults of a role of resources."""
-OF_CHECKPOINTS: Final = (FaultWord.CHECKPOINT_VM, FaultWord.RESTORE_VM)
+OF_CHECKPOINTS: Final = (FaultKind.CHECKPOINT_VM, FaultKind.RESTORE_VM)
 """Not for guest nodes: one with an older disk would not know any more what it has voted for."""
 ON_GUESTS: Final = frozenset(
     {
-        FaultWord.KILL, FaultWord.FREEZE, FaultWord.THAW, FaultWord.PAUSE, FaultWord.DRAIN, FaultWord.RESUME,
-        FaultWord.CUT_BUSES, FaultWord.CUT_PEERS, FaultWord.CUT_ARRAY, FaultWord.PARTITION, FaultWord.HEAL,
-        FaultWord.MOVE, FaultWord.OFFLINE, FaultWord.ONLINE, FaultWord.CRASH_APP,
+        FaultKind.KILL, FaultKind.FREEZE, FaultKind.THAW, FaultKind.PAUSE, FaultKind.DRAIN, FaultKind.RESUME,
+        FaultKind.CUT_BUSES, FaultKind.CUT_PEERS, FaultKind.CUT_ARRAY, FaultKind.PARTITION, FaultKind.HEAL,
+        FaultKind.MOVE, FaultKind.OFFLINE, FaultKind.ONLINE, FaultKind.CRASH_APP,
     }
 )  # fmt: skip
 """What may befall a guest node as a node, and its roles. What else befalls it, befalls its VM."""
 ON_BOTH: Final = frozenset(
-    {FaultWord.HEAL, FaultWord.MEND, FaultWord.LOSS, FaultWord.DOUBLING, FaultWord.SLOWNESS, FaultWord.SAN_SLOW}
+    {FaultKind.HEAL, FaultKind.MEND, FaultKind.LOSS, FaultKind.DOUBLING, FaultKind.SLOWNESS, FaultKind.SAN_SLOW}
 )
 """Without a target they concern every wire, those of guest nodes as well."""
 BREAKS: Final = {
-    FaultWord.CRASH_VM: "crash",
-    FaultWord.HANG_VM: "hang",
-    FaultWord.CRASH_APP: "application",
-    FaultWord.CORRUPT_OS: "os-corruption",
-    FaultWord.CORRUPT_APP: "app-corruption",
-    FaultWord.INFECT: "virus",
-    FaultWord.FILL_DISK: "disk-full",
+    FaultKind.CRASH_VM: "crash",
+    FaultKind.HANG_VM: "hang",
+    FaultKind.CRASH_APP: "application",
+    FaultKind.CORRUPT_OS: "os-corruption",
+    FaultKind.CORRUPT_APP: "app-corruption",
+    FaultKind.INFECT: "virus",
+    FaultKind.FILL_DISK: "disk-full",
 }
 """Faults inside a VM, as its host is asked for them."""
 SIMULATED_ONLY: Final = {
-    FaultWord.DRIFT: "all processes of one machine share its clock",
-    FaultWord.HOLD_PATH: "a real connection that stalls also ends, and what it held is gone",
-    FaultWord.CRASH_RESOURCE: "a real resource that fails is a script or an application of the lab's own",
-    FaultWord.SLOW_OFF: "the VM of a real process is off when the process says so",
+    FaultKind.DRIFT: "all processes of one machine share its clock",
+    FaultKind.HOLD_PATH: "a real connection that stalls also ends, and what it held is gone",
+    FaultKind.CRASH_RESOURCE: "a real resource that fails is a script or an application of the lab's own",
+    FaultKind.SLOW_OFF: "the VM of a real process is off when the process says so",
 }
 """Faults that real processes cannot be given, each with the reason."""
 
@@ -264,7 +264,7 @@ class Fault:
     how a group is moved, one of MOVE_TYPES, "" for the usual way.
     """
 
-    word: FaultWord
+    kind: FaultKind
     target: str = ""
     direction: Direction = Direction.BOTH
     side: tuple[str, ...] = ()

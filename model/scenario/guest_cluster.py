@@ -14,7 +14,7 @@ from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import LunId, NodeId
 from model.formats.diagnostics import Complaints, listed, shown
 
-from .faults import OWNER_OF, TARGETS, Fault, FaultWord, Target
+from .faults import OWNER_OF, TARGETS, Fault, FaultKind, Target
 from .read_groups import NAME
 from .scenario import Observation
 
@@ -76,7 +76,7 @@ def guest_cluster(hosts: ClusterDefinition, nodes: tuple[str, ...], roles: tuple
     )
 
 
-def among_guests(word: FaultWord, target: object, side: object, nodes: Collection[str], roles: Collection[str]) -> bool:
+def among_guests(word: FaultKind, target: object, side: object, nodes: Collection[str], roles: Collection[str]) -> bool:
     """Whether a step means nodes or roles of the guest cluster by their names; values as they stand in a file."""
     if not isinstance(target, str):
         return False
@@ -95,7 +95,7 @@ def among_guests(word: FaultWord, target: object, side: object, nodes: Collectio
 def for_guests(fault: Fault, guests: ClusterDefinition) -> bool:
     """Whether a fault hits the guest cluster."""
     nodes, roles = [node.name for node in guests.nodes], [group.name for group in guests.groups]
-    return among_guests(fault.word, fault.target, fault.side, nodes, roles)
+    return among_guests(fault.kind, fault.target, fault.side, nodes, roles)
 
 
 def together(hosts: Observation, guests: Observation) -> Observation:

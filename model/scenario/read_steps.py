@@ -31,7 +31,7 @@ from .faults import (
     WITH_SIDE,
     Direction,
     Fault,
-    FaultWord,
+    FaultKind,
     Target,
 )
 from .guest_cluster import among_guests
@@ -134,7 +134,7 @@ class _Steps:
 
     def _fault(self, path: Path, step: Mapping[str, Any]) -> Fault | None:
         wrong = self._wrong
-        words = {word.name.lower(): word for word in FaultWord}
+        words = {word.name.lower(): word for word in FaultKind}
         word = words.get(str(step["do"]).replace(" ", "_").replace("-", "_"))
         if word is None:
             wrong.add(path, f"there is no fault {step['do']!r}; `do` is one of {', '.join(sorted(words))}", "do")
@@ -143,12 +143,12 @@ class _Steps:
             return self._guests.fault(path, step, word)
         return self._read_fault(path, step, word)
 
-    def _read_fault(self, path: Path, step: Mapping[str, Any], word: FaultWord) -> Fault:
+    def _read_fault(self, path: Path, step: Mapping[str, Any], word: FaultKind) -> Fault:
         wrong = self._wrong
         if word in ON_THE_FILE and not self._cast.file:
             remedy = 'write witness = "file-share" in [lab]'
             wrong.add(path, f"`{step['do']}` hits a file share or cloud witness, and there is none; {remedy}", "do")
-        if word is FaultWord.CUT_NETWORK and not self._cast.networks:
+        if word is FaultKind.CUT_NETWORK and not self._cast.networks:
             remedy = 'give one a network, such as network = "Production"'
             wrong.add(path, f"`{step['do']}` hits a network of VMs, and no VM is on one; {remedy}", "do")
         ways = {way.name.lower(): way for way in Direction}
@@ -158,8 +158,8 @@ class _Steps:
         for key, words_with in (("direction", WITH_DIRECTION), ("side", WITH_SIDE), ("via", REQUESTS)):
             if key in step and word not in words_with:
                 wrong.add(path, f"`{step['do']}` has no {key}; leave it out", key)
-        sided = word is FaultWord.PARTITION or (word is FaultWord.CUT_PEERS and "side" in step)
-        most = len(self._cast.nodes) - (word is FaultWord.PARTITION)
+        sided = word is FaultKind.PARTITION or (word is FaultKind.CUT_PEERS and "side" in step)
+        most = len(self._cast.nodes) - (word is FaultKind.PARTITION)
         side = self._side(path, step, most) if sided else ()
         target = self._target(path, word, step.get("target", ""))
         via = step.get("via", "")
@@ -170,15 +170,15 @@ class _Steps:
             self._wire(path, word, step), str(via), self._type(path, word, step),
         )  # fmt: skip
 
-    def _type(self, path: Path, word: FaultWord, step: Mapping[str, Any]) -> str:
+    def _type(self, path: Path, word: FaultKind, step: Mapping[str, Any]) -> str:
         how = step.get("type", "")
-        if word is not FaultWord.MOVE and "type" in step:
+        if word is not FaultKind.MOVE and "type" in step:
             self._wrong.add(path, f"`{step['do']}` has no type; leave it out", "type")
         elif how not in ("", *MOVE_TYPES):
             self._wrong.add(path, f"`type` is {how!r}; write {listed(MOVE_TYPES)}", "type")
         return str(how)
 
-    def _amount(self, path: Path, word: FaultWord, step: Mapping[str, Any]) -> float:
+    def _amount(self, path: Path, word: FaultKind, step: Mapping[str, Any]) -> float:
         amount = AMOUNTS.get(word)
         if amount is not None and amount.optional and "amount" not in step:
             return 0.0
@@ -189,18 +189,18 @@ class _Steps:
             self._wrong.add(path, f"`{step['do']}` has no amount; leave it out", "amount")
         return 0.0
 
-    def _wire(self, path: Path, word: FaultWord, step: Mapping[str, Any]) -> str:
+    def _wire(self, path: Path, word: FaultKind, step: Mapping[str, Any]) -> str:
         wire = step.get("wire", "")
         if wire == "":
             return ""
-        known = {FaultWord.CUT_BUSES: BUSES, FaultWord.CUT_NETWORK: self._cast.networks}.get(word, self._paths)
+        known = {FaultKind.CUT_BUSES: BUSES, FaultKind.CUT_NETWORK: self._cast.networks}.get(word, self._paths)
         if word not in ONE_WIRE:
             self._wrong.add(path, f"`{step['do']}` has no wire; leave it out", "wire")
         elif wire not in known:
             self._wrong.add(path, f"`wire` is {wire!r}; write {listed(known)}, or leave it out for all", "wire")
         return str(wire)
 
-    def _target(self, path: Path, word: FaultWord, target: Any) -> str:
+    def _target(self, path: Path, word: FaultKind, target: Any) -> str:
         wanted, cast = TARGETS.get(word), self._cast
         if wanted is None:
             if target != "":
@@ -293,7 +293,7 @@ class _InGuests(_Steps):
         """Its nodes."""
         return self._cast.nodes
 
-    def meant(self, word: FaultWord, step: Mapping[str, Any]) -> bool:
+    def meant(self, word: FaultKind, step: Mapping[str, Any]) -> bool:
         """Whether a step names somebody of this cluster."""
         return among_guests(word, step.get("target", ""), step.get("side"), self._cast.nodes, self._cast.vms)
 
@@ -301,7 +301,7 @@ class _InGuests(_Steps):
         """Everybody of both clusters."""
         return replace(hosts, nodes=(*hosts.nodes, *self._cast.nodes), vms=(*hosts.vms, *self._cast.vms))
 
-    def fault(self, path: Path, step: Mapping[str, Any], word: FaultWord) -> Fault:
+    def fault(self, path: Path, step: Mapping[str, Any], word: FaultKind) -> Fault:
         """The fault of one [[step]]."""
         if word not in ON_GUESTS:
             words = listed(sorted(each.name.lower() for each in ON_GUESTS))

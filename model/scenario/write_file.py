@@ -141,14 +141,14 @@ def _step(step: Step) -> Iterator[str]:
 
 
 def _fault(fault: Fault) -> Iterator[str]:
-    yield f"do = {_value(fault.word.name.lower())}"
-    if fault.word in TARGETS and fault.target:
+    yield f"do = {_value(fault.kind.name.lower())}"
+    if fault.kind in TARGETS and fault.target:
         yield f"target = {_value(fault.target)}"
     if fault.direction is not Direction.BOTH:
         yield f"direction = {_value(fault.direction.name.lower())}"
     if fault.side:
         yield f"side = {_value(list(fault.side))}"
-    amount = AMOUNTS.get(fault.word)
+    amount = AMOUNTS.get(fault.kind)
     if amount is not None and not (amount.optional and fault.amount == 0.0):
         yield f"amount = {_value(fault.amount)}"
     if fault.wire:

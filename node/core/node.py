@@ -12,7 +12,7 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition
 from model.cluster.force_epochs import epoch_of, epoch_text
 from model.cluster.properties import patience
-from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from model.storage.scsi import TestUnitReady
 
@@ -443,7 +443,7 @@ class NodeCore(Parts):
         leader = self.state.leader
         if leader == self.me:
             self._report(self.me, self.incarnation, report)
-        elif leader != NOBODY:
+        elif leader != NO_NODE:
             self.out.send(leader, report)
 
     def _report(self, sender: NodeId, incarnation: Incarnation, report: msg.GroupReport | msg.MoveReport) -> None:
@@ -521,7 +521,7 @@ class NodeCore(Parts):
             self._resigned(now)
         if self.requests.handed_on:
             self.requests.leader_changed()
-        if state.role is Role.FOLLOWER and state.leader != NOBODY:
+        if state.role is Role.FOLLOWER and state.leader != NO_NODE:
             self._give_back_witness(now)  # won for a candidacy that somebody else's election ended
         if leads:
             self._lead(now)

@@ -45,7 +45,7 @@ PAUSED = "PAUSED"
 
 
 def heartbeat_of(core: Parts, now: Instant, audience: NodeId) -> Heartbeat:
-    """The next heartbeat of this node, for one peer or for all (NOBODY)."""
+    """The next heartbeat of this node, for one peer or for all (NO_NODE)."""
     state = core.state
     return Heartbeat(
         core.me,

@@ -28,7 +28,7 @@ import aiomqtt
 
 from hvcluster.v1 import heartbeat_pb2
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import NOBODY, US_PER_S, Generation, Incarnation, NodeId
+from model.cluster.vocabulary import NO_NODE, US_PER_S, Generation, Incarnation, NodeId
 from node.core.interface.messages import Heartbeat
 from runtime.process.logs import Logger, OncePerSender
 
@@ -121,7 +121,7 @@ class HeartbeatBus(Protocol):
         """Speak under this incarnation from now on (its last will names it). Nothing is connected before."""
 
     def publish(self, heartbeat: bytes, to: NodeId) -> None:
-        """Publish a heartbeat for one node or for all (NOBODY), or lose it."""
+        """Publish a heartbeat for one node or for all (NO_NODE), or lose it."""
 
     def tell(self, node: NodeId, part: bytes) -> None:
         """Publish part of a message to one peer alone, or lose it; see `peers.Fragmenter`."""
@@ -202,7 +202,7 @@ class MqttBus:
         if client is None or self._cuts.loses(Wire.BUS, self._name, Direction.OUT):
             return
         if client.writable():
-            client.put(self._own_beat if to == NOBODY else f"{self._beats}{to}/{self._membership.node}", heartbeat)
+            client.put(self._own_beat if to == NO_NODE else f"{self._beats}{to}/{self._membership.node}", heartbeat)
         if self._unsent:
             self._flush()
 

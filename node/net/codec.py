@@ -17,7 +17,7 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from hvcluster.v1 import consensus_pb2, heartbeat_pb2
-from model.cluster.vocabulary import MAX_NODES, NOBODY, Generation, Incarnation, NodeId, ResourceState, StoreId
+from model.cluster.vocabulary import MAX_NODES, NO_NODE, Generation, Incarnation, NodeId, ResourceState, StoreId
 from model.formats import canonical_json
 from node.core.interface import messages as m
 from node.core.interface.commands import COMMANDS, Command, Configuration, Voter
@@ -520,6 +520,6 @@ def _report_in(proto: consensus_pb2.GroupReport) -> m.GroupReport:
 
 
 def _node(value: int) -> NodeId:
-    if not NOBODY < value <= MAX_NODES:
+    if not NO_NODE < value <= MAX_NODES:
         raise Rejected(Reason.OUT_OF_RANGE, f"node id {value}")
     return NodeId(value)

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from model.cluster.vocabulary import NOBODY, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId, StoreId
 from model.formats import canonical_json
 from model.storage.journal import MAX_PAYLOAD_BYTES
 from node.core.interface.commands import COMMANDS, Command
@@ -50,7 +50,7 @@ _MARK: Final = b"HVS1"
 _HEAD: Final = struct.Struct(">4sQQHH")  # mark, frame, where a whole state begins, place, how many
 _SEEN: Final = struct.Struct(">QI")  # the number of a record, its checksum
 _ROOM: Final = MAX_PAYLOAD_BYTES - _HEAD.size
-_NOTHING: Final = SavedState(StoreId(0), Incarnation(0), 0, NOBODY, None, ())
+_NOTHING: Final = SavedState(StoreId(0), Incarnation(0), 0, NO_NODE, None, ())
 
 
 @dataclass(frozen=True, slots=True)

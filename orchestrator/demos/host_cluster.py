@@ -17,7 +17,7 @@ from orchestrator.observe.narrator import cut
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 
-from .stage import NOBODY, Outcome, Owner, Plan, Recovery, Stage, Step, kept, noticed, owner_in
+from .stage import NO_NODE, Outcome, Owner, Plan, Recovery, Stage, Step, kept, noticed, owner_in
 
 VM: Final = "D1"
 BACK_S: Final = 60.0
@@ -98,7 +98,7 @@ async def killed(stage: Stage) -> AsyncGenerator[Plan, None]:
     _tell_holder(stage, await stage.hosts.look())
     await _explain(stage, lost, recovery)
     stage.outcomes.append(
-        Outcome(f"{lost.name} is killed", VM, f"restarts {VM} on {successor.name}", NOBODY, recovery.gap.seconds)
+        Outcome(f"{lost.name} is killed", VM, f"restarts {VM} on {successor.name}", NO_NODE, recovery.gap.seconds)
     )
 
 
@@ -212,7 +212,7 @@ async def _freeze_once(stage: Stage) -> int | None:
     told = f"restarts {VM} on {successor.name}, and the array refuses the late write"
     refused = await _judge_late_writes(stage, lost.name, mark, acknowledged)
     if refused:
-        stage.outcomes.append(Outcome(f"{lost.name} is frozen, and wakes up", VM, told, NOBODY, recovery.gap.seconds))
+        stage.outcomes.append(Outcome(f"{lost.name} is frozen, and wakes up", VM, told, NO_NODE, recovery.gap.seconds))
     return refused
 
 

@@ -13,7 +13,7 @@ from model.history.facts import FactKind
 from orchestrator.disks import checkpoint
 from orchestrator.operate import faults
 
-from .stage import NOBODY, TAKEOVER_S, Outcome, Plan, Stage, Step, kept, noticed
+from .stage import NO_NODE, TAKEOVER_S, Outcome, Plan, Stage, Step, kept, noticed
 
 ROLE: Final = "Orders"
 SYSTEM: Final = "os-corruption"
@@ -139,7 +139,7 @@ class BrokenVm:
         narrator.say(f"lost: {lost}; {vm} was away for {gap.seconds:.1f} s")
         does = f"restarts {vm}, fails it over, gives it up"
         fault = f"{self._part} of {vm} corrupted"
-        stage.outcomes.append(Outcome(fault, vm, does, NOBODY, gap.seconds, "it is restored", lost))
+        stage.outcomes.append(Outcome(fault, vm, does, NO_NODE, gap.seconds, "it is restored", lost))
 
 
 async def guest_corrupted(stage: Stage) -> AsyncGenerator[Plan, None]:

@@ -36,7 +36,7 @@ from orchestrator.operate.guest_lab import GuestLab
 
 from . import topology
 
-NOBODY = "-"
+NO_NODE = "-"
 """There is no cluster of that kind."""
 
 

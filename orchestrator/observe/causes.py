@@ -12,7 +12,7 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import NOBODY, NodeId
+from model.cluster.vocabulary import NO_NODE, NodeId
 from model.history.facts import FactKind
 from orchestrator.errors import Exit, Failure, find
 
@@ -169,7 +169,7 @@ class _Inquiry:
             return None
         owner = NodeId(chosen.number("owner"))
         before = self._assigned.get(generation - 1)
-        previous = NodeId(before.number("owner")) if before is not None else NOBODY
+        previous = NodeId(before.number("owner")) if before is not None else NO_NODE
         if before is None and generation > 1:
             self._unknown.append(f"who had it before: the assignment of generation {generation - 1} is in no log")
         since = before.wall_us if before is not None else 0

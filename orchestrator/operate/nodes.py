@@ -10,7 +10,7 @@ from typing import Annotated, Final, Literal
 
 from hvcluster.v1 import node_pb2
 from model.cluster.definition import NodeDefinition
-from model.cluster.vocabulary import NOBODY, NodeId
+from model.cluster.vocabulary import NO_NODE, NodeId
 from orchestrator.driver.driver import How, member
 from orchestrator.driver.state import Life, Role
 from orchestrator.errors import Exit, Failure
@@ -41,7 +41,7 @@ async def pause(
         request = node_pb2.SetNodePausedRequest(node=found.node, paused=True)
         await observer.insist(node_pb2.OperatorRequest(set_node_paused=request))
         return Done(f"{found.name} is paused")
-    target = NOBODY if to is None else (await member(driver, to, Role.NODE)).node
+    target = NO_NODE if to is None else (await member(driver, to, Role.NODE)).node
     if await requests.drain(observer, found.node, force=force, target=target, wait_s=wait_s):
         return Done(f"{found.name} is drained and paused")
     return Done(f"{found.name} is paused and being drained: leave it on until `hvc status` says that it is drained")

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Coroutine
 from typing import Any, Final
 
 from hvcluster.v1 import node_pb2
-from model.cluster.vocabulary import NOBODY, NodeId
+from model.cluster.vocabulary import NO_NODE, NodeId
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.observer import LOOK_S, REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -44,7 +44,7 @@ async def answered(
 
 
 async def drain(
-    observer: Observer, node: NodeId, *, force: bool = False, target: NodeId = NOBODY, wait_s: float | None = None
+    observer: Observer, node: NodeId, *, force: bool = False, target: NodeId = NO_NODE, wait_s: float | None = None
 ) -> bool:
     """Pause a node and have all that it runs moved away. Returns whether that is done.
 

@@ -19,7 +19,7 @@ from typing import Final, Protocol
 from hvcluster.v1 import node_pb2
 from hvcluster.v1 import node_pb2 as pb
 from model.cluster.vocabulary import US_PER_MS, NodeId
-from model.scenario.faults import A_FOLLOWER, BREAKS, HOLDER, LEADER, ONE_WIRE, OWNER_OF, Direction, Fault, FaultWord
+from model.scenario.faults import A_FOLLOWER, BREAKS, HOLDER, LEADER, ONE_WIRE, OWNER_OF, Direction, Fault, FaultKind
 from orchestrator.clients.probe import Probe
 from orchestrator.clients.stale_clients import StaleClients
 from orchestrator.disks import checkpoint
@@ -80,35 +80,35 @@ class Checkpoints:
 
 def request_of(fault: Fault, node: int = 0) -> pb.OperatorRequest | None:
     """The operator's request that a fault stands for; None for other faults. `node`: the target's id, if it is one."""
-    word, target = fault.word, fault.target
+    word, target = fault.kind, fault.target
     match word:
-        case FaultWord.MOVE:
+        case FaultKind.MOVE:
             return pb.OperatorRequest(move_group=pb.MoveGroupRequest(group=target, type=fault.type))
-        case FaultWord.CANCEL_MOVE:
+        case FaultKind.CANCEL_MOVE:
             return pb.OperatorRequest(cancel_move=pb.CancelMoveRequest(group=target))
-        case FaultWord.OFFLINE | FaultWord.ONLINE:
-            online = word is FaultWord.ONLINE
+        case FaultKind.OFFLINE | FaultKind.ONLINE:
+            online = word is FaultKind.ONLINE
             return pb.OperatorRequest(set_group_online=pb.SetGroupOnlineRequest(group=target, online=online))
-        case FaultWord.OFFLINE_RESOURCE | FaultWord.ONLINE_RESOURCE:
-            online = word is FaultWord.ONLINE_RESOURCE
+        case FaultKind.OFFLINE_RESOURCE | FaultKind.ONLINE_RESOURCE:
+            online = word is FaultKind.ONLINE_RESOURCE
             return pb.OperatorRequest(set_resource_online=pb.SetResourceOnlineRequest(resource=target, online=online))
-        case FaultWord.FAIL_RESOURCE:
+        case FaultKind.FAIL_RESOURCE:
             return pb.OperatorRequest(fail_resource=pb.FailResourceRequest(resource=target))
-        case FaultWord.USE_WITNESS:
+        case FaultKind.USE_WITNESS:
             return pb.OperatorRequest(set_quorum=pb.SetQuorumRequest(witness=bool(fault.amount), only=fault.amount > 1))
-        case FaultWord.SET_PROPERTY:
+        case FaultKind.SET_PROPERTY:
             wanted = pb.SetClusterPropertyRequest(name=target, value=int(fault.amount))
             return pb.OperatorRequest(set_cluster_property=wanted)
-        case FaultWord.PAUSE | FaultWord.DRAIN | FaultWord.RESUME:
-            pauses, drains = word is not FaultWord.RESUME, word is FaultWord.DRAIN
+        case FaultKind.PAUSE | FaultKind.DRAIN | FaultKind.RESUME:
+            pauses, drains = word is not FaultKind.RESUME, word is FaultKind.DRAIN
             pause = pb.SetNodePausedRequest(node=node, paused=pauses, drain=drains)
             return pb.OperatorRequest(set_node_paused=pause)
-        case FaultWord.WEIGH:
+        case FaultKind.WEIGH:
             vote = pb.SetNodeWeightRequest(node=node, weight=int(fault.amount))
             return pb.OperatorRequest(set_node_weight=vote)
-        case FaultWord.EVICT:
+        case FaultKind.EVICT:
             return pb.OperatorRequest(evict_node=pb.EvictNodeRequest(node=node, force=True))
-        case FaultWord.ADD_NODE:
+        case FaultKind.ADD_NODE:
             return pb.OperatorRequest(add_node=pb.AddNodeRequest(node=node))
         case _:
             return None
@@ -202,11 +202,11 @@ DUTY_S: Final = 5.0
 
 _WAYS: Final = {Direction.BOTH: Way.BOTH, Direction.OUT: Way.OUT, Direction.IN: Way.IN}
 _CUTS: Final = {
-    FaultWord.CUT_BUSES: Wire.BUS,
-    FaultWord.CUT_PEERS: Wire.PEERS,
-    FaultWord.CUT_ARRAY: Wire.ARRAY,
-    FaultWord.CUT_WITNESS: Wire.WITNESS,
-    FaultWord.CUT_NETWORK: Wire.NETWORK,
+    FaultKind.CUT_BUSES: Wire.BUS,
+    FaultKind.CUT_PEERS: Wire.PEERS,
+    FaultKind.CUT_ARRAY: Wire.ARRAY,
+    FaultKind.CUT_WITNESS: Wire.WITNESS,
+    FaultKind.CUT_NETWORK: Wire.NETWORK,
 }
 
 
@@ -292,11 +292,11 @@ class FaultInjector:
 
     async def inject(self, fault: Fault) -> None:
         """Make one fault. Raises Failure where there is nobody to do it to."""
-        word = fault.word
+        word = fault.kind
         if word in _ON_A_NODE:
             await self._on_node(await self.named(fault.target), fault)
             return
-        if word is not FaultWord.PARTITION:
+        if word is not FaultKind.PARTITION:
             self._say(_sentence(fault, fault.target))
         asked = request_of(fault)
         if asked is not None:
@@ -306,46 +306,46 @@ class FaultInjector:
             case _ if word in BREAKS:
                 owner = await self.named(f"{OWNER_OF}{fault.target}")
                 await faults.break_on(self._driver, owner, fault.target, BREAKS[word])
-            case FaultWord.CHECKPOINT_VM:
+            case FaultKind.CHECKPOINT_VM:
                 await self.checkpoints.take(fault.target)
-            case FaultWord.RESTORE_VM:
+            case FaultKind.RESTORE_VM:
                 await self.checkpoints.restore(fault.target)
-            case FaultWord.PARTITION:
+            case FaultKind.PARTITION:
                 await self._partition(fault.side)
-            case FaultWord.HEAL:
+            case FaultKind.HEAL:
                 await self._wires.heal(await self.named(fault.target) if fault.target else "")
-            case FaultWord.LOSS:
+            case FaultKind.LOSS:
                 await self._wires.degrade(replace(self._wires.quality, loss=fault.amount))
-            case FaultWord.DOUBLING:
+            case FaultKind.DOUBLING:
                 await self._wires.degrade(replace(self._wires.quality, doubling=fault.amount))
-            case FaultWord.SLOWNESS:
+            case FaultKind.SLOWNESS:
                 late_us = int((fault.amount - 1.0) * MESSAGE_US * self._scale)
                 await self._wires.degrade(replace(self._wires.quality, message_delay_us=late_us))
-            case FaultWord.SAN_SLOW:
+            case FaultKind.SAN_SLOW:
                 slow_us = int(fault.amount * US_PER_MS * self._scale)
                 await self._wires.degrade(replace(self._wires.quality, array_delay_us=slow_us))
-            case FaultWord.BUS_KILL:
+            case FaultKind.BUS_KILL:
                 await self._kill(f"bus-{fault.target}")
-            case FaultWord.BUS_START:
+            case FaultKind.BUS_START:
                 await self._start(f"bus-{fault.target}")
-            case FaultWord.SAN_KILL | FaultWord.SAN_CRASH | FaultWord.SAN_POWER_LOSS:
+            case FaultKind.SAN_KILL | FaultKind.SAN_CRASH | FaultKind.SAN_POWER_LOSS:
                 await self._kill("san")
-            case FaultWord.SAN_START:
+            case FaultKind.SAN_START:
                 await self._start("san")
-            case FaultWord.WITNESS_KILL:
+            case FaultKind.WITNESS_KILL:
                 await self._kill("witness")
-            case FaultWord.WITNESS_START:
+            case FaultKind.WITNESS_START:
                 await self._start("witness")
-            case FaultWord.WITNESS_SLOW:
+            case FaultKind.WITNESS_SLOW:
                 slow_us = int(fault.amount * US_PER_MS * self._scale)
                 await self._wires.degrade(replace(self._wires.quality, witness_delay_us=slow_us))
-            case FaultWord.KILL_ALL:
+            case FaultKind.KILL_ALL:
                 await asyncio.gather(*(self._kill(node.name) for node in self._driver.definition.nodes))
-            case FaultWord.START_ALL:
+            case FaultKind.START_ALL:
                 await asyncio.gather(*(self._start(node.name) for node in self._driver.definition.nodes))
-            case FaultWord.MEND:
+            case FaultKind.MEND:
                 await self.mend()
-            case FaultWord.ORCHESTRATOR_KILL:
+            case FaultKind.ORCHESTRATOR_KILL:
                 assert self._orchestrator is not None, "a lab of such a scenario has an orchestrator of its own"
                 await self._orchestrator.kill()
             case _:
@@ -357,30 +357,30 @@ class FaultInjector:
         if asked is not None:
             await self._ask(fault, asked)
             return
-        match fault.word:
-            case FaultWord.KILL | FaultWord.CRASH:
+        match fault.kind:
+            case FaultKind.KILL | FaultKind.CRASH:
                 await self._kill(name)
-            case FaultWord.START | FaultWord.START_FORCED | FaultWord.START_PREVENTED | FaultWord.START_IGNORING:
-                await self._start(name, _HOW[fault.word])
-            case FaultWord.FREEZE:
+            case FaultKind.START | FaultKind.START_FORCED | FaultKind.START_PREVENTED | FaultKind.START_IGNORING:
+                await self._start(name, _HOW[fault.kind])
+            case FaultKind.FREEZE:
                 if name in await self._of_life(Life.RUNNING):
                     await self.stale_clients.come(self._id(name))
                     await faults.freeze(self._driver, name)
-            case FaultWord.THAW:
+            case FaultKind.THAW:
                 await self._thaw(name)
-            case FaultWord.WIPE:
+            case FaultKind.WIPE:
                 await faults.wipe(self._driver, name)
-            case FaultWord.STOP:
+            case FaultKind.STOP:
                 via = self._id(await self.named(fault.via)) if fault.via else None
                 self._leaving[name] = self._later(self._stop(name, via), f"stop {name}")
-            case FaultWord.SHUTDOWN:
+            case FaultKind.SHUTDOWN:
                 self._leaving[name] = self._later(self._stop(name, None, shutdown=True), f"shut down {name}")
-            case FaultWord.CRASH_MONITOR | FaultWord.HANG_MONITOR:
-                await faults.break_on(self._driver, name, "", _BREAKS[fault.word])
+            case FaultKind.CRASH_MONITOR | FaultKind.HANG_MONITOR:
+                await faults.break_on(self._driver, name, "", _BREAKS[fault.kind])
             case word if word in _CUTS:
                 await self._cut(name, fault)
             case _:
-                raise AssertionError(f"{fault.word} is not for a node")
+                raise AssertionError(f"{fault.kind} is not for a node")
 
     async def _kill(self, name: str) -> None:
         if name in await self._of_life(Life.RUNNING, Life.FROZEN):
@@ -404,8 +404,8 @@ class FaultInjector:
     # wires
 
     async def _cut(self, name: str, fault: Fault) -> None:
-        wire, way = _CUTS[fault.word], _WAYS[fault.direction]
-        names = [fault.wire if fault.word in ONE_WIRE else ""]
+        wire, way = _CUTS[fault.kind], _WAYS[fault.direction]
+        names = [fault.wire if fault.kind in ONE_WIRE else ""]
         if fault.side:
             side = [await self.named(target) for target in fault.side]
             names = [str(self._id(other)) for other in side if other != name]
@@ -476,8 +476,8 @@ class FaultInjector:
         while clear < 2:
             best = (await look(self._observer)).best
             rows = best.nodes if best is not None and best.quorum else ()
-            requests = [request_of(Fault(FaultWord.RESUME, row.name), row.id) for row in rows if row.state == "PAUSED"]
-            requests += [request_of(Fault(FaultWord.ADD_NODE, row.name), row.id) for row in rows if row.outside]
+            requests = [request_of(Fault(FaultKind.RESUME, row.name), row.id) for row in rows if row.state == "PAUSED"]
+            requests += [request_of(Fault(FaultKind.ADD_NODE, row.name), row.id) for row in rows if row.outside]
             requests += [_let_in(row.id) for row in rows if row.status == "QUARANTINED"]
             clear = clear + 1 if best is not None and best.quorum and not requests else 0
             for asked in requests:
@@ -487,25 +487,25 @@ class FaultInjector:
 
 
 _BREAKS: Final = {
-    FaultWord.CRASH_MONITOR: "crash-monitor",
-    FaultWord.HANG_MONITOR: "hang-monitor",
+    FaultKind.CRASH_MONITOR: "crash-monitor",
+    FaultKind.HANG_MONITOR: "hang-monitor",
 }
 
 _HOW: Final = {
-    FaultWord.START: How.NORMAL,
-    FaultWord.START_FORCED: How.FORCE_QUORUM,
-    FaultWord.START_PREVENTED: How.PREVENT_QUORUM,
-    FaultWord.START_IGNORING: How.IGNORE_PERSISTENT_STATE,
+    FaultKind.START: How.NORMAL,
+    FaultKind.START_FORCED: How.FORCE_QUORUM,
+    FaultKind.START_PREVENTED: How.PREVENT_QUORUM,
+    FaultKind.START_IGNORING: How.IGNORE_PERSISTENT_STATE,
 }
 _ON_A_NODE: Final = frozenset(
     {
-        FaultWord.KILL, FaultWord.CRASH, FaultWord.START, FaultWord.START_FORCED, FaultWord.START_PREVENTED,
-        FaultWord.START_IGNORING,
-        FaultWord.FREEZE, FaultWord.THAW, FaultWord.WIPE, FaultWord.STOP, FaultWord.SHUTDOWN,
-        FaultWord.PAUSE, FaultWord.DRAIN,
-        FaultWord.RESUME, FaultWord.CUT_BUSES, FaultWord.CUT_PEERS, FaultWord.CUT_ARRAY,
-        FaultWord.CUT_WITNESS, FaultWord.CUT_NETWORK, FaultWord.CRASH_MONITOR, FaultWord.HANG_MONITOR, FaultWord.WEIGH,
-        FaultWord.EVICT, FaultWord.ADD_NODE,
+        FaultKind.KILL, FaultKind.CRASH, FaultKind.START, FaultKind.START_FORCED, FaultKind.START_PREVENTED,
+        FaultKind.START_IGNORING,
+        FaultKind.FREEZE, FaultKind.THAW, FaultKind.WIPE, FaultKind.STOP, FaultKind.SHUTDOWN,
+        FaultKind.PAUSE, FaultKind.DRAIN,
+        FaultKind.RESUME, FaultKind.CUT_BUSES, FaultKind.CUT_PEERS, FaultKind.CUT_ARRAY,
+        FaultKind.CUT_WITNESS, FaultKind.CUT_NETWORK, FaultKind.CRASH_MONITOR, FaultKind.HANG_MONITOR, FaultKind.WEIGH,
+        FaultKind.EVICT, FaultKind.ADD_NODE,
     }
 )  # fmt: skip
 
@@ -516,7 +516,7 @@ def _let_in(node: int) -> node_pb2.OperatorRequest:
 
 def _sentence(fault: Fault, whom: str) -> str:
     """What is done, in the words of the file."""
-    told = [fault.word.name.lower(), whom, *fault.side, fault.wire, fault.type]
+    told = [fault.kind.name.lower(), whom, *fault.side, fault.wire, fault.type]
     told += [f"{fault.amount:g}"] if fault.amount else []
     told += [fault.direction.name.lower()] if fault.direction is not Direction.BOTH else []
     return " ".join(word for word in told if word)

@@ -12,7 +12,7 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
-from model.scenario.faults import SIMULATED_ONLY, FaultWord
+from model.scenario.faults import SIMULATED_ONLY, FaultKind
 from model.scenario.scenario import Scenario
 from model.storage.scsi import Transport
 from orchestrator.errors import Exit, Failure
@@ -88,14 +88,14 @@ def _lun_bytes(definition: ClusterDefinition, lun: LunId) -> int:
     return max([LUN_BYTES, *(end * BLOCK_BYTES for end in ends)])
 
 
-def words(scenario: Scenario) -> frozenset[FaultWord]:
+def words(scenario: Scenario) -> frozenset[FaultKind]:
     """The faults of a story."""
-    return frozenset(step.fault.word for step in scenario.steps if step.fault is not None)
+    return frozenset(step.fault.kind for step in scenario.steps if step.fault is not None)
 
 
 def cuts_power(scenario: Scenario) -> bool:
     """Whether the array of this story must be able to lose what was not flushed."""
-    return FaultWord.SAN_POWER_LOSS in words(scenario)
+    return FaultKind.SAN_POWER_LOSS in words(scenario)
 
 
 def require_real(*scenarios: Scenario) -> None:
@@ -110,8 +110,8 @@ def _simulated(scenario: Scenario) -> Iterator[str]:
     if not scenario.definition.paths:
         yield f"{scenario.name}: [lab]: `paths` is 0; a real array always has a port"
     for number, step in enumerate(scenario.steps, 1):
-        if scenario.guests is not None and step.fault is not None and step.fault.word is FaultWord.ORCHESTRATOR_KILL:
+        if scenario.guests is not None and step.fault is not None and step.fault.kind is FaultKind.ORCHESTRATOR_KILL:
             yield f"{scenario.name}: step {number}: `orchestrator_kill`: a lab with guests ends with whoever started it"
-        if step.fault is not None and step.fault.word in SIMULATED_ONLY:
-            word = step.fault.word
+        if step.fault is not None and step.fault.kind in SIMULATED_ONLY:
+            word = step.fault.kind
             yield f"{scenario.name}: step {number}: `{word.name.lower()}`: {SIMULATED_ONLY[word]}"

@@ -24,7 +24,7 @@ from model.history.invariants import (
     one_writer,
     one_writer_an_extent,
 )
-from model.scenario.faults import ON_BOTH, OTHER_SIDE, Fault, FaultWord
+from model.scenario.faults import ON_BOTH, OTHER_SIDE, Fault, FaultKind
 from model.scenario.guest_cluster import for_guests, together
 from model.scenario.scenario import Expectation, GroupSeen, Observation, Scenario, Step, unmet
 from model.storage.scsi import Transport
@@ -129,7 +129,7 @@ class Level:
 HEALTHY_S: Final = 60.0
 LOOK_S: Final = 0.1
 """Between two looks at a lab: one of its heartbeats."""
-ON_DISK: Final = (FaultWord.CORRUPT_OS, FaultWord.CORRUPT_APP, FaultWord.INFECT, FaultWord.FILL_DISK)
+ON_DISK: Final = (FaultKind.CORRUPT_OS, FaultKind.CORRUPT_APP, FaultKind.INFECT, FaultKind.FILL_DISK)
 """What no restart mends."""
 GUESTS_HEALTHY_S: Final = 120.0
 """A guest node starts when its VM has booted."""
@@ -269,7 +269,7 @@ async def _stage(
     if image is not None:
         async with compose_project.up(lab, name, image, progress) as driver:
             yield Stage(driver, compose_project.Onlooker(driver))
-    elif FaultWord.ORCHESTRATOR_KILL in words(scenario):
+    elif FaultKind.ORCHESTRATOR_KILL in words(scenario):
         async with detached.started(definition, LabDir(home / name), power, transports) as (driver_alone, orchestrator):
             yield Stage(driver_alone, orchestrator)
     else:
@@ -327,7 +327,7 @@ class ScenarioRunner:
         if not [missing for level in self._levels for missing in self._missing(await level.observer.look())]:
             return ""
         self._progress("the story is over: mend everything, and read what the disks say")
-        await self._inject(Fault(FaultWord.MEND))
+        await self._inject(Fault(FaultKind.MEND))
         for level in self._levels:
             try:
                 await level.observer.until(lambda now: not self._missing(now), "a healthy lab", HEALTHY_S, clients=True)
@@ -358,14 +358,14 @@ class ScenarioRunner:
             await hosts.injector.inject(fault)
             return
         level = self._levels[for_guests(fault, guests)]
-        if fault.word is FaultWord.PARTITION:
+        if fault.kind is FaultKind.PARTITION:
             self._partitioned = level
-        if fault.word in ON_DISK and fault.target in [node.name for node in guests.nodes]:
+        if fault.kind in ON_DISK and fault.target in [node.name for node in guests.nodes]:
             self._spoiled.add(fault.target)
         await level.injector.inject(fault)
-        if fault.word is FaultWord.MEND:
+        if fault.kind is FaultKind.MEND:
             await self._levels[1].injector.mend(start=False)  # a guest node is started by its VM
-        elif fault.word in ON_BOTH and not fault.target:
+        elif fault.kind in ON_BOTH and not fault.target:
             await self._levels[1].injector.inject(fault)
 
     async def step(self, step: Step) -> str:

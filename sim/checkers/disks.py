@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from model.cluster.definition import Extent, initiator_name
 from model.cluster.force_epochs import epoch_of_generation
-from model.cluster.vocabulary import BLOCK_BYTES, NOBODY, Generation, LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, Generation, LunId, NodeId, ReservationKey
 from model.history.facts import Fact
 from model.storage.journal import JOURNAL_LBA, Tail, decode, follow_problem, genesis, tail_after
 from model.storage.scsi import Nexus, Status
@@ -146,7 +146,7 @@ class Disks:
         """Step 3 before steps 4 and 5: nobody takes a disk that a newer generation has, or is taking."""
         key = ReservationKey.decode(entry.key) if entry.key is not None else None
         victim = ReservationKey.decode(entry.service_key) if entry.service_key else None
-        if key is None or (key.generation == SPARE and (victim is None or key.node == NOBODY)):
+        if key is None or (key.generation == SPARE and (victim is None or key.node == NO_NODE)):
             return  # a host outside the cluster, a node that clears the disk of one, or an operator who restores it
         if key.generation < disk.fence and not disk.is_open_to(key.generation):
             raise self._broken(

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from model.cluster.force_epochs import epoch_of
-from model.cluster.vocabulary import NOBODY, US_PER_S, NodeId
+from model.cluster.vocabulary import NO_NODE, US_PER_S, NodeId
 from model.cluster.votes import Configuration
 from model.history.facts import Fact
 from node.core.quorum.force_quorum import Start, evicted
@@ -54,7 +54,7 @@ class Keeping:
     def _keeps(self, machine: Machine) -> bool:
         state, witness = machine.core.state, machine.core.witness
         held = witness is not None and witness.hold is HoldState.HELD
-        return held and state.role is Role.FOLLOWER and state.leader not in (NOBODY, state.me)
+        return held and state.role is Role.FOLLOWER and state.leader not in (NO_NODE, state.me)
 
 
 def reaches_witness(world: Lab, machine: Machine) -> bool:

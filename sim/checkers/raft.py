@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from model.cluster.force_epochs import epoch_of, epoch_text, first_term, forced_node
-from model.cluster.vocabulary import NOBODY, GroupState, Instant, NodeId
+from model.cluster.vocabulary import NO_NODE, GroupState, Instant, NodeId
 from model.history.facts import Fact
 from node.core.database.database import Database
 from node.core.interface.commands import AssignGroup, Configure, ForceQuorum, NodeUp, ReportGroup
@@ -406,7 +406,7 @@ class PreVotes:
             raise self._broken(f"node {machine.node} would vote for node {asker} right after it started")
         if core.state.leads and core.quorum.lease_stands(now):
             raise self._broken(f"node {machine.node} leads under its lease and would vote for node {asker}")
-        heard = leader not in (NOBODY, asker, machine.node) and core.reachable(leader)
+        heard = leader not in (NO_NODE, asker, machine.node) and core.reachable(leader)
         if heard and now - core.state.leader_heard < sticky and not transfer:
             raise self._broken(f"node {machine.node} hears node {leader} lead and would vote for node {asker}")
 

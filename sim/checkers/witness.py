@@ -12,7 +12,7 @@ from mmap import mmap
 from typing import TYPE_CHECKING, ClassVar, Protocol
 
 from model.cluster.force_epochs import epoch_of
-from model.cluster.vocabulary import BLOCK_BYTES, NOBODY, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, NodeId
 from model.storage.scsi import Nexus
 from node.core.quorum.disk_witness_layout import RECORD_MAGIC, Header, decode_snapshot, record_bytes
 from node.core.quorum.file_witness import Tag, TagRecord
@@ -147,7 +147,7 @@ class WitnessMedium:
         if new.vote and self.votes.setdefault(new.term, new.vote) != new.vote:
             raise self._broken(f"the witness voted for {self.votes[new.term]} and for {new.vote} in term {new.term}")
         self._header = new
-        if new.snapshot_bytes and (old is None or new.voted(0, NOBODY) != old.voted(0, NOBODY)):
+        if new.snapshot_bytes and (old is None or new.voted(0, NO_NODE) != old.voted(0, NO_NODE)):
             self._new_image(new, memoryview(medium)[new.start * BLOCK_BYTES : new.end * BLOCK_BYTES])
 
     def _new_image(self, header: Header, area: memoryview) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from model.cluster.vocabulary import NOBODY, Instant, NodeId
+from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from node.core.interface import effects as ef
 from sim.checkers.lab import Lab
 from sim.world.array import Link
@@ -173,7 +173,7 @@ class Choice:
 
     what: str
     entry: int = 0
-    node: NodeId = NOBODY
+    node: NodeId = NO_NODE
     effects: int = 0
 
 

@@ -24,7 +24,7 @@ from typing import IO, Any, Final, Protocol
 
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact, FactKind
-from model.scenario.faults import FaultWord
+from model.scenario.faults import FaultKind
 from sim.faults.labs import Plan, random_plan
 from sim.faults.run_seed import run_seed
 from sim.faults.schedule import ScheduledFault
@@ -42,15 +42,15 @@ PAIR_US: Final = 10 * US_PER_S
 """Two faults make a pair when the second comes before the cluster can be done with the first."""
 REPAIRS: Final = frozenset(
     {
-        FaultWord.START, FaultWord.START_PREVENTED, FaultWord.START_IGNORING,
-        FaultWord.THAW, FaultWord.HEAL, FaultWord.RESUME, FaultWord.ONLINE,
-        FaultWord.BUS_START, FaultWord.SAN_START,
-        FaultWord.START_ALL, FaultWord.MEND, FaultWord.DRIFT,
+        FaultKind.START, FaultKind.START_PREVENTED, FaultKind.START_IGNORING,
+        FaultKind.THAW, FaultKind.HEAL, FaultKind.RESUME, FaultKind.ONLINE,
+        FaultKind.BUS_START, FaultKind.SAN_START,
+        FaultKind.START_ALL, FaultKind.MEND, FaultKind.DRIFT,
     }
 )  # fmt: skip
-NOT_DRAWN: Final = frozenset({FaultWord.ORCHESTRATOR_KILL, FaultWord.KILL_ALL, FaultWord.START_ALL, FaultWord.MEND})
+NOT_DRAWN: Final = frozenset({FaultKind.ORCHESTRATOR_KILL, FaultKind.KILL_ALL, FaultKind.START_ALL, FaultKind.MEND})
 """Words that no schedule draws: the same is said by others, or there is nothing of the kind in the simulator."""
-PAIRED: Final = tuple(word.name for word in FaultWord if word not in REPAIRS and word not in NOT_DRAWN)
+PAIRED: Final = tuple(word.name for word in FaultKind if word not in REPAIRS and word not in NOT_DRAWN)
 """The faults that pairs are made of."""
 PAIR_LINES: Final = 10
 """A short campaign misses most pairs: the table names those that begin with so many faults."""
@@ -95,12 +95,12 @@ def coverage_of(schedule: Iterable[ScheduledFault], facts: Iterable[Fact]) -> Co
     coverage = Coverage()
     recent: list[ScheduledFault] = []
     for scheduled in schedule:
-        word = scheduled.fault.word
+        word = scheduled.fault.kind
         coverage.faults[word.name] += 1
         if word in REPAIRS:
             continue
         recent = [old for old in recent if scheduled.at_us - old.at_us <= PAIR_US]
-        coverage.pairs.update({f"{old.fault.word.name} then {word.name}" for old in recent})
+        coverage.pairs.update({f"{old.fault.kind.name} then {word.name}" for old in recent})
         recent.append(scheduled)
     kinds: defaultdict[object, list[str]] = defaultdict(list)  # of each VM and of each node
     for fact in facts:
@@ -112,7 +112,7 @@ def coverage_of(schedule: Iterable[ScheduledFault], facts: Iterable[Fact]) -> Co
 
 def table(coverage: Coverage) -> Iterator[str]:
     """The blind spots first, then the figures."""
-    words = [word.name for word in FaultWord if word not in NOT_DRAWN]
+    words = [word.name for word in FaultKind if word not in NOT_DRAWN]
     kinds = [kind.name for kind in FactKind]
     yield f"{'':16}{'seen':>8}{'of':>8}   never seen"
     for name, known, seen in (("faults", words, coverage.faults), ("facts", kinds, coverage.facts)):

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact, FactKind
-from model.scenario.faults import AMOUNTS, Direction, Fault, FaultWord
+from model.scenario.faults import AMOUNTS, Direction, Fault, FaultKind
 from sim.faults.schedule import ScheduledFault
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -58,7 +58,7 @@ DULL = {
 
 def sentence(fault: Fault) -> str:
     """A fault in a sentence."""
-    words = [fault.word.name.lower().replace("_", " ")]
+    words = [fault.kind.name.lower().replace("_", " ")]
     if fault.target:
         words.append(fault.target)
     if fault.wire:
@@ -67,7 +67,7 @@ def sentence(fault: Fault) -> str:
         words.append(f"({fault.direction.value})")
     if fault.side:
         words.append(f"[{', '.join(fault.side)}]")
-    amount = AMOUNTS.get(fault.word)
+    amount = AMOUNTS.get(fault.kind)
     if amount is not None and not (amount.optional and not fault.amount):
         words.append(f"{fault.amount:g} {amount.unit}")
     if fault.via:
@@ -78,7 +78,7 @@ def sentence(fault: Fault) -> str:
 def story(schedule: Iterable[ScheduledFault], facts: Iterable[Fact], ending: str) -> Iterator[str]:
     """Line by line: faults (set off by a star) and decisions, in the order of time."""
     told = [
-        (scheduled.at_us, 0, f"* {sentence(scheduled.fault)}: {scheduled.fault.word.value}") for scheduled in schedule
+        (scheduled.at_us, 0, f"* {sentence(scheduled.fault)}: {scheduled.fault.kind.value}") for scheduled in schedule
     ]
     told += [(fact.at, 1, f"  HyperV-{fact.node}: {fact.line()}") for fact in facts if fact.kind not in DULL]
     for at, _, text in sorted(told, key=lambda line: line[:2]):
@@ -86,4 +86,4 @@ def story(schedule: Iterable[ScheduledFault], facts: Iterable[Fact], ending: str
     yield ending
 
 
-__all__ = ["FaultWord", "sentence", "story"]
+__all__ = ["FaultKind", "sentence", "story"]

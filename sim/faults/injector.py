@@ -17,7 +17,7 @@ from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import (
     BLOCK_BYTES,
     IMPORT_KEY,
-    NOBODY,
+    NO_NODE,
     US_PER_MS,
     US_PER_S,
     GroupState,
@@ -36,7 +36,7 @@ from model.scenario.faults import (
     TARGETS,
     Direction,
     Fault,
-    FaultWord,
+    FaultKind,
     Target,
 )  # fmt: skip
 from model.storage.scsi import PersistentReserveOut, ReserveOut
@@ -50,31 +50,31 @@ if TYPE_CHECKING:
     from sim.world.machine import Machine
 
 
-def request_of(fault: Fault, node: NodeId = NOBODY) -> ev.Request | None:
+def request_of(fault: Fault, node: NodeId = NO_NODE) -> ev.Request | None:
     """The operator's request that a fault stands for; None for other faults. `node`: the target, if it is a node."""
-    word, target = fault.word, fault.target
+    word, target = fault.kind, fault.target
     match word:
-        case FaultWord.MOVE:
-            return ev.MoveGroup(target, NOBODY, MOVE_KINDS[fault.type or "live"])
-        case FaultWord.CANCEL_MOVE:
+        case FaultKind.MOVE:
+            return ev.MoveGroup(target, NO_NODE, MOVE_KINDS[fault.type or "live"])
+        case FaultKind.CANCEL_MOVE:
             return ev.CancelMigration(target)
-        case FaultWord.OFFLINE | FaultWord.ONLINE:
-            return ev.SetGroupOnline(target, word is FaultWord.ONLINE)
-        case FaultWord.OFFLINE_RESOURCE | FaultWord.ONLINE_RESOURCE:
-            return ev.SetResourceOnline(target, word is FaultWord.ONLINE_RESOURCE)
-        case FaultWord.FAIL_RESOURCE:
+        case FaultKind.OFFLINE | FaultKind.ONLINE:
+            return ev.SetGroupOnline(target, word is FaultKind.ONLINE)
+        case FaultKind.OFFLINE_RESOURCE | FaultKind.ONLINE_RESOURCE:
+            return ev.SetResourceOnline(target, word is FaultKind.ONLINE_RESOURCE)
+        case FaultKind.FAIL_RESOURCE:
             return ev.FailResource(target)
-        case FaultWord.USE_WITNESS:
+        case FaultKind.USE_WITNESS:
             return ev.SetQuorum(bool(fault.amount), fault.amount > 1)
-        case FaultWord.SET_PROPERTY:
+        case FaultKind.SET_PROPERTY:
             return ev.SetClusterProperty(target, int(fault.amount))
-        case FaultWord.PAUSE | FaultWord.DRAIN | FaultWord.RESUME:
-            return ev.SetNodePaused(node, word is not FaultWord.RESUME, drain=word is FaultWord.DRAIN)
-        case FaultWord.WEIGH:
+        case FaultKind.PAUSE | FaultKind.DRAIN | FaultKind.RESUME:
+            return ev.SetNodePaused(node, word is not FaultKind.RESUME, drain=word is FaultKind.DRAIN)
+        case FaultKind.WEIGH:
             return ev.SetNodeWeight(node, int(fault.amount))
-        case FaultWord.EVICT:
+        case FaultKind.EVICT:
             return ev.EvictNode(node, force=True)
-        case FaultWord.ADD_NODE:
+        case FaultKind.ADD_NODE:
             return ev.AddNode(node)
         case _:
             return None
@@ -218,11 +218,11 @@ class FaultInjector:
             return f"the checkpoint or restore of {', '.join(sorted(self._checkpoints.unfinished))}"
         if fault is None:
             return ""
-        if fault.word is FaultWord.STOP and self.leader() is None and self.quorum():
+        if fault.kind is FaultKind.STOP and self.leader() is None and self.quorum():
             return "a leader"
-        everyone = fault.word in (FaultWord.START_ALL, FaultWord.MEND)
+        everyone = fault.kind in (FaultKind.START_ALL, FaultKind.MEND)
         started = (
-            m for m in self._world.machines.values() if everyone or (fault.word in _HOW and m.name == fault.target)
+            m for m in self._world.machines.values() if everyone or (fault.kind in _HOW and m.name == fault.target)
         )
         return next((f"the stop of {machine.name}" for machine in started if self.is_stopping(machine)), "")
 
@@ -253,7 +253,7 @@ class FaultInjector:
 
     def named(self, fault: Fault) -> Fault:
         """The same fault with the name of whoever it is for now. Raises NoSuchTarget."""
-        if not fault.target or TARGETS.get(fault.word) in (Target.VM, Target.BUS, Target.RESOURCE, Target.PROPERTY):
+        if not fault.target or TARGETS.get(fault.kind) in (Target.VM, Target.BUS, Target.RESOURCE, Target.PROPERTY):
             return fault
         return replace(fault, target=self.machine(fault.target).name)
 
@@ -261,7 +261,7 @@ class FaultInjector:
 
     def inject(self, fault: Fault) -> None:
         """Make one fault. Raises NoSuchTarget."""
-        world, word = self._world, fault.word
+        world, word = self._world, fault.kind
         if word not in _HARMLESS:
             world.disturbances.disturbed()
         if word in _ON_A_MACHINE:
@@ -274,53 +274,53 @@ class FaultInjector:
         match word:
             case _ if word in BREAKS:
                 self._break_vm(fault.target, BREAKS[word])
-            case FaultWord.CHECKPOINT_VM:
+            case FaultKind.CHECKPOINT_VM:
                 self._checkpoints.take(fault.target)
-            case FaultWord.RESTORE_VM:
+            case FaultKind.RESTORE_VM:
                 if fault.target not in self._checkpoints:
                     raise NoSuchTarget(f"{fault.target} has no checkpoint")
                 self._checkpoints.restore(fault.target)
-            case FaultWord.CRASH_RESOURCE:
+            case FaultKind.CRASH_RESOURCE:
                 for machine in world.machines.values():
                     machine.monitor.kill_resource(fault.target)
-            case FaultWord.PARTITION:
+            case FaultKind.PARTITION:
                 self._partition(fault.side)
-            case FaultWord.HEAL:
+            case FaultKind.HEAL:
                 self._heal(fault.target)
-            case FaultWord.LOSS:
+            case FaultKind.LOSS:
                 world.network.loss = fault.amount
-            case FaultWord.DOUBLING:
+            case FaultKind.DOUBLING:
                 world.network.doubling = fault.amount
-            case FaultWord.SLOWNESS:
+            case FaultKind.SLOWNESS:
                 world.network.slowness = fault.amount
-            case FaultWord.BUS_KILL | FaultWord.BUS_START:
-                world.network.buses[fault.target] = word is FaultWord.BUS_START
-            case FaultWord.SAN_KILL:
+            case FaultKind.BUS_KILL | FaultKind.BUS_START:
+                world.network.buses[fault.target] = word is FaultKind.BUS_START
+            case FaultKind.SAN_KILL:
                 world.array.kill()
-            case FaultWord.SAN_CRASH:
+            case FaultKind.SAN_CRASH:
                 world.array.crash_in = int(fault.amount)
-            case FaultWord.SAN_POWER_LOSS:
+            case FaultKind.SAN_POWER_LOSS:
                 world.array.lose_power()
-            case FaultWord.SAN_SLOW:
+            case FaultKind.SAN_SLOW:
                 world.array.slow_us = int(fault.amount * US_PER_MS)
-            case FaultWord.SAN_START:
+            case FaultKind.SAN_START:
                 world.array.crash_in = None
                 world.array.restart()
-            case FaultWord.WITNESS_KILL:
+            case FaultKind.WITNESS_KILL:
                 world.share.kill()
-            case FaultWord.WITNESS_START:
+            case FaultKind.WITNESS_START:
                 world.share.start()
-            case FaultWord.WITNESS_SLOW:
+            case FaultKind.WITNESS_SLOW:
                 world.share.slow_us = int(fault.amount * US_PER_MS)
-            case FaultWord.KILL_ALL:
+            case FaultKind.KILL_ALL:
                 for machine in world.machines.values():
                     machine.kill()
-            case FaultWord.START_ALL:
+            case FaultKind.START_ALL:
                 for machine in world.machines.values():
                     self._start(machine, Start.NORMAL)
-            case FaultWord.MEND:
+            case FaultKind.MEND:
                 self._mend()
-            case FaultWord.ORCHESTRATOR_KILL:
+            case FaultKind.ORCHESTRATOR_KILL:
                 pass  # the simulator has no orchestrator that could take part in anything
             case _:
                 raise AssertionError(f"{word} is for a machine")
@@ -331,60 +331,60 @@ class FaultInjector:
         if asked is not None:
             self.ask(self._asked(fault), asked)
             return
-        match fault.word:
-            case FaultWord.KILL:
+        match fault.kind:
+            case FaultKind.KILL:
                 machine.kill()
             case word if word in _HOW:
-                self._start(machine, _HOW[fault.word])
-            case FaultWord.FREEZE:
+                self._start(machine, _HOW[fault.kind])
+            case FaultKind.FREEZE:
                 machine.freeze(int(fault.amount))
-            case FaultWord.THAW:
+            case FaultKind.THAW:
                 machine.thaw()
-            case FaultWord.CRASH:
+            case FaultKind.CRASH:
                 if machine.alive:
                     machine.crash_in = int(fault.amount)
-            case FaultWord.WIPE:
+            case FaultKind.WIPE:
                 if machine.alive:
                     raise NoSuchTarget(f"{machine.name} runs; a running node's disk is not wiped")
                 machine.wipe()
-            case FaultWord.STOP:
+            case FaultKind.STOP:
                 self._stop(machine, self.machine(fault.via) if fault.via else machine, shutdown=False)
-            case FaultWord.SHUTDOWN:
+            case FaultKind.SHUTDOWN:
                 self._stop(machine, machine, shutdown=True)
-            case FaultWord.DRIFT:
+            case FaultKind.DRIFT:
                 machine.drift(fault.amount)
-            case FaultWord.CUT_BUSES:
+            case FaultKind.CUT_BUSES:
                 for bus in network.buses if not fault.wire else (fault.wire,):
                     network.cut_bus(machine.node, bus, way)
-            case FaultWord.CUT_PEERS:
+            case FaultKind.CUT_PEERS:
                 others = [self.machine(name).node for name in fault.side] or list(self._world.machines)
                 network.cut_peers(machine.node, tuple(node for node in others if node != machine.node), way)
-            case FaultWord.HOLD_PATH:
+            case FaultKind.HOLD_PATH:
                 for path, link in machine.links.items():
                     if fault.wire in ("", path):
                         link.hold(int(fault.amount * US_PER_S), logins=fault.direction is Direction.BOTH)
-            case FaultWord.CRASH_MONITOR | FaultWord.HANG_MONITOR if not machine.alive:
+            case FaultKind.CRASH_MONITOR | FaultKind.HANG_MONITOR if not machine.alive:
                 raise NoSuchTarget(f"{machine.name} is dead, so it has no resource monitor")
-            case FaultWord.CRASH_MONITOR:
+            case FaultKind.CRASH_MONITOR:
                 machine.monitor.crash()
-            case FaultWord.HANG_MONITOR:
+            case FaultKind.HANG_MONITOR:
                 machine.monitor.stuck = True
-            case FaultWord.SLOW_OFF:
+            case FaultKind.SLOW_OFF:
                 machine.off_us = int(fault.amount * US_PER_S)
-            case FaultWord.CUT_WITNESS:
+            case FaultKind.CUT_WITNESS:
                 if fault.direction is not Direction.IN:
                     self._world.share.cut_out.add(machine.node)
                 if fault.direction is not Direction.OUT:
                     self._world.share.cut_in.add(machine.node)
-            case FaultWord.CUT_NETWORK:
+            case FaultKind.CUT_NETWORK:
                 machine.cables.pull((fault.wire,) if fault.wire else self._world.definition.networks)
-            case FaultWord.CUT_ARRAY:
+            case FaultKind.CUT_ARRAY:
                 for path, link in machine.links.items():
                     if fault.wire in ("", path) and not link.redirected:
                         link.cut_out = link.cut_out or fault.direction is not Direction.IN
                         link.cut_in = link.cut_in or fault.direction is not Direction.OUT
             case _:
-                raise AssertionError(f"{fault.word} is not for a machine")
+                raise AssertionError(f"{fault.kind} is not for a machine")
 
     def _break_vm(self, vm: str, how: str) -> None:
         hosts = [machine for machine in self._world.machines.values() if vm in machine.guests]
@@ -549,33 +549,33 @@ class FaultInjector:
 
 LAST_LOSSES_US: Final = 30 * US_PER_S
 _HOW: Final = {
-    FaultWord.START: Start.NORMAL,
-    FaultWord.START_FORCED: Start.FORCED,
-    FaultWord.START_PREVENTED: Start.PREVENTED,
-    FaultWord.START_IGNORING: Start.IGNORING,
+    FaultKind.START: Start.NORMAL,
+    FaultKind.START_FORCED: Start.FORCED,
+    FaultKind.START_PREVENTED: Start.PREVENTED,
+    FaultKind.START_IGNORING: Start.IGNORING,
 }
 _HARMLESS = frozenset(
     {
-        FaultWord.START, FaultWord.START_IGNORING, FaultWord.START_ALL, FaultWord.MOVE, FaultWord.OFFLINE,
-        FaultWord.ONLINE, FaultWord.CRASH_VM,
-        FaultWord.CORRUPT_OS, FaultWord.CORRUPT_APP, FaultWord.INFECT, FaultWord.FILL_DISK,
-        FaultWord.CHECKPOINT_VM, FaultWord.RESTORE_VM,
-        FaultWord.HANG_VM, FaultWord.CRASH_APP, FaultWord.FAIL_RESOURCE, FaultWord.CRASH_RESOURCE,
-        FaultWord.OFFLINE_RESOURCE, FaultWord.ONLINE_RESOURCE, FaultWord.CRASH_MONITOR, FaultWord.HANG_MONITOR,
-        FaultWord.PAUSE, FaultWord.DRAIN, FaultWord.RESUME, FaultWord.CANCEL_MOVE,
-        FaultWord.WEIGH, FaultWord.USE_WITNESS, FaultWord.EVICT, FaultWord.ADD_NODE,
-        FaultWord.SET_PROPERTY,
+        FaultKind.START, FaultKind.START_IGNORING, FaultKind.START_ALL, FaultKind.MOVE, FaultKind.OFFLINE,
+        FaultKind.ONLINE, FaultKind.CRASH_VM,
+        FaultKind.CORRUPT_OS, FaultKind.CORRUPT_APP, FaultKind.INFECT, FaultKind.FILL_DISK,
+        FaultKind.CHECKPOINT_VM, FaultKind.RESTORE_VM,
+        FaultKind.HANG_VM, FaultKind.CRASH_APP, FaultKind.FAIL_RESOURCE, FaultKind.CRASH_RESOURCE,
+        FaultKind.OFFLINE_RESOURCE, FaultKind.ONLINE_RESOURCE, FaultKind.CRASH_MONITOR, FaultKind.HANG_MONITOR,
+        FaultKind.PAUSE, FaultKind.DRAIN, FaultKind.RESUME, FaultKind.CANCEL_MOVE,
+        FaultKind.WEIGH, FaultKind.USE_WITNESS, FaultKind.EVICT, FaultKind.ADD_NODE,
+        FaultKind.SET_PROPERTY,
     }
 )  # fmt: skip
 """What an administrator does every day: nobody may lose quorum over it."""
 _ON_A_MACHINE = frozenset(
     {
-        FaultWord.KILL, FaultWord.START, FaultWord.START_FORCED, FaultWord.START_PREVENTED,
-        FaultWord.START_IGNORING, FaultWord.FREEZE,
-        FaultWord.THAW, FaultWord.CRASH, FaultWord.WIPE,
-        FaultWord.STOP, FaultWord.SHUTDOWN, FaultWord.PAUSE, FaultWord.DRAIN, FaultWord.RESUME,
-        FaultWord.WEIGH, FaultWord.EVICT, FaultWord.ADD_NODE, FaultWord.DRIFT,
-        FaultWord.CUT_BUSES, FaultWord.CUT_PEERS, FaultWord.CUT_ARRAY, FaultWord.CUT_WITNESS,
-        FaultWord.CUT_NETWORK, FaultWord.HOLD_PATH, FaultWord.SLOW_OFF, FaultWord.CRASH_MONITOR, FaultWord.HANG_MONITOR,
+        FaultKind.KILL, FaultKind.START, FaultKind.START_FORCED, FaultKind.START_PREVENTED,
+        FaultKind.START_IGNORING, FaultKind.FREEZE,
+        FaultKind.THAW, FaultKind.CRASH, FaultKind.WIPE,
+        FaultKind.STOP, FaultKind.SHUTDOWN, FaultKind.PAUSE, FaultKind.DRAIN, FaultKind.RESUME,
+        FaultKind.WEIGH, FaultKind.EVICT, FaultKind.ADD_NODE, FaultKind.DRIFT,
+        FaultKind.CUT_BUSES, FaultKind.CUT_PEERS, FaultKind.CUT_ARRAY, FaultKind.CUT_WITNESS,
+        FaultKind.CUT_NETWORK, FaultKind.HOLD_PATH, FaultKind.SLOW_OFF, FaultKind.CRASH_MONITOR, FaultKind.HANG_MONITOR,
     }
 )  # fmt: skip

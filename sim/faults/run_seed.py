@@ -16,7 +16,7 @@ from heapq import heapify, heappop, heappush
 
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.history.facts import Fact
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from sim.checkers.lab import Lab, Sides
 from sim.checkers.liveness import Joining, Keeping, Majority
 from sim.world.interface import Broken
@@ -76,12 +76,12 @@ class Play:
     def mend(self) -> None:
         """The disasters are over."""
         self._due = []
-        self._injector.inject(Fault(FaultWord.MEND))
+        self._injector.inject(Fault(FaultKind.MEND))
 
     def _inject(self, at: int, scheduled: ScheduledFault) -> None:
         try:
             fault = self._injector.named(scheduled.fault)
-            if fault.word is FaultWord.WIPE and not self._wiped(at, fault):
+            if fault.kind is FaultKind.WIPE and not self._wiped(at, fault):
                 return
             self._injector.inject(fault)
         except NoSuchTarget:
@@ -101,7 +101,7 @@ class Play:
         if not self._injector.wipe_is_survivable(machine.node):
             return False
         if machine.alive:
-            kill = Fault(FaultWord.KILL, fault.target)
+            kill = Fault(FaultKind.KILL, fault.target)
             self._injector.inject(kill)
             self.performed.append(ScheduledFault(at, kill))
         return True
@@ -167,7 +167,7 @@ def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledFault], *, ke
     counts["acknowledged"] = world.clients.acknowledged_count
     faults: dict[str, int] = {}
     for scheduled in play.performed:
-        word = scheduled.fault.word.name
+        word = scheduled.fault.kind.name
         faults[word] = faults.get(word, 0) + 1
     return Verdict(
         seed,

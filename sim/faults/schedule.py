@@ -17,7 +17,7 @@ from typing import Final
 
 from model.cluster.properties import MAX_CLOCK_DRIFT
 from model.cluster.vocabulary import US_PER_S
-from model.scenario.faults import HOLDER, LEADER, OWNER_OF, Direction, Fault, FaultWord
+from model.scenario.faults import HOLDER, LEADER, OWNER_OF, Direction, Fault, FaultKind
 
 from .labs import Plan, resource_names
 
@@ -61,13 +61,13 @@ def _votes(
         used = float(chance.random() < 0.4)
         if chance.random() < 0.2:
             name, value = chance.choice(CHANGES)
-            yield at, Fault(FaultWord.SET_PROPERTY, name, amount=value, via=asked)
+            yield at, Fault(FaultKind.SET_PROPERTY, name, amount=value, via=asked)
         elif witness and chance.random() < 0.4:
             only = chance.random() < DISK_ONLY
-            yield at, Fault(FaultWord.USE_WITNESS, amount=2.0 if only else used, via=asked)
+            yield at, Fault(FaultKind.USE_WITNESS, amount=2.0 if only else used, via=asked)
         else:
             whom = LEADER if chance.random() < 0.3 else nodes[chance.randrange(len(nodes))]
-            yield at, Fault(FaultWord.WEIGH, whom, amount=used, via=asked)
+            yield at, Fault(FaultKind.WEIGH, whom, amount=used, via=asked)
 
 
 def _evictions(seed: int, nodes: Sequence[str], moments: Sequence[int], end: int) -> Iterator[tuple[int, Fault]]:
@@ -78,9 +78,9 @@ def _evictions(seed: int, nodes: Sequence[str], moments: Sequence[int], end: int
     for _ in range(1 + chance.randrange(4)):
         at, asked = _near(chance, moments, end), nodes[chance.randrange(len(nodes))]
         name = nodes[chance.randrange(len(nodes))]
-        yield at, Fault(FaultWord.EVICT, name if chance.random() < 0.7 else LEADER, via=asked)
+        yield at, Fault(FaultKind.EVICT, name if chance.random() < 0.7 else LEADER, via=asked)
         if chance.random() < 0.7:
-            yield at + chance.randrange(1, 60 * US_PER_S), Fault(FaultWord.ADD_NODE, name, via=asked)
+            yield at + chance.randrange(1, 60 * US_PER_S), Fault(FaultKind.ADD_NODE, name, via=asked)
 
 
 TEARING: Final = 0.5
@@ -99,11 +99,11 @@ def path_faults(
     for _ in range(1 + chance.randrange(MOST)):
         victim = OWNER_OF + vms[chance.randrange(len(vms))] if chance.random() < 0.7 else chance.choice(nodes)
         at, lasts = chance.randrange(1, end), chance.randrange(CUT_LOW_S, CUT_HIGH_S) * US_PER_S
-        yield at, Fault(FaultWord.CUT_ARRAY, victim, chance.choice(tuple(Direction))), lasts
+        yield at, Fault(FaultKind.CUT_ARRAY, victim, chance.choice(tuple(Direction))), lasts
         for _ in range(chance.randrange(4)):
             then = min(at + chance.randrange(lasts + 5 * US_PER_S), end - 1)
             fault = _trouble(chance, victim, nodes, vms)
-            ends = fault.word in (FaultWord.HOLD_PATH, FaultWord.MOVE)
+            ends = fault.kind in (FaultKind.HOLD_PATH, FaultKind.MOVE)
             yield then, fault, None if ends else chance.randrange(1, 40) * US_PER_S
 
 
@@ -112,19 +112,19 @@ def _trouble(chance: random.Random, victim: str, nodes: Sequence[str], vms: Sequ
     other = chance.choice(nodes)
     match chance.randrange(7):
         case 0:
-            return Fault(FaultWord.FREEZE, other)
+            return Fault(FaultKind.FREEZE, other)
         case 1:
-            return Fault(FaultWord.KILL, other)
+            return Fault(FaultKind.KILL, other)
         case 2:
-            return Fault(FaultWord.CUT_ARRAY, other, chance.choice(tuple(Direction)))
+            return Fault(FaultKind.CUT_ARRAY, other, chance.choice(tuple(Direction)))
         case 3:
-            return Fault(FaultWord.CUT_PEERS, other, chance.choice(tuple(Direction)))
+            return Fault(FaultKind.CUT_PEERS, other, chance.choice(tuple(Direction)))
         case 4:
-            return Fault(FaultWord.HOLD_PATH, victim, Direction.OUT, amount=float(chance.randrange(1, 30)))
+            return Fault(FaultKind.HOLD_PATH, victim, Direction.OUT, amount=float(chance.randrange(1, 30)))
         case 5:
-            return Fault(FaultWord.FREEZE, victim)
+            return Fault(FaultKind.FREEZE, victim)
         case _:
-            return Fault(FaultWord.MOVE, chance.choice(vms), via=other)
+            return Fault(FaultKind.MOVE, chance.choice(vms), via=other)
 
 
 MEND_LOW_S, MEND_HIGH_S = 2, 60
@@ -150,36 +150,36 @@ QUICK: Final = 0.25
 BUSES: Final = ("A", "B")
 
 _MENDING: Final = {
-    FaultWord.KILL: FaultWord.START,
-    FaultWord.CRASH: FaultWord.START,
-    FaultWord.WIPE: FaultWord.START,
-    FaultWord.STOP: FaultWord.START,
-    FaultWord.SHUTDOWN: FaultWord.START,
-    FaultWord.FREEZE: FaultWord.THAW,
-    FaultWord.CUT_BUSES: FaultWord.HEAL,
-    FaultWord.CUT_PEERS: FaultWord.HEAL,
-    FaultWord.CUT_ARRAY: FaultWord.HEAL,
-    FaultWord.CUT_WITNESS: FaultWord.HEAL,
-    FaultWord.CUT_NETWORK: FaultWord.HEAL,
-    FaultWord.WITNESS_KILL: FaultWord.WITNESS_START,
-    FaultWord.PAUSE: FaultWord.RESUME,
-    FaultWord.DRAIN: FaultWord.RESUME,
-    FaultWord.OFFLINE: FaultWord.ONLINE,
-    FaultWord.OFFLINE_RESOURCE: FaultWord.ONLINE_RESOURCE,
-    FaultWord.PARTITION: FaultWord.HEAL,
-    FaultWord.BUS_KILL: FaultWord.BUS_START,
-    FaultWord.SAN_KILL: FaultWord.SAN_START,
-    FaultWord.SAN_CRASH: FaultWord.SAN_START,
-    FaultWord.SAN_POWER_LOSS: FaultWord.SAN_START,
-    FaultWord.KILL_ALL: FaultWord.START_ALL,
+    FaultKind.KILL: FaultKind.START,
+    FaultKind.CRASH: FaultKind.START,
+    FaultKind.WIPE: FaultKind.START,
+    FaultKind.STOP: FaultKind.START,
+    FaultKind.SHUTDOWN: FaultKind.START,
+    FaultKind.FREEZE: FaultKind.THAW,
+    FaultKind.CUT_BUSES: FaultKind.HEAL,
+    FaultKind.CUT_PEERS: FaultKind.HEAL,
+    FaultKind.CUT_ARRAY: FaultKind.HEAL,
+    FaultKind.CUT_WITNESS: FaultKind.HEAL,
+    FaultKind.CUT_NETWORK: FaultKind.HEAL,
+    FaultKind.WITNESS_KILL: FaultKind.WITNESS_START,
+    FaultKind.PAUSE: FaultKind.RESUME,
+    FaultKind.DRAIN: FaultKind.RESUME,
+    FaultKind.OFFLINE: FaultKind.ONLINE,
+    FaultKind.OFFLINE_RESOURCE: FaultKind.ONLINE_RESOURCE,
+    FaultKind.PARTITION: FaultKind.HEAL,
+    FaultKind.BUS_KILL: FaultKind.BUS_START,
+    FaultKind.SAN_KILL: FaultKind.SAN_START,
+    FaultKind.SAN_CRASH: FaultKind.SAN_START,
+    FaultKind.SAN_POWER_LOSS: FaultKind.SAN_START,
+    FaultKind.KILL_ALL: FaultKind.START_ALL,
 }
 _CALM: Final = {
-    FaultWord.LOSS: 0.0,
-    FaultWord.DOUBLING: 0.0,
-    FaultWord.SLOWNESS: 1.0,
-    FaultWord.SAN_SLOW: 0.0,
-    FaultWord.WITNESS_SLOW: 0.0,
-    FaultWord.SLOW_OFF: 0.0,
+    FaultKind.LOSS: 0.0,
+    FaultKind.DOUBLING: 0.0,
+    FaultKind.SLOWNESS: 1.0,
+    FaultKind.SAN_SLOW: 0.0,
+    FaultKind.WITNESS_SLOW: 0.0,
+    FaultKind.SLOW_OFF: 0.0,
 }
 
 
@@ -194,9 +194,9 @@ class ScheduledFault:
 
 def mending(fault: Fault) -> Fault | None:
     """The fault that undoes one that was injected (its target is a name by then); None for what is never undone."""
-    if fault.word in _CALM:
-        return Fault(fault.word, fault.target, amount=_CALM[fault.word])
-    word = _MENDING.get(fault.word)
+    if fault.kind in _CALM:
+        return Fault(fault.kind, fault.target, amount=_CALM[fault.kind])
+    word = _MENDING.get(fault.kind)
     return Fault(word, fault.target) if word is not None else None
 
 
@@ -217,61 +217,61 @@ class _Draw:
         self._paths = tuple(chr(ord("A") + n) for n in range(plan.paths))
         self._schedule: list[ScheduledFault] = []
         self._words: tuple[tuple[int, Callable[[int], None]], ...] = (
-            (20, lambda at: self._on_node(at, FaultWord.KILL)),
-            (10, lambda at: self._on_node(at, FaultWord.CRASH, float(self._random.randrange(1, 12)))),
-            (8, lambda at: self._on_node(at, FaultWord.FREEZE)),
-            (5, lambda at: self._on_node(at, FaultWord.FREEZE, float(self._random.randrange(1, 12)))),
-            (10, lambda at: self._cut(at, FaultWord.CUT_BUSES, BUSES)),
+            (20, lambda at: self._on_node(at, FaultKind.KILL)),
+            (10, lambda at: self._on_node(at, FaultKind.CRASH, float(self._random.randrange(1, 12)))),
+            (8, lambda at: self._on_node(at, FaultKind.FREEZE)),
+            (5, lambda at: self._on_node(at, FaultKind.FREEZE, float(self._random.randrange(1, 12)))),
+            (10, lambda at: self._cut(at, FaultKind.CUT_BUSES, BUSES)),
             (6, self._cut_peers),
-            (10, lambda at: self._cut(at, FaultWord.CUT_ARRAY, self._paths)),
+            (10, lambda at: self._cut(at, FaultKind.CUT_ARRAY, self._paths)),
             (4, self._hold_path),
-            (3, lambda at: self._on_node(at, FaultWord.SLOW_OFF, float(self._random.randrange(1, 6)))),
+            (3, lambda at: self._on_node(at, FaultKind.SLOW_OFF, float(self._random.randrange(1, 6)))),
             (12, self._partition),
             (5, self._bus),
-            (5, lambda at: self._add(at, Fault(FaultWord.SAN_KILL))),
-            (4, lambda at: self._add(at, Fault(FaultWord.SAN_CRASH, amount=float(self._random.randrange(1, 30))))),
-            (2, lambda at: self._add(at, Fault(FaultWord.SAN_POWER_LOSS))),
-            (4, lambda at: self._add(at, Fault(FaultWord.SAN_SLOW, amount=float(self._random.randrange(10, 4000))))),
+            (5, lambda at: self._add(at, Fault(FaultKind.SAN_KILL))),
+            (4, lambda at: self._add(at, Fault(FaultKind.SAN_CRASH, amount=float(self._random.randrange(1, 30))))),
+            (2, lambda at: self._add(at, Fault(FaultKind.SAN_POWER_LOSS))),
+            (4, lambda at: self._add(at, Fault(FaultKind.SAN_SLOW, amount=float(self._random.randrange(10, 4000))))),
             (6, self._bad_network),
             (2, self._kill_all),
-            (4, lambda at: self._add(at, Fault(FaultWord.WIPE, self._name()))),
-            (16, lambda at: self._on_vm(at, FaultWord.MOVE)),
+            (4, lambda at: self._add(at, Fault(FaultKind.WIPE, self._name()))),
+            (16, lambda at: self._on_vm(at, FaultKind.MOVE)),
             (5, self._stop),
-            (2, lambda at: self._add(at, Fault(FaultWord.PAUSE, self._name(), via=self._name()))),
-            (3, lambda at: self._add(at, Fault(FaultWord.DRAIN, self._name(), via=self._name()))),
-            (5, lambda at: self._on_vm(at, FaultWord.CRASH_VM)),
-            (2, lambda at: self._on_vm(at, FaultWord.HANG_VM)),
-            (2, lambda at: self._on_vm(at, FaultWord.CRASH_APP)),
-            (3, lambda at: self._on_vm(at, FaultWord.OFFLINE)),
+            (2, lambda at: self._add(at, Fault(FaultKind.PAUSE, self._name(), via=self._name()))),
+            (3, lambda at: self._add(at, Fault(FaultKind.DRAIN, self._name(), via=self._name()))),
+            (5, lambda at: self._on_vm(at, FaultKind.CRASH_VM)),
+            (2, lambda at: self._on_vm(at, FaultKind.HANG_VM)),
+            (2, lambda at: self._on_vm(at, FaultKind.CRASH_APP)),
+            (3, lambda at: self._on_vm(at, FaultKind.OFFLINE)),
         )
         if plan.file_witness is not None:
             self._words += (
-                (6, lambda at: self._add(at, Fault(FaultWord.WITNESS_KILL))),
+                (6, lambda at: self._add(at, Fault(FaultKind.WITNESS_KILL))),
                 (4, self._slow_witness),
-                (6, lambda at: self._cut(at, FaultWord.CUT_WITNESS, ())),
+                (6, lambda at: self._cut(at, FaultKind.CUT_WITNESS, ())),
             )
         self._resources = tuple(
             name for role in range(1, plan.roles + 1) for name in resource_names(role, plan.role_draw)
         )
         if self._resources:
             self._words += (
-                (10, lambda at: self._on_resource(at, FaultWord.FAIL_RESOURCE)),
-                (10, lambda at: self._on_resource(at, FaultWord.CRASH_RESOURCE)),
-                (6, lambda at: self._on_role(at, FaultWord.MOVE)),
-                (6, lambda at: self._on_role(at, FaultWord.OFFLINE)),
+                (10, lambda at: self._on_resource(at, FaultKind.FAIL_RESOURCE)),
+                (10, lambda at: self._on_resource(at, FaultKind.CRASH_RESOURCE)),
+                (6, lambda at: self._on_role(at, FaultKind.MOVE)),
+                (6, lambda at: self._on_role(at, FaultKind.OFFLINE)),
                 (
                     6,
                     lambda at: self._schedule.append(
-                        ScheduledFault(at, Fault(FaultWord.CRASH_MONITOR, self._role_owner()))
+                        ScheduledFault(at, Fault(FaultKind.CRASH_MONITOR, self._role_owner()))
                     ),
                 ),
                 (
                     4,
                     lambda at: self._schedule.append(
-                        ScheduledFault(at, Fault(FaultWord.HANG_MONITOR, self._role_owner()))
+                        ScheduledFault(at, Fault(FaultKind.HANG_MONITOR, self._role_owner()))
                     ),
                 ),
-                (4, lambda at: self._add(at, Fault(FaultWord.OFFLINE_RESOURCE, self._resource(), via=self._name()))),
+                (4, lambda at: self._add(at, Fault(FaultKind.OFFLINE_RESOURCE, self._resource(), via=self._name()))),
             )
         self._total = sum(weight for weight, _ in self._words)
 
@@ -280,7 +280,7 @@ class _Draw:
         if self._random.random() < 0.5:
             for name in self._nodes:
                 share = (self._random.random() - 0.5) * MAX_CLOCK_DRIFT
-                self._schedule.append(ScheduledFault(0, Fault(FaultWord.DRIFT, name, amount=round(share, 6))))
+                self._schedule.append(ScheduledFault(0, Fault(FaultKind.DRIFT, name, amount=round(share, 6))))
         end = int(self._plan.minutes * 60 * US_PER_S)
         at = 0
         while True:
@@ -318,24 +318,24 @@ class _Draw:
             if chance.random() < 0.6 and len(self._nodes) > 1:
                 more = chance.sample(self._nodes, chance.randrange(1, len(self._nodes)))
                 side = tuple(sorted({forced[0], *more}))[: len(self._nodes) - 1]
-                self._schedule.append(ScheduledFault(at, Fault(FaultWord.PARTITION, side=side), cut_for))
+                self._schedule.append(ScheduledFault(at, Fault(FaultKind.PARTITION, side=side), cut_for))
             elif chance.random() < 0.5:
                 for name in self._nodes:
-                    self._schedule.append(ScheduledFault(at, Fault(FaultWord.KILL, name), cut_for))
+                    self._schedule.append(ScheduledFault(at, Fault(FaultKind.KILL, name), cut_for))
             for name in forced:
                 dead_for = chance.randrange(1, 40 * US_PER_S)
-                self._schedule.append(ScheduledFault(at, Fault(FaultWord.KILL, name)))
-                self._schedule.append(ScheduledFault(at + dead_for, Fault(FaultWord.START_FORCED, name)))
+                self._schedule.append(ScheduledFault(at, Fault(FaultKind.KILL, name)))
+                self._schedule.append(ScheduledFault(at + dead_for, Fault(FaultKind.START_FORCED, name)))
                 if chance.random() < 0.3:
-                    word = FaultWord.CRASH if chance.random() < 0.5 else FaultWord.KILL
-                    amount = float(chance.randrange(1, 12)) if word is FaultWord.CRASH else 0.0
+                    word = FaultKind.CRASH if chance.random() < 0.5 else FaultKind.KILL
+                    amount = float(chance.randrange(1, 12)) if word is FaultKind.CRASH else 0.0
                     again = at + dead_for + chance.randrange(1, 5 * US_PER_S)
                     self._schedule.append(ScheduledFault(again, Fault(word, name, amount=amount), US_PER_S))
             if chance.random() < 0.3:
                 name = self._nodes[chance.randrange(len(self._nodes))]
-                self._schedule.append(ScheduledFault(at, Fault(FaultWord.KILL, name)))
+                self._schedule.append(ScheduledFault(at, Fault(FaultKind.KILL, name)))
                 later = at + chance.randrange(1, 60 * US_PER_S)
-                how = FaultWord.START_PREVENTED if chance.random() < 0.7 else FaultWord.START_IGNORING
+                how = FaultKind.START_PREVENTED if chance.random() < 0.7 else FaultKind.START_IGNORING
                 self._schedule.append(ScheduledFault(later, Fault(how, name)))
 
     def _cables(self, end: int) -> None:
@@ -347,7 +347,7 @@ class _Draw:
             whom = self._nodes[chance.randrange(len(self._nodes))]
             if chance.random() < BY_DUTY:
                 whom = OWNER_OF + self._vms[chance.randrange(len(self._vms))]
-            cut = Fault(FaultWord.CUT_NETWORK, whom, wire=network)
+            cut = Fault(FaultKind.CUT_NETWORK, whom, wire=network)
             mended = None if chance.random() < NEVER_MENDED else chance.randrange(2, 60) * US_PER_S
             self._schedule.append(ScheduledFault(chance.randrange(end), cut, mended))
 
@@ -366,9 +366,9 @@ class _Draw:
         for _ in range(1 + chance.randrange(3)):
             at, held = chance.randrange(1, end), chance.randrange(5, 40)
             self._schedule.append(
-                ScheduledFault(at, Fault(FaultWord.HOLD_PATH, LEADER, Direction.BOTH, amount=float(held)))
+                ScheduledFault(at, Fault(FaultKind.HOLD_PATH, LEADER, Direction.BOTH, amount=float(held)))
             )
-            side = Fault(FaultWord.PARTITION, side=(LEADER,))
+            side = Fault(FaultKind.PARTITION, side=(LEADER,))
             self._schedule.append(ScheduledFault(at + chance.randrange(1, US_PER_S), side, held * US_PER_S))
 
     def _racks(self, end: int) -> None:
@@ -383,7 +383,7 @@ class _Draw:
         for name in lost:
             dead_for = chance.randrange(5, 120) * US_PER_S
             then = at + chance.randrange(SWITCHED_OFF_WITHIN_US)
-            self._schedule.append(ScheduledFault(then, Fault(FaultWord.KILL, name), dead_for))
+            self._schedule.append(ScheduledFault(then, Fault(FaultKind.KILL, name), dead_for))
 
     def _wait(self) -> int:
         return int(self._random.expovariate(1.0) * self._plan.fault_every_s * US_PER_S) + 1
@@ -418,12 +418,12 @@ class _Draw:
     def _stop(self, at: int) -> None:
         """A service is stopped or, drawn apart, its whole host is shut down."""
         shuts = random.Random(f"{self._seed}/{at}/shutdown").random() < 0.5
-        self._add(at, Fault(FaultWord.SHUTDOWN if shuts else FaultWord.STOP, self._name()))
+        self._add(at, Fault(FaultKind.SHUTDOWN if shuts else FaultKind.STOP, self._name()))
 
-    def _on_node(self, at: int, word: FaultWord, amount: float = 0.0) -> None:
+    def _on_node(self, at: int, word: FaultKind, amount: float = 0.0) -> None:
         self._add(at, Fault(word, self._somebody(), amount=amount))
 
-    def _cut(self, at: int, word: FaultWord, wires: tuple[str, ...]) -> None:
+    def _cut(self, at: int, word: FaultKind, wires: tuple[str, ...]) -> None:
         direction = tuple(Direction)[self._random.randrange(len(Direction))]
         wire = wires[self._random.randrange(len(wires))] if wires and self._random.random() < 0.4 else ""
         self._add(at, Fault(word, self._somebody(), direction, wire=wire))
@@ -431,7 +431,7 @@ class _Draw:
     def _cut_peers(self, at: int) -> None:
         direction = tuple(Direction)[self._random.randrange(len(Direction))]
         side = (self._name(),) if self._random.random() < 0.5 else ()
-        self._add(at, Fault(FaultWord.CUT_PEERS, self._somebody(), direction, side))
+        self._add(at, Fault(FaultKind.CUT_PEERS, self._somebody(), direction, side))
 
     def _hold_path(self, at: int) -> None:
         """Hold a path, sometimes for longer than a command may take; a new login gets through, or waits as well."""
@@ -439,7 +439,7 @@ class _Draw:
         wire = self._paths[self._random.randrange(len(self._paths))] if self._paths else ""
         amount = float(self._random.randrange(1, 40))
         scheduled = ScheduledFault(
-            at, Fault(FaultWord.HOLD_PATH, self._somebody(), direction, amount=amount, wire=wire)
+            at, Fault(FaultKind.HOLD_PATH, self._somebody(), direction, amount=amount, wire=wire)
         )
         self._schedule.append(scheduled)
 
@@ -448,25 +448,25 @@ class _Draw:
             return
         names = list(self._nodes)
         self._random.shuffle(names)
-        self._add(at, Fault(FaultWord.PARTITION, side=tuple(sorted(names[: self._random.randrange(1, len(names))]))))
+        self._add(at, Fault(FaultKind.PARTITION, side=tuple(sorted(names[: self._random.randrange(1, len(names))]))))
 
     def _bus(self, at: int) -> None:
         for bus in BUSES if self._random.random() < 0.4 else BUSES[:1]:
-            self._add(at, Fault(FaultWord.BUS_KILL, bus))
+            self._add(at, Fault(FaultKind.BUS_KILL, bus))
 
     def _bad_network(self, at: int) -> None:
         draw = self._random.random
-        self._add(at, Fault(FaultWord.LOSS, amount=round(draw() * 0.3, 3)))
-        self._add(at, Fault(FaultWord.DOUBLING, amount=round(draw() * 0.3, 3)))
-        self._add(at, Fault(FaultWord.SLOWNESS, amount=round(1 + draw() * 100, 1)))
+        self._add(at, Fault(FaultKind.LOSS, amount=round(draw() * 0.3, 3)))
+        self._add(at, Fault(FaultKind.DOUBLING, amount=round(draw() * 0.3, 3)))
+        self._add(at, Fault(FaultKind.SLOWNESS, amount=round(1 + draw() * 100, 1)))
 
     def _slow_witness(self, at: int) -> None:
-        self._add(at, Fault(FaultWord.WITNESS_SLOW, amount=float(self._random.randrange(10, 9000))))
+        self._add(at, Fault(FaultKind.WITNESS_SLOW, amount=float(self._random.randrange(10, 9000))))
 
     def _kill_all(self, at: int) -> None:
         """Everybody dies at once, and returns one by one."""
         for name in self._nodes:
-            self._add(at, Fault(FaultWord.KILL, name))
+            self._add(at, Fault(FaultKind.KILL, name))
 
     def _resource(self) -> str:
         return self._resources[self._random.randrange(len(self._resources))]
@@ -477,29 +477,29 @@ class _Draw:
     def _role_owner(self) -> str:
         return OWNER_OF + self._role() if self._random.random() < 0.7 else self._name()
 
-    def _on_resource(self, at: int, word: FaultWord) -> None:
+    def _on_resource(self, at: int, word: FaultKind) -> None:
         self._schedule.append(ScheduledFault(at, Fault(word, self._resource())))
 
-    def _on_role(self, at: int, word: FaultWord) -> None:
-        how = "" if word is FaultWord.OFFLINE else "shutdown"
+    def _on_role(self, at: int, word: FaultKind) -> None:
+        how = "" if word is FaultKind.OFFLINE else "shutdown"
         fault = Fault(word, self._role(), via=self._name(), type=how)
-        if word is FaultWord.OFFLINE:
+        if word is FaultKind.OFFLINE:
             self._add(at, fault)
         else:
             self._schedule.append(ScheduledFault(at, fault))
 
-    def _on_vm(self, at: int, word: FaultWord) -> None:
+    def _on_vm(self, at: int, word: FaultKind) -> None:
         if not self._vms:
             return
         vm = self._vms[self._random.randrange(len(self._vms))]
-        if word in (FaultWord.CRASH_VM, FaultWord.HANG_VM, FaultWord.CRASH_APP):
+        if word in (FaultKind.CRASH_VM, FaultKind.HANG_VM, FaultKind.CRASH_APP):
             self._schedule.append(ScheduledFault(at, Fault(word, vm)))
-        elif word is FaultWord.MOVE:
+        elif word is FaultKind.MOVE:
             kind = self._random.random()
             how = "" if kind < LIVE else "quick" if kind < LIVE + QUICK else "shutdown"
             self._schedule.append(ScheduledFault(at, Fault(word, vm, via=self._name(), type=how)))
             if self._random.random() < CANCELLED:
                 later = at + int(self._random.random() * CANCEL_WITHIN_US)
-                self._schedule.append(ScheduledFault(later, Fault(FaultWord.CANCEL_MOVE, vm, via=self._name())))
+                self._schedule.append(ScheduledFault(later, Fault(FaultKind.CANCEL_MOVE, vm, via=self._name())))
         else:
             self._add(at, Fault(word, vm, via=self._name()))

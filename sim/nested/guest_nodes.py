@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import NOBODY, US_PER_MS, Generation, NodeId, PathName
+from model.cluster.vocabulary import NO_NODE, US_PER_MS, Generation, NodeId, PathName
 from model.cluster.votes import Quorums
 from model.storage.scsi import FullStatus, Nexus, Registration, Result
 from node.core.database.database import founded
@@ -302,7 +302,7 @@ class GuestNetwork(Network):
     def _heard(self, bus: str, sender: NodeId, beat: Heartbeat, to: NodeId) -> None:
         super()._heard(bus, sender, beat, to)
         for stale in tuple(self._guests.stale_nodes):
-            if to not in (NOBODY, stale.node):
+            if to not in (NO_NODE, stale.node):
                 continue
             cut = (bus, sender, "out") in self.bus_cut or (bus, stale.node, "in") in self.bus_cut
             if self.buses[bus] and not cut and stale.alive and not stale.frozen and stale.node != sender:

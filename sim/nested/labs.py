@@ -13,7 +13,7 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S, NodeId
-from model.scenario.faults import OWNER_OF, Fault, FaultWord
+from model.scenario.faults import OWNER_OF, Fault, FaultKind
 from sim.faults.labs import Plan, random_plan
 from sim.faults.schedule import ScheduledFault, draw
 
@@ -24,7 +24,7 @@ MOST_ELSE: Final = 3
 GUESTS_CLASS: Final = "guest cluster"
 AT_ANY_PRICE: Final = "cluster_enforced_anti_affinity"
 
-_NOT_IN_VMS: Final = frozenset({FaultWord.WIPE})
+_NOT_IN_VMS: Final = frozenset({FaultKind.WIPE})
 """Faults that no guest node has: its disk is that of its VM, and only the host cluster's array could lose it."""
 
 
@@ -82,7 +82,7 @@ class NestedPlan:
             if self.roomy or scheduled.fault.target != AT_ANY_PRICE
         )
         drawn = draw(self.guests, seed + 1_000_003)
-        guests = (_told(scheduled, self._nodes()) for scheduled in drawn if scheduled.fault.word not in _NOT_IN_VMS)
+        guests = (_told(scheduled, self._nodes()) for scheduled in drawn if scheduled.fault.kind not in _NOT_IN_VMS)
         return hosts, tuple(guests)
 
     def _on_guest_nodes(self, seed: int) -> Iterator[ScheduledFault]:
@@ -93,16 +93,16 @@ class NestedPlan:
             at, lasts = chance.randrange(end), chance.randrange(10, 60) * US_PER_S
             whom = f"{OWNER_OF}D{1 + chance.randrange(self.guests.nodes)}"
             if chance.random() < 0.7:
-                yield ScheduledFault(at, Fault(FaultWord.FREEZE, whom), lasts)
+                yield ScheduledFault(at, Fault(FaultKind.FREEZE, whom), lasts)
                 if chance.random() < 0.4:  # when it wakes, it does not reach the array at once
                     yield ScheduledFault(
-                        at + 1, Fault(FaultWord.CUT_ARRAY, whom), lasts + chance.randrange(1, 40) * US_PER_S
+                        at + 1, Fault(FaultKind.CUT_ARRAY, whom), lasts + chance.randrange(1, 40) * US_PER_S
                     )
             else:
-                yield ScheduledFault(at, Fault(FaultWord.PARTITION, side=(whom,)), lasts)
+                yield ScheduledFault(at, Fault(FaultKind.PARTITION, side=(whom,)), lasts)
         for _ in range(chance.randrange(6) if self.hosts.nodes > 1 and not self.pinned else 0):
             vm, how = f"D{1 + chance.randrange(self.guests.nodes)}", ("", "", "quick")[chance.randrange(3)]
-            yield ScheduledFault(chance.randrange(end), Fault(FaultWord.MOVE, vm, type=how))
+            yield ScheduledFault(chance.randrange(end), Fault(FaultKind.MOVE, vm, type=how))
 
     def sentence(self) -> str:
         """The lab in a line."""

@@ -13,7 +13,7 @@ from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from sim.checkers.lab import Sides
 from sim.faults.injector import FaultInjector, NoSuchTarget
 from sim.faults.run_seed import Play, Verdict, collecting_rarely, heal_limit_us, where
@@ -24,7 +24,7 @@ from .labs import NestedPlan
 from .world import NestedLab
 
 OF_THE_ARRAY: Final = frozenset(
-    {FaultWord.SAN_KILL, FaultWord.SAN_CRASH, FaultWord.SAN_POWER_LOSS, FaultWord.SAN_SLOW, FaultWord.SAN_START}
+    {FaultKind.SAN_KILL, FaultKind.SAN_CRASH, FaultKind.SAN_POWER_LOSS, FaultKind.SAN_SLOW, FaultKind.SAN_START}
 )
 
 LOOKS_EVERY_US: Final = 60 * US_PER_S
@@ -75,7 +75,7 @@ class _Both:
             self.nested.guests.now = self.nested.hosts.now
             self.nested.guests.disturbances.disturbed()
         for scheduled in new:
-            if self._array is not None and scheduled.fault.word in OF_THE_ARRAY:
+            if self._array is not None and scheduled.fault.kind in OF_THE_ARRAY:
                 self._array.inject(scheduled.fault)
 
     def mend(self) -> None:
@@ -94,10 +94,10 @@ class _Both:
         for node in nested.guests.nodes.values():
             if node.body is None or not node.body.lives:
                 with suppress(NoSuchTarget):
-                    self._operator.inject(Fault(FaultWord.ONLINE, node.name))
+                    self._operator.inject(Fault(FaultKind.ONLINE, node.name))
             elif node.body.injected.failed or not node.alive:
                 with suppress(NoSuchTarget):
-                    self._operator.inject(Fault(FaultWord.CRASH_VM, node.name))
+                    self._operator.inject(Fault(FaultKind.CRASH_VM, node.name))
 
 
 def run_nested(plan: NestedPlan, seed: int) -> NestedVerdict:
@@ -146,7 +146,7 @@ def _told(nested: NestedLab, both: _Both, seed: int, broken: str, healed: float,
     performed = tuple(sorted((*hosts, *guests), key=lambda scheduled: scheduled.at_us))
     faults: dict[str, int] = {}
     for scheduled in performed:
-        faults[scheduled.fault.word.name] = faults.get(scheduled.fault.word.name, 0) + 1
+        faults[scheduled.fault.kind.name] = faults.get(scheduled.fault.kind.name, 0) + 1
     verdict = Verdict(
         seed, not broken, broken, nested.hosts.now / US_PER_S, wall_s, nested.hosts.events, healed, counts, faults,
         facts, performed,

@@ -11,7 +11,7 @@ from model.cluster import health
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
-from model.scenario.faults import ON_BOTH, Fault, FaultWord
+from model.scenario.faults import ON_BOTH, Fault, FaultKind
 from model.scenario.guest_cluster import for_guests, together
 from model.scenario.scenario import GroupSeen, Observation, Scenario
 from node.core.status import shown_node_state, shown_state
@@ -123,7 +123,7 @@ class OneCluster:
 #
 # A fault of a wire or of the array that both clusters use hits both.
 
-SHARED: Final = ON_BOTH | OF_THE_ARRAY | {FaultWord.BUS_KILL, FaultWord.BUS_START}
+SHARED: Final = ON_BOTH | OF_THE_ARRAY | {FaultKind.BUS_KILL, FaultKind.BUS_START}
 
 
 class TwoClusters:
@@ -165,19 +165,19 @@ class TwoClusters:
     def inject(self, asked: Fault) -> Fault:
         """Make one fault; returns it as it was asked for. Raises NoSuchTarget."""
         fault = asked
-        if fault.word is FaultWord.KILL and for_guests(fault, self._definition):
+        if fault.kind is FaultKind.KILL and for_guests(fault, self._definition):
             # The process of a guest node is what runs in its VM, and the VM ends with it.
             node = self._guests.injector.machine(fault.target)
             if not node.alive:
                 return asked
-            fault = Fault(FaultWord.CRASH_VM, node.name)
+            fault = Fault(FaultKind.CRASH_VM, node.name)
         level = self._guests if for_guests(fault, self._definition) else self._hosts
-        if fault.word is FaultWord.PARTITION:
+        if fault.kind is FaultKind.PARTITION:
             self._partitioned = level
         level.injector.inject(fault)
         if level is self._hosts:
             self._nested.guests.disturbances.disturbed()
-            if fault.word in SHARED and (fault.word is not FaultWord.HEAL or not fault.target):
+            if fault.kind in SHARED and (fault.kind is not FaultKind.HEAL or not fault.target):
                 self._guests.injector.inject(fault)
         return asked
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from model.cluster.vocabulary import NOBODY, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId, StoreId
 from node.core.interface import events as ev
 from node.core.interface.messages import Heartbeat, Message
 
@@ -45,8 +45,8 @@ class Network:
     def _carries(self, bus: str, node: NodeId, way: str) -> bool:
         return self.buses[bus] and not (self.bus_cut and (bus, node, way) in self.bus_cut)
 
-    def publish(self, sender: NodeId, beat: Heartbeat, to: NodeId = NOBODY) -> None:
-        """A heartbeat on every bus that is up, for one node alone or for all (NOBODY)."""
+    def publish(self, sender: NodeId, beat: Heartbeat, to: NodeId = NO_NODE) -> None:
+        """A heartbeat on every bus that is up, for one node alone or for all (NO_NODE)."""
         for bus in self.buses:
             if self._carries(bus, sender, "out"):
                 self._world.after(self._delay(BUS_LOW_US, BUS_HIGH_US), self._heard, bus, sender, beat, to)
@@ -55,7 +55,7 @@ class Network:
         if not self._carries(bus, sender, "out"):
             return
         event = ev.HeartbeatHeard(bus, beat)
-        for machine in list(self._machines.values()) if to == NOBODY else [self._machines[to]]:
+        for machine in list(self._machines.values()) if to == NO_NODE else [self._machines[to]]:
             if machine.node != sender and machine.alive and self._carries(bus, machine.node, "in") and not self._lost():
                 machine.deliver(event)
 

@@ -8,7 +8,7 @@ from itertools import chain, combinations, permutations, product
 
 import pytest
 
-from model.cluster.vocabulary import NOBODY, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, NodeId, StoreId
 from model.cluster.votes import Configuration, Electorate, Voter, needs_witness, next_step
 
 LEADER = NodeId(1)
@@ -35,7 +35,7 @@ def electorate(entitled: tuple[Voter, ...], ready: tuple[Voter, ...], **more: ob
         "leader": LEADER,
         "entitled": entitled,
         "ready": ready,
-        "lower_priority": NOBODY,
+        "lower_priority": NO_NODE,
         "configured": (),
         "weightless": (),
         "outside": (),

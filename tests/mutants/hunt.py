@@ -17,7 +17,7 @@ from typing import Final
 
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
-from model.scenario.faults import LEADER, OWNER_OF, Fault, FaultWord
+from model.scenario.faults import LEADER, OWNER_OF, Fault, FaultKind
 from sim.faults.run_seed import Plan, run_history, run_seed
 from sim.faults.schedule import ScheduledFault
 from sim.world.array import LINK_HIGH_US
@@ -104,15 +104,15 @@ def burst_of(seed: int) -> tuple[Plan, int, list[ScheduledFault]]:
     lab, dice = LABS[seed % len(LABS)], random.Random(f"{seed}/burst")
     share = HURRIED_SHARE if lab is HURRIED else 1.0
     at = int((QUIET_S + dice.random()) * share * US_PER_S)
-    first = ScheduledFault(at, Fault(FaultWord.KILL, dice.choice((LEADER, f"{OWNER_OF}D1"))))
+    first = ScheduledFault(at, Fault(FaultKind.KILL, dice.choice((LEADER, f"{OWNER_OF}D1"))))
     plan = replace(lab, minutes=(QUIET_S + AFTER_S) * share / 60)
     if dice.random() < 0.2:
-        kill = Fault(FaultWord.KILL, f"HyperV-{dice.randint(1, lab.nodes)}")
+        kill = Fault(FaultKind.KILL, f"HyperV-{dice.randint(1, lab.nodes)}")
         return plan, seed, [first, ScheduledFault(at + dice.randrange(BURST_US), kill)]
     facts = run_history(plan, seed, [first], keep_facts=True).facts
     steps = [fact.at for fact in facts if fact.at > at and fact.get("lun") is not None]
     then = dice.choice(steps or [at]) - dice.randrange(2 * LINK_HIGH_US)
-    return plan, seed, [first, ScheduledFault(then, Fault(FaultWord.SAN_KILL), US_PER_S // 10)]
+    return plan, seed, [first, ScheduledFault(then, Fault(FaultKind.SAN_KILL), US_PER_S // 10)]
 
 
 def known_seeds() -> dict[str, int]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.cluster.votes import Configuration, Electorate, Step, Voter, next_step
 from node.core.interface.commands import Command, Noop
 from node.core.interface.effects import Effect, Save
@@ -35,7 +35,7 @@ def votes_are_not_saved(patch: Patch) -> None:
     real = Outbox.save_vote
 
     def save_vote(self: Outbox, term: int, voted_for: NodeId) -> None:
-        real(self, term, NOBODY)
+        real(self, term, NO_NODE)
 
     patch.set(Outbox, "save_vote", save_vote)
 
@@ -60,9 +60,9 @@ def a_vote_can_be_given_twice(patch: Patch) -> None:
     real = RaftState.vote_for
 
     def vote_for(self: RaftState, node: NodeId) -> None:
-        self.voted_for = NOBODY
+        self.voted_for = NO_NODE
         real(self, node)
-        self.voted_for = NOBODY
+        self.voted_for = NO_NODE
 
     patch.set(RaftState, "vote_for", vote_for)
 
@@ -183,7 +183,7 @@ def a_stale_leader_still_moves_groups(patch: Patch) -> None:
     def see_term(self: RaftState, term: int, reason: str) -> None:
         if self.role is Role.LEADER and term > self.term:
             self.term = term
-            self._out.save_vote(term, NOBODY)
+            self._out.save_vote(term, NO_NODE)
         real(self, term, reason)
 
     patch.set(RaftState, "see_term", see_term)

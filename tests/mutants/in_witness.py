@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from model.cluster.vocabulary import NOBODY, Instant, LunId, PathName, ReservationKey
+from model.cluster.vocabulary import NO_NODE, Instant, LunId, PathName, ReservationKey
 from model.storage.scsi import Status
 from node.core.fencing.reservation import look
 from node.core.interface.outbox import Outbox
@@ -64,7 +64,7 @@ def the_witness_votes_without_its_header(patch: Patch) -> None:
     adopt, cast = DiskWitness._adopt, DiskWitness.cast
 
     def blind(content: Content) -> Content:
-        return replace(content, header=content.header.voted(0, NOBODY))
+        return replace(content, header=content.header.voted(0, NO_NODE))
 
     def adopt_blindly(self: DiskWitness, content: Content) -> None:
         adopt(self, blind(content))

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 
 import pytest
 
-from model.cluster.vocabulary import NOBODY, Generation, Incarnation, Instant, LunId, NodeId, PathName, StoreId
+from model.cluster.vocabulary import NO_NODE, Generation, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
 from model.storage.scsi import GOOD, Command, Result, TestUnitReady
 from model.storage.witness_file import UNANSWERED, ShareAnswer, ShareRequest
@@ -23,7 +23,7 @@ from node.driver import EVENTS_PER_TURN, WAKE_TURNS, CoreFailed, Service, monoto
 from runtime.process import logs
 
 DEADLINE_S = 10.0
-STATE = SavedState(StoreId(1), Incarnation(1), 0, NOBODY, None, ())
+STATE = SavedState(StoreId(1), Incarnation(1), 0, NO_NODE, None, ())
 A = PathName("A")
 PEER = NodeId(2)
 

@@ -13,7 +13,7 @@ from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import NodeId
 from orchestrator.demos import lab_files, stage, topology
 from orchestrator.demos.catalogue import DEFAULT, DEMOS, lab_text
-from orchestrator.demos.stage import NOBODY, Outcome
+from orchestrator.demos.stage import NO_NODE, Outcome
 from orchestrator.driver.driver import Member
 from orchestrator.driver.state import Life, Role
 from orchestrator.errors import Exit
@@ -103,7 +103,7 @@ def test_the_closing_table_has_a_row_for_each_fault() -> None:
     """Demos: fault, what each cluster did, downtime, data lost; what is not known is not said to be nothing."""
     rows = [
         Outcome("G1 crashes", "Orders", "restarts G1", "goes on in G2", 0.9344, lost="none"),
-        Outcome("HyperV-1 dies", "D1", "no other host", NOBODY, 12.34, "it is started"),
+        Outcome("HyperV-1 dies", "D1", "no other host", NO_NODE, 12.34, "it is started"),
     ]
     lines = [[cell.strip() for cell in line.strip("|").split("|")] for line in shown(stage.table(rows)) if "|" in line]
     assert lines[1] == ["G1 crashes", "restarts G1", "goes on in G2", "934 ms", "none"]

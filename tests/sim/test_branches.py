@@ -9,7 +9,7 @@ import pytest
 
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from model.scenario.read_file import parse
 from sim.scenario.branches import Change, Start, brought_to, changed, play
 from sim.scenario.run import run
@@ -39,7 +39,7 @@ def test_a_branch_without_a_change_is_the_history(file: Path) -> None:
 def test_a_fault_where_it_begins_changes_nothing_before(tmp_path: Path) -> None:
     """What if: "kill HyperV-2 now", with and without what happened later."""
     start, end = start_of(next(file for file in STORIES if file.stem == "node-killed"), 0.2)
-    killed = Change((Fault(FaultWord.KILL, "HyperV-2"),))
+    killed = Change((Fault(FaultKind.KILL, "HyperV-2"),))
     both, alone = (play(start, change, end) for change in (killed, replace(killed, later=False)))
     told = run(start.scenario, start.seed).facts
     for branch in (both, alone):
@@ -66,7 +66,7 @@ def test_another_witness_or_version_is_so_from_the_beginning() -> None:
 def test_a_lab_is_brought_to_where_a_running_one_is() -> None:
     """What if: hosts that are dead or paused are so before a branch begins."""
     start, _ = start_of(next(file for file in STORIES if file.stem == "node-killed"), 0.2)
-    faults = [Fault(FaultWord.PAUSE, "HyperV-1"), Fault(FaultWord.KILL, "HyperV-2")]
+    faults = [Fault(FaultKind.PAUSE, "HyperV-1"), Fault(FaultKind.KILL, "HyperV-2")]
     begun = brought_to(start.scenario.definition, faults)
     assert [each.fault for each in begun.faults] == faults
     branch = play(begun, Change(), 10 * US_PER_S)

@@ -10,7 +10,7 @@ from collections.abc import Callable
 import pytest
 
 from frontends.cli.sim import exhaust
-from model.cluster.vocabulary import NOBODY, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId, StoreId
 from node.core.fencing import disk_online
 from node.core.interface.commands import Configure
 from node.core.interface.messages import PreVote
@@ -69,7 +69,7 @@ def votes_are_not_saved(patch: pytest.MonkeyPatch) -> None:
     real = Outbox.save_vote
 
     def save_vote(self: Outbox, term: int, voted_for: NodeId) -> None:
-        real(self, term, NOBODY)
+        real(self, term, NO_NODE)
 
     patch.setattr(Outbox, "save_vote", save_vote)
 

@@ -9,7 +9,7 @@ from typing import Final
 
 import pytest
 
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from sim.checkers.liveness import Majority
 from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
@@ -74,7 +74,7 @@ def test_the_judge_sees_who_gives_up_when_a_rack_is_lost(after_s: float) -> None
         first = leader(world)
         second = next(machine for machine in world.machines.values() if machine is not first)
         for machine in (first, second):
-            injector.inject(Fault(FaultWord.KILL, world.definition.node_name(machine.node)))
+            injector.inject(Fault(FaultKind.KILL, world.definition.node_name(machine.node)))
             wait(world, 0.01)
         with pytest.raises(Broken, match="lost quorum, although"):
             wait(world, 40)

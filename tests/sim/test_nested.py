@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from model.cluster.vocabulary import US_PER_S
-from model.scenario.faults import OWNER_OF, Fault, FaultWord
+from model.scenario.faults import OWNER_OF, Fault, FaultKind
 from sim.explore.campaign import Assignment, Pool, explore
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -43,13 +43,13 @@ def test_a_guest_node_dies_with_its_host_and_starts_again_where_its_vm_does() ->
     lab = Lab()
     node = lab.nested.guests.nodes["G1"]
     before = node.saved
-    lab.hosts.inject(Fault(FaultWord.KILL, OWNER_OF + "G1"))
+    lab.hosts.inject(Fault(FaultKind.KILL, OWNER_OF + "G1"))
     assert not node.alive
     lab.wait(30)
     assert node.alive
     assert node.saved.store == before.store
     assert node.saved.incarnation > before.incarnation
-    lab.hosts.inject(Fault(FaultWord.START_ALL))
+    lab.hosts.inject(Fault(FaultKind.START_ALL))
     lab.well_within(60)
 
 
@@ -59,7 +59,7 @@ def test_a_guest_node_that_is_migrated_goes_on_in_the_same_life(how: str) -> Non
     lab = Lab()
     node = lab.nested.guests.nodes["G1"]
     life, host = node.life, lab.hosts.machine(OWNER_OF + "G1").name
-    lab.hosts.inject(Fault(FaultWord.MOVE, "G1", type=how))
+    lab.hosts.inject(Fault(FaultKind.MOVE, "G1", type=how))
     lab.wait(30)
     assert lab.hosts.machine(OWNER_OF + "G1").name != host
     assert lab.nested.counts["moved nodes"] == 1
@@ -72,12 +72,12 @@ def test_the_old_life_of_a_guest_node_ends_with_its_first_save() -> None:
     lab = Lab()
     old = lab.nested.guests.nodes["G1"]
     host = lab.hosts.machine(OWNER_OF + "G1").name
-    lab.hosts.inject(Fault(FaultWord.FREEZE, host))
+    lab.hosts.inject(Fault(FaultKind.FREEZE, host))
     lab.wait(30)
     assert lab.nested.guests.nodes["G1"] is not old
     assert lab.nested.guests.stale_nodes == [old]
     assert old.alive
-    lab.hosts.inject(Fault(FaultWord.THAW, host))
+    lab.hosts.inject(Fault(FaultKind.THAW, host))
     lab.wait(5)
     assert not old.alive
     assert lab.nested.guests.stale_nodes == []
@@ -87,14 +87,14 @@ def test_the_old_life_of_a_guest_node_ends_with_its_first_save() -> None:
 def test_a_guest_node_decides_nothing_while_its_disk_does_not_answer() -> None:
     """GUEST: a save is a write to the VM's disk; what follows it leaves the node once that is there."""
     lab = Lab()
-    lab.hosts.inject(Fault(FaultWord.SAN_KILL))
+    lab.hosts.inject(Fault(FaultKind.SAN_KILL))
     lab.nested.guests.machines[lab.nested.guests.nodes["G1"].node].kill()
     lab.nested.guests.nodes["G1"].start()
     saves = lab.nested.counts["saves"]
     lab.wait(3)
     assert lab.nested.counts["saves"] == saves
     assert lab.nested.guests.nodes["G1"].ticket != 0
-    lab.hosts.inject(Fault(FaultWord.SAN_START))
+    lab.hosts.inject(Fault(FaultKind.SAN_START))
     lab.well_within(60)
     assert lab.nested.counts["saves"] > saves
 

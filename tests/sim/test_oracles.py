@@ -15,7 +15,7 @@ import pytest
 from model.cluster.definition import GroupDefinition, initiator_name
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, GroupState, LunId, NodeId, ServiceState
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
 from san.core import interface as array_io
 from sim.checkers.lab import Lab
@@ -99,12 +99,12 @@ def test_vms_of_a_node_that_is_back_in_time_have_never_stopped(victim: int) -> N
     world = running(Plan(nodes=3, vms=3, profile="ws2016"), 1, 2, 3)
     began = world.now
     injector = FaultInjector(world)
-    injector.inject(Fault(FaultWord.PARTITION, side=(f"HyperV-{victim}",)))
+    injector.inject(Fault(FaultKind.PARTITION, side=(f"HyperV-{victim}",)))
     wait(world, 120)
     alone = world.machines[NodeId(victim)]
     assert list(alone.guests) == [f"D{victim}"]
     assert alone.core.view(alone.clock()).service is ServiceState.ISOLATED
-    injector.inject(Fault(FaultWord.HEAL))
+    injector.inject(Fault(FaultKind.HEAL))
     wait(world, 30)
     assert [fact.kind.event_id for fact in since(world, began, FactKind.NODE_RETURNED)] == [1680]
     assert [fact.get("groups") for fact in since(world, began, FactKind.VMS_MONITORED)] == [f"D{victim}"]
@@ -123,14 +123,14 @@ def test_an_isolated_node_turns_its_vms_off_when_the_period_is_over() -> None:
     world.start()
     wait(world, 60)
     injector = FaultInjector(world)
-    injector.inject(Fault(FaultWord.PARTITION, side=("HyperV-3",)))
+    injector.inject(Fault(FaultKind.PARTITION, side=("HyperV-3",)))
     alone = world.machines[NodeId(3)]
     wait(world, 12 + 239)
     assert list(alone.guests) == ["D3"]
     wait(world, 20)
     assert not alone.guests
     assert alone.alive
-    injector.inject(Fault(FaultWord.HEAL))
+    injector.inject(Fault(FaultKind.HEAL))
     wait(world, 60)
     assert world.judge.problems() == []
 
@@ -147,14 +147,14 @@ def test_an_isolated_node_starts_nothing() -> None:
     leader(world).deliver(ev.Requested(TICKET, ev.SetGroupOnline("D1", True)))
     wait(world, 0.5)
     assert [fact.get("group") for fact in since(world, 0, FactKind.DISK_ARBITRATING)][-1] == "D1"
-    injector.inject(Fault(FaultWord.PARTITION, side=("HyperV-3",)))
+    injector.inject(Fault(FaultKind.PARTITION, side=("HyperV-3",)))
     wait(world, 20)
     for link in links:
         link.cut_out = False
     wait(world, 60)
     assert alone.core.view(alone.clock()).service is ServiceState.ISOLATED
     assert list(alone.guests) == ["D2"]
-    injector.inject(Fault(FaultWord.HEAL))
+    injector.inject(Fault(FaultKind.HEAL))
     wait(world, 60)
     assert world.judge.problems() == []
 
@@ -197,10 +197,10 @@ def test_a_cluster_without_quorum_runs_its_vms_for_the_period_and_goes_on_when_i
     began = world.now
     injector = FaultInjector(world)
     for node in (1, 2):
-        injector.inject(Fault(FaultWord.PARTITION, side=(f"HyperV-{node}",)))
+        injector.inject(Fault(FaultKind.PARTITION, side=(f"HyperV-{node}",)))
     wait(world, 100)
     assert {fact.node for fact in since(world, began, FactKind.QUORUM_LOST)} == {1, 2, 3}
-    injector.inject(Fault(FaultWord.HEAL))
+    injector.inject(Fault(FaultKind.HEAL))
     wait(world, 60)
     assert since(world, began, FactKind.VM_STOPPED) == []
     assert world.judge.problems() == []
@@ -411,7 +411,7 @@ def test_a_vm_whose_disk_is_away_for_five_minutes_is_frozen_from_2016_on(profile
     world = running(Plan(nodes=2, vms=2, profile=profile), 1, 2)
     began = world.now
     injector = FaultInjector(world)
-    injector.inject(Fault(FaultWord.SAN_KILL))
+    injector.inject(Fault(FaultKind.SAN_KILL))
     wait(world, 300)
     frozen = {str(fact.get("group")) for fact in since(world, began, FactKind.VM_PAUSED_CRITICAL)}
     stopped = {str(fact.get("group")) for fact in since(world, began, FactKind.VM_STOPPED)}
@@ -420,7 +420,7 @@ def test_a_vm_whose_disk_is_away_for_five_minutes_is_frozen_from_2016_on(profile
         assert set(owners(world)) == {"D1", "D2"}, "a paused VM is an Online resource"
         phases = {run.phase for machine in world.machines.values() for run in machine.core.view(machine.clock()).runs}
         assert phases == {"PAUSED"}
-    injector.inject(Fault(FaultWord.SAN_START))
+    injector.inject(Fault(FaultKind.SAN_START))
     wait(world, 130)
     assert world.judge.problems() == []
     resumed = {str(fact.get("group")) for fact in since(world, began, FactKind.VM_RESUMED)}

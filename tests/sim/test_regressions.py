@@ -17,7 +17,7 @@ from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S, Instant, NodeId, PathName, StoreId
 from model.cluster.votes import Configuration, Electorate, Voter, next_step
 from model.history.facts import Fact, FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from model.scenario.read_file import parse
 from model.storage.scsi import Status
 from node.core.interface import events as ev
@@ -83,7 +83,7 @@ def fails_with(owner: type, name: str, fixed: str, buggy: str) -> Callable[[Test
     return decorate
 
 
-def inject(world: Lab, kind: FaultWord, machine: Machine | None = None, **more: Any) -> None:
+def inject(world: Lab, kind: FaultKind, machine: Machine | None = None, **more: Any) -> None:
     """Inject one fault."""
     FaultInjector(world).inject(Fault(kind, machine.name if machine else "", **more))
 
@@ -97,7 +97,7 @@ def kill_all(world: Lab) -> None:
     """Kill every node."""
     for machine in world.machines.values():
         if machine.alive:
-            inject(world, FaultWord.KILL, machine)
+            inject(world, FaultKind.KILL, machine)
 
 
 def compact_past(world: Lab, machine: Machine, index: int) -> None:
@@ -113,10 +113,10 @@ def only_non_voter_has_last_entry(remove_vote: Callable[[NodeId], ev.Request]) -
     first, (stale, non_voter) = leader(world), followers(world)
     assert asked(world, remove_vote(non_voter.node), seconds=20).ok
     compact_past(world, non_voter, non_voter.core.state.commit)
-    inject(world, FaultWord.KILL, stale)
+    inject(world, FaultKind.KILL, stale)
     wait(world, 20)
-    inject(world, FaultWord.KILL, first)
-    inject(world, FaultWord.START, stale)
+    inject(world, FaultKind.KILL, first)
+    inject(world, FaultKind.START, stale)
     return world
 
 
@@ -165,15 +165,15 @@ def test_node_releases_the_witness_after_reading_that_it_has_no_vote() -> None:
     """It kept the witness from the voters that needed it."""
     world = running(Plan(nodes=3, vms=0, properties=SHORT_LOG))
     stale, other = followers(world)
-    for kind, machine in ((FaultWord.KILL, other), (FaultWord.KILL, stale), (FaultWord.START, other)):
+    for kind, machine in ((FaultKind.KILL, other), (FaultKind.KILL, stale), (FaultKind.START, other)):
         inject(world, kind, machine)
         wait(world, 20)
     compact_past(world, other, other.core.state.commit)
-    inject(world, FaultWord.KILL, leader(world))  # the next leader writes its snapshot to the witness
+    inject(world, FaultKind.KILL, leader(world))  # the next leader writes its snapshot to the witness
     wait(world, 40)
     kill_all(world)
     began = world.now
-    inject(world, FaultWord.START, stale)
+    inject(world, FaultKind.START, stale)
     while not since(world, began, FactKind.SNAPSHOT_INSTALLED):
         assert world.now < began + 60 * US_PER_S
         wait(world, 0.1)
@@ -197,7 +197,7 @@ def test_node_that_was_added_again_campaigns_although_its_snapshot_has_it_evicte
     compact_past(world, node, node.core.state.commit)
     assert asked(world, ev.AddNode(node.node), seconds=5).ok
     kill_all(world)
-    inject(world, FaultWord.START, node)
+    inject(world, FaultKind.START, node)
     wait(world, 60)
     assert anyone_leads(world)
 
@@ -348,10 +348,10 @@ def test_witness_that_returns_with_its_vote_starts_with_a_clean_record() -> None
     world = running(Plan(nodes=2, vms=0, properties=STATIC))
     planner, witness = leader(world).core.planner, leader(world).core.witness
     assert witness is not None
-    inject(world, FaultWord.SAN_KILL)
+    inject(world, FaultKind.SAN_KILL)
     wait(world, 40)
     health = [planner._counts_on_witness.counted_on]
-    inject(world, FaultWord.SAN_START)
+    inject(world, FaultKind.SAN_START)
     for _ in range(60):
         if not witness.usable(leader(world).clock()):
             wait(world, 1)
@@ -381,7 +381,7 @@ def test_isolated_node_ends_a_role_that_was_going_offline() -> None:
     run = machine.core.groups.runs["R1"]
     run.phase, run.since = Phase.STOPPING, machine.clock()
     assert machine.monitor.online("R1")
-    inject(world, FaultWord.PARTITION, side=(machine.name,))
+    inject(world, FaultKind.PARTITION, side=(machine.name,))
     wait(world, 30)
     assert machine.guests
     assert not machine.monitor.online("R1")
@@ -400,15 +400,15 @@ def test_path_lost_during_a_key_change_keeps_no_old_key() -> None:
     machine, lun = world.machines[NodeId(1)], world.definition.volumes[0].lun
     volumes = machine.core.volumes
     old = volumes._mine()
-    FaultInjector(world).inject(Fault(FaultWord.OFFLINE, "D1"))
+    FaultInjector(world).inject(Fault(FaultKind.OFFLINE, "D1"))
     wait(world, 20)
-    FaultInjector(world).inject(Fault(FaultWord.ONLINE, "D1"))
+    FaultInjector(world).inject(Fault(FaultKind.ONLINE, "D1"))
     for _ in range(10_000):
         if volumes._mine() == old:
             world.run_until(world._heap[0].at)
     assert volumes._mine() != old
-    inject(world, FaultWord.CUT_ARRAY, machine, wire="B")
-    FaultInjector(world).inject(Fault(FaultWord.OFFLINE, "D1"))
+    inject(world, FaultKind.CUT_ARRAY, machine, wire="B")
+    FaultInjector(world).inject(Fault(FaultKind.OFFLINE, "D1"))
     wait(world, 60)
     assert old not in {key for _, key in world.array.core.image_of(lun).registrations}
 
@@ -443,11 +443,11 @@ def test_schedule_does_not_wipe_the_only_store_that_knows_of_forced_quorum() -> 
     """No protocol recovers from that."""
     world = running(Plan(nodes=3, vms=0, witness=False, properties=STATIC))
     forced = followers(world)[0]
-    inject(world, FaultWord.KILL, forced)
-    inject(world, FaultWord.PARTITION, side=(forced.name,))
-    inject(world, FaultWord.START_FORCED, forced)
+    inject(world, FaultKind.KILL, forced)
+    inject(world, FaultKind.PARTITION, side=(forced.name,))
+    inject(world, FaultKind.START_FORCED, forced)
     wait(world, 2)
-    inject(world, FaultWord.KILL, forced)
+    inject(world, FaultKind.KILL, forced)
     assert not FaultInjector(world).wipe_is_survivable(forced.node)
 
 
@@ -479,7 +479,7 @@ def test_checker_remembers_an_eviction_that_no_running_node_has_applied() -> Non
     """After a restart without a leader, nodes have applied only their snapshots."""
     world, evicted = disk_only_with_evicted_node()
     kill_all(world)
-    inject(world, FaultWord.START, evicted)
+    inject(world, FaultKind.START, evicted)
     Majority(world)
     wait(world, 90)
     assert not anyone_leads(world)
@@ -491,12 +491,12 @@ def test_checker_sees_a_forced_leader_lose_the_witness() -> None:
     world = running(Plan(nodes=2, vms=0))
     forced = leader(world)
     kill_all(world)
-    inject(world, FaultWord.START_FORCED, forced)
-    inject(world, FaultWord.START_ALL)
+    inject(world, FaultKind.START_FORCED, forced)
+    inject(world, FaultKind.START_ALL)
     wait(world, 60)
     checker = Majority(world)
     before = checker._in_sight()
-    inject(world, FaultWord.CUT_ARRAY, forced)
+    inject(world, FaultKind.CUT_ARRAY, forced)
     assert checker._in_sight() != before
 
 
@@ -505,9 +505,9 @@ def test_checker_expects_no_join_under_a_leader_that_lost_the_witness() -> None:
     """The leader's lease is still valid, but it cannot commit."""
     world = running(Plan(nodes=2, vms=0))
     checker = Joining(world)
-    inject(world, FaultWord.KILL, followers(world)[0])
+    inject(world, FaultKind.KILL, followers(world)[0])
     assert checker._leader() is not None
-    inject(world, FaultWord.CUT_ARRAY, leader(world))
+    inject(world, FaultKind.CUT_ARRAY, leader(world))
     assert checker._leader() is None
 
 
@@ -524,12 +524,12 @@ def test_checker_sees_a_link_that_was_up_between_two_polls() -> None:
     """A node may have renewed its lease in that moment, so its time without quorum starts again."""
     world = running(Plan(nodes=3, vms=0))
     checker = Sides(world)
-    inject(world, FaultWord.PARTITION, side=("HyperV-3",))
+    inject(world, FaultKind.PARTITION, side=("HyperV-3",))
     wait(world, 5.2)
-    inject(world, FaultWord.HEAL)
+    inject(world, FaultKind.HEAL)
     healed = world.now
     wait(world, 0.3)
-    inject(world, FaultWord.PARTITION, side=("HyperV-3",))
+    inject(world, FaultKind.PARTITION, side=("HyperV-3",))
     wait(world, 2)
     assert checker._since[(NodeId(3),)] >= healed
 
@@ -539,7 +539,7 @@ def objection_to_quorum_loss(start: Start, after_s: float) -> str:
     world = running(Plan(nodes=3, vms=0, witness=False))
     survivor, returning = followers(world)
     for machine in (leader(world), returning):
-        inject(world, FaultWord.KILL, machine)
+        inject(world, FaultKind.KILL, machine)
     wait(world, 90)
     returning.start(start)
     wait(world, after_s)

@@ -9,7 +9,7 @@ from typing import Any
 from unittest.mock import Mock
 
 from frontends.api.metrics.route import Scrape
-from model.cluster.vocabulary import NOBODY
+from model.cluster.vocabulary import NO_NODE
 from node.admin import Admin
 from node.core.interface.effects import Publish, Send
 from node.core.interface.messages import Heartbeat
@@ -30,7 +30,7 @@ def tapped(world: Lab) -> Counter[str]:
 
     def count(machine: Machine, perform: Callable[[Any], None], effect: Publish | Send) -> None:
         if isinstance(effect, Publish):
-            counts["read"] += buses * (len(world.machines) - 1 if effect.to == NOBODY else 1)
+            counts["read"] += buses * (len(world.machines) - 1 if effect.to == NO_NODE else 1)
             counts["heartbeat_bytes"] += buses * len(codec.heartbeat_bytes(cluster, effect.heartbeat))
         elif isinstance(effect.message, Heartbeat):
             counts["direct"] += 1

@@ -19,7 +19,7 @@ from frontends.api.feed.actions import Action
 from frontends.api.feed.clocks import CLIENT, PROCESS, Clocks
 from frontends.api.feed.playback import LIVE_FACTS, Playback, Reel
 from frontends.api.feed.scene import Scene, of_status
-from model.cluster.vocabulary import NOBODY, NodeId
+from model.cluster.vocabulary import NO_NODE, NodeId
 from orchestrator.driver.driver import Address, Driver
 from orchestrator.driver.state import Life
 from orchestrator.errors import Exit, Failure
@@ -258,7 +258,7 @@ def _now_us() -> int:
 
 def _seen(kind: str, text: str, about: dict[str, str], at_us: int = 0) -> Recorded:
     """What the console has seen itself, in the form of a fact."""
-    return Recorded(NOBODY, 0, at_us or _now_us(), time.monotonic_ns() // 1000, kind, text, text, about=about)
+    return Recorded(NO_NODE, 0, at_us or _now_us(), time.monotonic_ns() // 1000, kind, text, text, about=about)
 
 
 def _recorded(told: Told) -> Recorded:

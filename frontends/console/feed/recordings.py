@@ -15,9 +15,9 @@ from frontends.api.feed.clocks import PROCESS, Clocks
 from frontends.api.feed.playback import Reel
 from frontends.api.feed.scene import Scene
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import NOBODY
+from model.cluster.vocabulary import NO_NODE
 from model.history.facts import Fact
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from orchestrator.lab.lab import BUS_NAMES
 from orchestrator.observe.records import Recorded
 from sim.faults.schedule import ScheduledFault
@@ -66,14 +66,14 @@ class Shelf:
 # Histories of the simulator, shown as a running lab is: the same facts in the same form.
 
 _LIVES: Final = {
-    FaultWord.KILL: "dead",
-    FaultWord.CRASH: "dead",
-    FaultWord.START: "running",
-    FaultWord.START_FORCED: "running",
-    FaultWord.START_PREVENTED: "running",
-    FaultWord.START_IGNORING: "running",
-    FaultWord.FREEZE: "frozen",
-    FaultWord.THAW: "running",
+    FaultKind.KILL: "dead",
+    FaultKind.CRASH: "dead",
+    FaultKind.START: "running",
+    FaultKind.START_FORCED: "running",
+    FaultKind.START_PREVENTED: "running",
+    FaultKind.START_IGNORING: "running",
+    FaultKind.FREEZE: "frozen",
+    FaultKind.THAW: "running",
 }
 
 
@@ -100,23 +100,23 @@ def recorded(
         for process, life in _lives(scheduled.fault, list(ids)):
             about = {"process": process, "life": life, "node": str(ids.get(process, 0))}
             text = f"{process} is {life}"
-            found.append(Recorded(NOBODY, 0, scheduled.at_us, scheduled.at_us, PROCESS, text, text, about=about))
+            found.append(Recorded(NO_NODE, 0, scheduled.at_us, scheduled.at_us, PROCESS, text, text, about=about))
     return sorted(found, key=lambda fact: (fact.wall_us, fact.node, fact.sequence))
 
 
 def _lives(fault: Fault, nodes: list[str]) -> Iterator[tuple[str, str]]:
     """Which processes a fault ends or begins, and how each of them lives then."""
-    if fault.word in _LIVES:
-        yield from ((name, _LIVES[fault.word]) for name in nodes if fault.target == name)
-    elif fault.word is FaultWord.KILL_ALL:
+    if fault.kind in _LIVES:
+        yield from ((name, _LIVES[fault.kind]) for name in nodes if fault.target == name)
+    elif fault.kind is FaultKind.KILL_ALL:
         yield from ((name, "dead") for name in nodes)
-    elif fault.word is FaultWord.START_ALL:
+    elif fault.kind is FaultKind.START_ALL:
         yield from ((name, "running") for name in nodes)
-    elif fault.word in (FaultWord.BUS_KILL, FaultWord.BUS_START):
-        yield f"bus-{fault.target}", "dead" if fault.word is FaultWord.BUS_KILL else "running"
-    elif fault.word in (FaultWord.SAN_KILL, FaultWord.SAN_CRASH, FaultWord.SAN_POWER_LOSS, FaultWord.SAN_START):
-        yield "san", "running" if fault.word is FaultWord.SAN_START else "dead"
-    elif fault.word is FaultWord.MEND:
+    elif fault.kind in (FaultKind.BUS_KILL, FaultKind.BUS_START):
+        yield f"bus-{fault.target}", "dead" if fault.kind is FaultKind.BUS_KILL else "running"
+    elif fault.kind in (FaultKind.SAN_KILL, FaultKind.SAN_CRASH, FaultKind.SAN_POWER_LOSS, FaultKind.SAN_START):
+        yield "san", "running" if fault.kind is FaultKind.SAN_START else "dead"
+    elif fault.kind is FaultKind.MEND:
         yield from ((name, "running") for name in (*nodes, "san", *(f"bus-{bus}" for bus in BUS_NAMES)))
 
 

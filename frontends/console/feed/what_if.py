@@ -17,7 +17,7 @@ from frontends.console.feed.recordings import History, Recording, recorded
 from frontends.console.feed.shown import Shown
 from model.cluster.definition import EXTENT_BLOCKS, ClusterDefinition, Extent
 from model.cluster.vocabulary import US_PER_S
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from orchestrator.errors import Exit, Failure
 from sim.scenario.branches import Branch, Change, brought_to, play_all
 from sim.world.interface import Broken
@@ -113,26 +113,26 @@ def placed(definition: ClusterDefinition, scene: Scene) -> ClusterDefinition:
 
 def deviations(scene: Scene) -> list[Fault]:
     """What has to happen to a lab that is well before it is as in this scene."""
-    found = [Fault(FaultWord.OFFLINE, name) for name, look in scene["groups"].items() if look["state"] == "Offline"]
+    found = [Fault(FaultKind.OFFLINE, name) for name, look in scene["groups"].items() if look["state"] == "Offline"]
     for name, look in scene["nodes"].items():
-        found += [Fault(FaultWord.PAUSE, name)] if look["state"] == "Paused" else []
+        found += [Fault(FaultKind.PAUSE, name)] if look["state"] == "Paused" else []
         for wire in look["cut"]:
             kind, _, one = wire.partition(":")
             found.append(Fault(_CUTS[kind], name, wire=one))
     found += [
-        Fault(FaultWord.BUS_KILL, bus[4:])
+        Fault(FaultKind.BUS_KILL, bus[4:])
         for bus, life in scene["processes"].items()
         if bus[:4] == "bus-" and life == "dead"
     ]
     for name, look in scene["nodes"].items():
         if look["process"] == "frozen":
-            found.append(Fault(FaultWord.FREEZE, name))
+            found.append(Fault(FaultKind.FREEZE, name))
         elif look["process"] == "dead" or (look["state"] == "Down" and look["process"] != "running"):
-            found.append(Fault(FaultWord.KILL, name))
-    return found + [Fault(FaultWord.SAN_KILL)] * (scene["processes"].get("san") == "dead")
+            found.append(Fault(FaultKind.KILL, name))
+    return found + [Fault(FaultKind.SAN_KILL)] * (scene["processes"].get("san") == "dead")
 
 
-_CUTS: Final = {"bus": FaultWord.CUT_BUSES, "array": FaultWord.CUT_ARRAY, "network": FaultWord.CUT_NETWORK}
+_CUTS: Final = {"bus": FaultKind.CUT_BUSES, "array": FaultKind.CUT_ARRAY, "network": FaultKind.CUT_NETWORK}
 
 
 def told(branch: Branch) -> Played:

@@ -16,7 +16,7 @@ from frontends.console.feed.shown import Shown, Source
 from frontends.console.feed.what_if import FOR_S, Played
 from frontends.console.pages.frame import follow, frame
 from frontends.console.pages.widgets import VERSIONS, Topology
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from orchestrator.errors import Failure, unexpected
 from sim.scenario.branches import Change
 
@@ -41,14 +41,14 @@ class Happening:
 
 
 HAPPENINGS: Final = {
-    "A host is killed": Happening("{} is killed", lambda name: Fault(FaultWord.KILL, name)),
-    "A host freezes": Happening("{} freezes", lambda name: Fault(FaultWord.FREEZE, name)),
-    "A host is shut down": Happening("{} is shut down", lambda name: Fault(FaultWord.SHUTDOWN, name)),
-    "A host loses the array": Happening("{} loses the array", lambda name: Fault(FaultWord.CUT_ARRAY, name)),
+    "A host is killed": Happening("{} is killed", lambda name: Fault(FaultKind.KILL, name)),
+    "A host freezes": Happening("{} freezes", lambda name: Fault(FaultKind.FREEZE, name)),
+    "A host is shut down": Happening("{} is shut down", lambda name: Fault(FaultKind.SHUTDOWN, name)),
+    "A host loses the array": Happening("{} loses the array", lambda name: Fault(FaultKind.CUT_ARRAY, name)),
     "A host is cut off from the others": Happening(
-        "{} is cut off from the others", lambda name: Fault(FaultWord.PARTITION, side=(name,))
+        "{} is cut off from the others", lambda name: Fault(FaultKind.PARTITION, side=(name,))
     ),
-    "The array dies": Happening("The array dies", lambda _: Fault(FaultWord.SAN_KILL), host=False),
+    "The array dies": Happening("The array dies", lambda _: Fault(FaultKind.SAN_KILL), host=False),
     "Nothing else happens": Happening("Nothing else happens", None, host=False),
 }
 

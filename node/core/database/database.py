@@ -14,7 +14,16 @@ from model.cluster.definition import ClusterDefinition, first_store
 from model.cluster.force_epochs import first_generation
 from model.cluster.policy import AffinityRule, Priority
 from model.cluster.properties import CHANGEABLE, Changes
-from model.cluster.vocabulary import NOBODY, DrainStatus, Failback, Generation, GroupState, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import (
+    NO_NODE,
+    DrainStatus,
+    Failback,
+    Generation,
+    GroupState,
+    Incarnation,
+    NodeId,
+    StoreId,
+)
 from model.cluster.votes import Configuration, Voter
 from model.formats.canonical_json import dump, load
 from node.core.interface.commands import (
@@ -164,7 +173,7 @@ class Database:
             starts = group.policy.priority is not Priority.NO_AUTO_START
             groups.append(
                 Group(
-                    group, owner, Generation(0), GroupState.OFFLINE, starts, NOBODY, True, False, "created", reason,
+                    group, owner, Generation(0), GroupState.OFFLINE, starts, NO_NODE, True, False, "created", reason,
                     resources=fresh(group),
                 )
             )  # fmt: skip
@@ -359,7 +368,7 @@ class Database:
         if not command.paused and command.failback is Failback.NO_FAILBACK:
             for group in tuple(self.groups.values()):
                 if group.home == member.id:
-                    self._put(replace(group, home=NOBODY))
+                    self._put(replace(group, home=NO_NODE))
         return True
 
     def _ruled(self, command: PutRule | DropRule) -> tuple[AffinityRule, ...]:
@@ -436,12 +445,12 @@ class Database:
         if isinstance(command, FailPlacement):
             if group.state is not GroupState.OFFLINE or not group.desired or group.lacks_memory:
                 return False
-            self._put(replace(group, cause=NO_MEMORY, moving_to=NOBODY))
+            self._put(replace(group, cause=NO_MEMORY, moving_to=NO_NODE))
             return True
         if command.target not in self.members or command.target == group.owner:
             return False
         self._retire_volume_key(group)
-        self._put(replace(group, owner=command.target, moving_to=NOBODY, waiting=False, home=command.home))
+        self._put(replace(group, owner=command.target, moving_to=NO_NODE, waiting=False, home=command.home))
         return True
 
     def _change_group(self, command: AssignGroup | BeginMove | CancelMove | Preempt | ReportGroup | SetDesired) -> bool:
@@ -505,7 +514,7 @@ def _first_snapshot(definition: ClusterDefinition) -> Snapshot:
 def founded(definition: ClusterDefinition, node: NodeId) -> SavedState:
     """What `New-Cluster` writes to the disk of `node`: the same database on every node, nobody a member yet."""
     snapshot = _first_snapshot(definition)
-    return SavedState(first_store(definition.id, node), Incarnation(0), FIRST_TERM, NOBODY, snapshot, ())
+    return SavedState(first_store(definition.id, node), Incarnation(0), FIRST_TERM, NO_NODE, snapshot, ())
 
 
 def wiped(store: StoreId, incarnation: Incarnation) -> SavedState:
@@ -514,4 +523,4 @@ def wiped(store: StoreId, incarnation: Incarnation) -> SavedState:
     `incarnation`: higher than any the old disk can have reached (the shell takes the seconds since 1970), so that
     peers take the newcomer for the newer life of the node.
     """
-    return SavedState(store, incarnation, 0, NOBODY, None, ())
+    return SavedState(store, incarnation, 0, NO_NODE, None, ())

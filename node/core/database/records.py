@@ -14,7 +14,7 @@ from model.cluster.properties import Changes
 from model.cluster.resources import names
 from model.cluster.vocabulary import (
     NO_LIFE,
-    NOBODY,
+    NO_NODE,
     DrainStatus,
     Failback,
     Generation,
@@ -159,7 +159,7 @@ class Group:
     served: bool
     cause: str
     reason: str
-    home: NodeId = NOBODY
+    home: NodeId = NO_NODE
     restarts: int = 0
     failovers: int = 0
     preempted: bool = False
@@ -183,7 +183,7 @@ class Group:
     @property
     def arrives(self) -> bool:
         """Whether a planned move has taken it offline, and it is about to start on the target."""
-        return self.moving_to != NOBODY and self.state is GroupState.OFFLINE and self.desired
+        return self.moving_to != NO_NODE and self.state is GroupState.OFFLINE and self.desired
 
     @property
     def lacks_memory(self) -> bool:
@@ -195,18 +195,18 @@ class Group:
         """Whether a leader has nothing to decide about it, as long as its owner may take groups."""
         if self.definition.policy.auto_failback:
             return False
-        stays = self.moving_to == NOBODY and self.home == NOBODY and self.migration is not MigrationState.FAILURE
+        stays = self.moving_to == NO_NODE and self.home == NO_NODE and self.migration is not MigrationState.FAILURE
         return not self.desired or (self.runs and stays and not self.definition.network)
 
     @property
     def leaves(self) -> bool:
         """Whether its owner is to take it offline."""
-        return self.moving_to != NOBODY or not self.desired or self.preempted
+        return self.moving_to != NO_NODE or not self.desired or self.preempted
 
     @property
     def migrates(self) -> bool:
         """Whether a live move is under way, and nothing else takes the group offline."""
-        if self.moving_to == NOBODY or self.move_kind is not MoveKind.LIVE or self.state is not GroupState.ONLINE:
+        if self.moving_to == NO_NODE or self.move_kind is not MoveKind.LIVE or self.state is not GroupState.ONLINE:
             return False
         return self.desired and not self.preempted
 
@@ -217,10 +217,10 @@ class Group:
     def assigned(self, by: AssignGroup) -> Group:
         """The same with a new life under an owner, who may be the one it has."""
         generation = Generation(self.generation + 1)
-        home = self.home if by.owner in (self.moving_to, self.owner) else NOBODY
+        home = self.home if by.owner in (self.moving_to, self.owner) else NO_NODE
         ended = self._ended(MigrationState.NO_MIGRATION if by.resumes else MigrationState.FAILURE)
         return Group(
-            self.definition, by.owner, generation, GroupState.PENDING, self.desired, NOBODY, False, self.served,
+            self.definition, by.owner, generation, GroupState.PENDING, self.desired, NO_NODE, False, self.served,
             by.cause, by.rule, home, by.restarts, by.failovers, False, self.move_kind, self.moves, ended, by.resumes,
             by.holder, self._offline(),
         )  # fmt: skip
@@ -241,7 +241,7 @@ class Group:
 
     def cancelled(self, by: CancelMove) -> Group:
         """The same where it is, after a live move that came to nothing."""
-        return replace(self, moving_to=NOBODY, home=NOBODY, migration=by.outcome)
+        return replace(self, moving_to=NO_NODE, home=NO_NODE, migration=by.outcome)
 
     def reported(self, by: ReportGroup) -> Group:
         """The same in the state that its owner reports."""
@@ -290,7 +290,7 @@ class Group:
         """The same when its owner has it no more. Without auto-start it stays so until an operator wants it."""
         desired = self.desired and self.definition.policy.priority is not Priority.NO_AUTO_START
         return Group(
-            self.definition, self.owner, self.generation, GroupState.OFFLINE, desired, NOBODY, waiting,
+            self.definition, self.owner, self.generation, GroupState.OFFLINE, desired, NO_NODE, waiting,
             self.served, cause, reason, self.home, self.restarts, self.failovers, self.preempted, self.move_kind,
             self.moves,
             self._ended(MigrationState.FAILURE), resources=self._offline(), revision=self.revision,
@@ -325,13 +325,13 @@ def _asked(status: ResourceStatus, by: SetResource | FailNow) -> ResourceStatus:
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """One Cluster Shared Volume. `coordinator`: NOBODY until it has its first; `changes`: how many it has had.
+    """One Cluster Shared Volume. `coordinator`: NO_NODE until it has its first; `changes`: how many it has had.
 
     `chosen`: an operator put it there.
     """
 
     name: str
-    coordinator: NodeId = NOBODY
+    coordinator: NodeId = NO_NODE
     changes: int = 0
     reason: str = ""
     chosen: bool = False

@@ -12,7 +12,7 @@ from typing import TypeAlias, get_args
 from model.cluster.policy import AffinityRule, Policy
 from model.cluster.vocabulary import (
     NO_LIFE,
-    NOBODY,
+    NO_NODE,
     DrainStatus,
     Failback,
     Generation,
@@ -145,14 +145,14 @@ class AssignGroup:
 class BeginMove:
     """Planned move: the owner takes the group offline, or hands its VM over; then the leader assigns it to `target`.
 
-    `home`: the node that is drained and may get it back, else NOBODY.
+    `home`: the node that is drained and may get it back, else NO_NODE.
     """
 
     group: str
     seen: Generation
     target: NodeId
     cause: str
-    home: NodeId = NOBODY
+    home: NodeId = NO_NODE
     kind: MoveKind = MoveKind.SHUTDOWN
 
 
@@ -167,7 +167,7 @@ class MoveOffline:
     seen: Generation
     target: NodeId
     cause: str
-    home: NodeId = NOBODY
+    home: NodeId = NO_NODE
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from typing import TypeAlias
 from model.cluster.definition import Extent
 from model.cluster.resources import Entry as EntryPoint
 from model.cluster.resources import ResourceDefinition
-from model.cluster.vocabulary import NOBODY, Generation, Incarnation, Instant, LunId, NodeId, PathName, StoreId
+from model.cluster.vocabulary import NO_NODE, Generation, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
 from model.storage.scsi import Command as ScsiCommand
 from model.storage.witness_file import ShareRequest
@@ -39,10 +39,10 @@ class Save:
 
 @value
 class Publish:
-    """Publish one heartbeat on every bus, for one node alone or for all (NOBODY)."""
+    """Publish one heartbeat on every bus, for one node alone or for all (NO_NODE)."""
 
     heartbeat: Heartbeat
-    to: NodeId = NOBODY
+    to: NodeId = NO_NODE
 
 
 @value

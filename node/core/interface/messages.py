@@ -151,7 +151,7 @@ class Heartbeat:
     sequence: int
     member: bool  # in the cluster under this incarnation, as far as the sender knows
     term: int
-    leader: NodeId  # whom the sender follows in `term`, NOBODY when unknown
+    leader: NodeId  # whom the sender follows in `term`, NO_NODE when unknown
     quorum: bool  # from a leader: enough voters answered it recently
     last_index: int
     commit: int

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from model.cluster.policy import AffinityRule, Policy
-from model.cluster.vocabulary import NOBODY, Failback, LunId, MoveKind, NodeId
+from model.cluster.vocabulary import NO_NODE, Failback, LunId, MoveKind, NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class MoveGroup:
-    """Move a group to a node, or to the best one (target NOBODY). `ignore_locked`: although its policy locks it."""
+    """Move a group to a node, or to the best one (target NO_NODE). `ignore_locked`: although its policy locks it."""
 
     group: str
     target: NodeId
@@ -24,7 +24,7 @@ class MoveGroup:
 
 @dataclass(frozen=True, slots=True)
 class MoveVolume:
-    """Let another node coordinate a Cluster Shared Volume: one that is named, or the best (target NOBODY)."""
+    """Let another node coordinate a Cluster Shared Volume: one that is named, or the best (target NO_NODE)."""
 
     volume: str
     target: NodeId
@@ -95,7 +95,7 @@ class SetNodePaused:
     drain: bool = False
     force: bool = False
     failback: Failback = Failback.NO_FAILBACK
-    target: NodeId = NOBODY
+    target: NodeId = NO_NODE
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ from typing import Final, TypeAlias
 
 from model.cluster.policy import Policy, RestartAction
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import NOBODY, Generation, GroupState, Instant, NodeId
+from model.cluster.vocabulary import NO_NODE, Generation, GroupState, Instant, NodeId
 from node.core.database.records import Group, Member
 from node.core.database.settings import Settings
 from node.core.membership.heartbeats import NEVER
@@ -67,7 +67,7 @@ class Failbacks:
             return home.id, f"failback: node {home.id} is resumed"
         if not policy.auto_failback or not self.is_open(now, policy):
             return None
-        if group.home != NOBODY and group.home != group.owner and group.home in able:
+        if group.home != NO_NODE and group.home != group.owner and group.home in able:
             return group.home, f"failback: node {group.home}, which was drained, is there again"
         if group.name not in self._pending:
             return None

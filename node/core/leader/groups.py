@@ -15,7 +15,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.policy import Priority
 from model.cluster.properties import Timing, knows_priorities, protects_networks
 from model.cluster.vocabulary import (
-    NOBODY,
+    NO_NODE,
     DrainStatus,
     Generation,
     GroupState,
@@ -250,7 +250,7 @@ class GroupPlanner:
             return self._running(now, group, owner)
         if group.state is GroupState.FAILED:
             return self._failed(now, group, len(database.members))
-        if group.moving_to != NOBODY:
+        if group.moving_to != NO_NODE:
             return self._arrive(group)
         waits = self._order.wait(now, group)
         if waits is not None:
@@ -287,9 +287,9 @@ class GroupPlanner:
                 reason = f"node {group.owner} has lost every path to the array"
                 return self._assign(group, Why.RESOURCE_FAILURE, reason, leave=True)
         elif settled and self._node_status.is_leaving(group.owner):
-            return self._away(group, f"node {group.owner} is being stopped", NOBODY, drained=False)
+            return self._away(group, f"node {group.owner} is being stopped", NO_NODE, drained=False)
         elif settled and owner is not None and owner.quarantined:
-            return self._away(group, f"node {group.owner} is quarantined", NOBODY)
+            return self._away(group, f"node {group.owner} is quarantined", NO_NODE)
         elif settled and owner is not None and owner.drain is DrainStatus.IN_PROGRESS:
             return self._away(group, f"node {group.owner} is being drained", group.owner)
         return None
@@ -404,7 +404,7 @@ class GroupPlanner:
     def _why_unplaced(self, group: Group, cause: str, full: Sequence[NodeId]) -> Unplaced:
         """Return why no node takes a group that no rule blocks. `full`: the nodes that lack only the memory."""
         definition, nodes, database = group.definition, self._candidates, self._database()
-        details = describe_obstacles(definition, nodes, group.owner if group.runs else NOBODY, TO_START)
+        details = describe_obstacles(definition, nodes, group.owner if group.runs else NO_NODE, TO_START)
         if not full:
             reason = f"{cause}; no node that is up, sees the array and may own it"
             if group.runs or self._node_status.array_away(database):
@@ -474,7 +474,7 @@ def offline_moves(database: Database, member: Member, planned: Sequence[Command]
         if target is not None:
             counts[target] += 1
             moves.append(
-                MoveOffline(group.name, group.generation, target, cause, NOBODY if member.outside else member.id)
+                MoveOffline(group.name, group.generation, target, cause, NO_NODE if member.outside else member.id)
             )
     return moves
 
@@ -485,7 +485,7 @@ def end_of_drain(database: Database, member: Member, planned: Sequence[Command],
     if not left:
         return [EndDrain(member.id, DrainStatus.COMPLETED, "nothing runs there any more")]
     moving = {command.group for command in planned if isinstance(command, BeginMove | AssignGroup)}
-    stuck = [g for g in left if g.name not in moving and g.moving_to == NOBODY and g.state is GroupState.ONLINE]
+    stuck = [g for g in left if g.name not in moving and g.moving_to == NO_NODE and g.state is GroupState.ONLINE]
     if not stuck or not all(group in stuck for group in left) or plan.cut_short:
         return []
     if member.force:

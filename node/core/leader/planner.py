@@ -11,7 +11,7 @@ from collections.abc import Callable, Container
 from model.cluster.definition import ClusterDefinition
 from model.cluster.force_epochs import epoch_of
 from model.cluster.properties import Timing, spreads_coordinators
-from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.cluster.votes import Configuration, Electorate, Voter, is_tie, keeps_vote, next_step
 from node.core.database.database import Database
 from node.core.database.records import Member
@@ -321,13 +321,13 @@ class Planner:
         named = NodeId(self._settings.now.lower_quorum_priority_node_id)
         site = self._definition.preferred_site
         if not (named or self._properties.dynamic_witness):
-            return min((voter.node for voter in entitled), default=NOBODY)
+            return min((voter.node for voter in entitled), default=NO_NODE)
         if named or not site:
             return named
         sites = {node.id: node.site for node in self._definition.nodes}
         away = [v for v in entitled if v.node != self._me and sites.get(v.node, "") != site]
         without = [v for v in away if v not in self._state.log.configuration.voters]
-        return (without or away)[-1].node if away else NOBODY
+        return (without or away)[-1].node if away else NO_NODE
 
     def _forced_ended(self, now: Instant, members: list[Member], database: Database) -> EndForced | None:
         """End forced quorum once a majority of the configured votes has joined. `members`: those with NodeWeight 1."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from model.cluster.properties import Timing, patience
-from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from node.core.interface.effects import ProbePeer, Publish
 from node.core.interface.messages import Heard, Heartbeat
@@ -139,13 +139,13 @@ class Heartbeats:
         return self.sequence
 
     def audience(self, now: Instant, leader: NodeId) -> NodeId:
-        """For whom the next heartbeat is: NOBODY means everybody."""
-        return NOBODY
+        """For whom the next heartbeat is: NO_NODE means everybody."""
+        return NO_NODE
 
-    def hears(self, now: Instant, audience: NodeId = NOBODY) -> tuple[Heard, ...]:
+    def hears(self, now: Instant, audience: NodeId = NO_NODE) -> tuple[Heard, ...]:
         """What our heartbeat says of every reachable peer; to the leader alone, of those heard at first hand."""
         quiet = now - self._quiet
-        since = NEVER if audience == NOBODY else now - self._detection
+        since = NEVER if audience == NO_NODE else now - self._detection
         return tuple(
             Heard(peer.id, peer.incarnation, peer.beat.sequence, peer.last_bus > quiet)
             for peer in self.peers.values()
@@ -357,7 +357,7 @@ class RelayedHeartbeats(Heartbeats):
         self._quiet = max(self._quiet + longer, timing.detection * 2 // 3)  # a bus that is only slow needs no calls
         self._wanted += longer
         self._told_all = NEVER
-        self._audience = NOBODY  # of our last heartbeat
+        self._audience = NO_NODE  # of our last heartbeat
         self._said: Heartbeat | None = None
         self._news = 0  # so many more heartbeats are for all, because they say something new
         self._misses = False  # the leader hears somebody whom we do not
@@ -368,11 +368,11 @@ class RelayedHeartbeats(Heartbeats):
         """The leader, while we hear each other. Followers take turns to tell all, for news may have been lost."""
         peer, late = self.peers.get(leader), int(LATE * self._detection)
         if peer is None or peer.unreachable or now - peer.last_beat >= late:
-            return NOBODY
+            return NO_NODE
         if peer.last_beat - (self.sent_at(peer.echo) or NEVER) >= late:
-            return NOBODY
+            return NO_NODE
         our_turn = (self.sequence + self._me) % (2 * len(self.peers)) == 0
-        return NOBODY if our_turn or self._news or self._misses else leader
+        return NO_NODE if our_turn or self._news or self._misses else leader
 
     def send(self, now: Instant, beat: Heartbeat, audience: NodeId) -> None:
         """The leader gets every heartbeat, and so does who has missed us; all others some of those for all."""
@@ -381,15 +381,15 @@ class RelayedHeartbeats(Heartbeats):
         if said is not None and (shown(said) != shown(beat) or said.ignores != beat.ignores):
             self._news = FEWEST
         if beat.leader == self._me:
-            super().send(now, beat, NOBODY)
+            super().send(now, beat, NO_NODE)
             return
-        if audience == NOBODY and now - self._told_all >= self._pause:
+        if audience == NO_NODE and now - self._told_all >= self._pause:
             self._told_all, self._news = now, max(0, self._news - 1)
-            self._out.add(Publish(beat, NOBODY))
+            self._out.add(Publish(beat, NO_NODE))
         else:
             if len(asking) > FEW:
                 self._news = max(1, self._news)
-            for node in sorted({beat.leader, *(asking if len(asking) <= FEW else ())} - {NOBODY}):
+            for node in sorted({beat.leader, *(asking if len(asking) <= FEW else ())} - {NO_NODE}):
                 self._out.add(Publish(beat, node))
         for node in self._called(now, beat.leader, audience, asking):
             self._out.send(node, beat)
@@ -397,7 +397,7 @@ class RelayedHeartbeats(Heartbeats):
     def _called(self, now: Instant, leader: NodeId, audience: NodeId, asking: set[NodeId]) -> list[NodeId]:
         """Who gets a follower's heartbeat directly. When a cluster starts, nobody is heard yet: those take turns."""
         wanted = self.wants_direct(now)
-        if audience != NOBODY:
+        if audience != NO_NODE:
             return [node for node in wanted if node == audience or node in asking]
         silent = [node for node in wanted if self.peers[node].unreachable]
         heard = [node for node in wanted if not self.peers[node].unreachable]
@@ -426,7 +426,7 @@ class RelayedHeartbeats(Heartbeats):
             peer.direct_wanted_until = Instant(now + self._wanted)
         if beat.leader == beat.node:
             self._relayed(now, peer, beat)
-        elif self._audience != NOBODY and self._lacks_leader(beat):
+        elif self._audience != NO_NODE and self._lacks_leader(beat):
             self._asking.add(peer.id)
 
     def _lacks_leader(self, beat: Heartbeat) -> bool:

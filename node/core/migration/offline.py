@@ -13,7 +13,7 @@ from typing import Final
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import Policy
 from model.cluster.properties import Properties
-from model.cluster.vocabulary import NOBODY, US_PER_S, MoveKind, OfflineAction
+from model.cluster.vocabulary import NO_NODE, US_PER_S, MoveKind, OfflineAction
 from model.values import value
 from node.core.database.records import Group
 from node.core.interface.commands import BeginMove, Command, MoveTogether
@@ -76,7 +76,7 @@ def ending_of(group: Group | None, time_scale: float, *, moves: bool = True) -> 
     if group is None:
         return Ending(True)
     action = group.definition.policy.offline_action
-    if moves and group.moving_to != NOBODY and group.desired:
+    if moves and group.moving_to != NO_NODE and group.desired:
         live = group.move_kind is MoveKind.LIVE  # the other kinds have the numbers of an OfflineAction
         action = OfflineAction.SHUTDOWN if live else OfflineAction(group.move_kind)
     match action:

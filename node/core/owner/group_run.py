@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from model.cluster.vocabulary import NOBODY, Instant, NodeId, PathName, ReservationKey
+from model.cluster.vocabulary import NO_NODE, Instant, NodeId, PathName, ReservationKey
 from node.core.database.database import Group
 from node.core.fencing.disk_online import lost_to
 from node.core.interface.messages import GuestImage
@@ -68,7 +68,7 @@ class Run:
         self.disk_full = False  # its VM refuses every write for lack of space
         self.planned = False  # it ends because a move or an operator wants it offline
         self.image: GuestImage | None = None  # it goes on from this memory, of node `source`
-        self.source = NOBODY
+        self.source = NO_NODE
         self.restore_us = 0  # reading a saved state takes that long
         self.saving_us = 0  # its memory is being saved, which takes that long
         self.unreserved = False  # its disk was found to be reserved for nobody, and so it has to go off

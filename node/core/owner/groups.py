@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 
 from model.cluster.properties import Properties, Timing, watches_applications
-from model.cluster.vocabulary import NOBODY, US_PER_MS, Generation, Incarnation, Instant, NodeId, PathName
+from model.cluster.vocabulary import NO_NODE, US_PER_MS, Generation, Incarnation, Instant, NodeId, PathName
 from model.history.facts import FactKind, Value
 from model.storage.damage import Damage, sentence
 from node.core.database.database import Database, Group
@@ -310,7 +310,7 @@ class Groups:
             return
         run.phase = Phase.RUNNING
         self.work.serves(run, resumed=event.resumed, restored=event.restored)
-        if run.source != NOBODY:
+        if run.source != NO_NODE:
             self._incoming.serves(run.source, name, generation, event.address)
         self._out.timer(ALIVE_TIMER, now + self._timing.looks_alive)
         serves = "its resources are as they are to be" if run.has_resources else "its VM serves"

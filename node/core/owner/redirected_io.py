@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import NOBODY, Instant, NodeId, PathName
+from model.cluster.vocabulary import NO_NODE, Instant, NodeId, PathName
 from model.history.facts import FactKind
 from node.core.database.database import Database
 from node.core.interface.effects import CloseRedirection, OpenRedirection
@@ -75,7 +75,7 @@ class Redirection:
         self._direct = direct
         self._patience = PATIENCE_DELAYS * timing.delay
         self._out = out
-        self._carrier = NOBODY
+        self._carrier = NO_NODE
         self._asked = Instant(0)  # when the carrier was asked, or was last seen to carry
         self._lost_at = Instant(0)  # since when nobody carries
         self._waits_until = Instant(0)
@@ -103,7 +103,7 @@ class Redirection:
 
     def changed(self, path: PathName, up: bool) -> bool:
         """The redirected path has come up or gone down; False for one that was given up before."""
-        if self._carrier == NOBODY or path != path_through(self._carrier):
+        if self._carrier == NO_NODE or path != path_through(self._carrier):
             return False
         self.up = up
         return True
@@ -118,20 +118,20 @@ class Redirection:
         if carrier != self._carrier:
             self._change(now, carrier)
         hopes = now - self._lost_at < CARRIERS_TRIED * self._patience
-        self._node_status.redirected = self._carrier != NOBODY and (self.up or hopes)
+        self._node_status.redirected = self._carrier != NO_NODE and (self.up or hopes)
 
     def _change(self, now: Instant, carrier: NodeId) -> None:
         before, self._carrier = self._carrier, carrier
         if self.up:
-            reason = "another node is asked to carry" if carrier != NOBODY else "it is not needed any more"
+            reason = "another node is asked to carry" if carrier != NO_NODE else "it is not needed any more"
             self._out.fact(FactKind.PATH_DOWN, reason, path=path_through(before))
-        if before == NOBODY:
+        if before == NO_NODE:
             self._lost_at = now
         self.up = False
-        if before != NOBODY:
+        if before != NO_NODE:
             self._out.add(CloseRedirection(path_through(before)))
             self._closed(path_through(before))
-        if carrier != NOBODY:
+        if carrier != NO_NODE:
             self._asked = now
             self._out.add(OpenRedirection(path_through(carrier), carrier))
 
@@ -139,17 +139,17 @@ class Redirection:
         database = self._database()
         member = database.members.get(self._me)
         if member is None or not self._node_status.lives_on(member):
-            return NOBODY
+            return NO_NODE
         direct = self._direct()
         if direct and self._settled():
-            return NOBODY
+            return NO_NODE
         able = self._able(database)
-        kept = self._carrier if self._carrier in able else NOBODY
+        kept = self._carrier if self._carrier in able else NO_NODE
         if direct:
             return kept
         if now < self._waits_until or not able:
-            return NOBODY
-        if kept == NOBODY:
+            return NO_NODE
+        if kept == NO_NODE:
             return able[0]
         late = now - self._asked >= self._patience * (SLOW if self.up else 1)
         return able[(able.index(kept) + late) % len(able)]

@@ -13,7 +13,7 @@ from functools import partial
 from model.cluster.definition import VolumeDefinition
 from model.cluster.vocabulary import (
     IMPORT_KEY,
-    NOBODY,
+    NO_NODE,
     Generation,
     GroupState,
     Incarnation,
@@ -178,7 +178,7 @@ class Volumes:
         for lun, volume in self._volumes.items():
             state = self._state(lun) if member else VolumeState.UNAVAILABLE
             known = database.volumes.get(volume.name)
-            yield VolumeView(volume.name, lun, state, number, NOBODY if known is None else known.coordinator)
+            yield VolumeView(volume.name, lun, state, number, NO_NODE if known is None else known.coordinator)
 
     def _state(self, lun: LunId) -> VolumeState:
         paths = self.usable(lun)

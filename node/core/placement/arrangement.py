@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Final
 
 from model.cluster.definition import GroupDefinition
-from model.cluster.vocabulary import NOBODY, GroupState, MigrationState, MoveKind, NodeId
+from model.cluster.vocabulary import NO_NODE, GroupState, MigrationState, MoveKind, NodeId
 from model.values import value
 from node.core.database.records import Group
 from node.core.interface.commands import AssignGroup, BeginMove, Command
@@ -105,7 +105,7 @@ def _firmly(bonds: Bonds) -> Bonds:
 def _moves(group: Group, move: BeginMove, nodes: Candidates, groups: Mapping[str, Group]) -> tuple[BeginMove, ...]:
     definition = group.definition
     targets = _open(definition, (move.target,), nodes)
-    if move.target == NOBODY:
+    if move.target == NO_NODE:
         choice = choose(definition, group.owner, Why.MOVE, nodes, leave=True)
         targets = (choice.owner,) if choice else ranked(definition, group.owner, Why.MOVE, nodes, leave=True)
     mates = [groups[name] for name in bound(group.name, nodes.bonds, together=True) if name in groups]
@@ -450,7 +450,7 @@ def can_leave(node: NodeId, nodes: Candidates, groups: Mapping[str, Group]) -> b
     """Whether anything that runs on a node is on its way, or another node could take it now."""
     plan = Arrangement(nodes, groups)
     here = [group for group in groups.values() if group.owner == node and group.runs]
-    if any(group.moving_to != NOBODY or group.state is not GroupState.ONLINE for group in here):
+    if any(group.moving_to != NO_NODE or group.state is not GroupState.ONLINE for group in here):
         return True
     choices = (plan.choose(group, Why.MOVE, leave=True) or plan.displace(group, Why.MOVE, leave=True) for group in here)
     return any(choices) or plan.cut_short

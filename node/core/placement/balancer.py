@@ -8,7 +8,7 @@ from typing import Final
 
 from model.cluster.definition import NodeDefinition
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import NOBODY, Instant, NodeId
+from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from node.core.database.database import Database, Volume
 from node.core.database.records import Group
 from node.core.database.settings import Settings
@@ -171,6 +171,6 @@ def _assign(volume: Volume, owner: NodeId, reason: str) -> AssignVolume:
 
 
 def _why(volume: Volume) -> str:
-    if volume.coordinator == NOBODY:
+    if volume.coordinator == NO_NODE:
         return "it has had no coordinator yet"
     return f"node {volume.coordinator} is not up, or has no path to the array, or is paused or leaving"

@@ -18,7 +18,7 @@ from typing import Final, TypeAlias
 
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import AffinityRule, FaultDomain, Priority, RuleKind
-from model.cluster.vocabulary import NOBODY, NodeId
+from model.cluster.vocabulary import NO_NODE, NodeId
 from model.values import value
 from node.core.database.records import Group
 from node.core.interface.commands import Preempt
@@ -264,7 +264,7 @@ def describe_obstacle(found: Obstacle, group: GroupDefinition, node: NodeId, nod
 
 
 def describe_obstacles(
-    group: GroupDefinition, nodes: Candidates, skip: NodeId = NOBODY, ignore: tuple[Obstacle, ...] = ()
+    group: GroupDefinition, nodes: Candidates, skip: NodeId = NO_NODE, ignore: tuple[Obstacle, ...] = ()
 ) -> str:
     """Return what keeps `group` from each node except `skip`: available nodes first, MAX_NODES_NAMED at most."""
     order = [node for node in (*sorted(nodes.groups), *sorted(nodes.unavailable)) if node != skip]

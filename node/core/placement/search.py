@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Final, TypeAlias
 
 from model.cluster.definition import GroupDefinition
-from model.cluster.vocabulary import NOBODY, NodeId
+from model.cluster.vocabulary import NO_NODE, NodeId
 from model.values import value
 
 from .placement import Bond, Candidates, has_memory, place_of
@@ -31,7 +31,7 @@ class Seeker:
 
     group: GroupDefinition
     nodes: tuple[NodeId, ...]
-    here: NodeId = NOBODY
+    here: NodeId = NO_NODE
 
     def needs(self, node: NodeId) -> int:
         """The memory in MB that it takes on a node; what it has where it runs is counted there already."""
@@ -97,7 +97,7 @@ class _Problem:
     def _parted(self, seeker: Seeker, bond: Bond, taken: frozenset[object]) -> frozenset[object]:
         """All places where groups of a rule run now, if there are several."""
         running = (seeker, *(self._seekers[other] for other in bond.others if other in self._seekers))
-        places = taken | {self._at(each.here, bond) for each in running if each.here != NOBODY}
+        places = taken | {self._at(each.here, bond) for each in running if each.here != NO_NODE}
         return places if len(places) > 1 else frozenset()
 
     def _at(self, node: NodeId, bond: Bond) -> object:
@@ -110,7 +110,7 @@ class _Problem:
         for name, links in self._links.items():
             for bond in dict.fromkeys(bond for _, bond in links if not bond.together):
                 apart = [name, *(other for other in bond.others if other in domains)]
-                apart = [each for each in apart if self._seekers[each].here == NOBODY]
+                apart = [each for each in apart if self._seekers[each].here == NO_NODE]
                 places = {self._at(node, bond) for each in apart for node in domains[each]}
                 if len(places) < len(apart):
                     return False
@@ -118,13 +118,13 @@ class _Problem:
         counted = [
             name
             for name, nodes in domains.items()
-            if self._seekers[name].here == NOBODY and all(node in room for node in nodes)
+            if self._seekers[name].here == NO_NODE and all(node in room for node in nodes)
         ]
         offered = {node: max(0, room[node]) for name in counted for node in domains[name]}
         return sum(self._seekers[name].group.memory_mb for name in counted) <= sum(offered.values())
 
     def _few_move(self, domains: Domains) -> bool:
-        moved = sum(s.here != NOBODY and s.here not in domains[name] for name, s in self._seekers.items())
+        moved = sum(s.here != NO_NODE and s.here not in domains[name] for name, s in self._seekers.items())
         return moved <= self._most_moved
 
     def after(self, branch: _Branch, node: NodeId) -> tuple[Domains, Mapping[NodeId, int]] | None:
@@ -136,7 +136,7 @@ class _Problem:
         for other, bond in self._links[name]:
             if other in branch.open:
                 self.looks += len(domains[other])
-                place, stays = self._at(node, bond), self._seekers[other].here if node == here else NOBODY
+                place, stays = self._at(node, bond), self._seekers[other].here if node == here else NO_NODE
                 domains[other] = tuple(
                     n for n in domains[other] if (self._at(n, bond) == place) is bond.together or n == stays
                 )
@@ -186,7 +186,7 @@ class PlacementSearch:
 
     def find(self, seekers: Sequence[Seeker], nodes: Candidates) -> dict[str, NodeId] | None:
         """A node for each, with as few as possible leaving the one where they run; None when none was found."""
-        running = sum(seeker.here != NOBODY for seeker in seekers)
+        running = sum(seeker.here != NO_NODE for seeker in seekers)
         best = self._any(seekers, nodes, running)
         for most in range(running if best is not None else 0):
             fewer = self._search(seekers, nodes, most)
@@ -246,7 +246,7 @@ class PlacementSearch:
         if self.exhausted:
             return None
         whole = self._left == self._most
-        running = sum(seeker.here != NOBODY for seeker in seekers)
+        running = sum(seeker.here != NO_NODE for seeker in seekers)
         blamed = list(dict.fromkeys(b.name for s in seekers for b in nodes.bonds.get(s.group.name, ()) if not b.soft))
         for name in tuple(blamed):
             others = [each for each in blamed if each != name]
@@ -270,7 +270,7 @@ def _key(seekers: Sequence[Seeker], nodes: Candidates) -> _Key:
     return (
         tuple((seeker.group.name, seeker.group.memory_mb, seeker.nodes, seeker.here) for seeker in seekers),
         tuple(bonds),
-        tuple(nodes.where.get(other, NOBODY) for other in others),
+        tuple(nodes.where.get(other, NO_NODE) for other in others),
         tuple(nodes.room.items()) if any(seeker.group.memory_mb for seeker in seekers) else (),
     )
 

@@ -11,7 +11,7 @@ import struct
 import zlib
 from functools import lru_cache
 
-from model.cluster.vocabulary import BLOCK_BYTES, NOBODY, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, NodeId
 from model.formats.canonical_json import Malformed, dump, dump_tagged, load, load_tagged
 from model.values import value
 from node.core.interface.commands import COMMANDS, Command
@@ -45,7 +45,7 @@ class Header:
     @staticmethod
     def blank(lun_blocks: int) -> Header:
         """A witness that nobody has used: no term, no vote, no image."""
-        return Header(0, 0, NOBODY, 1, 0, (lun_blocks - 1) // 2, 0)
+        return Header(0, 0, NO_NODE, 1, 0, (lun_blocks - 1) // 2, 0)
 
     def encode(self) -> bytes:
         body = _HEADER.pack(

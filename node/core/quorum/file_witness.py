@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 from model.cluster.definition import FileWitnessKind
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId
 from model.cluster.votes import Configuration, VoterTest, has_quorum
 from model.formats.canonical_json import Malformed, dump, load
 from model.history.facts import FactKind
@@ -45,13 +45,13 @@ Tag: TypeAlias = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """A node in one life of its service. Node NOBODY: nobody."""
+    """A node in one life of its service. Node NO_NODE: nobody."""
 
     node: NodeId
     incarnation: Incarnation
 
 
-FREE = Owner(NOBODY, Incarnation(0))
+FREE = Owner(NO_NODE, Incarnation(0))
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class TagRecord:
     @staticmethod
     def blank() -> TagRecord:
         """A witness that nobody has used."""
-        return TagRecord(FREE, FREE, 0, NOBODY, 0, 0)
+        return TagRecord(FREE, FREE, 0, NO_NODE, 0, 0)
 
     def encode(self) -> bytes:
         """Its bytes."""
@@ -183,7 +183,7 @@ def hold(
         record, asked = found.record, out.now
         if not needed():
             return ArbitrationResult.NEEDLESS, found, asked
-        if record.owner.node in (NOBODY, me.node) or found.version == challenged:
+        if record.owner.node in (NO_NODE, me.node) or found.version == challenged:
             if not may_form(record.tag):
                 return ArbitrationResult.BEHIND, found, asked
             answer = yield AskShare(WriteFile(replace(record, owner=me, challenger=FREE).encode(), found.version))

@@ -12,7 +12,7 @@ from typing import Protocol
 
 from model.cluster.force_epochs import epoch_of, term_text
 from model.cluster.properties import Timing, patience
-from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.cluster.votes import Voter, has_quorum, needs_witness
 from model.history.facts import FactKind
 from node.core.interface.messages import Nominate, PreVote, PreVoteReply, RequestVote, TimeoutNow, VoteReply
@@ -128,7 +128,7 @@ class Election:
         self._refused: dict[NodeId, str] = {}
         self._takes_over = 0  # the term in which the leader asked us to follow it: nobody need wait for its silence
         self._yielded = 0  # the last term in which we let a voter before us stand first
-        self._backed: tuple[NodeId, Incarnation | None, Instant] = (NOBODY, None, Instant(0))
+        self._backed: tuple[NodeId, Incarnation | None, Instant] = (NO_NODE, None, Instant(0))
         """Who has our word for the next term, in which life, and since when somebody has it."""
         self._before_us = Instant(0)  # until when a voter with a lower id and a log as new as ours is taken to ask
         self._holds_back_since: Instant | None = None
@@ -161,7 +161,7 @@ class Election:
     def peer_lost(self, now: Instant, node: NodeId) -> None:
         """A peer is out of reach, or has begun a new life."""
         backed, life, since = self._backed
-        if backed not in (NOBODY, node) and since > self.state.leader_heard:
+        if backed not in (NO_NODE, node) and since > self.state.leader_heard:
             self._backed = backed, life, now  # it may have learned only now that it needs the witness
         self.leader_lost(now, node)
 
@@ -171,22 +171,22 @@ class Election:
         """
         state = self.state
         if state.followed[0] == node:
-            state.followed = (NOBODY, 0)
+            state.followed = (NO_NODE, 0)
         if state.leader == node and state.role is Role.FOLLOWER:
             stagger = self._stagger()
-            state.leader = NOBODY
+            state.leader = NO_NODE
             self._out.timer(TIMER, now + stagger)
 
     def _counts_on_us(self, now: Instant, stands: NodeId) -> NodeId:
-        """The leader whose lease may rest on our refusing to elect `stands`, such as ourselves; NOBODY: there is none.
+        """The leader whose lease may rest on our refusing to elect `stands`, such as ourselves; NO_NODE: there is none.
 
         It does for the sticky time after it was heard, also when a newer term has begun meanwhile: whoever stands in
         that may have won its pre-vote while we did not hear the leader.
         """
         leader = self.state.followed[0]
-        if leader in (NOBODY, stands, self.state.me) or not self._around.reachable(leader):
-            return NOBODY
-        return leader if now - self.state.leader_heard < self._timing.sticky else NOBODY
+        if leader in (NO_NODE, stands, self.state.me) or not self._around.reachable(leader):
+            return NO_NODE
+        return leader if now - self.state.leader_heard < self._timing.sticky else NO_NODE
 
     @property
     def log_is_needed(self) -> bool:
@@ -205,17 +205,17 @@ class Election:
         if state.role is Role.CANDIDATE and self.witness is not None and self.witness.writing:
             self._out.timer(TIMER, now + self._timing.delay)  # a vote that a slow witness is still writing may count
             return
-        if state.role is Role.FOLLOWER and state.leader != NOBODY:
+        if state.role is Role.FOLLOWER and state.leader != NO_NODE:
             due = state.leader_heard + self._timing.detection + self._timing.regroup
             if now < due:
                 self._out.timer(TIMER, due + self._stagger())
                 return
-            state.leader = NOBODY
+            state.leader = NO_NODE
         if state.role is Role.CANDIDATE and now < self._stood_at + self._patience and not self._has_lost():
             self._ask_for_votes()  # a question or an answer was lost, or is slow
             self._out.timer(TIMER, now + CANDIDACY_DELAYS * self._timing.delay)
             return
-        if state.role is Role.FOLLOWER and self._counts_on_us(now, state.me) != NOBODY:
+        if state.role is Role.FOLLOWER and self._counts_on_us(now, state.me) != NO_NODE:
             self._out.timer(TIMER, now + self._timing.stagger + self._stagger())
             return
         state.nominated = False
@@ -306,9 +306,9 @@ class Election:
         if not self._around.may_vote():
             return
         self._takes_over = state.term
-        state.followed = (NOBODY, 0)  # its lease is void
+        state.followed = (NO_NODE, 0)  # its lease is void
         if self._needs_witness():
-            state.leader = NOBODY  # the witness has to be won first, as before any election
+            state.leader = NO_NODE  # the witness has to be won first, as before any election
             self._ask(now)
         else:
             self._stand(now)
@@ -327,7 +327,7 @@ class Election:
         arbitrates = self.witness is None or self.witness.arbitrating
         if arbitrates or state.role in (Role.CANDIDATE, Role.LEADER) or self._refusal(now, sender, False) is not None:
             return
-        state.leader = NOBODY
+        state.leader = NO_NODE
         self._replication.take_from(sender, message)
         state.role, state.nominated = Role.FOLLOWER, True
         if state.may_stand and self._around.may_stand():
@@ -347,7 +347,7 @@ class Election:
         What this node runs has to outlast that. It waits once for as long as the witness takes, whoever tries.
         """
         node, life, since = self._backed
-        if node == NOBODY or self.state.leads or self.state.leader_heard > since or self.witness is None:
+        if node == NO_NODE or self.state.leads or self.state.leader_heard > since or self.witness is None:
             return False
         if (
             life is None
@@ -376,7 +376,7 @@ class Election:
         if now < self._quiet_until:
             return "this node restarted too recently to vote"
         leader = self._counts_on_us(now, sender)
-        if leader != NOBODY:
+        if leader != NO_NODE:
             return f"node {leader} leads and was heard {(now - state.leader_heard) // 1000} ms ago"
         return None
 
@@ -423,18 +423,18 @@ class Election:
             reason = f"term {term_text(state.term)} has begun"
         if reason is None:
             state.see_term(message.term, f"node {sender} stands for election")
-            if state.voted_for not in (NOBODY, sender):
+            if state.voted_for not in (NO_NODE, sender):
                 reason = f"this node voted for node {state.voted_for} in term {term_text(state.term)}"
             elif state.role is not Role.FOLLOWER:
                 reason = "this node stands itself"
             elif not state.log.is_behind(message.last_term, message.last_index):
                 reason, newer = "this node's log is newer", True
                 self._newer_than = now
-        if reason is None and state.voted_for == NOBODY:
+        if reason is None and state.voted_for == NO_NODE:
             state.vote_for(sender)
             # Should the candidate die now, the next one must have won before the leases of all others run out.
             self._out.timer(TIMER, now + self._timing.detection // 2 + self._stagger())
-        elif newer and state.leader == NOBODY:  # it cannot win; a leader that hands over may have taken in more since
+        elif newer and state.leader == NO_NODE:  # it cannot win; a leader that hands over may have taken in more since
             self._out.timer(TIMER, now + self._stagger())
         self._out.send(sender, VoteReply(message.term, reason is None, state.term, reason or ""))
 
@@ -494,7 +494,7 @@ class Election:
             return
         if held and state.role is Role.CANDIDATE and self.witness is not None:
             self.witness.cast(now, state.term)  # it stands already, by the votes of those who came back
-        elif held and state.leader == NOBODY and fit and self._counts_on_us(now, state.me) == NOBODY:
+        elif held and state.leader == NO_NODE and fit and self._counts_on_us(now, state.me) == NO_NODE:
             self._stand(now)
         elif held or not beside:
             if held and self.witness is not None:

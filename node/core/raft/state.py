@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum
 
 from model.cluster.force_epochs import epoch_of, term_text
-from model.cluster.vocabulary import NOBODY, Instant, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from node.core.interface.outbox import Outbox
 from node.core.interface.saved_state import SavedState
@@ -57,9 +57,9 @@ class RaftState:
         self.voted_for = saved.voted_for
         self.log = Log(saved, out)
         self.role = Role.FOLLOWER
-        self.leader = NOBODY
+        self.leader = NO_NODE
         self.leader_heard = Instant(0)
-        self.followed: tuple[NodeId, int] = (NOBODY, 0)
+        self.followed: tuple[NodeId, int] = (NO_NODE, 0)
         """The leader that counts on us to refuse others, and its term. A newer term does not end that."""
         self.nominated = False
         """A voter that cannot win the witness has asked this node to stand."""
@@ -109,14 +109,14 @@ class RaftState:
         if self.role is not Role.FOLLOWER:
             self.resign(f"term {term_text(term)} is newer than {term_text(self.term)}: {reason}")
         self.term = term
-        self.voted_for = NOBODY
-        self.leader = NOBODY
+        self.voted_for = NO_NODE
+        self.leader = NO_NODE
         self.verified = 0
-        self._out.save_vote(term, NOBODY)
+        self._out.save_vote(term, NO_NODE)
 
     def vote_for(self, node: NodeId) -> None:
         """Give our vote in this term; never twice to different nodes."""
-        assert self.voted_for in (NOBODY, node), "one vote in a term"
+        assert self.voted_for in (NO_NODE, node), "one vote in a term"
         if self.voted_for != node:
             self.voted_for = node
             self._out.save_vote(self.term, node)
@@ -125,7 +125,7 @@ class RaftState:
         """Become candidate of the next term, with our own vote."""
         self.term += 1
         self.voted_for = self.me
-        self.leader = NOBODY
+        self.leader = NO_NODE
         self.verified = 0
         self.role = Role.CANDIDATE
         self._out.save_vote(self.term, self.me)
@@ -158,6 +158,6 @@ class RaftState:
         """Stop leading or standing."""
         if self.role is Role.LEADER:
             self._out.fact(FactKind.LEADER_RESIGNED, reason, term=self.term)
-            self.leader = NOBODY
+            self.leader = NO_NODE
             self._out.timer(TIMER, self._out.now + self._patience)
         self.role = Role.FOLLOWER

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import complaints
 from model.cluster.resources import disk_name
-from model.cluster.vocabulary import NOBODY, GroupState, MigrationState, NodeId, ResourceState
+from model.cluster.vocabulary import NO_NODE, GroupState, MigrationState, NodeId, ResourceState
 from node.core.database.database import Database, Group
 from node.core.database.records import ResourceStatus
 from node.core.interface.commands import (
@@ -187,7 +187,7 @@ def move_volume(database: Database, request: MoveVolume, nodes: Candidates) -> D
     volume, target, able = database.volumes.get(request.volume), request.target, nodes.groups
     if volume is None:
         return refused("unknown-volume", f"there is no shared volume {request.volume!r}")
-    if target == NOBODY:
+    if target == NO_NODE:
         counts = {node: 0 for node in able if node != volume.coordinator}
         for each in database.volumes.values():
             if each.coordinator in counts:
@@ -222,7 +222,7 @@ def set_group(database: Database, request: SetGroup) -> Decision:
     if request.possible and group.runs and group.owner not in request.possible:
         text = f"{group.name} is on node {group.owner}, which would not be allowed; move it first"
         return Decision(Outcome(False, "refused", text))
-    if request.possible and group.moving_to not in (NOBODY, *request.possible) and (group.runs or group.arrives):
+    if request.possible and group.moving_to not in (NO_NODE, *request.possible) and (group.runs or group.arrives):
         return refused("refused", f"{group.name} is moving to node {group.moving_to}, which would not be allowed")
     wanted = (request.policy, request.preferred, request.possible)
 
@@ -294,7 +294,7 @@ def move(database: Database, nodes: Candidates, request: MoveGroup) -> Decision:
         return no
     # A running group may take along the groups that a rule keeps with it, so `moves` applies the rules.
     ignore = (Obstacle.RULE,) if group.runs else RUNTIME_NEEDS
-    found = None if target == NOBODY else obstacle(group.definition, target, nodes, ignore)
+    found = None if target == NO_NODE else obstacle(group.definition, target, nodes, ignore)
     if found is not None:
         code = {Obstacle.UNAVAILABLE: "no-candidate", Obstacle.MEMORY: NO_MEMORY}.get(found, "refused")
         return refused(code, describe_obstacle(found, group.definition, target, nodes))
@@ -305,7 +305,7 @@ def move(database: Database, nodes: Candidates, request: MoveGroup) -> Decision:
     if begun:
         commands = begun if len(begun) == 1 else (MoveTogether(begun),)
         return Decision(None, commands, _watch(database, begun), group.name)
-    if target != NOBODY:
+    if target != NO_NODE:
         return refused("refused", refusal(group, target, nodes, database.groups))
     mates = [name for name in bound(group.name, nodes.bonds, together=True) if name in nodes.where]
     stuck = Arrangement(nodes, database.groups).why_stuck(group)
@@ -320,13 +320,13 @@ def _cannot_move(database: Database, group: Group, request: MoveGroup) -> Decisi
     if group.state is GroupState.PENDING:
         return refused("refused", f"{group.name} is pending; move it when it is online or offline")
     if group.arrives or (group.runs and group.leaves):
-        doing = f"moving to node {group.moving_to}" if group.moving_to != NOBODY else "going offline"
+        doing = f"moving to node {group.moving_to}" if group.moving_to != NO_NODE else "going offline"
         return refused("refused", f"{group.name} is {doing}; move it when that has finished")
     if group.runs and database.members[group.owner].isolated:
         return refused("refused", f"{group.name} is unmonitored: its owner, node {group.owner}, is isolated")
     if group.definition.policy.locked_from_moving and not request.ignore_locked:
         return refused("locked", f"{group.name} is locked from moving; unlock it in its policy")
-    if request.target != NOBODY and request.target not in database.members:
+    if request.target != NO_NODE and request.target not in database.members:
         return refused("unknown-node", f"there is no node {request.target}")
     if request.target == group.owner:
         return refused("refused", f"{group.name} is already on node {group.owner}")
@@ -384,7 +384,7 @@ def _ended(database: Database, begun: BeginMove, before: int) -> Outcome | None:
             return Outcome(False, "failed", f"{now.name} was taken offline before it had moved")
         if now.state is GroupState.FAILED:
             return Outcome(False, "failed", f"{now.name} failed before it had moved: {now.reason}")
-        if now.moves == before or now.moving_to != NOBODY or now.state is not GroupState.ONLINE:
+        if now.moves == before or now.moving_to != NO_NODE or now.state is not GroupState.ONLINE:
             return None
         how = "was cancelled" if now.migration is MigrationState.CANCELED else "failed"
         return Outcome(False, "stayed", f"its live migration {how}; {now.name} stays on node {now.owner}")
@@ -406,7 +406,7 @@ def cancel(database: Database, nodes: Candidates, request: CancelMigration) -> D
 
     def watch(database: Database) -> Outcome | None:
         now = database.groups.get(request.group)
-        if now is None or (now.generation == seen and now.moving_to != NOBODY):
+        if now is None or (now.generation == seen and now.moving_to != NO_NODE):
             return None
         if now.generation != seen:
             return Outcome(False, "too-late", f"{now.name} has gone to node {now.owner} meanwhile")

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
 from model.cluster.properties import Properties, changed
-from model.cluster.vocabulary import NOBODY, DrainStatus, Failback, GroupState, Instant, MoveKind, NodeId
+from model.cluster.vocabulary import NO_NODE, DrainStatus, Failback, GroupState, Instant, MoveKind, NodeId
 from node.core.database.database import Database, Group
 from node.core.interface.commands import (
     AddMember,
@@ -108,7 +108,7 @@ def pause(
         nodes, cause = candidates(*commands), f"failback: node {request.node} is resumed"
         returning = _moves_to(request.node, back, cause, database, nodes)
         commands += [_as_one([replace(move, kind=MoveKind.LIVE) for move in begun]) for begun in returning]
-        commands += _offline_moves_to(request.node, back, cause, NOBODY, nodes)
+        commands += _offline_moves_to(request.node, back, cause, NO_NODE, nodes)
 
     def watch(database: Database) -> Outcome | None:
         member = database.members.get(request.node)
@@ -125,7 +125,7 @@ def _drain(
     node, before, nodes = request.node, database.members[request.node].drains, candidates()
     if request.target == node:
         return Decision(Outcome(False, "refused", f"node {node} is to be drained, and cannot be the target as well"))
-    if request.target != NOBODY and request.target not in nodes.groups:
+    if request.target != NO_NODE and request.target not in nodes.groups:
         return refused("no-candidate", describe_unavailable(request.target, nodes))
     runs = [group.name for group in database.owned_by(node) if group.runs]
     if runs and not request.force and all(other == node for other in nodes.groups):
@@ -161,7 +161,7 @@ def _towards(
     The drain finds a place for the others.
     """
     node, target = request.node, request.target
-    if target == NOBODY:
+    if target == NO_NODE:
         return
     cause, owned = f"node {node} is being drained to node {target}", database.owned_by(node)
     for begun in _moves_to(target, owned, cause, database, nodes):
@@ -170,7 +170,7 @@ def _towards(
             [
                 replace(
                     move,
-                    home=node if mate.owner == node else NOBODY,
+                    home=node if mate.owner == node else NO_NODE,
                     kind=leaving_by(mate.definition.policy, properties),
                 )
                 for move, mate in zip(begun, mates, strict=True)
@@ -189,7 +189,7 @@ def _moves_to(
     for group in groups:
         if group.name in gone or group.state is not GroupState.ONLINE or group.leaves:
             continue
-        found = moves(group, BeginMove(group.name, group.generation, NOBODY, cause), only, database.groups)
+        found = moves(group, BeginMove(group.name, group.generation, NO_NODE, cause), only, database.groups)
         begun = [move for move in found if move.group not in gone]
         for move in begun:
             gone.add(move.group)

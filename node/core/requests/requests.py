@@ -11,7 +11,7 @@ from functools import partial
 from typing import get_args
 
 from model.cluster.properties import Properties
-from model.cluster.vocabulary import NOBODY, Instant, NodeId
+from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from model.formats.canonical_json import Malformed, dump_tagged, load_tagged
 from model.history.facts import FactKind
 from model.values import value
@@ -116,7 +116,7 @@ class Requests:
             return ()
         if self._state.leads:
             return self._decide(now, self._me, ticket, request)
-        if self._state.leader == NOBODY:
+        if self._state.leader == NO_NODE:
             text = "no node leads the cluster now: it has no quorum, or an election is under way; see `hvc status`"
             self._out.add(Reply(ticket, False, "no-leader", text))
             return ()

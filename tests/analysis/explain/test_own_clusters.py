@@ -11,7 +11,7 @@ import pytest
 from analysis.explain.cause import STAYED_DOWN, Cause, Confidence
 from analysis.explain.correlation import incidents
 from analysis.explain.logs.case import read_lines
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from orchestrator.observe import logs
 from orchestrator.observe.records import Recorded
 from tests.scenarios.test_in_simulator import played, read
@@ -22,19 +22,19 @@ _VM: Final = frozenset({"resource-failed"})
 _STORAGE: Final = frozenset({"storage-lost"})
 _NETWORK: Final = frozenset({"cut-off", "route-lost"})
 _REQUESTED: Final = frozenset({"moved-on-request"})
-CAUSES: Final[dict[FaultWord, frozenset[str]]] = {
-    **dict.fromkeys((FaultWord.KILL, FaultWord.CRASH, FaultWord.KILL_ALL), frozenset({"node-died", "quarantined"})),
-    FaultWord.FREEZE: frozenset({"stood-still"}),
-    **dict.fromkeys((FaultWord.STOP, FaultWord.SHUTDOWN, FaultWord.EVICT), frozenset({"stopped-on-purpose"})),
-    **dict.fromkeys((FaultWord.PARTITION, FaultWord.CUT_PEERS, FaultWord.CUT_BUSES, FaultWord.BUS_KILL), _NETWORK),
-    **dict.fromkeys((FaultWord.SAN_KILL, FaultWord.SAN_CRASH, FaultWord.SAN_POWER_LOSS, FaultWord.CUT_ARRAY), _STORAGE),
-    **dict.fromkeys((FaultWord.WITNESS_KILL, FaultWord.CUT_WITNESS), frozenset({"witness-lost"})),
-    **dict.fromkeys((FaultWord.MOVE, FaultWord.DRAIN, FaultWord.PAUSE), _REQUESTED),
-    **dict.fromkeys((FaultWord.CRASH_VM, FaultWord.HANG_VM, FaultWord.CRASH_APP, FaultWord.CUT_NETWORK), _VM),
-    **dict.fromkeys((FaultWord.CORRUPT_OS, FaultWord.CORRUPT_APP, FaultWord.INFECT, FaultWord.FILL_DISK), _VM),
-    **dict.fromkeys((FaultWord.FAIL_RESOURCE, FaultWord.CRASH_RESOURCE), _VM),
-    FaultWord.CRASH_MONITOR: frozenset({"monitor-ended"}),
-    FaultWord.HANG_MONITOR: frozenset({"deadlock"}),
+CAUSES: Final[dict[FaultKind, frozenset[str]]] = {
+    **dict.fromkeys((FaultKind.KILL, FaultKind.CRASH, FaultKind.KILL_ALL), frozenset({"node-died", "quarantined"})),
+    FaultKind.FREEZE: frozenset({"stood-still"}),
+    **dict.fromkeys((FaultKind.STOP, FaultKind.SHUTDOWN, FaultKind.EVICT), frozenset({"stopped-on-purpose"})),
+    **dict.fromkeys((FaultKind.PARTITION, FaultKind.CUT_PEERS, FaultKind.CUT_BUSES, FaultKind.BUS_KILL), _NETWORK),
+    **dict.fromkeys((FaultKind.SAN_KILL, FaultKind.SAN_CRASH, FaultKind.SAN_POWER_LOSS, FaultKind.CUT_ARRAY), _STORAGE),
+    **dict.fromkeys((FaultKind.WITNESS_KILL, FaultKind.CUT_WITNESS), frozenset({"witness-lost"})),
+    **dict.fromkeys((FaultKind.MOVE, FaultKind.DRAIN, FaultKind.PAUSE), _REQUESTED),
+    **dict.fromkeys((FaultKind.CRASH_VM, FaultKind.HANG_VM, FaultKind.CRASH_APP, FaultKind.CUT_NETWORK), _VM),
+    **dict.fromkeys((FaultKind.CORRUPT_OS, FaultKind.CORRUPT_APP, FaultKind.INFECT, FaultKind.FILL_DISK), _VM),
+    **dict.fromkeys((FaultKind.FAIL_RESOURCE, FaultKind.CRASH_RESOURCE), _VM),
+    FaultKind.CRASH_MONITOR: frozenset({"monitor-ended"}),
+    FaultKind.HANG_MONITOR: frozenset({"deadlock"}),
 }
 """The cause names that match each fault. Other fault kinds are repairs or harmless on their own."""
 NO_TRACE: Final = frozenset({"flapping-cable", "leader-cannot-call", "witness-disk-out-of-reach"})
@@ -64,19 +64,19 @@ def run_and_explain(name: str) -> tuple[tuple[Fault, ...], tuple[Cause, ...]]:
     written = {node.name: [*logs.of_node(facts, definition, node.id)] for node in definition.nodes}
     cases = [read_lines(f"{node}_cluster.log", lines) for node, lines in written.items() if lines]
     causes = tuple(cause for incident in incidents(cases) for cause in incident.causes)
-    return tuple(done.fault for done in outcome.performed if done.fault.word in CAUSES), causes
+    return tuple(done.fault for done in outcome.performed if done.fault.kind in CAUSES), causes
 
 
 def fits(fault: Fault, cause: Cause) -> bool:
     """Return True if the cause matches the fault and its target."""
     named = fault.target.startswith("HyperV-") and bool(cause.lost)
-    return cause.name in CAUSES[fault.word] and (not named or fault.target in cause.lost)
+    return cause.name in CAUSES[fault.kind] and (not named or fault.target in cause.lost)
 
 
 def has_a_cause(path: Path) -> bool:
     """Return True if a scenario injects a fault listed in CAUSES. Guest clusters are skipped: they mix two logs."""
     scenario = read(path)
-    done = {step.fault.word for step in scenario.steps if step.fault is not None}
+    done = {step.fault.kind for step in scenario.steps if step.fault is not None}
     return scenario.guests is None and bool(done & {*CAUSES})
 
 
@@ -87,7 +87,7 @@ def test_reported_cause_matches_the_injected_fault(name: str) -> None:
     assert bool(causes) == (name not in NO_TRACE)
     assert not causes or any(fits(fault, causes[0]) for fault in faults)
     certain = [cause for cause in causes if cause.confidence is Confidence.CERTAIN and cause.name != STAYED_DOWN]
-    assert all(any(cause.name in CAUSES[fault.word] for fault in faults) for cause in certain)
+    assert all(any(cause.name in CAUSES[fault.kind] for fault in faults) for cause in certain)
 
 
 def test_group_that_stays_down_is_reported_after_the_failure() -> None:

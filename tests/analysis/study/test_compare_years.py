@@ -18,7 +18,7 @@ from analysis.study.study_file import Rate, RatesFile, read_rates
 from frontends.cli import run
 from frontends.cli.sim.compare import expectations, main
 from model.cluster.properties import DEFAULT_PROFILE, defaults
-from model.cluster.vocabulary import NOBODY, NodeId
+from model.cluster.vocabulary import NO_NODE, NodeId
 from tests.analysis.study.study_bench import NEVER, rate
 from tests.repo import tree
 
@@ -74,8 +74,8 @@ def test_two_node_shortcut_agrees_with_the_vote_rules() -> None:
         else:
             votes.fail(node)
         votes.notice(node)
-        assert bool(pair.update(up)) is (votes.leader != NOBODY)
-        waited += bool(up) and votes.leader == NOBODY
+        assert bool(pair.update(up)) is (votes.leader != NO_NODE)
+        waited += bool(up) and votes.leader == NO_NODE
     assert waited > 100
 
 

@@ -13,7 +13,7 @@ from analysis.study.quorum import Membership
 from analysis.study.study_file import Component, Topology
 from analysis.study.years import ClusterModel
 from model.cluster.properties import defaults
-from model.cluster.vocabulary import NOBODY, US_PER_S, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, US_PER_S, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from node.core.guest.guest import GuestState
 from sim.checkers.lab import Lab
@@ -77,7 +77,7 @@ def test_vote_model_predicts_the_cores(name: str) -> None:
             predicted.notice(machine.node)
             world.run_for(LONG_S * US_PER_S)
             leader = leader_of(world)
-            assert (leader is None) == (predicted.leader == NOBODY), f"seed {seed}, node {machine.node}"
+            assert (leader is None) == (predicted.leader == NO_NODE), f"seed {seed}, node {machine.node}"
             if leader is None:
                 continue
             real = leader.core.state.log.configuration

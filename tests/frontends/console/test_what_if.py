@@ -14,7 +14,7 @@ from frontends.console.feed.recordings import History
 from model.cluster.definition import ClusterDefinition, Extent, GroupDefinition, NodeDefinition, VolumeDefinition
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import US_PER_S, LunId, NodeId
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from orchestrator.errors import Failure
 from sim.scenario.branches import Change, brought_to, play
 
@@ -30,11 +30,11 @@ DEFINITION = ClusterDefinition(
 )
 TROUBLES = (
     (),
-    (Fault(FaultWord.KILL, "HyperV-1"),),
-    (Fault(FaultWord.KILL, "HyperV-2"), Fault(FaultWord.KILL, "HyperV-3")),
-    (Fault(FaultWord.OFFLINE, "D2"), Fault(FaultWord.PAUSE, "HyperV-4"), Fault(FaultWord.KILL, "HyperV-1")),
-    (Fault(FaultWord.BUS_KILL, "A"), Fault(FaultWord.FREEZE, "HyperV-3")),
-    (Fault(FaultWord.CUT_ARRAY, "HyperV-2"),),
+    (Fault(FaultKind.KILL, "HyperV-1"),),
+    (Fault(FaultKind.KILL, "HyperV-2"), Fault(FaultKind.KILL, "HyperV-3")),
+    (Fault(FaultKind.OFFLINE, "D2"), Fault(FaultKind.PAUSE, "HyperV-4"), Fault(FaultKind.KILL, "HyperV-1")),
+    (Fault(FaultKind.BUS_KILL, "A"), Fault(FaultKind.FREEZE, "HyperV-3")),
+    (Fault(FaultKind.CUT_ARRAY, "HyperV-2"),),
 )
 
 
@@ -76,7 +76,7 @@ async def test_branches_of_a_history_are_played_beside_it() -> None:
     nothing, killed, dead = await what_if.play(
         history,
         len(history.reel.facts),
-        [Change(), Change((Fault(FaultWord.KILL, lost),)), Change((Fault(FaultWord.KILL_ALL),))],
+        [Change(), Change((Fault(FaultKind.KILL, lost),)), Change((Fault(FaultKind.KILL_ALL),))],
     )
     length = what_if.FOR_S * DEFINITION.properties.time_scale
     assert all(end.away_s == 0 for end in nothing.groups)
@@ -104,7 +104,7 @@ def _killed(*_: object) -> None:
 
 def test_branches_of_a_history_begin_where_nothing_was_wrong_yet() -> None:
     """What if: nobody has to look for the instant first."""
-    start = brought_to(DEFINITION, [Fault(FaultWord.KILL, "HyperV-2")])
+    start = brought_to(DEFINITION, [Fault(FaultKind.KILL, "HyperV-2")])
     history = History(play(start, Change(), US_PER_S).facts, start)
     reel = history.reel
     at = what_if.beginning(history)

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from model.cluster.definition import ClusterDefinition, first_store
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from node.core.database.database import founded
 from node.core.interface.effects import Effect, Record, Save, Send, SetTimer, saved_after
@@ -79,7 +79,7 @@ class Desk:
         """The saved state that cluster creation wrote for a node."""
         return first_store(self.definition.id, NodeId(node))
 
-    def beat(self, node: int, *, leader: int = NOBODY, term: int = 1, **more: object) -> Heartbeat:
+    def beat(self, node: int, *, leader: int = NO_NODE, term: int = 1, **more: object) -> Heartbeat:
         """The next heartbeat of a peer."""
         self._beats[node] = self._beats.get(node, 0) + 1
         plain = Heartbeat(
@@ -88,7 +88,7 @@ class Desk:
         )  # fmt: skip
         return replace(plain, **more)  # type: ignore[arg-type]
 
-    def hear(self, *nodes: int, leader: int = NOBODY, term: int = 1, bus: str = "A", **more: object) -> None:
+    def hear(self, *nodes: int, leader: int = NO_NODE, term: int = 1, bus: str = "A", **more: object) -> None:
         """A heartbeat of each of these peers arrives."""
         for node in nodes:
             self.feed(HeartbeatHeard(bus, self.beat(node, leader=leader, term=term, **more)))

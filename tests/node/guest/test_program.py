@@ -16,7 +16,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition
-from model.cluster.vocabulary import NOBODY, Generation, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Generation, Incarnation, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from model.formats import canonical_json
 from model.storage.journal import JOURNAL_LBA
@@ -37,7 +37,7 @@ FOUNDED = SavedState(
     StoreId(1 << 62),
     Incarnation(0),
     1,
-    NOBODY,
+    NO_NODE,
     Snapshot(1, 1, Configuration((Voter(NodeId(1), StoreId(11)),), True), os.urandom(6000)),
     (),
 )

@@ -19,7 +19,7 @@ import aiomqtt
 import pytest
 import uvloop
 
-from model.cluster.vocabulary import NOBODY, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId, StoreId
 from node.core.interface.messages import Heartbeat
 from node.net import codec, peers
 from node.net.bus import MqttBus
@@ -40,7 +40,7 @@ def beat(node: int, sequence: int) -> Heartbeat:
         sequence,
         True,
         3,
-        NOBODY,
+        NO_NODE,
         False,
         7,
         6,
@@ -94,7 +94,7 @@ class Node:
         self.bus.identify(Incarnation(1))
         self.cluster = cluster
 
-    def publish(self, sequence: int, to: int = NOBODY) -> None:
+    def publish(self, sequence: int, to: int = NO_NODE) -> None:
         self.bus.publish(codec.heartbeat_bytes(self.cluster, beat(self.number, sequence)), NodeId(to))
 
     async def reaches(self, other: Node, sequence: int) -> None:

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hvcluster.v1 import consensus_pb2, heartbeat_pb2
-from model.cluster.vocabulary import NOBODY, Generation, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Generation, Incarnation, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from node.core.interface import messages as m
 from node.core.interface.commands import AssignGroup, Command, Configure, Noop, PauseNode
@@ -46,7 +46,7 @@ heartbeats = st.builds(
     numbers,
     st.booleans(),
     numbers,
-    st.one_of(st.just(NOBODY), nodes),
+    st.one_of(st.just(NO_NODE), nodes),
     st.booleans(),
     numbers,
     numbers,

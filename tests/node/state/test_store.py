@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition
-from model.cluster.vocabulary import NOBODY, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from node.core.interface.commands import NodeDown, Noop
 from node.core.interface.effects import Save
@@ -25,7 +25,7 @@ from node.state.store import FILE_NAME, CorruptState, Store
 DEADLINE_S = 30.0
 DEFINITION = ClusterDefinition("lab", "lab-1", (NodeDefinition(NodeId(1), "HV1"), NodeDefinition(NodeId(2), "HV2")))
 CONFIGURATION = Configuration((Voter(NodeId(1), StoreId(11)), Voter(NodeId(2), StoreId(12))), True)
-WIPED = SavedState(StoreId(7), Incarnation(0), 0, NOBODY, None, ())
+WIPED = SavedState(StoreId(7), Incarnation(0), 0, NO_NODE, None, ())
 
 SAVES_FOR_EVER = """
 import sys
@@ -164,7 +164,7 @@ def damaged(folder: Path, statement: str) -> None:
 )
 def test_a_state_that_is_not_whole_is_refused(tmp_path: Path, statement: str, what: str) -> None:
     """Bad input: a corrupt saved-state file is named, with the way back; never start from half a file."""
-    state = SavedState(StoreId(1), Incarnation(1), 2, NOBODY, snapshot(4), (entry(5), entry(6), entry(7)))
+    state = SavedState(StoreId(1), Incarnation(1), 2, NO_NODE, snapshot(4), (entry(5), entry(6), entry(7)))
     Store.create(tmp_path, state).close()
     damaged(tmp_path, statement)
     with pytest.raises(CorruptState, match=what) as caught:
@@ -176,7 +176,7 @@ def test_a_state_that_is_not_whole_is_refused(tmp_path: Path, statement: str, wh
 @pytest.mark.parametrize("keep", [0, 50, 4096, 9000])
 def test_a_truncated_file_is_refused(tmp_path: Path, keep: int) -> None:
     """Bad input: also when nothing is left of the file, or only its header."""
-    Store.create(tmp_path, SavedState(StoreId(1), Incarnation(1), 2, NOBODY, snapshot(4), (entry(5),))).close()
+    Store.create(tmp_path, SavedState(StoreId(1), Incarnation(1), 2, NO_NODE, snapshot(4), (entry(5),))).close()
     os.truncate(tmp_path / FILE_NAME, keep)
     with pytest.raises(CorruptState):
         begin(tmp_path, tmp_path.parent / "marker", DEFINITION, NodeId(1))

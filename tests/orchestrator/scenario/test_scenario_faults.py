@@ -10,7 +10,7 @@ import pytest
 from hvcluster.v1 import node_pb2
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
-from model.scenario.faults import Direction, Fault, FaultWord
+from model.scenario.faults import Direction, Fault, FaultKind
 from model.scenario.read_file import parse
 from model.storage.scsi import Transport
 from orchestrator.driver.driver import Cut, Driver, How, Member, Quality, Way, Wire
@@ -112,31 +112,31 @@ def injector(lab: Still, said: list[str] | None = None) -> FaultInjector:
 )
 async def test_a_side_has_as_many_nodes_as_it_names(lab: Still, side: list[str], nodes: set[str]) -> None:
     """A node that is on a side already is not taken twice: another one that runs takes its place."""
-    await injector(lab).inject(Fault(FaultWord.PARTITION, side=tuple(side)))
+    await injector(lab).inject(Fault(FaultKind.PARTITION, side=tuple(side)))
     assert {name for name, cuts in lab.cuts.items() if any(cut.wire is Wire.PEERS for cut in cuts)} == nodes
 
 
 async def test_a_target_that_nobody_is_now_is_told(lab: Still) -> None:
     """A story that names whom nobody is at that moment ends with that, not with a name that does not exist."""
     with pytest.raises(Failure, match="there is no 'owner of D1' now"):
-        await injector(lab).inject(Fault(FaultWord.KILL, "owner of D1"))
+        await injector(lab).inject(Fault(FaultKind.KILL, "owner of D1"))
 
 
-@pytest.mark.parametrize("word", [FaultWord.CRASH, FaultWord.SAN_CRASH, FaultWord.SAN_POWER_LOSS])
-async def test_a_crash_of_a_real_process_is_a_kill_wherever_it_is(lab: Still, word: FaultWord) -> None:
+@pytest.mark.parametrize("word", [FaultKind.CRASH, FaultKind.SAN_CRASH, FaultKind.SAN_POWER_LOSS])
+async def test_a_crash_of_a_real_process_is_a_kill_wherever_it_is(lab: Still, word: FaultKind) -> None:
     """CRASH, SAN_CRASH, SAN_POWER_LOSS: SIGKILL at once; the second time there is nobody to kill."""
     striking = injector(lab)
     for _ in range(2):
-        await striking.inject(Fault(word, ONE if word is FaultWord.CRASH else "", amount=7))
-    assert lab.lives[ONE if word is FaultWord.CRASH else "san"] is Life.DEAD
+        await striking.inject(Fault(word, ONE if word is FaultKind.CRASH else "", amount=7))
+    assert lab.lives[ONE if word is FaultKind.CRASH else "san"] is Life.DEAD
 
 
 async def test_a_cut_names_its_wire_its_way_and_its_side(lab: Still) -> None:
     """CUT_BUSES and CUT_ARRAY of one wire, CUT_PEERS of one side, each in one direction."""
     striking = injector(lab)
-    await striking.inject(Fault(FaultWord.CUT_BUSES, ONE, Direction.OUT, wire="A"))
-    await striking.inject(Fault(FaultWord.CUT_ARRAY, ONE, Direction.IN, wire="B"))
-    await striking.inject(Fault(FaultWord.CUT_PEERS, ONE, side=(ONE, FOUR)))
+    await striking.inject(Fault(FaultKind.CUT_BUSES, ONE, Direction.OUT, wire="A"))
+    await striking.inject(Fault(FaultKind.CUT_ARRAY, ONE, Direction.IN, wire="B"))
+    await striking.inject(Fault(FaultKind.CUT_PEERS, ONE, side=(ONE, FOUR)))
     assert lab.cuts[ONE] == {
         Cut(Wire.BUS, "A", Way.OUT),
         Cut(Wire.ARRAY, "B", Way.IN),
@@ -147,33 +147,33 @@ async def test_a_cut_names_its_wire_its_way_and_its_side(lab: Still) -> None:
 async def test_healing_one_node_heals_what_others_were_cut_from_it(lab: Still) -> None:
     """HEAL with a target: a direct wire between two nodes has two ends, and either may have been cut."""
     striking = injector(lab)
-    await striking.inject(Fault(FaultWord.CUT_PEERS, ONE, Direction.OUT))
-    await striking.inject(Fault(FaultWord.CUT_BUSES, ONE))
-    await striking.inject(Fault(FaultWord.CUT_PEERS, TWO, side=(THREE,)))
-    await striking.inject(Fault(FaultWord.HEAL, THREE))
+    await striking.inject(Fault(FaultKind.CUT_PEERS, ONE, Direction.OUT))
+    await striking.inject(Fault(FaultKind.CUT_BUSES, ONE))
+    await striking.inject(Fault(FaultKind.CUT_PEERS, TWO, side=(THREE,)))
+    await striking.inject(Fault(FaultKind.HEAL, THREE))
     assert lab.cuts[ONE] == {Cut(Wire.PEERS, "2", Way.OUT), Cut(Wire.PEERS, "4", Way.OUT), Cut(Wire.BUS)}
     assert lab.cuts[TWO] == set()
-    await striking.inject(Fault(FaultWord.HEAL))
+    await striking.inject(Fault(FaultKind.HEAL))
     assert not any(lab.cuts.values())
 
 
 async def test_who_could_not_be_told_is_told_when_it_runs(lab: Still) -> None:
     """A cut and a bad network are the lab's, not the process's: they stay when it dies and reach it when it wakes."""
     striking = injector(lab)
-    await striking.inject(Fault(FaultWord.CUT_BUSES, ONE))
-    await striking.inject(Fault(FaultWord.LOSS, amount=0.25))
-    await striking.inject(Fault(FaultWord.KILL, ONE))
-    await striking.inject(Fault(FaultWord.FREEZE, TWO))
-    await striking.inject(Fault(FaultWord.CUT_ARRAY, TWO))
+    await striking.inject(Fault(FaultKind.CUT_BUSES, ONE))
+    await striking.inject(Fault(FaultKind.LOSS, amount=0.25))
+    await striking.inject(Fault(FaultKind.KILL, ONE))
+    await striking.inject(Fault(FaultKind.FREEZE, TWO))
+    await striking.inject(Fault(FaultKind.CUT_ARRAY, TWO))
     assert lab.cuts[TWO] == set()
-    await striking.inject(Fault(FaultWord.START, ONE))
-    await striking.inject(Fault(FaultWord.THAW, TWO))
+    await striking.inject(Fault(FaultKind.START, ONE))
+    await striking.inject(Fault(FaultKind.THAW, TWO))
     assert lab.cuts[ONE] == {Cut(Wire.BUS)}
     assert lab.quality[ONE] == Quality(loss=0.25)
     assert lab.cuts[TWO] == {Cut(Wire.ARRAY)}
-    await striking.inject(Fault(FaultWord.FREEZE, TWO))
-    await striking.inject(Fault(FaultWord.HEAL))
-    await striking.inject(Fault(FaultWord.THAW, TWO))
+    await striking.inject(Fault(FaultKind.FREEZE, TWO))
+    await striking.inject(Fault(FaultKind.HEAL))
+    await striking.inject(Fault(FaultKind.THAW, TWO))
     assert lab.cuts[TWO] == set()
 
 
@@ -181,16 +181,16 @@ async def test_amounts_become_times_of_the_lab(lab: Still) -> None:
     """LOSS, DOUBLING, SLOWNESS, SAN_SLOW: one after the other, each keeps the others, in the lab's own time."""
     striking = injector(lab)
     for word, amount in (
-        (FaultWord.LOSS, 0.3),
-        (FaultWord.DOUBLING, 0.2),
-        (FaultWord.SLOWNESS, 101.0),
-        (FaultWord.SAN_SLOW, 500.0),
+        (FaultKind.LOSS, 0.3),
+        (FaultKind.DOUBLING, 0.2),
+        (FaultKind.SLOWNESS, 101.0),
+        (FaultKind.SAN_SLOW, 500.0),
     ):
         await striking.inject(Fault(word, amount=amount))
     scale = lab.definition.properties.time_scale
     assert set(lab.quality) == {ONE, TWO, THREE, FOUR}
     assert lab.quality[FOUR] == Quality(0.3, 0.2, int(100 * MESSAGE_US * scale), int(500_000 * scale))
-    await striking.inject(Fault(FaultWord.SLOWNESS, amount=1.0))
+    await striking.inject(Fault(FaultKind.SLOWNESS, amount=1.0))
     assert lab.quality[FOUR].message_delay_us == 0
 
 
@@ -198,15 +198,15 @@ async def test_mend_mends_everything(lab: Still) -> None:
     """MEND: wires, array and buses, and every node started, thawed and resumed."""
     striking = injector(lab)
     for fault in (
-        Fault(FaultWord.CUT_PEERS, FOUR),
-        Fault(FaultWord.DOUBLING, amount=0.5),
-        Fault(FaultWord.KILL, ONE),
-        Fault(FaultWord.FREEZE, THREE),
-        Fault(FaultWord.SAN_KILL),
-        Fault(FaultWord.BUS_KILL, "A"),
+        Fault(FaultKind.CUT_PEERS, FOUR),
+        Fault(FaultKind.DOUBLING, amount=0.5),
+        Fault(FaultKind.KILL, ONE),
+        Fault(FaultKind.FREEZE, THREE),
+        Fault(FaultKind.SAN_KILL),
+        Fault(FaultKind.BUS_KILL, "A"),
     ):
         await striking.inject(fault)
-    await striking.inject(Fault(FaultWord.MEND))
+    await striking.inject(Fault(FaultKind.MEND))
     assert set(lab.lives.values()) == {Life.RUNNING}
     assert not any(lab.cuts.values())
     assert lab.quality[FOUR] == Quality()
@@ -217,9 +217,9 @@ async def test_an_operator_asks_through_the_node_that_is_named_and_a_refusal_is_
     """MOVE, PAUSE, RESUME with `via`: that node is asked; the story goes on, whatever the answer."""
     said: list[str] = []
     striking = injector(lab, said)
-    await striking.inject(Fault(FaultWord.MOVE, "D1", via="holder of the witness"))
-    await striking.inject(Fault(FaultWord.PAUSE, "leader"))
-    await striking.inject(Fault(FaultWord.RESUME, THREE, via=FOUR))
+    await striking.inject(Fault(FaultKind.MOVE, "D1", via="holder of the witness"))
+    await striking.inject(Fault(FaultKind.PAUSE, "leader"))
+    await striking.inject(Fault(FaultKind.RESUME, THREE, via=FOUR))
     for _ in range(3):
         await asyncio.sleep(0)  # a turn for the requests, which nobody waits for
     asked = [(r.WhichOneof("request"), r.set_node_paused.node, r.set_node_paused.paused, at) for r, at in lab.requests]

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from model.scenario.faults import AMOUNTS, TARGETS, FaultWord, Target
+from model.scenario.faults import AMOUNTS, TARGETS, FaultKind, Target
 from model.scenario.read_file import parse
 from model.scenario.scenario import Scenario, ScenarioError
 from orchestrator.errors import Exit
@@ -147,7 +147,7 @@ def test_a_file_of_a_windows_editor_is_read() -> None:
 
 def test_every_fault_says_what_it_strikes() -> None:
     """Each word of the language is either in the table of targets or concerns the whole lab."""
-    nodes = {word.name: word for word in FaultWord if TARGETS.get(word) is Target.NODE}
+    nodes = {word.name: word for word in FaultKind if TARGETS.get(word) is Target.NODE}
     for word in nodes.values():
         for target in ("HyperV-2", "leader", "a follower", "owner of D2", "holder of the witness"):
             amount = f"amount = {AMOUNTS[word].most}\n" if word in AMOUNTS else ""
@@ -156,7 +156,7 @@ def test_every_fault_says_what_it_strikes() -> None:
                 parse("x", LAB + 'witness = "file-share"\n[lab.vm.D1]\nnetwork = "Production"\n' + step).steps[0].fault
             )
             assert fault is not None
-            assert (fault.word, fault.target) == (word, target)
+            assert (fault.kind, fault.target) == (word, target)
     cuts = {"CUT_BUSES", "CUT_PEERS", "CUT_ARRAY", "CUT_WITNESS", "CUT_NETWORK"}
     operators = {"STOP", "SHUTDOWN", "PAUSE", "DRAIN", "WEIGH", "EVICT"}
     monitors = {"CRASH_MONITOR", "HANG_MONITOR"}

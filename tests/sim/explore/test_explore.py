@@ -16,7 +16,7 @@ import pytest
 
 from frontends.cli.sim.explore import main
 from model.cluster.definition import FileWitnessKind
-from model.scenario.faults import FaultWord
+from model.scenario.faults import FaultKind
 from sim.explore.campaign import (
     FEWEST_BATCHES,
     PAIR_LINES,
@@ -252,17 +252,17 @@ def test_labs_and_schedules_are_drawn_from_the_seed_alone() -> None:
     assert {plan.roles for plan in plans if plan.paths} == {0, 1, 2, 3}
     shared, roles = Plan(file_witness=FileWitnessKind.FILE_SHARE), Plan(roles=2, role_draw=1)
     plans = [Plan(), shared, roles, Plan(policies=1)]
-    words = {scheduled.fault.word for plan in plans for seed in range(60) for scheduled in draw(plan, seed)}
-    never = {FaultWord.ORCHESTRATOR_KILL, FaultWord.KILL_ALL, FaultWord.START_ALL, FaultWord.MEND}
+    words = {scheduled.fault.kind for plan in plans for seed in range(60) for scheduled in draw(plan, seed)}
+    never = {FaultKind.ORCHESTRATOR_KILL, FaultKind.KILL_ALL, FaultKind.START_ALL, FaultKind.MEND}
     mending = {
-        FaultWord.START, FaultWord.THAW, FaultWord.HEAL, FaultWord.RESUME, FaultWord.BUS_START, FaultWord.SAN_START,
-        FaultWord.ONLINE, FaultWord.WITNESS_START, FaultWord.ONLINE_RESOURCE,
+        FaultKind.START, FaultKind.THAW, FaultKind.HEAL, FaultKind.RESUME, FaultKind.BUS_START, FaultKind.SAN_START,
+        FaultKind.ONLINE, FaultKind.WITNESS_START, FaultKind.ONLINE_RESOURCE,
     }  # fmt: skip
     for_good = {  # no cluster mends that, so a healthy end would never come
-        FaultWord.CORRUPT_OS, FaultWord.CORRUPT_APP, FaultWord.INFECT, FaultWord.FILL_DISK, FaultWord.CHECKPOINT_VM,
-        FaultWord.RESTORE_VM,
+        FaultKind.CORRUPT_OS, FaultKind.CORRUPT_APP, FaultKind.INFECT, FaultKind.FILL_DISK, FaultKind.CHECKPOINT_VM,
+        FaultKind.RESTORE_VM,
     }  # fmt: skip
-    assert words == set(FaultWord) - never - mending - for_good
+    assert words == set(FaultKind) - never - mending - for_good
 
 
 def test_every_disk_of_a_drawn_lab_has_a_lun_of_its_own() -> None:

@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 
 from model.cluster.policy import AffinityRule, Policy, Priority, RuleKind
-from model.cluster.vocabulary import NOBODY, Failback, GroupState, MoveKind, NodeId
+from model.cluster.vocabulary import NO_NODE, Failback, GroupState, MoveKind, NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
@@ -66,7 +66,7 @@ def kill(world: Lab) -> None:
 
 
 def unplug(world: Lab) -> None:
-    FaultInjector(world).inject(Fault(FaultWord.CUT_NETWORK, "HyperV-2"))
+    FaultInjector(world).inject(Fault(FaultKind.CUT_NETWORK, "HyperV-2"))
     wait(world, 3)
 
 
@@ -84,8 +84,8 @@ def test_moves_and_drains_are_refused_for_the_same_reason(block: Callable[[Lab],
     world = lab(1, 2, D2=Policy(Priority.NO_AUTO_START))
     block(world)
     kinds = (MoveKind.LIVE, MoveKind.QUICK)
-    requests: list[ev.Request] = [ev.MoveGroup("D1", node, kind) for node in (TWO, NOBODY) for kind in kinds]
-    requests += [ev.SetNodePaused(ONE, True, drain=True, target=node) for node in (TWO, NOBODY)]
+    requests: list[ev.Request] = [ev.MoveGroup("D1", node, kind) for node in (TWO, NO_NODE) for kind in kinds]
+    requests += [ev.SetNodePaused(ONE, True, drain=True, target=node) for node in (TWO, NO_NODE)]
     for request in requests:
         reply = asked(world, request, seconds=PROMPT_S)
         assert not reply.ok
@@ -164,7 +164,7 @@ def test_group_without_an_available_owner_logs_event_1205() -> None:
     assert "node 2 is paused" in asked(world, ev.SetGroupOnline("D1", True), seconds=PROMPT_S).text
 
 
-@pytest.mark.parametrize("target", [TWO, NOBODY])
+@pytest.mark.parametrize("target", [TWO, NO_NODE])
 def test_offline_vm_moves_to_a_full_host_and_stays_offline(target: NodeId) -> None:
     world = lab(1, 2)
     assert asked(world, ev.SetGroupOnline("D1", False), seconds=20).ok

@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from model.cluster.policy import AffinityRule, GroupSet, Policy, Priority, RuleKind
-from model.cluster.vocabulary import NOBODY, DrainStatus, Failback, GroupState, MoveKind, NodeId
+from model.cluster.vocabulary import NO_NODE, DrainStatus, Failback, GroupState, MoveKind, NodeId
 from model.history.facts import FactKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
@@ -258,7 +258,7 @@ def test_a_failed_group_is_tried_at_once_when_an_operator_wants_it_online() -> N
     assert asked(world, ev.SetGroupOnline("D1", False), seconds=1).text == "D1 is offline"
     assert asked(world, ev.SetGroupOnline("D1", True), seconds=20).ok
     assert "D1" in owners(world)
-    assert owners(world)["D1"] != NOBODY
+    assert owners(world)["D1"] != NO_NODE
 
 
 def test_a_policy_is_changed_while_the_cluster_runs_and_nonsense_is_refused() -> None:

@@ -14,7 +14,7 @@ from model.cluster.policy import Policy, RestartAction
 from model.cluster.resources import Entry, ResourceDefinition, ResourcePolicy
 from model.cluster.vocabulary import GroupState, LunId, NodeId, ResourceState
 from model.history.facts import Fact, FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from node.core.database.database import Group
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
@@ -57,7 +57,7 @@ def states(world: Lab) -> dict[str, str]:
     return {each.name: each.state.name for each in shop(world).resources}
 
 
-def inject(world: Lab, word: FaultWord, target: str) -> None:
+def inject(world: Lab, word: FaultKind, target: str) -> None:
     """One fault."""
     FaultInjector(world).inject(Fault(word, target))
 
@@ -90,7 +90,7 @@ def test_resources_come_online_after_what_they_depend_on_and_leave_before_it() -
     assert came.index("Name") > min(came.index("Address 1"), came.index("Address 2"))
     assert came[-1] == "Web"
     at = world.now
-    inject(world, FaultWord.OFFLINE, "Shop")
+    inject(world, FaultKind.OFFLINE, "Shop")
     wait(world, 30)
     went = [name for name, step in changes(world, at) if step.endswith("to OFFLINE")]
     assert went[:2] == ["Web", "Name"]
@@ -104,7 +104,7 @@ def test_a_dependent_stays_online_while_an_alternative_of_what_failed_is() -> No
     """OR: losing one of two addresses takes nothing offline; the one that failed is restarted."""
     world = lab()
     at = world.now
-    inject(world, FaultWord.CRASH_RESOURCE, "Address 1")
+    inject(world, FaultKind.CRASH_RESOURCE, "Address 1")
     wait(world, 30)
     assert {name for name, _ in changes(world, at)} == {"Address 1"}
     assert states(world) == ALL_ONLINE
@@ -116,7 +116,7 @@ def test_what_depends_on_a_failed_resource_is_offline_before_it_is_restarted() -
     """AND: dependents leave first, then the provider is restarted, then they return; nothing moves."""
     world = lab()
     at = world.now
-    inject(world, FaultWord.FAIL_RESOURCE, "Name")
+    inject(world, FaultKind.FAIL_RESOURCE, "Name")
     wait(world, 30)
     steps = changes(world, at)
     assert steps.index(("Web", "OFFLINE_PENDING to OFFLINE")) < steps.index(("Name", "OFFLINE to ONLINE_PENDING"))
@@ -130,7 +130,7 @@ def test_a_role_fails_over_once_the_restarts_of_a_resource_are_spent() -> None:
     world = lab()
     at = world.now
     for _ in range(2):
-        inject(world, FaultWord.CRASH_RESOURCE, "Web")
+        inject(world, FaultKind.CRASH_RESOURCE, "Web")
         wait(world, 40)
     assert [fact.get("resource") for fact in since(world, at, FactKind.RESTARTS_SPENT)] == ["Web"]
     assert (shop(world).owner, shop(world).generation) == (2, 2)
@@ -142,11 +142,11 @@ def test_a_resource_that_must_not_be_restarted_stays_failed_and_the_rest_stays_o
     """RestartAction 0: only what depends on it goes offline; an administrator may try again."""
     once = replace(WEB[2], policy=policy(restart_action=RestartAction.DONT_RESTART))
     world = lab(*WEB[:2], once, WEB[3])
-    inject(world, FaultWord.CRASH_RESOURCE, "Name")
+    inject(world, FaultKind.CRASH_RESOURCE, "Name")
     wait(world, 60)
     assert states(world) == {"Address 1": "ONLINE", "Address 2": "ONLINE", "Name": "FAILED", "Web": "OFFLINE"}
     assert shop(world).generation == 1
-    inject(world, FaultWord.ONLINE_RESOURCE, "Web")
+    inject(world, FaultKind.ONLINE_RESOURCE, "Web")
     wait(world, 30)
     assert states(world) == ALL_ONLINE
 
@@ -159,7 +159,7 @@ def test_a_resource_that_may_not_take_its_group_along_is_tried_again_after_a_whi
     )
     world = lab(*WEB[:3], alone)
     for _ in range(2):
-        inject(world, FaultWord.CRASH_RESOURCE, "Web")
+        inject(world, FaultKind.CRASH_RESOURCE, "Web")
         wait(world, 40)
     assert states(world)["Web"] == "FAILED"
     wait(world, 800)
@@ -181,7 +181,7 @@ def test_a_resource_that_does_not_come_online_in_time_has_failed() -> None:
 
     machine._performs[ef.CallResource] = never_online
     at = world.now
-    inject(world, FaultWord.CRASH_RESOURCE, "Web")
+    inject(world, FaultKind.CRASH_RESOURCE, "Web")
     wait(world, 60)
     reasons = [fact.reason for fact in since(world, at, FactKind.RESOURCE_FAILED)]
     assert any("PendingTimeout" in reason for reason in reasons)
@@ -193,7 +193,7 @@ def test_a_monitor_that_dies_takes_its_resources_along_and_not_the_node() -> Non
     """Event 1146: resources fail, are restarted by policy on the same node; no membership changes."""
     world = lab()
     at = world.now
-    inject(world, FaultWord.CRASH_MONITOR, "HyperV-1")
+    inject(world, FaultKind.CRASH_MONITOR, "HyperV-1")
     wait(world, 30)
     assert since(world, at, FactKind.MONITOR_RESTARTED)
     assert not since(world, at, FactKind.NODE_DOWN)
@@ -205,7 +205,7 @@ def test_a_call_that_does_not_return_costs_the_monitor_its_life() -> None:
     """DeadlockTimeout: events 1230 and 1146 after 300 s, then everything is restarted."""
     world = lab()
     at = world.now
-    inject(world, FaultWord.HANG_MONITOR, "HyperV-1")
+    inject(world, FaultKind.HANG_MONITOR, "HyperV-1")
     wait(world, 290)
     assert not since(world, at, FactKind.RESOURCE_DEADLOCK)
     wait(world, 40)
@@ -228,13 +228,13 @@ def test_a_role_of_a_dead_node_comes_online_elsewhere_once_its_disk_is_reserved(
 def test_an_operator_takes_one_resource_offline_and_back() -> None:
     """Stop-ClusterResource takes along what depends on it; Start-ClusterResource brings what it depends on."""
     world = lab()
-    inject(world, FaultWord.OFFLINE_RESOURCE, "Name")
+    inject(world, FaultKind.OFFLINE_RESOURCE, "Name")
     wait(world, 20)
     assert states(world) == ALL_ONLINE | {"Name": "OFFLINE", "Web": "OFFLINE"}
     world.machines[NodeId(1)].kill()
     wait(world, 60)
     assert states(world) == ALL_ONLINE | {"Name": "OFFLINE", "Web": "OFFLINE"}, "what was wished outlives a failover"
-    inject(world, FaultWord.ONLINE_RESOURCE, "Web")
+    inject(world, FaultKind.ONLINE_RESOURCE, "Web")
     wait(world, 20)
     assert states(world) == ALL_ONLINE
 
@@ -262,7 +262,7 @@ def test_a_planned_move_takes_a_role_offline_before_it_comes_online_elsewhere() 
     """Resources have no memory that could travel: a move is offline, move, online."""
     world = lab()
     at = world.now
-    inject(world, FaultWord.MOVE, "Shop")
+    inject(world, FaultKind.MOVE, "Shop")
     wait(world, 60)
     steps = changes(world, at)
     assert steps.index(("Address 1", "OFFLINE_PENDING to OFFLINE")) < steps.index(
@@ -286,12 +286,12 @@ def test_resources_end_with_quorum_although_their_monitor_hangs_and_vms_go_on() 
     wait(world, 60)
     host = world.machines[NodeId(1)]
     assert host.monitor.groups() == {"Shop"}
-    inject(world, FaultWord.HANG_MONITOR, "HyperV-1")
-    FaultInjector(world).inject(Fault(FaultWord.PARTITION, side=("HyperV-1",)))
+    inject(world, FaultKind.HANG_MONITOR, "HyperV-1")
+    FaultInjector(world).inject(Fault(FaultKind.PARTITION, side=("HyperV-1",)))
     wait(world, 25)
     assert host.monitor.groups() == set()
     assert set(host.guests) == {"D1"}
-    FaultInjector(world).inject(Fault(FaultWord.MEND))
+    FaultInjector(world).inject(Fault(FaultKind.MEND))
     wait(world, 120)
     assert world.judge.problems() == []
 

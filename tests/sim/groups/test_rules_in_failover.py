@@ -14,9 +14,9 @@ import pytest
 
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import AffinityRule, Policy, Priority, RuleKind
-from model.cluster.vocabulary import NOBODY, Failback, MoveKind, NodeId, OfflineAction
+from model.cluster.vocabulary import NO_NODE, Failback, MoveKind, NodeId, OfflineAction
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
 from node.core.placement.search import Seeker
 from sim.checkers.lab import Lab
@@ -73,7 +73,7 @@ def test_nobody_is_moved_without_those_who_cannot_go_along() -> None:
     assert reply.text == (
         "affinity rule 'pair' forbids D1 on node 3, for D2 would have to go along and is locked from moving"
     )
-    assert not asked(world, ev.MoveGroup("D1", NOBODY), seconds=5).ok
+    assert not asked(world, ev.MoveGroup("D1", NO_NODE), seconds=5).ok
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": TWO}
     assert asked(world, ev.SetNodePaused(ONE, True, drain=True)).ok, "a drain moves what is locked as well"
     assert owners(world)["D1"] == owners(world)["D2"] != ONE
@@ -133,7 +133,7 @@ def test_a_stopped_node_gives_up_vms_that_belong_together() -> None:
 def test_a_lost_path_takes_vms_that_belong_together_to_one_node() -> None:
     """None of them waits for the other to go first."""
     world = lab(1, 1, 2, rules=(PAIR,))
-    FaultInjector(world).inject(Fault(FaultWord.CUT_ARRAY, "HyperV-1"))
+    FaultInjector(world).inject(Fault(FaultKind.CUT_ARRAY, "HyperV-1"))
     wait(world, 60)
     assert owners(world)["D1"] == owners(world)["D2"] != ONE
 
@@ -190,7 +190,7 @@ def test_a_vm_that_waits_for_its_node_keeps_its_place_there() -> None:
 def test_who_asks_for_what_a_rule_forbids_is_told_the_rule() -> None:
     """Only one node may have both VMs: a move, a drain and a polite stop of it are answered with the rule's name."""
     world = bound(1, 1, 3, rules=(PAIR,), D1=(1, 2), D2=(1, 3))
-    reply = asked(world, ev.MoveGroup("D1", NOBODY), seconds=5)
+    reply = asked(world, ev.MoveGroup("D1", NO_NODE), seconds=5)
     assert reply.text == "no other node is able to take D1, D2 together, for affinity rule 'pair'"
     reply = asked(world, ev.SetNodePaused(ONE, True, drain=True))
     assert reply.text == (

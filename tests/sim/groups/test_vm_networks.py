@@ -12,7 +12,7 @@ import pytest
 from model.cluster.policy import Policy
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
@@ -20,7 +20,7 @@ from sim.faults.labs import Plan
 from tests.sim.lab import asked, leader, owners, since, wait
 
 NETWORK = "Production"
-PULL, HEAL = FaultWord.CUT_NETWORK, FaultWord.HEAL
+PULL, HEAL = FaultKind.CUT_NETWORK, FaultKind.HEAL
 
 
 def running(profile: str = "ws2012r2", policy: Policy | None = None, possible: tuple[int, ...] = ()) -> Lab:
@@ -37,7 +37,7 @@ def running(profile: str = "ws2012r2", policy: Policy | None = None, possible: t
     return world
 
 
-def inject(world: Lab, word: FaultWord, *nodes: int) -> int:
+def inject(world: Lab, word: FaultKind, *nodes: int) -> int:
     """Pull the cables of nodes, or plug them in again; when that was."""
     for node in nodes:
         FaultInjector(world).inject(Fault(word, f"HyperV-{node}"))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from model.cluster.vocabulary import GroupState
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from node.core.interface.view import Problem
 from node.core.status import view_of
 from sim.checkers.lab import Lab
@@ -26,10 +26,10 @@ def test_while_the_array_is_away_its_vms_wait_for_it_and_say_so() -> None:
     """`hvc status` says what is wrong, and that a VM is tried again as soon as that changes; later it says nothing."""
     world = running(Plan(nodes=3, vms=3), 1, 2, 3)
     injector, began = FaultInjector(world), world.now
-    injector.inject(Fault(FaultWord.SAN_KILL))
+    injector.inject(Fault(FaultKind.SAN_KILL))
     wait(world, 90)
     assert problem(world, "D1") == Problem("no node that may have it sees the array", 0)
-    injector.inject(Fault(FaultWord.SAN_START))
+    injector.inject(Fault(FaultKind.SAN_START))
     wait(world, 20)
     assert owners(world) == {"D1": 1, "D2": 2, "D3": 3}
     assert problem(world, "D1") is None
@@ -42,12 +42,12 @@ def test_the_array_returns_under_another_leader() -> None:
     """The leader dies while the array is away: for the next one the failures do not count either."""
     world = running(Plan(nodes=5, vms=5), 1, 2, 3, 4, 5)
     injector = FaultInjector(world)
-    injector.inject(Fault(FaultWord.SAN_KILL))
+    injector.inject(Fault(FaultKind.SAN_KILL))
     wait(world, 90)
     first = leader(world).node
-    injector.inject(Fault(FaultWord.KILL, f"HyperV-{first}"))
+    injector.inject(Fault(FaultKind.KILL, f"HyperV-{first}"))
     wait(world, 60)
-    injector.inject(Fault(FaultWord.SAN_START))
+    injector.inject(Fault(FaultKind.SAN_START))
     wait(world, 30)
     assert leader(world).node != first
     assert {name: owner for name, owner in owners(world).items() if name != f"D{first}"} == {

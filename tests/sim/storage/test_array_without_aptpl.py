@@ -9,7 +9,7 @@ import pytest
 
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from model.scenario.read_file import parse
 from node.core.guest import guest
 from node.core.quorum.lease import Quorum
@@ -57,18 +57,18 @@ def _thaw_superseded_owner(group: str) -> Lab:
         wait(world, 60)
     assert leader(world).node != LATE
     inject = FaultInjector(world).inject
-    inject(Fault(FaultWord.OFFLINE, group))
+    inject(Fault(FaultKind.OFFLINE, group))
     wait(world, 20)
-    inject(Fault(FaultWord.ONLINE, group))
+    inject(Fault(FaultKind.ONLINE, group))
     _until(world, FactKind.GROUP_ASSIGNED)
-    inject(Fault(FaultWord.FREEZE, f"HyperV-{LATE}"))
+    inject(Fault(FaultKind.FREEZE, f"HyperV-{LATE}"))
     wait(world, 0.1)
-    inject(Fault(FaultWord.PARTITION, side=(f"HyperV-{LATE}",)))
+    inject(Fault(FaultKind.PARTITION, side=(f"HyperV-{LATE}",)))
     _until(world, FactKind.DISK_ONLINE)
     wait(world, 0.3)
-    inject(Fault(FaultWord.SAN_KILL))
-    inject(Fault(FaultWord.SAN_START))
-    inject(Fault(FaultWord.THAW, f"HyperV-{LATE}"))
+    inject(Fault(FaultKind.SAN_KILL))
+    inject(Fault(FaultKind.SAN_START))
+    inject(Fault(FaultKind.THAW, f"HyperV-{LATE}"))
     return world
 
 
@@ -99,18 +99,18 @@ def forget_forced_owner(after: FactKind) -> Lab:
     """
     world = running(Plan(nodes=5, vms=1, witness=False, aptpl=False), LATE)
     inject, forced = FaultInjector(world).inject, f"HyperV-{LATE}"
-    inject(Fault(FaultWord.KILL, forced))
-    inject(Fault(FaultWord.PARTITION, side=(forced,)))
+    inject(Fault(FaultKind.KILL, forced))
+    inject(Fault(FaultKind.PARTITION, side=(forced,)))
     wait(world, 30)
-    inject(Fault(FaultWord.OFFLINE, "D1", via="HyperV-1"))
+    inject(Fault(FaultKind.OFFLINE, "D1", via="HyperV-1"))
     wait(world, 20)
-    inject(Fault(FaultWord.START_FORCED, forced))
+    inject(Fault(FaultKind.START_FORCED, forced))
     _until(world, after)
-    inject(Fault(FaultWord.KILL, forced))
-    inject(Fault(FaultWord.SAN_KILL))
-    inject(Fault(FaultWord.SAN_START))
+    inject(Fault(FaultKind.KILL, forced))
+    inject(Fault(FaultKind.SAN_KILL))
+    inject(Fault(FaultKind.SAN_START))
     wait(world, 5)
-    inject(Fault(FaultWord.ONLINE, "D1", via="HyperV-1"))
+    inject(Fault(FaultKind.ONLINE, "D1", via="HyperV-1"))
     return world
 
 

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from model.cluster.vocabulary import US_PER_MS, US_PER_S, LunId, PathName
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from model.storage.scsi import Command, Nexus, PersistentReserveOut, ReservationType, ReserveOut, Result
 from node.core.interface import events as ev
 from san.core import interface as array_io
@@ -76,26 +76,26 @@ def struck(seed: int, *, volumes: int = 0) -> Lab:
                 case 1 | 2 | 3:
                     injector.ask(injector.machine(node), ev.ClearDiskReservation(lun))
                 case 4:
-                    injector.inject(Fault(FaultWord.ONLINE, draw.choice(("D1", "D2", "D3"))))
+                    injector.inject(Fault(FaultKind.ONLINE, draw.choice(("D1", "D2", "D3"))))
                 case 5:
-                    word = (FaultWord.FREEZE, FaultWord.KILL, FaultWord.CUT_ARRAY, FaultWord.HOLD_PATH)[
+                    word = (FaultKind.FREEZE, FaultKind.KILL, FaultKind.CUT_ARRAY, FaultKind.HOLD_PATH)[
                         draw.randrange(4)
                     ]
-                    injector.inject(Fault(word, node, amount=5 if word is FaultWord.HOLD_PATH else 0))
+                    injector.inject(Fault(word, node, amount=5 if word is FaultKind.HOLD_PATH else 0))
                 case 6:
-                    injector.inject(Fault(draw.choice((FaultWord.THAW, FaultWord.START)), node))
+                    injector.inject(Fault(draw.choice((FaultKind.THAW, FaultKind.START)), node))
                 case _:
-                    injector.inject(Fault(draw.choice((FaultWord.SAN_KILL, FaultWord.SAN_START, FaultWord.HEAL))))
+                    injector.inject(Fault(draw.choice((FaultKind.SAN_KILL, FaultKind.SAN_START, FaultKind.HEAL))))
         except NoSuchTarget:
             pass
         world.run_for(draw.choice((1, 20, 500, 2_000, 8_000)) * US_PER_MS)
-    injector.inject(Fault(FaultWord.MEND))
+    injector.inject(Fault(FaultKind.MEND))
     world.run_for(120 * US_PER_S)
     for lun in luns:
         injector.ask(injector.machine("leader"), ev.ClearDiskReservation(lun))
     world.run_for(10 * US_PER_S)
     for name in ("D1", "D2", "D3"):
-        injector.inject(Fault(FaultWord.ONLINE, name))
+        injector.inject(Fault(FaultKind.ONLINE, name))
     world.run_for(60 * US_PER_S)
     return world
 

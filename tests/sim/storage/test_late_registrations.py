@@ -12,7 +12,7 @@ import pytest
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import Generation, LunId, NodeId, PathName, ReservationKey
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from model.scenario.read_file import parse
 from model.storage.scsi import Nexus, PersistentReserveOut, ReserveOut, TestUnitReady
 from node.core.fencing.reservation import Seen, look
@@ -111,20 +111,20 @@ def owner_key(world: Lab) -> ReservationKey:
 def test_a_node_that_is_frozen_anywhere_in_a_takeover_leaves_no_key_behind() -> None:
     """Whatever the node still does when it wakes up, in the end only the new owner is registered."""
     known = lab()
-    FaultInjector(known).inject(Fault(FaultWord.KILL, "HyperV-1"))
+    FaultInjector(known).inject(Fault(FaultKind.KILL, "HyperV-1"))
     wait(known, 20)
     (begun,) = (f for f in known.facts if f.kind is FactKind.DISK_ARBITRATING and f.get("generation") == 2)
     successor, late = known.definition.node_name(begun.node), 0
     for effects in range(1, 13):
         world = lab()
         injector = FaultInjector(world)
-        injector.inject(Fault(FaultWord.KILL, "HyperV-1"))
+        injector.inject(Fault(FaultKind.KILL, "HyperV-1"))
         world.run_until(begun.at - 1)
-        injector.inject(Fault(FaultWord.FREEZE, successor, amount=effects))
+        injector.inject(Fault(FaultKind.FREEZE, successor, amount=effects))
         wait(world, 30)
         owner = owner_key(world)
         assert owner.node != begun.node
-        injector.inject(Fault(FaultWord.THAW, successor))
+        injector.inject(Fault(FaultKind.THAW, successor))
         wait(world, 0.002)
         late += len(registered(world, LunId(2))) > 1
         wait(world, 30)
@@ -139,7 +139,7 @@ def test_a_late_key_on_a_shared_volume_is_removed_by_whoever_has_vms_there() -> 
     (stuck,) = (
         row for row in world.array.core.image_of(lun).registrations if row[0].initiator == initiator_name("HyperV-2")
     )
-    FaultInjector(world).inject(Fault(FaultWord.KILL, "HyperV-2"))
+    FaultInjector(world).inject(Fault(FaultKind.KILL, "HyperV-2"))
     wait(world, 40)
     members = registered(world, lun)
     assert len(members) == 4
@@ -160,11 +160,11 @@ def test_a_late_key_of_a_node_that_is_a_member_again_is_removed(has_vm: bool) ->
     world = lab(volumes=1)
     lun, injector = world.definition.volumes[0].lun, FaultInjector(world)
     before = registered(world, lun)
-    for word in (FaultWord.KILL, FaultWord.START):
+    for word in (FaultKind.KILL, FaultKind.START):
         injector.inject(Fault(word, "HyperV-2"))
         wait(world, 40)
     if has_vm:
-        injector.inject(Fault(FaultWord.MOVE, "D2"))  # to the node with the fewest groups
+        injector.inject(Fault(FaultKind.MOVE, "D2"))  # to the node with the fewest groups
         wait(world, 30)
     assert bool(leader(world).core.replica.database.owned_by(NodeId(2))) == has_vm
     members, key = registered(world, lun), ReservationKey(Generation(1), NodeId(2)).encode()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from model.cluster.definition import initiator_name
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -22,13 +22,13 @@ def test_a_frozen_owner_is_fenced_although_no_host_can_take_its_disk(volumes: in
     wait(world, 15)
     assert owners(world) == {"D1": 1}
     for word, target, seconds in (
-        (FaultWord.CHECKPOINT_VM, "D1", 10),
-        (FaultWord.CUT_ARRAY, "HyperV-2", 0),
-        (FaultWord.CUT_ARRAY, "HyperV-3", 20),
-        (FaultWord.FREEZE, "HyperV-1", 0),
-        (FaultWord.RESTORE_VM, "D1", 30),
-        (FaultWord.THAW, "HyperV-1", 5),
-        (FaultWord.MEND, "", 30),
+        (FaultKind.CHECKPOINT_VM, "D1", 10),
+        (FaultKind.CUT_ARRAY, "HyperV-2", 0),
+        (FaultKind.CUT_ARRAY, "HyperV-3", 20),
+        (FaultKind.FREEZE, "HyperV-1", 0),
+        (FaultKind.RESTORE_VM, "D1", 30),
+        (FaultKind.THAW, "HyperV-1", 5),
+        (FaultKind.MEND, "", 30),
     ):
         injector.inject(Fault(word, target))
         wait(world, seconds)

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from model.cluster.vocabulary import NOBODY, LunId, MoveKind, NodeId, VolumeState
+from model.cluster.vocabulary import NO_NODE, LunId, MoveKind, NodeId, VolumeState
 from model.history.facts import Fact, FactKind
 from node.core.interface import events as ev
 from node.core.status import view_of
@@ -163,5 +163,5 @@ def test_an_operator_lets_another_node_coordinate_a_volume() -> None:
     assert asked(world, ev.MoveVolume("Volume9", ONE)).code == "unknown-volume"
     assert asked(world, ev.MoveVolume("Volume1", NodeId(9))).code == "unknown-node"
     here = volumes["Volume1"].coordinator
-    assert asked(world, ev.MoveVolume("Volume1", NOBODY)).ok
+    assert asked(world, ev.MoveVolume("Volume1", NO_NODE)).ok
     assert leader(world).core.replica.get().volumes["Volume1"].coordinator not in (here, THREE)

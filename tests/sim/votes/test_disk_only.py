@@ -10,7 +10,7 @@ import pytest
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import HOLDER, Fault, FaultWord
+from model.scenario.faults import HOLDER, Fault, FaultKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
@@ -59,11 +59,11 @@ def test_without_the_disk_there_is_no_quorum() -> None:
     """All nodes are up and hear each other; the array is gone, and nobody runs anything until it is back."""
     world = disk_only(3)
     injector, began = FaultInjector(world), world.now
-    injector.inject(Fault(FaultWord.SAN_KILL))
+    injector.inject(Fault(FaultKind.SAN_KILL))
     wait(world, 60)
     assert {fact.node for fact in since(world, began, FactKind.QUORUM_LOST)} == {1, 2, 3}
     assert not any(machine.guests for machine in world.machines.values())
-    injector.inject(Fault(FaultWord.SAN_START))
+    injector.inject(Fault(FaultKind.SAN_START))
     wait(world, 90)
     assert set(owners(world)) == {"D1", "D2", "D3"}
     assert votes(world) == ALONE
@@ -75,11 +75,11 @@ def test_the_side_with_the_disk_goes_on_however_small_it_is() -> None:
     """The line breaks between the node that holds the disk and all others, and the others stop."""
     world = disk_only(5)
     injector, holder = FaultInjector(world), leader(world).node
-    injector.inject(Fault(FaultWord.PARTITION, side=(f"HyperV-{holder}",)))
+    injector.inject(Fault(FaultKind.PARTITION, side=(f"HyperV-{holder}",)))
     wait(world, 60)
     assert leader(world).node == holder
     assert set(owners(world).values()) == {int(holder)}
-    injector.inject(Fault(FaultWord.HEAL))
+    injector.inject(Fault(FaultKind.HEAL))
     wait(world, 60)
     assert len({machine.core.state.leader for machine in world.machines.values()}) == 1
     assert world.judge.problems() == []
@@ -90,11 +90,11 @@ def test_a_leader_that_cannot_reach_the_disk_gives_way_to_one_that_can() -> None
     """The leader is up and heard, but cannot use the only vote: another node takes the disk, and leads."""
     world = disk_only(3)
     injector, first = FaultInjector(world), leader(world).node
-    injector.inject(Fault(FaultWord.CUT_ARRAY, HOLDER))
+    injector.inject(Fault(FaultKind.CUT_ARRAY, HOLDER))
     wait(world, 90)
     assert leader(world).node != first
     assert first not in {NodeId(owner) for owner in owners(world).values()}
-    injector.inject(Fault(FaultWord.HEAL))
+    injector.inject(Fault(FaultKind.HEAL))
     wait(world, 60)
     assert world.judge.problems() == []
 
@@ -137,16 +137,16 @@ def test_quorum_is_forced_without_the_disk_and_goes_back_to_it() -> None:
     world = disk_only(3)
     injector = FaultInjector(world)
     for node in world.machines:
-        injector.inject(Fault(FaultWord.CUT_ARRAY, f"HyperV-{node}"))
+        injector.inject(Fault(FaultKind.CUT_ARRAY, f"HyperV-{node}"))
     wait(world, 60)
     for machine in world.machines.values():
         machine.kill()
-    injector.inject(Fault(FaultWord.START_FORCED, "HyperV-1"))
+    injector.inject(Fault(FaultKind.START_FORCED, "HyperV-1"))
     wait(world, 30)
     assert votes(world) == ({1}, False)
-    injector.inject(Fault(FaultWord.HEAL))
-    injector.inject(Fault(FaultWord.START, "HyperV-2"))
-    injector.inject(Fault(FaultWord.START, "HyperV-3"))
+    injector.inject(Fault(FaultKind.HEAL))
+    injector.inject(Fault(FaultKind.START, "HyperV-2"))
+    injector.inject(Fault(FaultKind.START, "HyperV-3"))
     wait(world, 120)
     assert votes(world) == ALONE
     assert set(owners(world)) == {"D1", "D2", "D3"}
@@ -173,7 +173,7 @@ def test_a_disk_that_cannot_be_used_does_not_get_the_only_vote() -> None:
     world = lab(3, witness=True)
     injector, before = FaultInjector(world), votes(world)
     for node in world.machines:
-        injector.inject(Fault(FaultWord.CUT_ARRAY, f"HyperV-{node}"))
+        injector.inject(Fault(FaultKind.CUT_ARRAY, f"HyperV-{node}"))
     wait(world, 20)
     reply = asked(world, ONLY)
     assert (reply.ok, reply.code) == (False, "refused")
@@ -189,7 +189,7 @@ def test_votes_come_to_rest_however_slow_the_array_is(nodes: int, static: bool, 
     """A change reaches the disk later than the nodes; votes wait for it, and do not change to and fro."""
     world = lab(nodes, witness=True, static=static)
     began = world.now
-    FaultInjector(world).inject(Fault(FaultWord.SAN_SLOW, amount=slow_ms))
+    FaultInjector(world).inject(Fault(FaultKind.SAN_SLOW, amount=slow_ms))
     assert asked(world, ONLY).ok
     wait(world, 10)
     assert votes(world) == ALONE
@@ -202,9 +202,9 @@ def test_an_array_that_is_gone_for_a_moment_costs_no_vm() -> None:
     world = disk_only(3)
     injector, first, began = FaultInjector(world), leader(world), world.now
     first.deliver(ev.Requested(9, ev.SetNodeWeight(NodeId(1), 0)))
-    injector.inject(Fault(FaultWord.SAN_KILL))
+    injector.inject(Fault(FaultKind.SAN_KILL))
     wait(world, 0.2)
-    injector.inject(Fault(FaultWord.SAN_START))
+    injector.inject(Fault(FaultKind.SAN_START))
     wait(world, 60)
     assert since(world, began, FactKind.QUORUM_LOST) == []
     assert since(world, began, FactKind.GROUP_ASSIGNED) == []
@@ -217,7 +217,7 @@ def test_the_disk_is_given_to_a_node_that_can_reach_it() -> None:
     world = disk_only(3)
     first, began = leader(world).node, world.now
     others = sorted(node for node in world.machines if node != first)
-    FaultInjector(world).inject(Fault(FaultWord.CUT_ARRAY, f"HyperV-{others[0]}"))
+    FaultInjector(world).inject(Fault(FaultKind.CUT_ARRAY, f"HyperV-{others[0]}"))
     wait(world, 30)
     assert asked(world, ev.StopNode(first), node=first).ok
     wait(world, 20)

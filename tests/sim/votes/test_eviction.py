@@ -12,7 +12,7 @@ import pytest
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
 from node.core.quorum.force_quorum import refusal
 from sim.checkers.lab import Lab
@@ -168,7 +168,7 @@ def test_who_is_evicted_while_nobody_else_has_the_log_helps_to_elect_another() -
     first = leader(world).node
     gone, other = (node for node in (ONE, TWO, THREE) if node != first)
     injector = FaultInjector(world)
-    injector.inject(Fault(FaultWord.PARTITION, side=(f"HyperV-{other}",)))
+    injector.inject(Fault(FaultKind.PARTITION, side=(f"HyperV-{other}",)))
     world.machines[first].deliver(ev.Requested(9, ev.EvictNode(gone, force=True)))
     state = world.machines[gone].core.state
     before = state.log.last_index
@@ -176,7 +176,7 @@ def test_who_is_evicted_while_nobody_else_has_the_log_helps_to_elect_another() -
         world.run_for(100)
     assert state.log.configuration.voters == world.machines[other].core.state.log.configuration.voters
     world.machines[first].kill()
-    injector.inject(Fault(FaultWord.HEAL))
+    injector.inject(Fault(FaultKind.HEAL))
     wait(world, 90)
     assert leader(world).node == other
     assert votes(world)[0] == {int(other)}

@@ -7,7 +7,7 @@ import pytest
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
 from node.core.quorum.file_witness import TagRecord
 from sim.checkers.lab import Lab
@@ -41,11 +41,11 @@ def test_the_file_is_written_when_votes_change_and_not_with_every_entry() -> Non
     world, injector = running(shared())
     version, began = world.share.file.version, world.now
     for vm in ("D1", "D2", "D1", "D2"):
-        injector.inject(Fault(FaultWord.MOVE, vm))
+        injector.inject(Fault(FaultKind.MOVE, vm))
         world.run_for(20 * US_PER_S)
     assert seen(world, FactKind.GROUP_ASSIGNED, began) >= 4
     assert world.share.file.version == version
-    injector.inject(Fault(FaultWord.KILL, "a follower"))
+    injector.inject(Fault(FaultKind.KILL, "a follower"))
     world.run_for(30 * US_PER_S)
     assert world.share.file.version > version
 
@@ -53,7 +53,7 @@ def test_the_file_is_written_when_votes_change_and_not_with_every_entry() -> Non
 def test_the_tag_follows_every_entry_while_the_witness_is_half_of_the_quorum() -> None:
     """Decision 0014: with static votes and one node of two, an entry is committed by the tag alone."""
     world, injector = running(shared(profile="ws2008r2"))
-    injector.inject(Fault(FaultWord.KILL, "a follower"))
+    injector.inject(Fault(FaultKind.KILL, "a follower"))
     world.run_for(60 * US_PER_S)
     leader = injector.leader()
     assert leader is not None
@@ -86,9 +86,9 @@ def test_a_node_whose_answers_are_lost_is_waited_for_once() -> None:
 def test_a_share_that_is_away_for_a_moment_has_not_failed() -> None:
     """A check that failed is repeated (1562); only when none succeeds is the witness offline."""
     world, injector = running(shared())
-    injector.inject(Fault(FaultWord.WITNESS_KILL))
+    injector.inject(Fault(FaultKind.WITNESS_KILL))
     world.run_for(4 * US_PER_S)
-    injector.inject(Fault(FaultWord.WITNESS_START))
+    injector.inject(Fault(FaultKind.WITNESS_START))
     world.run_for(60 * US_PER_S)
     assert seen(world, FactKind.WITNESS_CHECK_FAILED) == 1
     assert seen(world, FactKind.WITNESS_OFFLINE) == 0
@@ -100,9 +100,9 @@ def test_a_share_that_is_away_for_a_moment_has_not_failed() -> None:
 def test_a_failed_witness_is_tried_again_after_its_restart_interval() -> None:
     """wsfc.md 3.4: WitnessRestartInterval, 15 min; until then it has no vote."""
     world, injector = running(shared())
-    injector.inject(Fault(FaultWord.WITNESS_KILL))
+    injector.inject(Fault(FaultKind.WITNESS_KILL))
     world.run_for(30 * US_PER_S)
-    injector.inject(Fault(FaultWord.WITNESS_START))
+    injector.inject(Fault(FaultKind.WITNESS_START))
     began = world.now
     leader = injector.leader()
     assert leader is not None
@@ -138,12 +138,12 @@ def test_a_key_that_was_changed_fails_the_cloud_witness_and_says_so() -> None:
 def test_a_failed_witness_is_tried_at_once_when_its_vote_is_needed() -> None:
     """Nobody loses quorum for want of a witness that has been back for minutes."""
     world, injector = running(shared(profile="ws2008r2"))
-    injector.inject(Fault(FaultWord.WITNESS_KILL))
+    injector.inject(Fault(FaultKind.WITNESS_KILL))
     world.run_for(30 * US_PER_S)
-    injector.inject(Fault(FaultWord.WITNESS_START))
+    injector.inject(Fault(FaultKind.WITNESS_START))
     world.run_for(60 * US_PER_S)
     began = world.now
-    injector.inject(Fault(FaultWord.KILL, "a follower"))
+    injector.inject(Fault(FaultKind.KILL, "a follower"))
     world.run_for(60 * US_PER_S)
     assert seen(world, FactKind.WITNESS_HELD, began) == 1
     assert seen(world, FactKind.QUORUM_LOST) == 0

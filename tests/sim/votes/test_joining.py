@@ -7,7 +7,7 @@ import random
 import pytest
 
 from model.cluster.vocabulary import US_PER_S
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from node.core.leader.planner import Planner
 from sim.faults.labs import Plan
 from sim.faults.run_seed import run_history
@@ -24,8 +24,8 @@ def buses_and_nodes(seed: int) -> list[ScheduledFault]:
     while (at_s := at_s + dice.expovariate(0.25)) < PLAN.minutes * 60:
         node = f"HyperV-{dice.randrange(1, 4)}"
         fault = dice.choice([
-            Fault(FaultWord.BUS_KILL, "A"), Fault(FaultWord.BUS_KILL, "B"), Fault(FaultWord.KILL, node),
-            Fault(FaultWord.FREEZE, node), Fault(FaultWord.CUT_BUSES, node),
+            Fault(FaultKind.BUS_KILL, "A"), Fault(FaultKind.BUS_KILL, "B"), Fault(FaultKind.KILL, node),
+            Fault(FaultKind.FREEZE, node), Fault(FaultKind.CUT_BUSES, node),
         ])  # fmt: skip
         schedule.append(ScheduledFault(int(at_s * US_PER_S), fault, int(dice.uniform(0.1, 30) * US_PER_S)))
     return schedule

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from model.cluster.vocabulary import NodeId
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -37,7 +37,7 @@ def test_the_preferred_site_keeps_its_votes_in_a_tie_and_outlives_the_other() ->
     voting = {int(voter.node) for voter in leader(world).core.state.log.configuration.voters}
     assert voting >= PARIS
     assert len(voting & ROME) == 1
-    FaultInjector(world).inject(Fault(FaultWord.PARTITION, side=("HyperV-1", "HyperV-2")))
+    FaultInjector(world).inject(Fault(FaultKind.PARTITION, side=("HyperV-1", "HyperV-2")))
     wait(world, 60)
     assert int(leader(world).node) in PARIS
     assert set(owners(world).values()) <= {NodeId(node) for node in PARIS}

@@ -9,7 +9,7 @@ import pytest
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from model.scenario.read_file import parse
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
@@ -103,10 +103,10 @@ def test_a_leader_that_needs_the_witness_again_waits_until_it_has_won_it(profile
     injector = FaultInjector(world)
     world.start()
     world.run_for(60 * US_PER_S)
-    injector.inject(Fault(FaultWord.WITNESS_KILL))
+    injector.inject(Fault(FaultKind.WITNESS_KILL))
     next(machine for machine in world.machines.values() if machine.core.state.leads).kill()
     world.run_for(60 * US_PER_S)
-    injector.inject(Fault(FaultWord.WITNESS_START))
+    injector.inject(Fault(FaultKind.WITNESS_START))
     world.run_for(60 * US_PER_S)
     before = len(world.facts)
     next(m for m in world.machines.values() if m.alive and not m.core.state.leads).kill()

@@ -7,7 +7,7 @@ import pytest
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
@@ -26,7 +26,7 @@ def followers(world: Lab) -> list[Machine]:
 
 def restart_wiped(world: Lab, machine: Machine) -> None:
     """Restart a node with an empty store."""
-    for kind in (FaultWord.KILL, FaultWord.WIPE, FaultWord.START):
+    for kind in (FaultKind.KILL, FaultKind.WIPE, FaultKind.START):
         FaultInjector(world).inject(Fault(kind, machine.name))
 
 
@@ -68,7 +68,7 @@ def test_stop_with_dynamic_quorum_succeeds_without_the_witness(dead_for_s: int) 
     """Once the witness has failed, its vote and the stopped node's are removed; the last node keeps quorum."""
     world = running(Plan(nodes=2, vms=0, file_witness=SHARE))
     began, stopped = world.now, followers(world)[0]
-    FaultInjector(world).inject(Fault(FaultWord.WITNESS_KILL))
+    FaultInjector(world).inject(Fault(FaultKind.WITNESS_KILL))
     wait(world, dead_for_s)
     reply = asked(world, ev.StopNode(stopped.node), node=stopped.node, seconds=130)
     assert reply.ok
@@ -80,7 +80,7 @@ def test_stop_with_dynamic_quorum_succeeds_without_the_witness(dead_for_s: int) 
 def test_stop_with_static_quorum_is_refused_when_the_witness_is_dead(stop_leader: bool) -> None:
     """The refusal is immediate, and names status 5925 and the remedy."""
     world = running(Plan(nodes=2, vms=2, file_witness=SHARE, properties=STATIC))
-    FaultInjector(world).inject(Fault(FaultWord.WITNESS_KILL))
+    FaultInjector(world).inject(Fault(FaultKind.WITNESS_KILL))
     wait(world, 60)
     began, node = world.now, (leader(world) if stop_leader else followers(world)[0]).node
     reply = asked(world, ev.StopNode(node), node=node, seconds=1)

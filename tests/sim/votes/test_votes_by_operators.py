@@ -10,7 +10,7 @@ import pytest
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.checkers.liveness import Majority
@@ -184,14 +184,14 @@ def test_a_leader_without_weight_gives_the_witness_to_its_successor(kind: FileWi
     assert asked(world, ev.SetNodeWeight(first, 0)).ok
     assert votes(world) == ({int(successor)}, True)
     injector, cut = FaultInjector(world), world.now
-    injector.inject(Fault(FaultWord.CUT_ARRAY if kind is None else FaultWord.CUT_WITNESS, f"HyperV-{successor}"))
+    injector.inject(Fault(FaultKind.CUT_ARRAY if kind is None else FaultKind.CUT_WITNESS, f"HyperV-{successor}"))
     while world.now < cut + 300 * US_PER_S:
         leads = injector.leader()
         if leads is not None and leads.node == first:
             break
         world.run_for(US_PER_S // 10)
     assert leader(world).node == first
-    injector.inject(Fault(FaultWord.HEAL))
+    injector.inject(Fault(FaultKind.HEAL))
     began = world.now
     wait(world, 60)
     assert leader(world).node == successor

@@ -7,7 +7,7 @@ import pytest
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultWord
+from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
 from node.core.interface.operator_requests import SetNodeWeight
 from sim.checkers.lab import Lab
@@ -68,7 +68,7 @@ def _arbitrating_slowly() -> Lab:
     leader = _leader(world)
     assert leader is not None
     world.array.slow_us = 3400 * US_PER_MS
-    FaultInjector(world).inject(Fault(FaultWord.PARTITION, side=(leader.name,)))
+    FaultInjector(world).inject(Fault(FaultKind.PARTITION, side=(leader.name,)))
     world.run_for(30 * US_PER_S)
     assert _leader(world) is None
     assert _arbitrates(world)
@@ -89,7 +89,7 @@ def test_a_vote_on_a_slow_witness_is_a_vote() -> None:
 def test_voters_that_have_met_again_do_not_wait_for_the_witness() -> None:
     """Elections: arbitration on a slow array takes most of a minute; three nodes of four votes need none of it."""
     world = _arbitrating_slowly()
-    FaultInjector(world).inject(Fault(FaultWord.HEAL))
+    FaultInjector(world).inject(Fault(FaultKind.HEAL))
     world.run_for(3 * US_PER_S)
     assert _arbitrates(world)
     assert _leader(world) is not None
@@ -105,10 +105,10 @@ def test_a_node_that_votes_for_nobody_holds_up_no_election() -> None:
     world.run_for(60 * US_PER_S)
     injector = FaultInjector(world)
     for name in ("HyperV-2", "HyperV-1"):
-        injector.inject(Fault(FaultWord.KILL, name))
-    injector.inject(Fault(FaultWord.START_PREVENTED, "HyperV-2"))
+        injector.inject(Fault(FaultKind.KILL, name))
+    injector.inject(Fault(FaultKind.START_PREVENTED, "HyperV-2"))
     world.run_for(US_PER_S)
-    injector.inject(Fault(FaultWord.START, "HyperV-1"))
+    injector.inject(Fault(FaultKind.START, "HyperV-1"))
     world.run_for(60 * US_PER_S)
     assert _leader(world) is not None
     assert not world.judge.problems()
@@ -125,10 +125,10 @@ def test_a_wiped_node_counts_as_no_voter_within_reach() -> None:
     dead, wiped = [machine.name for machine in world.machines.values() if machine is not leader][:2]
     injector = FaultInjector(world)
     for name in (dead, wiped):
-        injector.inject(Fault(FaultWord.KILL, name))
+        injector.inject(Fault(FaultKind.KILL, name))
     world.run_for(60 * US_PER_S)
-    injector.inject(Fault(FaultWord.WIPE, wiped))
-    injector.inject(Fault(FaultWord.START, wiped))
+    injector.inject(Fault(FaultKind.WIPE, wiped))
+    injector.inject(Fault(FaultKind.START, wiped))
     world.run_for(4 * US_PER_S)
     assert {member.id for member in leader.core.replica.database.members.values() if not member.up} == {
         machine.node for machine in world.machines.values() if machine.name == dead

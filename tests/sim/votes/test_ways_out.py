@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from model.cluster.vocabulary import NOBODY, US_PER_S, GroupState, NodeId
+from model.cluster.vocabulary import NO_NODE, US_PER_S, GroupState, NodeId
 from model.history.facts import FactKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
@@ -225,7 +225,7 @@ def test_a_late_write_in_the_middle_of_a_planned_move_meets_the_reservation() ->
     successor = leader(world)
     assert successor.core.replica.database.groups[group].owner != node
     world.array.slow_us = 2 * US_PER_S  # holds the move where nobody has reserved anew yet
-    successor.deliver(ev.Requested(TICKET, ev.MoveGroup(group, NOBODY)))
+    successor.deliver(ev.Requested(TICKET, ev.MoveGroup(group, NO_NODE)))
     while successor.core.replica.database.groups[group].generation == generation + 1:
         world.run_for(US_PER_S // 100)
     frozen.thaw()

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.cluster.votes import Configuration
 from model.history.facts import FactKind
 from node.core.interface.commands import Noop
@@ -77,7 +77,7 @@ steps = st.lists(
 def test_one_merged_save_says_what_many_small_ones_would(script: list[tuple[str, int]]) -> None:
     """Merging changes of one event into one Save loses none of them and keeps their order."""
     first = Snapshot(1, 1, Configuration((), False), b"{}")
-    start = SavedState(StoreId(1), Incarnation(1), 1, NOBODY, first, (Entry(2, 1, Noop()), Entry(3, 1, Noop())))
+    start = SavedState(StoreId(1), Incarnation(1), 1, NO_NODE, first, (Entry(2, 1, Noop()), Entry(3, 1, Noop())))
     merged, single = Outbox(NodeId(1)), Outbox(NodeId(1))
     step_by_step, term = start, 1
     for what, number in script:

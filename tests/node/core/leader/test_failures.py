@@ -9,7 +9,7 @@ import pytest
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import Policy, RestartAction
 from model.cluster.properties import Properties, Timing
-from model.cluster.vocabulary import NOBODY, US_PER_MS, US_PER_S, Generation, GroupState, Instant, LunId, NodeId
+from model.cluster.vocabulary import NO_NODE, US_PER_MS, US_PER_S, Generation, GroupState, Instant, LunId, NodeId
 from node.core.database.records import Group
 from node.core.database.settings import Settings
 from node.core.leader.failures import Failures, Next
@@ -27,7 +27,7 @@ class Story:
         self.nodes = nodes
         definition = GroupDefinition("D1", LunId(2), policy=replace(Policy(), **policy))  # type: ignore[arg-type]
         self.group = Group(
-            definition, NodeId(1), Generation(0), GroupState.FAILED, True, NOBODY, False, True, "vm", "it died"
+            definition, NodeId(1), Generation(0), GroupState.FAILED, True, NO_NODE, False, True, "vm", "it died"
         )
 
     def fails(self, at: int, *, here: bool = True, patience: int = US_PER_S) -> Next:

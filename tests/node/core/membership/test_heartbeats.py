@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from model.cluster.properties import Timing, defaults
-from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from node.core.interface.effects import ProbePeer, Record, SetTimer
 from node.core.interface.messages import Heard, Heartbeat
@@ -16,7 +16,7 @@ from node.core.membership.heartbeats import DIRECT, Heartbeats, Peer, heartbeats
 
 ME, PEER, OTHER = NodeId(1), NodeId(2), NodeId(3)
 TIMING = Timing.of(defaults("ws2012r2"))
-PLAIN = Heartbeat(PEER, StoreId(2), Incarnation(5), 1, True, 1, NOBODY, False, 1, 1, True, False, ())
+PLAIN = Heartbeat(PEER, StoreId(2), Incarnation(5), 1, True, 1, NO_NODE, False, 1, 1, True, False, ())
 
 
 class Ear:
@@ -240,4 +240,4 @@ def test_in_a_small_cluster_everybody_hears_every_heartbeat() -> None:
     """The cost is low there, and all is known one heartbeat sooner."""
     ear = Ear()
     ear.hear()
-    assert {ear.beats.audience(Instant(beat * TIMING.delay), PEER) for beat in range(6)} == {NOBODY}
+    assert {ear.beats.audience(Instant(beat * TIMING.delay), PEER) for beat in range(6)} == {NO_NODE}

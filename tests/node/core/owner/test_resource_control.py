@@ -15,7 +15,7 @@ from model.cluster.definition import GroupDefinition
 from model.cluster.policy import RestartAction
 from model.cluster.properties import Timing, defaults
 from model.cluster.resources import Entry, ResourceDefinition, ResourcePolicy, disk_name, holds
-from model.cluster.vocabulary import NOBODY, US_PER_S, Generation, GroupState, Instant, LunId, NodeId, ResourceState
+from model.cluster.vocabulary import NO_NODE, US_PER_S, Generation, GroupState, Instant, LunId, NodeId, ResourceState
 from model.history.facts import FactKind
 from node.core.database.records import Group, fresh
 from node.core.interface.commands import FailNow, ReportGroup, SetResource
@@ -33,7 +33,7 @@ def role(*resources: ResourceDefinition) -> Group:
     """A group of these resources, assigned to node 1."""
     definition = GroupDefinition("Shop", LunId(2), resources=resources)
     return Group(
-        definition, NodeId(1), Generation(1), GroupState.PENDING, True, NOBODY, False, False, "", "",
+        definition, NodeId(1), Generation(1), GroupState.PENDING, True, NO_NODE, False, False, "", "",
         resources=fresh(definition),
     )  # fmt: skip
 

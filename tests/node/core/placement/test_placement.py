@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from model.cluster.definition import GroupDefinition
-from model.cluster.vocabulary import NOBODY, LunId, NodeId
+from model.cluster.vocabulary import NO_NODE, LunId, NodeId
 from node.core.placement.placement import Candidates, Choice, Why, choose
 
 A, B, C, D, E, F = (NodeId(n) for n in range(1, 7))
@@ -85,7 +85,7 @@ sets = st.sets(st.sampled_from((A, B, C, D, E, F)))
 lists = st.lists(st.sampled_from((A, B, C, D, E, F)), unique=True)
 
 
-@given(lists, sets, st.sampled_from((NOBODY, A, B, C, D)), st.sampled_from(Why), sets, st.booleans())
+@given(lists, sets, st.sampled_from((NO_NODE, A, B, C, D)), st.sampled_from(Why), sets, st.booleans())
 @pytest.mark.conforms("possible-owners")
 def test_any_choice_is_a_node_that_may_and_is_explained(
     preferred: list[NodeId], possible: set[NodeId], current: NodeId, why: Why, able: set[NodeId], leave: bool

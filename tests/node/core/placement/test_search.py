@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import AffinityRule, FaultDomain, RuleKind
-from model.cluster.vocabulary import NOBODY, LunId, NodeId
+from model.cluster.vocabulary import NO_NODE, LunId, NodeId
 from node.core.placement.placement import Candidates, bonds_of
 from node.core.placement.search import MOST_LOOKS, PlacementSearch, Seeker
 from tests.conftest import amount
@@ -66,7 +66,7 @@ def every_placement(
 ) -> list[dict[str, NodeId]]:
     """All placements that keep the hard rules and the memory of nodes."""
     good: list[dict[str, NodeId]] = []
-    before = {**where, **{s.group.name: s.here for s in seekers if s.here != NOBODY}}
+    before = {**where, **{s.group.name: s.here for s in seekers if s.here != NO_NODE}}
     for nodes in product(*(seeker.nodes for seeker in seekers)):
         chosen = {seeker.group.name: node for seeker, node in zip(seekers, nodes, strict=True)}
         after = {**where, **chosen}
@@ -82,7 +82,7 @@ def every_placement(
 
 def moved(seekers: Sequence[Seeker], found: Mapping[str, NodeId]) -> int:
     """How many leave the node where they run."""
-    return sum(seeker.here not in (NOBODY, found[seeker.group.name]) for seeker in seekers)
+    return sum(seeker.here not in (NO_NODE, found[seeker.group.name]) for seeker in seekers)
 
 
 @st.composite
@@ -91,7 +91,7 @@ def problems(draw: st.DrawFn) -> tuple[list[Seeker], list[AffinityRule], dict[st
     seekers: list[Seeker] = []
     for name in draw(st.lists(st.sampled_from(NAMES), min_size=1, max_size=5, unique=True)):
         nodes = tuple(draw(st.permutations(NODES)))[: draw(st.integers(1, 4))]
-        here = nodes[0] if draw(st.booleans()) else NOBODY
+        here = nodes[0] if draw(st.booleans()) else NO_NODE
         seekers.append(Seeker(GroupDefinition(name, LunId(2), memory_mb=draw(st.integers(0, 3))), nodes, here))
     where = {FIXED: draw(st.sampled_from(NODES))} if draw(st.booleans()) else {}
     room = draw(st.dictionaries(st.sampled_from(NODES), st.integers(0, 5)))

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from model.cluster.vocabulary import NOBODY, Incarnation, NodeId
+from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId
 from model.history.facts import FactKind
 from model.storage.witness_file import (
     MAX_FILE_BYTES,
@@ -229,5 +229,5 @@ def test_no_bytes_make_a_record_fail(data: bytes) -> None:
 def test_a_record_that_breaks_its_own_law_is_none() -> None:
     """The tag is of a term that the witness knows; nothing is negative."""
     assert TagRecord.decode(OWNED.encode()) == OWNED
-    for wrong in (TagRecord(ONE, FREE, 2, NOBODY, 3, 1), TagRecord(ONE, FREE, -1, NOBODY, -1, 0)):
+    for wrong in (TagRecord(ONE, FREE, 2, NO_NODE, 3, 1), TagRecord(ONE, FREE, -1, NO_NODE, -1, 0)):
         assert TagRecord.decode(wrong.encode()) is None

@@ -23,7 +23,7 @@ from model.cluster.force_epochs import (
     term_text,
 )
 from model.cluster.properties import PROFILES, defaults
-from model.cluster.vocabulary import MAX_NODES, NOBODY, Generation, GroupState, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import MAX_NODES, NO_NODE, Generation, GroupState, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import Fact, FactKind
 from node.core.database.database import Database, founded, wiped
 from node.core.interface.commands import AssignGroup, EndForced, ForceQuorum, NodeUp, Noop
@@ -245,7 +245,7 @@ def stale(entries: list[int], snapshot: tuple[int, int], term: int) -> Side:
     side = Side(1, [], voters(1, 2, 3), term)
     log = tuple(Entry(snapshot[0] + n, t, Noop()) for n, t in enumerate(entries, 1))
     saved = SavedState(
-        StoreId(1), Incarnation(2), term, NOBODY, Snapshot(*snapshot, voters(1, 2, 3), b'{"of":"theirs"}'), log
+        StoreId(1), Incarnation(2), term, NO_NODE, Snapshot(*snapshot, voters(1, 2, 3), b'{"of":"theirs"}'), log
     )
     side.state.log = type(side.state.log)(saved, side.out)
     side.state.commit = snapshot[0]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from model.cluster.vocabulary import BLOCK_BYTES, NOBODY, LunId, NodeId, StoreId
+from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, LunId, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from node.core.interface.commands import Command, FormCluster, Noop
 from node.core.interface.messages import Entry
@@ -178,7 +178,7 @@ def test_two_areas_never_touch_each_other_or_the_header() -> None:
     """Wherever an image lies, it leaves the other one and block 0 alone."""
     for blocks in (3, 64, 65, 1000):
         header = Header.blank(blocks)
-        one = Header(1, 0, NOBODY, 0, 0, header.area_blocks, 0)
+        one = Header(1, 0, NO_NODE, 0, 0, header.area_blocks, 0)
         assert 1 <= one.start < one.end <= header.start < header.end <= blocks
 
 
@@ -202,7 +202,7 @@ def test_one_rotten_byte_never_invents_anything(at: int, flip: int) -> None:
 @given(st.binary(max_size=700), st.integers(0, 600), st.integers(0, 9))
 def test_garbage_is_no_header_no_snapshot_and_no_record(data: bytes, offset: int, index: int) -> None:
     """Bytes from a LUN are never trusted, and never raise."""
-    header = Header(1, 1, NOBODY, 0, len(data), 16, 0)
+    header = Header(1, 1, NO_NODE, 0, len(data), 16, 0)
     assert Header.decode(data.ljust(BLOCK_BYTES, b"\0")[:BLOCK_BYTES]) is None
     assert Header.decode(data[:100]) is None
     assert decode_record(header, data, offset, index) is None

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from model.cluster.vocabulary import NOBODY, StoreId
+from model.cluster.vocabulary import NO_NODE, StoreId
 from model.history.facts import FactKind
 from node.core.interface.commands import Noop
 from node.core.interface.effects import Save, Send
@@ -95,7 +95,7 @@ def test_a_newer_term_does_not_end_what_a_leader_counts_on() -> None:
     desk.awake()
     desk.hear(2, leader=2)
     desk.hear(3, term=2)
-    assert (desk.core.state.term, desk.core.state.leader) == (2, NOBODY)
+    assert (desk.core.state.term, desk.core.state.leader) == (2, NO_NODE)
     assert not desk.vote(3, 3).granted
     desk.fire("election")
     assert desk.sent(PreVote) == [], "its own vote is promised as well"

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from model.cluster.vocabulary import NOBODY, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from node.core.interface.commands import Command, Configure, Noop
 from node.core.interface.effects import Save, saved_after
@@ -24,7 +24,7 @@ def voters(*nodes: int) -> Configuration:
 
 
 FIRST = Snapshot(1, 1, voters(1, 2, 3), b"{}")
-START = SavedState(StoreId(1), Incarnation(1), 1, NOBODY, FIRST, ())
+START = SavedState(StoreId(1), Incarnation(1), 1, NO_NODE, FIRST, ())
 
 commands: st.SearchStrategy[Command] = st.one_of(
     st.just(Noop()),

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from model.cluster.properties import Timing, defaults
-from model.cluster.vocabulary import NOBODY, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from node.core.interface.commands import Configure, Noop
 from node.core.interface.effects import Send
@@ -34,7 +34,7 @@ class Side:
     def __init__(self, node: int, terms: Sequence[int], configuration: Configuration, term: int) -> None:
         entries = tuple(Entry(2 + n, t, Noop()) for n, t in enumerate(terms))
         snapshot = Snapshot(1, 1, configuration, b"{}")
-        saved = SavedState(StoreId(node), Incarnation(1), term, NOBODY, snapshot, entries)
+        saved = SavedState(StoreId(node), Incarnation(1), term, NO_NODE, snapshot, entries)
         self.out = Outbox(NodeId(node))
         self.out.now = NOW
         self.state = RaftState(NodeId(node), saved, TIMING.detection, self.out)
