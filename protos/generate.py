@@ -1,11 +1,10 @@
-"""Writes the generated code: protos/hvcluster/v1/*.proto to *_pb2.py, *_pb2_grpc.py and their type stubs.
+"""Compiles protos/hvcluster/v1/*.proto to *_pb2.py, *_pb2_grpc.py and their type stubs.
 
-    python protos/generate.py            write beside the .proto files and remove what has no .proto any more
-    python protos/generate.py --check    write nothing; exit 1 and name the files that are not current
+    python protos/generate.py            write the files next to the .proto files, and remove orphaned ones
+    python protos/generate.py --check    write nothing; list outdated files and exit with status 1
 
-This folder is the include root of the compiler and an import root of Python at once, so that the compiler's own
-`from hvcluster.v1 import ...` is right as it stands: nothing here rewrites what the compiler wrote. Run it with
-the locked compiler (`make proto`), for another version writes other text.
+This folder is both the compiler's include root and a Python import root, so the generated `from hvcluster.v1 import
+...` lines work unmodified. Use the locked compiler version (`make proto`): other versions produce different output.
 """
 
 from __future__ import annotations
@@ -24,16 +23,16 @@ SUFFIXES: Final = ("_pb2.py", "_pb2.pyi", "_pb2_grpc.py", "_pb2_grpc.pyi")
 
 
 class CompilerError(Exception):
-    """The compiler refused a .proto file; the message is the compiler's."""
+    """The compiler rejected a .proto file. The message is the compiler's output."""
 
 
 def sources() -> list[Path]:
-    """All .proto files of the package, relative to the include root, in the order of their names."""
+    """Return the sorted paths of all .proto files, relative to the include root."""
     return sorted(path.relative_to(ROOT) for path in (ROOT / PACKAGE).glob("*.proto"))
 
 
 def generate(target: Path) -> None:
-    """Compile every .proto into `target`, which stands for this folder. Raises CompilerError."""
+    """Compile all .proto files with `target` as the output root. Raises CompilerError."""
     protos = [path.as_posix() for path in sources()]
     if not protos:
         raise CompilerError(f"no .proto files in {ROOT / PACKAGE}")
@@ -41,8 +40,8 @@ def generate(target: Path) -> None:
 
     well_known = Path(grpc_tools.__file__).parent / "_proto"
     scripts = Path(sysconfig.get_path("scripts"))
-    # mypy-protobuf types stubs for grpc.aio by the channel they are given; its option for asynchronous stubs
-    # alone is left off, because it types the servicer's context so that no plain method fits.
+    # mypy-protobuf picks the grpc.aio stub types from the channel type. Its async-only option is not used, because no
+    # ordinary method matches the servicer context type that it generates.
     command = [
         sys.executable,
         "-m",
@@ -63,7 +62,7 @@ def generate(target: Path) -> None:
 
 
 def generated(root: Path) -> dict[str, str]:
-    """The text of every generated file under `root`, by name."""
+    """Return the content of each generated file under `root`, by file name."""
     return {
         path.name: path.read_text(encoding="utf-8")
         for path in sorted((root / PACKAGE).iterdir())
@@ -72,7 +71,7 @@ def generated(root: Path) -> dict[str, str]:
 
 
 def stale() -> list[str]:
-    """The names of committed files that differ from what the compiler writes now. Raises CompilerError."""
+    """Return the names of the files that differ from the compiler's current output. Raises CompilerError."""
     with tempfile.TemporaryDirectory() as scratch:
         fresh_root = Path(scratch)
         generate(fresh_root)
@@ -81,15 +80,15 @@ def stale() -> list[str]:
 
 
 def main() -> int:
-    """Write or check; the exit code is 0 when the files are current, 1 when not, 2 when the compiler refuses."""
+    """Generate or check the files. Return 0 on success, 1 if files are outdated, 2 on a compiler error."""
     parser = argparse.ArgumentParser(description="Write the generated protobuf and gRPC code.")
-    parser.add_argument("--check", action="store_true", help="write nothing, exit 1 when a file is not current")
+    parser.add_argument("--check", action="store_true", help="write nothing; exit with status 1 if a file is outdated")
     options = parser.parse_args()
     try:
         if options.check:
             behind = stale()
             for name in behind:
-                print(f"not current: {PACKAGE / name} (remedy: make proto)", file=sys.stderr)
+                print(f"outdated: {PACKAGE / name} (run `make proto`)", file=sys.stderr)
             return 1 if behind else 0
         generate(ROOT)
         kept = {path.stem + suffix for path in sources() for suffix in SUFFIXES}

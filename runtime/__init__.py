@@ -1,1 +1,1 @@
-"""What all processes need to run: signals, ports, logs, wires. It knows no node, no array and no lab."""
+"""Infrastructure shared by all processes: signals, ports, logs, gRPC and the embedded broker."""

@@ -29,7 +29,7 @@ from node.core.interface.events import ProbeOutcome
 from node.core.interface.messages import Heartbeat, Message
 from runtime.process.logs import Logger, OncePerSender
 from runtime.rpc import channels
-from runtime.rpc.channels import Outcome
+from runtime.rpc.channels import CallOutcome
 
 from . import codec
 from .codec import MAX_ENVELOPE_BYTES, Delivery, Membership, Reason, Rejected
@@ -154,11 +154,11 @@ class _Line:
         self._by_bus = by_bus
         self._waiting: deque[tuple[float, bytes, bool]] = deque()  # the last: it is on the buses already
         self._wake = asyncio.Event()
-        self._last = Outcome.OK
+        self._last = CallOutcome.OK
         self.dropped: Counter[str] = Counter()
 
     def push(self, envelope: bytes, on_buses: bool) -> None:
-        if self._last is not Outcome.OK and not on_buses:
+        if self._last is not CallOutcome.OK and not on_buses:
             self._by_bus(self._node, envelope)
             on_buses = True
         if len(self._waiting) >= MAX_WAITING:
@@ -183,7 +183,7 @@ class _Line:
         Its channel is closed then, which would go on trying to connect twice a second.
         """
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(None if self._last is Outcome.OK else channels.RENEWED_S):
+            async with asyncio.timeout(None if self._last is CallOutcome.OK else channels.RENEW_AFTER_S):
                 await self._wake.wait()
         return self._wake.is_set()
 
@@ -192,7 +192,7 @@ class _Line:
         while batch := self._take():
             together = codec.join([envelope for envelope, _ in batch])
             answer = await caller.unary(lambda deliver: deliver, together, self._deadline_s)
-            if answer.outcome is not Outcome.OK:
+            if answer.outcome is not CallOutcome.OK:
                 self.dropped[answer.outcome.value] += len(batch)
                 self._go_around(batch)
             self._note(answer.outcome, answer.detail)
@@ -221,7 +221,7 @@ class _Line:
             self._waiting.popleft()
         return batch
 
-    def _note(self, outcome: Outcome, detail: str) -> None:
+    def _note(self, outcome: CallOutcome, detail: str) -> None:
         """Log changes only: a dead peer fails every call."""
         if outcome is not self._last:
             self._last = outcome

@@ -28,7 +28,7 @@ from model.storage.witness_file import (
     WriteFile,
 )
 from runtime.rpc import channels
-from runtime.rpc.channels import Outcome
+from runtime.rpc.channels import CallOutcome
 from runtime.witness import witness_file
 from runtime.witness.blob_account import BlobAccount
 
@@ -126,7 +126,7 @@ class FileSharePlace:
 
     async def ask(self, request: ShareRequest, deadline_s: float) -> ShareAnswer:
         """One call."""
-        answer: channels.Answer[share_pb2.FileReply]
+        answer: channels.CallResult[share_pb2.FileReply]
         match request:
             case ReadFile():
                 read = share_pb2.ReadFileRequest(cluster_id=self._cluster_id)
@@ -135,7 +135,7 @@ class FileSharePlace:
                 write = share_pb2.ReplaceFileRequest(cluster_id=self._cluster_id, data=data, expected=expected)
                 answer = await self._caller.unary(lambda share: share.Replace, write, deadline_s)
         reply = answer.reply
-        if answer.outcome is not Outcome.OK or reply is None or len(reply.data) > MAX_FILE_BYTES:
+        if answer.outcome is not CallOutcome.OK or reply is None or len(reply.data) > MAX_FILE_BYTES:
             return UNANSWERED
         return ShareAnswer(ShareOutcome.DONE if reply.done else ShareOutcome.CHANGED, reply.data, reply.version)
 
@@ -168,7 +168,7 @@ class DirectoryPlace:
 
     def _blocking(self, request: ShareRequest, deadline_s: float) -> ShareAnswer:
         try:
-            return witness_file.ask(self._directory, self._cluster_id, request, deadline_s)
+            return witness_file.execute(self._directory, self._cluster_id, request, deadline_s)
         except witness_file.NotAWitness:
             return ShareAnswer(ShareOutcome.CHANGED, b"?", "?")
         except (OSError, witness_file.Busy):

@@ -13,7 +13,7 @@ from .driver import Address, Cut, Quality, Way, Wire
 
 if TYPE_CHECKING:
     from hvcluster.v1 import chaos_pb2
-    from runtime.rpc.channels import Answer
+    from runtime.rpc.channels import CallResult
 
 DEADLINE_S: Final = 3.0
 
@@ -86,13 +86,13 @@ def _wire(wire: Wire) -> chaos_pb2.Wire.ValueType:
     }[wire]
 
 
-def _judge(node: str, answer: Answer[chaos_pb2.ChaosReply]) -> None:
-    from runtime.rpc.channels import Outcome
+def _judge(node: str, answer: CallResult[chaos_pb2.ChaosReply]) -> None:
+    from runtime.rpc.channels import CallOutcome
 
-    if answer.outcome is Outcome.OK:
+    if answer.outcome is CallOutcome.OK:
         return
-    if answer.outcome is Outcome.INVALID:
+    if answer.outcome is CallOutcome.INVALID:
         raise Failure(Exit.REFUSED, f"{node} takes no faults: {answer.detail}", "start the lab without --no-chaos")
-    if answer.outcome is Outcome.REFUSED:
+    if answer.outcome is CallOutcome.REFUSED:
         raise Failure(Exit.REFUSED, f"{node} refuses: {answer.detail}")
     raise Failure(Exit.UNREACHABLE, f"{node} does not answer: {answer.detail}", f"is it up? `hvc start {node}`")

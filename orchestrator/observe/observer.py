@@ -236,7 +236,7 @@ class Observer:
         if address is None:
             raise Failure(Exit.UNREACHABLE, f"{name} cannot be reached", "see `hvc status`")
         answer = await channels.unary(self.node_stub(address).Request, request, REQUEST_S)
-        if answer.outcome is channels.Outcome.DEADLINE:
+        if answer.outcome is channels.CallOutcome.DEADLINE:
             raise Failure(
                 Exit.TIMEOUT, "the cluster did not answer in time", "it may still be going on: see `hvc status`"
             )

@@ -1,32 +1,31 @@
-"""MQTT 3.1.1 packets, as a server reads and writes them (OASIS mqtt-v3.1.1-os; sections are cited as [n.n]).
+"""Server-side encoding and decoding of MQTT 3.1.1 packets (OASIS mqtt-v3.1.1-os; sections are cited as [n.n]).
 
-No sockets, no sessions, no clock. Whatever a peer sends, `Decoder.feed` either returns packets or raises `Malformed`;
-after that the connection must be closed [4.8]. Quality of service 2 is refused: no heartbeat and no status needs it.
+For any input, `Decoder.feed` returns packets or raises `Malformed`, after which the connection must be closed [4.8].
+QoS 2 is rejected because heartbeats and status messages do not need it.
 """
 
 from dataclasses import dataclass
 from enum import IntEnum
 
 MAX_PACKET_BYTES = 64 * 1024
-"""Largest packet taken: a heartbeat is about 200 bytes, a status below 4 KiB; more is a mistake or an attack.
-"""
+"""The largest accepted packet. A heartbeat is about 200 bytes and a status message under 4 KiB."""
 MAX_FILTERS_PER_PACKET = 64
-"""Filters one SUBSCRIBE may carry; our clients send three."""
+"""The limit for one SUBSCRIBE. A node sends three filters."""
 _MAX_HEADER_BYTES = 5
 _PROTOCOL_NAME = b"\x00\x04MQTT"
 PROTOCOL_LEVEL = 4
 
 
 class Malformed(Exception):
-    """The peer sent what MQTT 3.1.1 does not allow, or more than `max_packet_bytes`; the text says what."""
+    """The peer violated MQTT 3.1.1 or exceeded `max_packet_bytes`."""
 
 
 class WrongProtocol(Malformed):
-    """A CONNECT of another protocol version; answered with CONNACK 1 before closing [3.1.2.2]."""
+    """A CONNECT for another protocol version. The server replies with CONNACK 1 and closes [3.1.2.2]."""
 
 
 class ConnectCode(IntEnum):
-    """Answers to CONNECT [3.2.2.3]."""
+    """CONNACK return codes [3.2.2.3]."""
 
     ACCEPTED = 0
     WRONG_PROTOCOL = 1
@@ -36,7 +35,7 @@ class ConnectCode(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Publish:
-    """One application message. `packet_id` is 0 with quality of service 0."""
+    """An application message. `packet_id` is 0 for QoS 0."""
 
     topic: str
     payload: bytes
@@ -47,7 +46,7 @@ class Publish:
 
 @dataclass(frozen=True, slots=True)
 class Connect:
-    """CONNECT [3.1]. `keepalive_s` 0 means: never time out. User name and password are read and dropped."""
+    """CONNECT [3.1]. A `keepalive_s` of 0 disables the timeout. User name and password are parsed and ignored."""
 
     client_id: str
     keepalive_s: int
@@ -57,7 +56,7 @@ class Connect:
 
 @dataclass(frozen=True, slots=True)
 class Subscribe:
-    """SUBSCRIBE [3.8]: (filter, wanted quality of service) in the order sent; filters are valid."""
+    """SUBSCRIBE [3.8]: validated (filter, requested QoS) pairs, in the order sent."""
 
     packet_id: int
     filters: tuple[tuple[str, int], ...]
@@ -73,7 +72,7 @@ class Unsubscribe:
 
 @dataclass(frozen=True, slots=True)
 class PubAck:
-    """PUBACK [3.4] of a message this server sent with quality of service 1."""
+    """PUBACK [3.4] for a message that this server sent with QoS 1."""
 
     packet_id: int
 
@@ -85,13 +84,13 @@ class PingReq:
 
 @dataclass(frozen=True, slots=True)
 class Disconnect:
-    """DISCONNECT [3.14]: the polite end, which drops the will."""
+    """DISCONNECT [3.14]: a graceful close, which discards the will."""
 
 
 Packet = Connect | Publish | PubAck | Subscribe | Unsubscribe | PingReq | Disconnect
 
 _PING = PingReq()
-_BYE = Disconnect()
+_DISCONNECT = Disconnect()
 PINGRESP = b"\xd0\x00"
 
 
@@ -105,9 +104,9 @@ class Decoder:
         self._rest = b""
 
     def feed(self, chunk: bytes) -> list[Packet]:
-        """The packets that `chunk` completes, in order.
+        """Return the packets that `chunk` completes, in order.
 
-        Raises `Malformed` (and loses the packets before it in the same chunk: the connection ends anyway).
+        Raises `Malformed`. Earlier packets in the same chunk are then lost, since the connection must close anyway.
         """
         data = self._rest + chunk if self._rest else chunk
         packets: list[Packet] = []
@@ -118,7 +117,7 @@ class Decoder:
                 break
             body, length = header
             if body - start + length > self._max_packet_bytes:
-                raise Malformed(f"packet of {length} bytes; at most {self._max_packet_bytes} are taken")
+                raise Malformed(f"packet of {length} bytes; at most {self._max_packet_bytes} are allowed")
             if body + length > end:
                 break
             packets.append(_packet(data[start], data[body : body + length]))
@@ -128,7 +127,7 @@ class Decoder:
 
 
 def _remaining_length(data: bytes, start: int, end: int) -> tuple[int, int] | None:
-    """(where the body starts, its length), or None while the fixed header is incomplete [2.2.3]."""
+    """Return the offset and length of the body, or None if the fixed header is incomplete [2.2.3]."""
     length = shift = 0
     for at in range(start + 1, min(end, start + _MAX_HEADER_BYTES)):
         length |= (data[at] & 0x7F) << shift
@@ -136,7 +135,7 @@ def _remaining_length(data: bytes, start: int, end: int) -> tuple[int, int] | No
             return at + 1, length
         shift += 7
     if end - start >= _MAX_HEADER_BYTES:
-        raise Malformed("remaining length of more than four bytes")
+        raise Malformed("the remaining length field is longer than four bytes")
     return None
 
 
@@ -145,13 +144,13 @@ def _packet(first: int, body: bytes) -> Packet:
     if kind == 3:
         return _publish(flags, body)
     if flags != (2 if kind in (8, 10) else 0):
-        raise Malformed(f"packet type {kind} with flags {flags}")
+        raise Malformed(f"invalid flags {flags} for packet type {kind}")
     match kind:
         case 1:
             return _connect(body)
         case 4:
             if len(body) != 2:
-                raise Malformed("PUBACK that is not two bytes long")
+                raise Malformed("the body of PUBACK must be two bytes long")
             return PubAck(_packet_id(body, 0))
         case 8:
             return _subscribe(body)
@@ -159,19 +158,19 @@ def _packet(first: int, body: bytes) -> Packet:
             return _unsubscribe(body)
         case 12 | 14:
             if body:
-                raise Malformed(f"packet type {kind} with a body")
-            return _PING if kind == 12 else _BYE
+                raise Malformed(f"packet type {kind} must not have a body")
+            return _PING if kind == 12 else _DISCONNECT
         case _:
-            raise Malformed(f"packet type {kind} is not for this server")
+            raise Malformed(f"unsupported packet type {kind}")
 
 
 def _publish(flags: int, body: bytes) -> Publish:
     qos = flags >> 1 & 3
     if qos > 1:
-        raise Malformed(f"PUBLISH with quality of service {qos}; at most 1 is served")
+        raise Malformed(f"PUBLISH with QoS {qos}; the maximum is 1")
     topic, at = _text(body, 0)
     if not topic or "+" in topic or "#" in topic:
-        raise Malformed(f"PUBLISH to {topic[:80]!r}, which is not a topic name")
+        raise Malformed(f"PUBLISH with invalid topic name {topic[:80]!r}")
     packet_id = 0
     if qos:
         packet_id = _packet_id(body, at)
@@ -181,9 +180,9 @@ def _publish(flags: int, body: bytes) -> Publish:
 
 def _connect(body: bytes) -> Connect:
     if body[:6] != _PROTOCOL_NAME or len(body) < 10:
-        raise WrongProtocol("CONNECT of a protocol that is not MQTT 3.1.1")
+        raise WrongProtocol("CONNECT for a protocol other than MQTT 3.1.1")
     if body[6] != PROTOCOL_LEVEL:
-        raise WrongProtocol(f"CONNECT with protocol level {body[6]}; this server speaks 4 (MQTT 3.1.1)")
+        raise WrongProtocol(f"CONNECT with protocol level {body[6]}; only 4 (MQTT 3.1.1) is supported")
     flags = body[7]
     if flags & 1:
         raise Malformed("CONNECT with its reserved flag set")
@@ -195,9 +194,9 @@ def _connect(body: bytes) -> Connect:
         payload, at = _binary(body, at)
         qos = flags >> 3 & 3
         if qos > 1:
-            raise Malformed(f"will with quality of service {qos}; at most 1 is served")
+            raise Malformed(f"will with QoS {qos}; the maximum is 1")
         if not topic or "+" in topic or "#" in topic:
-            raise Malformed(f"will on {topic[:80]!r}, which is not a topic name")
+            raise Malformed(f"will with invalid topic name {topic[:80]!r}")
         will = Publish(topic, payload, qos, bool(flags & 0x20))
     elif flags & 0x38:
         raise Malformed("CONNECT with will flags but no will")
@@ -208,7 +207,7 @@ def _connect(body: bytes) -> Connect:
     if flags & 0x40:
         _, at = _binary(body, at)
     if at != len(body):
-        raise Malformed("CONNECT with bytes after its end")
+        raise Malformed("CONNECT with trailing bytes")
     return Connect(client_id, keepalive_s, bool(flags & 0x02), will)
 
 
@@ -218,7 +217,7 @@ def _subscribe(body: bytes) -> Subscribe:
     while at < len(body):
         pattern, at = _filter(body, at)
         if at >= len(body) or body[at] > 2:
-            raise Malformed("SUBSCRIBE without a valid quality of service")
+            raise Malformed("SUBSCRIBE with a missing or invalid QoS")
         filters.append((pattern, body[at]))
         at += 1
     _check_filter_count(len(filters))
@@ -237,13 +236,13 @@ def _unsubscribe(body: bytes) -> Unsubscribe:
 
 def _check_filter_count(count: int) -> None:
     if not 1 <= count <= MAX_FILTERS_PER_PACKET:
-        raise Malformed(f"{count} filters in one packet; 1 to {MAX_FILTERS_PER_PACKET} are taken")
+        raise Malformed(f"{count} filters in one packet; expected 1 to {MAX_FILTERS_PER_PACKET}")
 
 
 def _filter(body: bytes, at: int) -> tuple[str, int]:
     pattern, at = _text(body, at)
     if not valid_filter(pattern):
-        raise Malformed(f"{pattern[:80]!r} is not a topic filter")
+        raise Malformed(f"invalid topic filter {pattern[:80]!r}")
     return pattern, at
 
 
@@ -251,7 +250,7 @@ def _binary(body: bytes, at: int) -> tuple[bytes, int]:
     start = at + 2
     end = start + int.from_bytes(body[at:start], "big")
     if start > len(body) or end > len(body):
-        raise Malformed("a field reaches past the end of its packet")
+        raise Malformed("a field extends past the end of the packet")
     return body[start:end], end
 
 
@@ -260,9 +259,9 @@ def _text(body: bytes, at: int) -> tuple[str, int]:
     try:
         text = raw.decode()
     except UnicodeDecodeError:
-        raise Malformed("text that is not UTF-8") from None
+        raise Malformed("a string is not valid UTF-8") from None
     if "\0" in text:
-        raise Malformed("text with a null character")
+        raise Malformed("a string contains a null character")
     return text, at
 
 
@@ -274,9 +273,7 @@ def _packet_id(body: bytes, at: int) -> int:
 
 
 def valid_filter(pattern: str) -> bool:
-    """Whether `pattern` is a topic filter: `+` and `#` stand alone in their level, `#` only in the last
-    [4.7.1].
-    """
+    """Return True for a valid topic filter: wildcards fill a whole level, and `#` can only be last [4.7.1]."""
     if not pattern or "\0" in pattern:
         return False
     levels = pattern.split("/")
@@ -287,7 +284,7 @@ def valid_filter(pattern: str) -> bool:
 
 
 def matches(pattern: str, topic: str) -> bool:
-    """Whether a topic name falls under a valid filter [4.7]; a leading wildcard never matches `$` topics."""
+    """Return True if a topic matches a valid filter [4.7]. A leading wildcard never matches `$` topics."""
     if topic[0] == "$" and pattern[0] in "+#":
         return False
     if "+" not in pattern and "#" not in pattern:
@@ -302,7 +299,7 @@ def matches(pattern: str, topic: str) -> bool:
 
 
 def publish(message: Publish) -> bytes:
-    """PUBLISH as bytes [3.3]; topic and payload must fit (the caller took them from a decoded packet)."""
+    """Encode PUBLISH [3.3]. Sizes are not checked, because the message came from a decoded packet."""
     topic = message.topic.encode()
     body = len(topic).to_bytes(2, "big") + topic
     if message.qos:
@@ -312,27 +309,27 @@ def publish(message: Publish) -> bytes:
 
 
 def connack(code: ConnectCode) -> bytes:
-    """CONNACK [3.2]; "session present" is never set, for no session outlives its connection here."""
+    """Encode CONNACK [3.2]. "Session present" is never set, because sessions end with their connection."""
     return bytes((0x20, 2, 0, code))
 
 
 def puback(packet_id: int) -> bytes:
-    """PUBACK [3.4]."""
+    """Encode PUBACK [3.4]."""
     return b"\x40\x02" + packet_id.to_bytes(2, "big")
 
 
 def suback(packet_id: int, granted: tuple[int, ...]) -> bytes:
-    """SUBACK [3.9]: one granted quality of service (or 0x80: refused) per filter."""
+    """Encode SUBACK [3.9], with the granted QoS (or 0x80 for failure) of each filter."""
     return b"\x90" + _length(2 + len(granted)) + packet_id.to_bytes(2, "big") + bytes(granted)
 
 
 def unsuback(packet_id: int) -> bytes:
-    """UNSUBACK [3.11]."""
+    """Encode UNSUBACK [3.11]."""
     return b"\xb0\x02" + packet_id.to_bytes(2, "big")
 
 
 def _length(count: int) -> bytes:
-    """The remaining length, seven bits a byte, low bits first [2.2.3]."""
+    """Encode the remaining length: seven bits per byte, least significant first [2.2.3]."""
     if count < 0x80:
         return bytes((count,))
     out = bytearray()

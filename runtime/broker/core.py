@@ -1,8 +1,7 @@
-"""Decides who gets which message: sessions, subscriptions, retained messages and wills of the embedded broker.
+"""The broker's message routing: sessions, subscriptions, retained messages and wills.
 
-No I/O, no clock, no asyncio: a session writes through its `Link`. Sessions end with their connection, so nothing needs
-to survive the process. One client identifier is one session: a newcomer takes over and the older connection is closed
-[MQTT 3.1.4-2].
+There is no I/O here; a session writes through its `Link`. Sessions end with their connection, so nothing is persisted.
+A new connection with an existing client identifier takes over, and the old one is closed [MQTT 3.1.4-2].
 """
 
 from collections.abc import Callable
@@ -13,34 +12,30 @@ from . import codec
 from .codec import ConnectCode, Malformed, Publish
 
 MAX_SESSIONS = 1024
-"""Connections at once: 64 nodes, onlookers and probes stay below 200; more is a client that leaks
-connections.
-"""
+"""A 64-node lab with observers and probes needs fewer than 200 connections."""
 MAX_SUBSCRIPTIONS = 128
-"""Filters of one session: a node needs three."""
+"""Per session. A node needs three."""
 MAX_RETAINED = 8192
-"""Retained topics: two facts per node and one per VM, 64 nodes with 100 VMs each, fit."""
+"""Enough for 64 nodes with two topics each and 100 VMs each."""
 MAX_UNACKNOWLEDGED = 1000
-"""Quality of service 1 messages in flight to one client; further ones are dropped (Mosquitto's queue is as
-long).
-"""
+"""QoS 1 messages in flight to one client; further ones are dropped. Mosquitto has the same default."""
 MAX_CLIENT_ID_CHARS = 256
 _MAX_ROUTES = 4096
-"""Topics whose receivers are remembered; when full, forgotten and learnt anew."""
+"""The size of the topic-to-subscribers cache. It is cleared when full."""
 REFUSED = 0x80
 
 
 class Link(Protocol):
-    """The way to one client. Neither method may call back into the broker."""
+    """The connection to one client. Its methods must not call back into the broker."""
 
     def send(self, data: bytes) -> None:
-        """Hand over an answer the client asked for; never dropped."""
+        """Send a reply to one of the client's requests. Replies are never dropped."""
 
     def offer(self, data: bytes) -> bool:
-        """Hand over a message; False: the client reads too slowly and it was dropped."""
+        """Send a message. Return False if it was dropped because the client reads too slowly."""
 
     def close(self, reason: str) -> None:
-        """End the connection, once what was sent has left where possible."""
+        """Close the connection, flushing unsent data if possible."""
 
 
 @dataclass(slots=True, eq=False)
@@ -56,7 +51,7 @@ class Session:
     dropped: int = 0
 
     def next_packet_id(self) -> int | None:
-        """A free packet identifier, or None when too many messages are in flight."""
+        """Return a free packet identifier, or None if too many messages are in flight."""
         if len(self.unacknowledged) >= MAX_UNACKNOWLEDGED:
             return None
         candidate = self.last_packet_id
@@ -69,7 +64,7 @@ class Session:
 
 @dataclass(slots=True)
 class Counters:
-    """What happened since start, in messages (sessions: connections accepted)."""
+    """Totals since startup. `sessions` and `taken_over` count connections; the others count messages."""
 
     received: int = 0
     delivered: int = 0
@@ -79,9 +74,7 @@ class Counters:
 
 
 class Broker:
-    """Sessions by client identifier, and what is retained. `note(text, client_id)` is told what a log should
-    hold.
-    """
+    """The sessions and retained messages. `note(text, client_id)` is the logging callback."""
 
     def __init__(self, note: Callable[[str, str], None] = lambda text, client_id: None) -> None:
         self._sessions: dict[str, Session] = {}
@@ -92,21 +85,21 @@ class Broker:
         self.counters = Counters()
 
     def connect(self, packet: codec.Connect, link: Link) -> Session | None:
-        """Open a session and answer CONNACK; None: refused, answered and closed."""
+        """Open a session and send CONNACK. If the client is refused, close the link and return None."""
         client_id = packet.client_id
         if len(client_id) > MAX_CLIENT_ID_CHARS or not (client_id or packet.clean_session):
-            return self._refuse(link, ConnectCode.IDENTIFIER_REJECTED, "client identifier not acceptable")
+            return self._refuse(link, ConnectCode.IDENTIFIER_REJECTED, "invalid client identifier")
         older = self._sessions.get(client_id) if client_id else None
         if older is None and len(self._sessions) >= MAX_SESSIONS:
-            return self._refuse(link, ConnectCode.UNAVAILABLE, f"{MAX_SESSIONS} clients are connected already")
+            return self._refuse(link, ConnectCode.UNAVAILABLE, f"the limit of {MAX_SESSIONS} clients is reached")
         if not client_id:
             self._anonymous += 1
-            client_id = f"\0anonymous-{self._anonymous}"  # no client can name itself so
+            client_id = f"\0anonymous-{self._anonymous}"  # no real identifier can contain a null character
         if older is not None:
             self.counters.taken_over += 1
             self._note("session taken over", client_id)
             self.lost(older)
-            older.link.close("another connection took this client identifier over")
+            older.link.close("another connection took over this client identifier")
         session = Session(client_id, link, packet.will)
         self._sessions[client_id] = session
         self.counters.sessions += 1
@@ -119,7 +112,7 @@ class Broker:
         link.close(reason)
 
     def handle(self, session: Session, packet: codec.Packet) -> None:
-        """Act on one packet of an open session. Raises `Malformed` for a second CONNECT."""
+        """Process one packet of an open session. Raises `Malformed` for a second CONNECT."""
         match packet:
             case Publish():
                 self.publish(packet)
@@ -144,7 +137,7 @@ class Broker:
                 raise Malformed("a second CONNECT on one connection")
 
     def lost(self, session: Session) -> None:
-        """The connection is over: forget the session, and publish its will unless it sent DISCONNECT. Idempotent."""
+        """Remove a disconnected session and publish its will unless it sent DISCONNECT. Idempotent."""
         if self._sessions.get(session.client_id) is not session:
             return
         del self._sessions[session.client_id]
@@ -153,7 +146,7 @@ class Broker:
             self.publish(session.will)
 
     def publish(self, message: Publish) -> None:
-        """Retain if asked to; hand to every subscriber once, at the lower of both qualities of service."""
+        """Store a retained message, and deliver it once per subscriber at the lower of the two QoS levels."""
         self.counters.received += 1
         if message.retain:
             self._retain(message)
@@ -165,7 +158,7 @@ class Broker:
                 self._deliver_once(session, replace(message, retain=False))
 
     def _deliver_once(self, session: Session, message: Publish) -> None:
-        """Deliver with quality of service 1: "at least once" as long as this connection lives."""
+        """Deliver with QoS 1. "At least once" holds only while the connection lasts."""
         packet_id = session.next_packet_id()
         if packet_id is None:
             self._count(session, False)
@@ -182,7 +175,7 @@ class Broker:
         self.counters.dropped += 1
         session.dropped += 1
         if session.dropped == 1:
-            self._note("client reads too slowly: messages are dropped", session.client_id)
+            self._note("client reads too slowly; dropping messages", session.client_id)
 
     def _retain(self, message: Publish) -> None:
         if not message.payload:
@@ -190,10 +183,10 @@ class Broker:
         elif message.topic in self._retained or len(self._retained) < MAX_RETAINED:
             self._retained[message.topic] = message
         else:
-            self._note(f"{MAX_RETAINED} topics are retained already: {message.topic} is not", "")
+            self._note(f"cannot retain {message.topic}: the limit of {MAX_RETAINED} topics is reached", "")
 
     def _route(self, topic: str) -> list[tuple[Session, int]]:
-        """Who subscribes to `topic`, each once with its highest granted quality of service; remembered."""
+        """Return each subscriber of `topic` once, with its highest granted QoS. The result is cached."""
         route = self._routes.get(topic)
         if route is None:
             route = []

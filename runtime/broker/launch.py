@@ -1,7 +1,7 @@
-"""How to start a heartbeat network: Mosquitto where it is installed, the embedded broker otherwise.
+"""Builds the command that starts a heartbeat network: Mosquitto if installed, otherwise the embedded broker.
 
-Returns a command line and a configuration file, and starts nothing. Both kinds of broker offer the same: one listener,
-MQTT 3.1.1, quality of service up to 1, anonymous, nothing kept on disk, packets up to 64 KiB.
+Both are configured alike: one listener, MQTT 3.1.1, QoS up to 1, anonymous access, no persistence, and packets up to 64
+KiB.
 """
 
 import os
@@ -18,20 +18,20 @@ from .core import MAX_UNACKNOWLEDGED
 
 Kind = Literal["auto", "mosquitto", "embedded"]
 KINDS: tuple[Kind, ...] = ("auto", "mosquitto", "embedded")
-_ALSO_IN = ("/usr/sbin", "/usr/local/sbin", "/opt/homebrew/sbin")
-"""Debian installs mosquitto in /usr/sbin, which is not on everybody's PATH."""
+_SBIN_DIRECTORIES = ("/usr/sbin", "/usr/local/sbin", "/opt/homebrew/sbin")
+"""Debian installs mosquitto in /usr/sbin, which is often not on PATH."""
 
 
 class NoMosquitto(Exception):
-    """Mosquitto was demanded and is not installed."""
+    """Mosquitto was requested but is not installed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Broker:
-    """What to run. Where `config` is given, write it to `config_file` first (it is named in `argv`).
+    """A broker command. If `config` is set, write it to `config_file` before running `argv`.
 
-    `announces`: understands `--ready-fd`, `--die-with-parent` and so on (append them to `argv`); otherwise
-    wait with `ready.wait_listening` and tie with `parent.tied`.
+    If `announces` is true, the broker accepts `--ready-fd`, `--die-with-parent` and similar options. Otherwise use
+    `ready.wait_listening` and `parent.tied`.
     """
 
     kind: Literal["mosquitto", "embedded"]
@@ -42,25 +42,27 @@ class Broker:
 
 
 def find_mosquitto() -> str | None:
-    """The path of the mosquitto program, or None."""
-    return shutil.which("mosquitto") or shutil.which("mosquitto", path=os.pathsep.join(_ALSO_IN))
+    """Return the path of the mosquitto program, or None."""
+    return shutil.which("mosquitto") or shutil.which("mosquitto", path=os.pathsep.join(_SBIN_DIRECTORIES))
 
 
 def command(kind: Kind, name: str, port: int, config_file: Path, bind: str = ports.LOOPBACK) -> Broker:
-    """How to start the broker of heartbeat network `name` on `bind:port`. Raises `NoMosquitto`."""
+    """Return the command for the broker of heartbeat network `name` on `bind:port`. Raises `NoMosquitto`."""
     mosquitto = None if kind == "embedded" else find_mosquitto()
     if mosquitto is not None:
         argv = (mosquitto, "-c", str(config_file))
         return Broker("mosquitto", argv, False, config_file, mosquitto_config(port, bind))
     if kind == "mosquitto":
-        raise NoMosquitto("mosquitto is not installed; install it, or ask for the broker kind 'embedded' or 'auto'")
+        raise NoMosquitto("mosquitto is not installed; install it, or set the broker kind to 'embedded' or 'auto'")
     embedded = python_child.command("runtime.broker", "--bind", bind, "--port", str(port), "--name", name)
     return Broker("embedded", embedded, True)
 
 
 def mosquitto_config(port: int, bind: str, user: str | None = None) -> str:
-    """A configuration for Mosquitto 2.0. `user` (default: ours) keeps it from changing users when started by
-    root, which would cut the tie to its parent (see `parent`) and its access to a private log file.
+    """Return a Mosquitto 2.0 configuration that runs as `user` (default: the current user).
+
+    When started by root, Mosquitto would otherwise switch users. That would clear its parent-death signal (see
+    `parent`) and cost it access to a private log file.
     """
     account = pwd.getpwuid(os.geteuid()).pw_name if user is None else user
     lines = (

@@ -1,3 +1,1 @@
-"""A process of ours: its event loop, signals, logs and files, and how it tells that it is ready and ends with its
-parent.
-"""
+"""Process infrastructure: event loop, signals, logs, files, readiness, and exiting with the parent."""

@@ -1,7 +1,7 @@
-"""Small files that survive a kill and a power cut.
+"""Atomic file updates that survive a crash or power loss.
 
-A reader finds the whole old content or the whole new one, and the new one once `write` has returned. `write` makes a
-temporary file in the same directory, and then calls fsync, rename, and fsync of the directory.
+A reader sees either the complete old content or the complete new content. `write` creates a temporary file in the same
+directory, syncs it, renames it, and syncs the directory.
 """
 
 import contextlib
@@ -13,7 +13,7 @@ _TEMPORARY = ".new"
 
 
 def boot_id() -> str:
-    """Which boot of the machine this is; empty where the system does not say."""
+    """Return the id of the current boot, or "" if the system does not provide one."""
     try:
         return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
     except OSError:
@@ -21,11 +21,10 @@ def boot_id() -> str:
 
 
 def write(path: Path, content: bytes, mode: int = 0o600, power_loss_safe: bool = True) -> None:
-    """Replace `path` by `content`, durably. Raises `OSError`; the old content is intact then.
+    """Replace the file atomically and durably. Raises OSError, leaving the old content intact.
 
-    Without `power_loss_safe` only kills are survived, and nothing waits for the device.
-
-    One writer per path at a time: two writers would share the temporary file.
+    Without `power_loss_safe` nothing is synced, so the update survives only a process crash. Only one writer may use a
+    path at a time, because they would share the temporary file.
     """
     temporary = path.with_name(path.name + _TEMPORARY)
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
@@ -45,12 +44,12 @@ def write(path: Path, content: bytes, mode: int = 0o600, power_loss_safe: bool =
 
 
 def write_text(path: Path, text: str, mode: int = 0o600) -> None:
-    """`write`, for text (UTF-8)."""
+    """Like `write`, for UTF-8 text."""
     write(path, text.encode(), mode)
 
 
 def remove(path: Path) -> None:
-    """Remove `path`, durably; nothing happens if it does not exist."""
+    """Remove the file durably, if it exists."""
     try:
         path.unlink()
     except FileNotFoundError:
@@ -68,7 +67,7 @@ def sync_directory(path: Path) -> None:
 
 
 def make_directory(path: Path) -> None:
-    """Create `path` and its missing parents, durably."""
+    """Create a directory and its missing parents durably."""
     missing = [folder for folder in (path, *path.parents) if not folder.exists()]
     for folder in reversed(missing):
         folder.mkdir(exist_ok=True)
@@ -79,7 +78,7 @@ _KEEP_SIZE_AND_PUNCH = 0x01 | 0x02  # FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE
 
 
 def punch(file: int, offset: int, size: int) -> bool:
-    """Let a range of an open file read as zeros without taking room; False where the file system cannot."""
+    """Deallocate a byte range of an open file so that it reads as zeros. Return False if that is unsupported."""
     if size == 0:
         return True
     try:

@@ -1,8 +1,8 @@
-"""Structured logs: one JSON object per line, to a file or to standard error.
+"""Structured logging: one JSON object per line, to a file or standard error.
 
-Only this module imports structlog. Log lines are for people; tests, metrics and the cluster log read facts instead.
-Every line carries `process`, `cluster` and `node` (where bound), wall time (`time`, UTC) and the monotonic clock
-(`mono_s`), which all processes of one machine share and no clock adjustment touches.
+Only this module imports structlog. Logs are for people; tests, metrics and the cluster log use facts instead. Each line
+has `process`, `cluster` and `node` (if set), the wall time (`time`, UTC), and the monotonic time (`mono_s`), which is
+comparable across the processes of one machine.
 """
 
 import collections
@@ -22,7 +22,7 @@ from . import log_rotation
 
 @contextlib.contextmanager
 def _without(package: str) -> Iterator[None]:
-    """Whatever is imported meanwhile does not find this package, unless it is loaded already."""
+    """Hide a package from imports inside the block, unless it is already loaded."""
     if package in sys.modules:
         yield
         return
@@ -33,7 +33,7 @@ def _without(package: str) -> Iterator[None]:
         del sys.modules[package]
 
 
-with _without("rich"):  # structlog would load it for colours that nobody prints, in a tenth of a node's start
+with _without("rich"):  # structlog would import it for unused colours, adding a tenth to a node's startup time
     import structlog
     from structlog.contextvars import bind_contextvars
     from structlog.typing import EventDict, FilteringBoundLogger, WrappedLogger
@@ -66,8 +66,7 @@ def configure(
 ) -> Logger:
     """Set up logging for this process and return its logger. `file` is appended to and rotated (None: standard error).
 
-    Lines are written whole and at once, so that a SIGKILL loses none that was logged. Raises `OSError` where
-    the file cannot be opened.
+    Each line is written immediately, so SIGKILL loses none. Raises OSError if the file cannot be opened.
     """
     stream: TextIO = sys.stderr if file is None else _RotatingFile(file)
     structlog.configure(
@@ -90,23 +89,22 @@ def configure(
 
 
 def get() -> Logger:
-    """The logger of this process; before `configure`, structlog's own console default."""
+    """Return the process's logger. Before `configure`, it uses structlog's console defaults."""
     logger: Logger = structlog.get_logger()
     return logger
 
 
 def _stamp(_: WrappedLogger, __: str, event: EventDict) -> EventDict:
-    """Clocks first, so that lines align when read raw."""
+    """Put the timestamps first, so that raw lines align."""
     now = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
     return {"time": now, "mono_s": round(time.monotonic(), 6), **event}
 
 
 class OncePerSender:
-    """Bad messages: each sender and kind is logged the first time, then only counted.
+    """Rate-limited logging of invalid messages, per sender and kind.
 
-    It is logged again at every power of ten, so that a flood shows without filling a disk. Remembers at
-    most `max_senders` senders (a foreign sender can invent names); beyond, they count as the sender
-    "(others)".
+    A message is logged the first time and at every power of ten, so a flood is visible without filling the disk.
+    Senders can invent names, so beyond `max_senders` they are counted together as "(others)".
     """
 
     OTHERS = "(others)"
@@ -117,7 +115,7 @@ class OncePerSender:
         self._counts: collections.Counter[tuple[str, str]] = collections.Counter()
 
     def report(self, kind: str, sender: str, detail: str = "") -> bool:
-        """Count one bad message; True if it was logged too. `kind` is a fixed word, `detail` is shortened."""
+        """Count an invalid message and return True if it was logged. `kind` is a fixed label; `detail` is truncated."""
         key = (kind, sender)
         if key not in self._counts and len(self._counts) >= self._max_senders:
             key = (kind, self.OTHERS)
@@ -129,7 +127,7 @@ class OncePerSender:
         return True
 
     def counts(self) -> dict[tuple[str, str], int]:
-        """How many messages were ignored, by (kind, sender)."""
+        """Return the number of ignored messages by (kind, sender)."""
         return dict(self._counts)
 
 

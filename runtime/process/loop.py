@@ -1,8 +1,8 @@
-"""The event loop of a process, and the signals that ask the process to stop.
+"""A process's event loop and stop signals.
 
 Only this module chooses between uvloop and asyncio's own loop; grpc.aio, aiomqtt and aiohttp run on both. The first
-SIGTERM or SIGINT sets an event, and what a polite stop is the process itself decides. The second one ends the process
-at once, with the status that a shell expects.
+SIGTERM or SIGINT sets an event so that the process can stop gracefully. A second one exits immediately with status 128
+plus the signal number.
 """
 
 import argparse
@@ -20,9 +20,7 @@ HANDLED = (signal.SIGTERM, signal.SIGINT)
 
 
 class Stop:
-    """A request to stop: `event` is set by the first signal or by `request`; `signal` says which signal it
-    was.
-    """
+    """A stop request. `event` is set by the first signal or by `request`; `signal` is the signal received, if any."""
 
     def __init__(self) -> None:
         self.event = asyncio.Event()
@@ -30,7 +28,7 @@ class Stop:
         self.reason: str | None = None
 
     def request(self, reason: str) -> None:
-        """Ask to stop for a reason of our own; the first reason stays."""
+        """Request a stop from within the process. Only the first reason is kept."""
         if not self.event.is_set():
             self.reason = reason
             self.event.set()
@@ -44,12 +42,12 @@ class Stop:
 
     @property
     def exit_status(self) -> int:
-        """0 after a polite stop: who sent SIGTERM or SIGINT got what was asked for."""
+        """Always 0: a graceful stop on SIGTERM or SIGINT is a success."""
         return 0
 
 
 def install() -> Stop:
-    """Handle SIGTERM and SIGINT on the running loop, from the main thread; returns the `Stop` they set."""
+    """Install SIGTERM and SIGINT handlers on the running loop and return their `Stop`. Call from the main thread."""
     stop = Stop()
     loop = asyncio.get_running_loop()
     for number in HANDLED:
@@ -58,21 +56,20 @@ def install() -> Stop:
 
 
 async def until_stopped(stop: Stop, work: Coroutine[Any, Any, T], name: str = "work") -> T | None:
-    """Run `work` until it returns or a stop is asked for; then it is cancelled and awaited, and None
-    returned.
+    """Run `work` and return its result. If a stop is requested first, cancel and await it, and return None.
 
-    What `work` raises is raised here (a TaskGroup's ExceptionGroup included), also when it raises while being
-    cancelled. Put the process's TaskGroup inside `work`: cancelling it cancels the whole group.
+    Exceptions from `work` propagate, even those raised during cancellation. Put the process's TaskGroup inside `work`,
+    so that a stop cancels the whole group.
     """
     task = asyncio.create_task(work, name=name)
-    asked = asyncio.create_task(stop.event.wait(), name="stop signal")
+    stop_requested = asyncio.create_task(stop.event.wait(), name="stop signal")
     try:
-        await asyncio.wait((task, asked), return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait((task, stop_requested), return_when=asyncio.FIRST_COMPLETED)
     finally:
-        asked.cancel()
+        stop_requested.cancel()
         if not task.done():
             task.cancel()
-        await asyncio.wait((task, asked))
+        await asyncio.wait((task, stop_requested))
     return None if task.cancelled() else task.result()
 
 
@@ -86,12 +83,12 @@ def add_argument(parser: argparse.ArgumentParser) -> None:
         "--loop",
         choices=CHOICES,
         default="auto",
-        help="event loop; auto takes uvloop where it can be imported",
+        help="event loop; auto uses uvloop if it is installed",
     )
 
 
 def factory(loop: Loop) -> Callable[[], asyncio.AbstractEventLoop] | None:
-    """What makes the loop; None is asyncio's own. Raises `ImportError` if uvloop is demanded but missing."""
+    """Return the loop factory, or None for asyncio's default. Raises ImportError if uvloop is required but missing."""
     if loop == "asyncio":
         return None
     try:
@@ -106,7 +103,7 @@ def factory(loop: Loop) -> Callable[[], asyncio.AbstractEventLoop] | None:
 def run(main: Coroutine[Any, Any, T], loop: Loop = "auto") -> T:
     """Run `main` on a new loop and return its result, like `asyncio.run`.
 
-    What the process has loaded by now it keeps, so the garbage collector is told never to look at it again.
+    Objects loaded so far are permanent, so they are first excluded from garbage collection.
     """
     gc.freeze()
     with asyncio.Runner(loop_factory=factory(loop)) as runner:

@@ -1,17 +1,15 @@
-"""Ties a child process to its parent: the child ends when the parent does, however that ends.
+"""Ties a child process to its parent, so that it exits when the parent does, even after SIGKILL.
 
-Every process of a lab that was asked to be tied calls `tie` before anything else. There are two ways.
-`--die-with-parent PID` asks the Linux kernel for SIGKILL when the parent dies (PR_SET_PDEATHSIG), also when the parent
-is SIGKILLed. `--parent-fd FD` works everywhere: the parent keeps the writing end of a pipe, and its end of file ends
-the process. A lab started to outlive its orchestrator uses neither.
+A tied process calls `tie` first thing. `--die-with-parent PID` has the Linux kernel send SIGKILL when the parent dies
+(PR_SET_PDEATHSIG). `--parent-fd FD` is portable: the parent holds the write end of a pipe, and the child exits at end
+of file. A lab that should outlive its orchestrator uses neither.
 
-`hvc --module runtime.process.parent [--parent PID] -- program arguments...` ties a program that cannot call
-`tie` itself,
-such as Mosquitto: it sets the tie, then becomes the program (same pid, same standard streams).
+`hvc --module runtime.process.parent [--parent PID] -- program arguments...` ties a program that cannot call `tie`,
+such as Mosquitto. It sets the signal and then execs the program.
 
-The kernel counts the *thread* that started the child as its parent: a launcher starts children from a thread that lives
-as long as they should, in practice its main thread. A change of user clears the tie (prctl(2)), which is why the
-Mosquitto configuration of `runtime/broker/launch.py` keeps the user it was started as.
+The kernel treats the *thread* that started the child as its parent, so launchers must start children from a long-lived
+thread, in practice the main thread. Changing user clears the signal (prctl(2)), which is why the Mosquitto
+configuration in `runtime/broker/launch.py` keeps the current user.
 """
 
 import argparse
@@ -27,46 +25,42 @@ from . import python_child
 
 _PR_SET_PDEATHSIG = 1
 ORPHAN_EXIT_STATUS = 113
-"""Exit status of a process that found its parent gone (only the parent could have read it: this is for
-tests).
-"""
+"""The exit status of a process whose parent is gone. Only tests can observe it."""
 
 
 class Orphaned(Exception):
-    """The parent had died before the tie was made."""
+    """The parent died before the tie was set up."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add `--die-with-parent PID` and `--parent-fd FD`; hand their values to `tie`."""
+    """Add `--die-with-parent PID` and `--parent-fd FD`; pass their values to `tie`."""
     parser.add_argument(
         "--die-with-parent",
         type=int,
         metavar="PID",
-        help="end as soon as this process, our parent, ends (Linux)",
+        help="exit when this parent process exits (Linux)",
     )
     parser.add_argument(
         "--parent-fd",
         type=int,
         metavar="FD",
-        help="end as soon as this inherited pipe reaches its end of file",
+        help="exit when this inherited pipe reaches end of file",
     )
 
 
 def arguments() -> list[str]:
-    """The arguments with which the calling process ties a child it starts itself."""
+    """Return the arguments that tie a child to the calling process."""
     return ["--die-with-parent", str(os.getpid())]
 
 
 def tie(die_with_parent: int | None, parent_fd: int | None = None) -> None:
-    """Tie this process to its parent; with neither argument nothing happens. Exits at once if the parent is
-    gone.
+    """Tie this process to its parent, and exit immediately if the parent is gone. Does nothing if both are None.
 
-    Raises `OSError` where the kernel cannot do what `die_with_parent` asks (not Linux): use `parent_fd`
-    there.
+    Raises OSError if `die_with_parent` is used outside Linux; use `parent_fd` there.
     """
     if parent_fd is not None:
         os.set_inheritable(parent_fd, False)
-        threading.Thread(target=_die_at_end_of, args=(parent_fd,), name="parent watch", daemon=True).start()
+        threading.Thread(target=_exit_at_eof, args=(parent_fd,), name="parent watch", daemon=True).start()
     if die_with_parent is not None:
         try:
             set_death_signal(die_with_parent)
@@ -75,10 +69,10 @@ def tie(die_with_parent: int | None, parent_fd: int | None = None) -> None:
 
 
 def set_death_signal(parent_pid: int) -> None:
-    """Ask for SIGKILL when `parent_pid` dies; survives exec, not a change of user.
+    """Request SIGKILL when `parent_pid` dies. The setting survives exec but not a change of user.
 
-    Raises `Orphaned` when it has died already: the order (ask first, then look) closes the race. Raises
-    `OSError` outside Linux.
+    Raises `Orphaned` if the parent is already dead; checking after the request closes the race. Raises OSError outside
+    Linux.
     """
     if sys.platform != "linux":
         raise OSError("--die-with-parent needs Linux; use --parent-fd")
@@ -87,11 +81,11 @@ def set_death_signal(parent_pid: int) -> None:
         error = ctypes.get_errno()
         raise OSError(error, f"prctl(PR_SET_PDEATHSIG): {os.strerror(error)}")
     if os.getppid() != parent_pid:
-        raise Orphaned(f"parent {parent_pid} is gone; the parent is {os.getppid()} now")
+        raise Orphaned(f"parent {parent_pid} has exited; the parent is now {os.getppid()}")
 
 
-def _die_at_end_of(fd: int) -> None:
-    """Runs in a thread of its own, so that a stuck event loop does not keep an orphan alive."""
+def _exit_at_eof(fd: int) -> None:
+    """Exit at end of file. This runs in its own thread, so a stuck event loop cannot keep an orphan alive."""
     with contextlib.suppress(OSError):
         while os.read(fd, 64):
             pass
@@ -103,17 +97,17 @@ NOT_FOUND_EXIT_STATUS = 127
 
 
 def tied(program: Sequence[str], parent_pid: int | None = None) -> list[str]:
-    """The command line that runs `program` tied to `parent_pid` (default: the calling process)."""
+    """Return a command line that runs `program` tied to `parent_pid` (default: the calling process)."""
     pid = os.getpid() if parent_pid is None else parent_pid
     return list(python_child.command("runtime.process.parent", "--parent", str(pid), "--", *program))
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Returns an exit status only if the program could not be run."""
+    """Exec the program. Returns an exit status only if that fails."""
     parser = argparse.ArgumentParser(
         prog="hvc --module runtime.process.parent", description="Tie a program to its parent."
     )
-    parser.add_argument("--parent", type=int, default=None, metavar="PID", help="default: whoever is the parent now")
+    parser.add_argument("--parent", type=int, default=None, metavar="PID", help="default: the current parent")
     parser.add_argument("program", nargs=argparse.REMAINDER, metavar="-- program argument...")
     options = parser.parse_args(arguments)
     program: list[str] = options.program[1:] if options.program[:1] == ["--"] else options.program

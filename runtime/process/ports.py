@@ -1,7 +1,7 @@
-"""Loopback ports: finds free ones, and the process that holds one that is taken.
+"""Finds free loopback ports, and the process that holds a busy one.
 
-Never connects to anything. Holders are found in /proc, which shows only the processes of our own user (all of them to
-root); elsewhere the holder is unknown, never guessed.
+Nothing here opens a connection. Holders are looked up in /proc, which shows only the current user's processes unless
+that user is root. In all other cases the holder is reported as unknown.
 """
 
 import contextlib
@@ -18,17 +18,17 @@ from pathlib import Path
 _LISTEN = "0A"
 LOOPBACK = "127.0.0.1"
 _FIRST_PORT = 10_000
-"""Below live the well-known services people run on their machines (databases, web servers)."""
+"""Lower ports are often used by local services such as databases and web servers."""
 _EPHEMERAL_FROM = 32_768
-"""Where ports of outgoing connections begin on Linux; elsewhere it is higher."""
-_ENOUGH_PORTS = 1_000
+"""The start of Linux's default ephemeral port range. Other systems start higher."""
+_MIN_PORTS = 1_000
 
 
 class PortBusy(OSError):
-    """Somebody listens on the wanted port already; `holder` says who, where it can be known."""
+    """The port is already in use. `holder` is the listening process, if it could be identified."""
 
     def __init__(self, address: str, port: int, holder: "Holder | None") -> None:
-        by = f"held by {holder}" if holder is not None else "held by a process that cannot be seen from here"
+        by = f"held by {holder}" if holder is not None else "held by an unknown process"
         super().__init__(f"{address}:{port} is busy: {by}")
         self.address = address
         self.port = port
@@ -48,11 +48,11 @@ class Holder:
 
 @contextlib.contextmanager
 def held(count: int, address: str = LOOPBACK) -> Iterator[list[int]]:
-    """`count` different free TCP ports, bound (not listening) until the block ends.
+    """Yield `count` distinct free TCP ports, which stay bound (not listening) until the block ends.
 
-    Taken from outside the range the kernel gives to outgoing connections: while a server that owned such a
-    port is dead, a client of another server could be given it, and a client that dials it again and again
-    would in the end be connected to itself. Raises `OSError` (EADDRINUSE) if there are not enough.
+    The ports are outside the ephemeral range. Otherwise, while a server is down, its port could be given to an outgoing
+    connection, and a client that keeps reconnecting could end up connected to itself. Raises OSError (EADDRINUSE) if
+    there are not enough free ports.
     """
     with contextlib.ExitStack() as stack:
         ports: list[int] = []
@@ -60,7 +60,7 @@ def held(count: int, address: str = LOOPBACK) -> Iterator[list[int]]:
         while len(ports) < count:
             port = next(candidates, None)
             if port is None:
-                raise OSError(errno.EADDRINUSE, f"no {count} free ports on {address}")
+                raise OSError(errno.EADDRINUSE, f"cannot find {count} free ports on {address}")
             probe = stack.enter_context(socket.socket(_family(address), socket.SOCK_STREAM))
             try:
                 probe.bind((address, port))
@@ -74,11 +74,11 @@ def held(count: int, address: str = LOOPBACK) -> Iterator[list[int]]:
 
 
 def _candidates() -> Iterator[int]:
-    """Ports below the ephemeral range from a random one on, so that labs started at once rarely meet."""
+    """Yield the ports below the ephemeral range from a random start, so that concurrent labs rarely collide."""
     first, end = _FIRST_PORT, _EPHEMERAL_FROM
     with contextlib.suppress(OSError, ValueError, IndexError):
         end = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text(encoding="ascii").split()[0])
-    if end - first < _ENOUGH_PORTS:  # a machine that gives nearly all ports to connections: nothing better is left
+    if end - first < _MIN_PORTS:  # nearly all ports are ephemeral here, so use those too
         end = 65536
     start = random.SystemRandom().randrange(end - first)
     for offset in range(end - first):
@@ -86,15 +86,15 @@ def _candidates() -> Iterator[int]:
 
 
 def free(count: int, address: str = LOOPBACK) -> list[int]:
-    """`count` different TCP ports that are free now. Use them soon: nothing keeps them free."""
+    """Return `count` distinct TCP ports that are free now. They are not reserved, so use them soon."""
     with held(count, address) as ports:
         return ports
 
 
 def is_free(port: int, address: str = LOOPBACK) -> bool:
-    """Whether a server could bind `address:port` now (a port in TIME_WAIT is free to a server).
+    """Return True if a server could bind `address:port` now. A port in TIME_WAIT counts as free.
 
-    Raises `OSError` where nobody could (not an address of this machine, a port for root only).
+    Raises OSError for other failures, such as a non-local address or a privileged port.
     """
     with socket.socket(_family(address), socket.SOCK_STREAM) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -108,19 +108,19 @@ def is_free(port: int, address: str = LOOPBACK) -> bool:
 
 
 def is_busy(error: OSError) -> bool:
-    """Whether binding failed because somebody else has the port."""
+    """Return True if a bind failed because the port is in use."""
     return error.errno == errno.EADDRINUSE
 
 
 def busy(address: str, port: int) -> PortBusy:
-    """The error to raise when binding failed because somebody else listens."""
+    """Return the error to raise for a port that is in use."""
     return PortBusy(address, port, holder(port, address))
 
 
 def holder(port: int, address: str | None = None) -> Holder | None:
-    """Who listens on the TCP port, or None: nobody, or nobody we may see, or a system without /proc/net/tcp.
+    """Return the process that listens on a TCP port, or None if there is none or it cannot be identified.
 
-    With `address`, only listeners whom a bind to that address would meet (the same address or a wildcard).
+    With `address`, consider only listeners that conflict with a bind to it: the same address or a wildcard.
     """
     if not sys.platform.startswith("linux"):
         return None
@@ -143,19 +143,19 @@ def _listening_inodes(port: int, address: str | None) -> Iterator[str]:
         for row in rows:
             fields = row.split()
             host, _, hex_port = fields[1].partition(":")
-            if fields[3] == _LISTEN and int(hex_port, 16) == port and _meets(_address(host), address):
+            if fields[3] == _LISTEN and int(hex_port, 16) == port and _conflicts(_address(host), address):
                 yield fields[9]
 
 
 def _address(hexadecimal: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
-    """/proc prints addresses as host-order words of 32 bits."""
+    """Parse an address from /proc, which prints it as 32-bit words in host byte order."""
     words = [bytes.fromhex(hexadecimal[at : at + 8]) for at in range(0, len(hexadecimal), 8)]
     raw = b"".join(word[::-1] if sys.byteorder == "little" else word for word in words)
     address = ipaddress.ip_address(raw)
     return address.ipv4_mapped or address if isinstance(address, ipaddress.IPv6Address) else address
 
 
-def _meets(listening: ipaddress.IPv4Address | ipaddress.IPv6Address, address: str | None) -> bool:
+def _conflicts(listening: ipaddress.IPv4Address | ipaddress.IPv6Address, address: str | None) -> bool:
     if address is None or listening.is_unspecified:
         return True
     try:
@@ -177,7 +177,7 @@ def _has_socket(pid: int, wanted: set[str]) -> bool:
 
 
 def _program(pid: int) -> str:
-    """The command line, shortened: "python -m node" says more than "python"."""
+    """Return a process's command line, truncated to 80 characters."""
     try:
         words = Path(f"/proc/{pid}/cmdline").read_bytes().decode(errors="replace").split("\0")
     except OSError:

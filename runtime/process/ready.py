@@ -1,8 +1,8 @@
-"""How a child process tells its parent that it is ready: one JSON line `{"ready": true, "ports": {"grpc": 4711}}`.
+"""The readiness protocol between a child process and its parent.
 
-The child writes the line once it serves, to an inherited pipe (`--ready-fd`) or to a file (`--ready-file`). The parent
-waits for it with a deadline; if the child dies first or keeps silent, the error shows the child's last log lines.
-Programs that cannot write the line, such as Mosquitto, are ready when they accept a connection.
+Once it is serving, the child writes one JSON line, `{"ready": true, "ports": {"grpc": 4711}}`, to an inherited pipe
+(`--ready-fd`) or a file (`--ready-file`). The parent waits with a timeout. If the child exits or times out, the error
+includes its last log lines. Other programs, such as Mosquitto, count as ready once they accept a connection.
 """
 
 import argparse
@@ -18,15 +18,15 @@ from typing import Protocol
 from . import durable_files, log_rotation
 
 LINE_LIMIT_BYTES = 64 * 1024
-"""A readiness line names a handful of ports; more is not one."""
+"""A valid readiness line lists only a few ports."""
 LOG_TAIL_LINES = 12
 _LOG_TAIL_BYTES = 16 * 1024
 _CONNECT_RETRY_S = 0.01
-"""Pause between two attempts to connect to a program that cannot tell when it listens."""
+"""The delay between connection attempts in `wait_listening`."""
 
 
 class Process(Protocol):
-    """What is needed of a child: `asyncio.subprocess.Process` fits."""
+    """A child process, such as `asyncio.subprocess.Process`."""
 
     @property
     def pid(self) -> int: ...
@@ -36,7 +36,7 @@ class Process(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """A child's announcement: its named ports, and further words it chose to add."""
+    """A child's announcement: its named ports and optional details."""
 
     pid: int
     ports: Mapping[str, int] = field(default_factory=dict)
@@ -44,9 +44,7 @@ class Ready:
 
 
 class NotReady(Exception):
-    """A child did not become ready: it died first (`exit_status`, negative: by that signal) or kept silent
-    (None).
-    """
+    """A child did not become ready. `exit_status` is None if it is still running, and negative for a signal."""
 
     def __init__(self, name: str, why: str, exit_status: int | None, log_tail: Sequence[str]) -> None:
         self.name = name
@@ -61,9 +59,9 @@ class NotReady(Exception):
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add `--ready-fd FD` and `--ready-file PATH`; hand their values to `announce`."""
-    parser.add_argument("--ready-fd", type=int, metavar="FD", help="write one JSON line here once serving")
-    parser.add_argument("--ready-file", type=Path, metavar="PATH", help="write one JSON line to this file once serving")
+    """Add `--ready-fd FD` and `--ready-file PATH`; pass their values to `announce`."""
+    parser.add_argument("--ready-fd", type=int, metavar="FD", help="write a JSON line to this descriptor when ready")
+    parser.add_argument("--ready-file", type=Path, metavar="PATH", help="write a JSON line to this file when ready")
 
 
 def announce(
@@ -72,7 +70,7 @@ def announce(
     ports: Mapping[str, int] | None = None,
     details: Mapping[str, str] | None = None,
 ) -> None:
-    """Say "ready", once; `fd` is closed after. A parent that has stopped listening is no error."""
+    """Write the readiness line and close `fd`. It is not an error if the parent has closed its end."""
     document = {"ready": True, "pid": os.getpid(), "ports": dict(ports or {}), "details": dict(details or {})}
     line = json.dumps(document).encode() + b"\n"
     if file is not None:
@@ -91,9 +89,10 @@ def announce(
 
 
 class Announcement:
-    """The parent's end of the pipe. Pass `fd` to the child (`pass_fds=(a.fd,)`, `--ready-fd {a.fd}`), then
-    call `started()` so that the child holds the only writing end, then `await wait(...)`. Close it in any
-    case.
+    """The parent's end of the readiness pipe. Always close it.
+
+    Start the child with `pass_fds=(a.fd,)` and `a.arguments()`, call `started()` so that the child has the only write
+    end, and then `await a.wait(...)`.
     """
 
     def __init__(self) -> None:
@@ -107,24 +106,24 @@ class Announcement:
         self.close()
 
     def arguments(self) -> list[str]:
-        """What to add to the child's command line."""
+        """Return the arguments to add to the child's command line."""
         return ["--ready-fd", str(self.fd)]
 
     def started(self) -> None:
-        """The child has been started: give the writing end away."""
+        """Close the parent's copy of the write end once the child has started."""
         if self.fd >= 0:
             os.close(self.fd)
             self.fd = -1
 
     def close(self) -> None:
-        """Release both ends; idempotent."""
+        """Close both ends. Idempotent."""
         self.started()
         if self._reading >= 0:
             os.close(self._reading)
             self._reading = -1
 
     async def wait(self, process: Process, name: str, deadline_s: float, log: Path | None = None) -> Ready:
-        """The child's announcement. Raises `NotReady`; the child is left as it is (kill it if it lives)."""
+        """Wait for the child's announcement. Raises `NotReady`; the caller must kill a child that is still running."""
         self.started()
         try:
             async with asyncio.timeout(deadline_s):
@@ -137,11 +136,11 @@ class Announcement:
             async with asyncio.timeout(deadline_s):
                 status = await process.wait()
         except TimeoutError:
-            raise NotReady(name, "closed its ready pipe without a word", None, tail(log)) from None
+            raise NotReady(name, "closed its ready pipe without reporting readiness", None, tail(log)) from None
         raise NotReady(name, died(status), status, tail(log))
 
     async def _line(self) -> bytes:
-        """Everything up to the first newline; empty: the pipe ended before one."""
+        """Read up to the first newline. Return b"" if the pipe closes first."""
         loop = asyncio.get_running_loop()
         buffer = b""
         while b"\n" not in buffer and len(buffer) < LINE_LIMIT_BYTES:
@@ -175,14 +174,12 @@ def _parse(line: bytes, pid: int, name: str, log: Path | None) -> Ready:
         details = {str(key): str(value) for key, value in document.get("details", {}).items()}
         return Ready(int(document.get("pid", pid)), ports, details)
     except (ValueError, KeyError, TypeError, AttributeError):
-        said = line[:200].decode(errors="replace")
-        raise NotReady(name, f"said something other than ready: {said}", None, tail(log)) from None
+        text = line[:200].decode(errors="replace")
+        raise NotReady(name, f"sent an invalid readiness line: {text}", None, tail(log)) from None
 
 
 def read_file(path: Path) -> Ready | None:
-    """The announcement in a ready file, or None while there is none. Raises `NotReady` for a file that is not
-    one.
-    """
+    """Return the announcement in a ready file, or None if the file is missing. Raises `NotReady` if it is invalid."""
     try:
         line = path.read_bytes()
     except FileNotFoundError:
@@ -193,11 +190,9 @@ def read_file(path: Path) -> Ready | None:
 async def wait_listening(
     process: Process, name: str, address: str, port: int, deadline_s: float, log: Path | None = None
 ) -> Ready:
-    """Wait until something accepts connections on `address:port`, for programs that cannot announce
-    themselves.
+    """Wait until `address:port` accepts connections, for programs that cannot announce readiness.
 
-    Raises `NotReady` when the process dies first (its port may be held by another: then the program's own log
-    says so) or the deadline passes.
+    Raises `NotReady` on timeout or if the process exits first, for example because its port is in use.
     """
     death = asyncio.create_task(process.wait(), name=f"exit of {name}")
     try:
@@ -225,14 +220,14 @@ async def _accepts(address: str, port: int) -> bool:
 
 
 def died(status: int) -> str:
-    """An exit status in words; negative means a signal, as in `subprocess`."""
+    """Describe an early exit. A negative status is a signal, as in `subprocess`."""
     if status < 0:
         return f"was killed by signal {-status} before it was ready"
     return f"exited with status {status} before it was ready"
 
 
 def tail(log: Path | None, lines: int = LOG_TAIL_LINES) -> list[str]:
-    """Return the last lines of a log, also if it was just rotated; an empty list if there is no log."""
+    """Return the last lines of a log, even if it was just rotated, or an empty list if there is no log."""
     if log is None:
         return []
     end = b""

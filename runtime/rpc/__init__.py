@@ -1,1 +1,1 @@
-"""gRPC: channels that notice a dead neighbour, servers, and SCSI commands as messages."""
+"""gRPC channels and servers, and the encoding of SCSI commands as protobuf messages."""

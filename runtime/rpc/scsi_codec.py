@@ -1,7 +1,7 @@
-"""Translates SCSI commands and results for the wire: `hvcluster.v1.san_pb2` to and from `model.storage.scsi`.
+"""Converts SCSI commands and results between `model.storage.scsi` and `hvcluster.v1.san_pb2`.
 
-Both ends use it. Nothing read here can raise: a command that makes no sense becomes the CHECK CONDITION that a real
-array would answer, a result that makes no sense becomes UNKNOWN.
+Both the initiator and the array use it. Decoding never raises: an invalid command becomes the CHECK CONDITION that a
+real array would return, and an invalid result becomes UNKNOWN.
 """
 
 from typing import Final
@@ -45,17 +45,17 @@ from model.storage.scsi import (
 )
 
 PROTOCOL_VERSION: Final = 1
-"""Rises when an old initiator could misunderstand a new array; new fields alone do not raise it."""
+"""Incremented when an old initiator could misinterpret a new array. Adding fields does not require it."""
 MAX_TRANSFER_BYTES: Final = MAX_TRANSFER_BLOCKS * BLOCK_BYTES
-MAX_BATCH_BYTES: Final = 2 * 1024 * 1024  # of data in one message; with one more command it still fits 4 MiB
-MAX_BATCH_COMMANDS: Final = 256  # one message must not keep the other side's loop from everything else
+MAX_BATCH_BYTES: Final = 2 * 1024 * 1024  # data per message; one more command still fits in 4 MiB
+MAX_BATCH_COMMANDS: Final = 256  # limits how long one message occupies the receiver's event loop
 
 INVALID_OPCODE: Final = Result(Status.CHECK_CONDITION, Sense(SenseKey.ILLEGAL_REQUEST, 0x20, 0x00))
-"""INVALID COMMAND OPERATION CODE: no command, or one this version does not know."""
+"""INVALID COMMAND OPERATION CODE: the command is missing or unknown to this version."""
 INVALID_FIELD: Final = Result(Status.CHECK_CONDITION, Sense(SenseKey.ILLEGAL_REQUEST, 0x24, 0x00))
-"""INVALID FIELD IN CDB: a service action, type or length that does not exist."""
+"""INVALID FIELD IN CDB: an invalid service action, type or length."""
 INVALID_PARAMETER: Final = Result(Status.CHECK_CONDITION, Sense(SenseKey.ILLEGAL_REQUEST, 0x26, 0x00))
-"""INVALID FIELD IN PARAMETER LIST: a nexus to move to that has no usable name."""
+"""INVALID FIELD IN PARAMETER LIST: the destination of REGISTER AND MOVE has an invalid name."""
 
 _STATUS_OUT: Final = {
     Status.GOOD: san_pb2.SCSI_STATUS_GOOD,
@@ -79,7 +79,7 @@ _GOOD: Final = Result(Status.GOOD)
 
 
 def nexus_from_wire(initiator: str, port: str) -> Nexus | None:
-    """A nexus with usable names (printable, no blanks at the ends, not too long), or None."""
+    """Return the nexus, or None if a name is empty, too long, unprintable or has surrounding whitespace."""
     for name, limit in ((initiator, MAX_INITIATOR_NAME), (port, MAX_PORT_NAME)):
         if not 0 < len(name) <= limit or not name.isprintable() or name != name.strip():
             return None
@@ -87,7 +87,7 @@ def nexus_from_wire(initiator: str, port: str) -> Nexus | None:
 
 
 def nexus_to_wire(nexus: Nexus) -> san_pb2.ScsiNexus:
-    """A nexus for the wire."""
+    """Encode a nexus."""
     return san_pb2.ScsiNexus(initiator=nexus.initiator, port=nexus.port)
 
 
@@ -95,7 +95,7 @@ def nexus_to_wire(nexus: Nexus) -> san_pb2.ScsiNexus:
 
 
 def command_to_wire(tag: int, lun: LunId, command: GrpcCommand) -> san_pb2.ScsiCommand:
-    """A command for the wire. `tag` is unique among the session's outstanding commands."""
+    """Encode a command. `tag` must be unique among the session's outstanding commands."""
     match command:
         case Write():
             write = san_pb2.ScsiWrite(lba=command.lba, data=command.data, fua=command.fua)
@@ -115,8 +115,8 @@ def command_to_wire(tag: int, lun: LunId, command: GrpcCommand) -> san_pb2.ScsiC
         case PersistentReserveOut():
             return san_pb2.ScsiCommand(tag=tag, lun=lun, reserve_out=_reserve_out_to_wire(command))
         case PersistentReserveIn():
-            ask = san_pb2.ScsiPersistentReserveIn(action=command.action)
-            return san_pb2.ScsiCommand(tag=tag, lun=lun, reserve_in=ask)
+            reserve_in = san_pb2.ScsiPersistentReserveIn(action=command.action)
+            return san_pb2.ScsiCommand(tag=tag, lun=lun, reserve_in=reserve_in)
         case GetLbaStatus():
             return san_pb2.ScsiCommand(tag=tag, lun=lun, get_lba_status=san_pb2.ScsiGetLbaStatus(lba=command.lba))
         case Unmap():
@@ -137,9 +137,9 @@ def _reserve_out_to_wire(command: PersistentReserveOut) -> san_pb2.ScsiPersisten
 
 
 def command_from_wire(wire: san_pb2.ScsiCommand) -> GrpcCommand | Result:
-    """The command, or the CHECK CONDITION (ILLEGAL REQUEST) to answer for one that makes no sense.
+    """Decode a command. For an invalid one, return the CHECK CONDITION (ILLEGAL REQUEST) to send back.
 
-    Lengths in whole blocks and addresses are the array's to judge: it knows the unit's size.
+    Block alignment and addresses are left to the array, which knows the LUN's size.
     """
     match wire.WhichOneof("command"):
         case "write":
@@ -191,8 +191,8 @@ def _reserve_out_from_wire(wire: san_pb2.ScsiPersistentReserveOut) -> Command | 
 
 
 def result_to_wire(tag: int, result: Result) -> san_pb2.ScsiResult:
-    """A result for the wire. Raises AssertionError for UNKNOWN, which is what not answering means."""
-    assert result.status is not Status.UNKNOWN, "UNKNOWN is the initiator's own finding"
+    """Encode a result. The status must not be UNKNOWN, which stands for the absence of a response."""
+    assert result.status is not Status.UNKNOWN, "an array never sends UNKNOWN"
     wire = san_pb2.ScsiResult(tag=tag, status=_STATUS_OUT[result.status])
     if result.sense is not None:
         wire.sense.CopyFrom(sense_to_wire(result.sense))
@@ -228,33 +228,33 @@ def result_to_wire(tag: int, result: Result) -> san_pb2.ScsiResult:
 
 
 def sense_to_wire(sense: Sense) -> san_pb2.ScsiSense:
-    """Sense data for the wire."""
+    """Encode sense data."""
     return san_pb2.ScsiSense(key=sense.key, asc=sense.asc, ascq=sense.ascq)
 
 
 def sense_from_wire(wire: san_pb2.ScsiSense) -> Sense | None:
-    """Sense data, or None where the numbers are none."""
+    """Decode sense data. Return None if a value is out of range."""
     key = _SENSE_KEYS.get(wire.key)
     return None if key is None or wire.asc > 0xFF or wire.ascq > 0xFF else Sense(key, wire.asc, wire.ascq)
 
 
 def status_to_wire(status: Status) -> san_pb2.ScsiStatus.ValueType:
-    """A status for the wire; UNKNOWN has no number of its own there."""
+    """Encode a status. UNKNOWN becomes UNSPECIFIED."""
     return _STATUS_OUT[status]
 
 
 def status_from_wire(number: int) -> Status:
-    """A status; a number nobody knows is UNKNOWN."""
+    """Decode a status. An unrecognised number becomes UNKNOWN."""
     return _STATUS_IN.get(number, Status.UNKNOWN)
 
 
 def registration_to_wire(row: Registration) -> san_pb2.ScsiRegistration:
-    """One row of READ FULL STATUS for the wire."""
+    """Encode one row of READ FULL STATUS."""
     return san_pb2.ScsiRegistration(nexus=nexus_to_wire(row.nexus), key=row.key, holder=row.holder, type=row.type or 0)
 
 
 def registration_from_wire(wire: san_pb2.ScsiRegistration) -> Registration | None:
-    """One row of READ FULL STATUS, or None where it makes no sense."""
+    """Decode one row of READ FULL STATUS. Return None if it is invalid."""
     nexus, type = nexus_from_wire(wire.nexus.initiator, wire.nexus.port), _TYPES.get(wire.type)
     if nexus is None or wire.holder != (type is not None):
         return None
@@ -262,7 +262,7 @@ def registration_from_wire(wire: san_pb2.ScsiRegistration) -> Registration | Non
 
 
 def result_from_wire(wire: san_pb2.ScsiResult) -> Result:
-    """The result. One that makes no sense is UNKNOWN: the command may well have been executed."""
+    """Decode a result. An invalid one becomes UNKNOWN, because the command may have been executed."""
     status = status_from_wire(wire.status)
     if status is Status.GOOD:
         kind = wire.WhichOneof("payload")
@@ -277,7 +277,7 @@ def result_from_wire(wire: san_pb2.ScsiResult) -> Result:
 
 
 def _payload_from_wire(kind: str, wire: san_pb2.ScsiResult) -> Payload:
-    """The parameter data, or None where it makes no sense."""
+    """Decode parameter data. Return None if it is invalid."""
     if kind == "data":
         return wire.data
     if kind == "capacity":

@@ -1,4 +1,4 @@
-"""gRPC between the processes of a lab, for those who answer: servers with health and reflection."""
+"""The server side of gRPC between lab processes, with the health and reflection services."""
 
 from collections.abc import Callable, Iterable
 
@@ -12,12 +12,12 @@ from runtime.process import ports
 from .channels import KEEPALIVE_MS, LIMITS, target
 
 MAX_CONCURRENT_STREAMS = 1_024
-"""Per connection: 64 nodes with a stream per path and some calls each stay far below."""
+"""Per connection. 64 nodes with one stream per path and a few calls each need far fewer."""
 SERVER_GRACE_S = 0.5
-"""What running calls get when a server stops politely."""
+"""How long running calls may continue during a graceful stop."""
 _SERVER_OPTIONS: list[tuple[str, int]] = [
     *LIMITS,
-    ("grpc.so_reuseport", 0),  # two servers on one port would share its calls: the second is to hear that it is busy
+    ("grpc.so_reuseport", 0),  # a second server on the port must fail instead of sharing its calls
     ("grpc.http2.min_ping_interval_without_data_ms", KEEPALIVE_MS // 2),
     ("grpc.http2.min_recv_ping_interval_without_data_ms", KEEPALIVE_MS // 2),
     ("grpc.server_handshake_timeout_ms", KEEPALIVE_MS),  # by default a silent connection is kept for two minutes
@@ -26,7 +26,7 @@ _SERVER_OPTIONS: list[tuple[str, int]] = [
 
 
 class Served:
-    """A running server. `port` is the one really listened on; stop it with `await stop()`."""
+    """A running server. `port` is the bound port; stop the server with `await stop()`."""
 
     def __init__(self, server: grpc.aio.Server, port: int, health_service: health.aio.HealthServicer) -> None:
         self.server = server
@@ -34,11 +34,11 @@ class Served:
         self._health = health_service
 
     async def serving(self, service: str, ready: bool) -> None:
-        """Change what the health service says about one service ("" is the whole process)."""
+        """Set the health status of one service, or of the whole process if `service` is ""."""
         await self._health.set(service, _health(ready))
 
     async def stop(self, grace_s: float = SERVER_GRACE_S) -> None:
-        """Say "not serving", take no new calls, let running ones end within `grace_s`, cancel the rest."""
+        """Report NOT_SERVING, reject new calls, and cancel any that are still running after `grace_s`."""
         await self._health.enter_graceful_shutdown()
         await self.server.stop(grace_s)
 
@@ -49,11 +49,10 @@ async def serve(
     address: str,
     port: int,
 ) -> Served:
-    """Start a server on `address:port` (0: any free port), with health and reflection for the full names
-    `services`.
+    """Start a server on `address:port` (0: any free port), with health and reflection for `services` (full names).
 
-    `register` adds the servicers. Raises `ports.PortBusy` where somebody else listens there, `OSError` where
-    the address cannot be bound otherwise.
+    `register` adds the servicers. Raises `ports.PortBusy` if the port is in use, and OSError if the address cannot be
+    bound for another reason.
     """
     names = sorted(services)
     health_service = health.aio.HealthServicer()
@@ -74,14 +73,14 @@ async def serve(
     return Served(server, bound, health_service)
 
 
-def _bind_error(address: str, port: int, said: str) -> OSError:
-    """What grpc does not tell: why an address could not be bound. Found out by trying it once more."""
+def _bind_error(address: str, port: int, detail: str) -> OSError:
+    """Find out why binding failed by trying again, because gRPC does not report the reason."""
     try:
         if not ports.is_free(port, address):
             return ports.busy(address, port)
     except OSError as error:
         return OSError(error.errno, f"cannot listen on {address}:{port}: {error.strerror}")
-    return OSError(f"cannot listen on {address}:{port}: {said}")
+    return OSError(f"cannot listen on {address}:{port}: {detail}")
 
 
 def _health(ready: bool) -> health_pb2.HealthCheckResponse.ServingStatus.ValueType:

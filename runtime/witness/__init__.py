@@ -1,1 +1,1 @@
-"""A witness file and a cloud account, as those who serve them and those who use them know them."""
+"""The witness file format and cloud storage accounts, shared by witness servers and nodes."""

@@ -1,8 +1,7 @@
-"""An account of an Azure Blob service: its connection string, and the signature under its requests.
+"""Azure Blob Storage accounts: connection strings and request signatures.
 
-Sends nothing, and never puts a key into an error or a log.
-
-Source: Azure Storage REST API, "Authorize with Shared Key", as it stands from version 2015-02-21 on.
+Keys never appear in errors or logs. Source: Azure Storage REST API, "Authorize with Shared Key", version 2015-02-21 and
+later.
 """
 
 from __future__ import annotations
@@ -20,10 +19,10 @@ from typing import Final
 from urllib.parse import parse_qsl, urlsplit
 
 VERSION: Final = "2021-08-06"
-"""Of the REST API that is spoken: old enough for every service and emulator in use."""
+"""The REST API version. It is old enough for all current services and emulators."""
 SCHEME: Final = "SharedKey"
 CLOCK_SKEW_S: Final = 900
-"""A service refuses a request that is older."""
+"""Requests whose date is further off than this are rejected."""
 _SIGNED: Final = (
     *("content-encoding", "content-language", "content-length", "content-md5", "content-type", "date"),
     *("if-modified-since", "if-match", "if-none-match", "if-unmodified-since", "range"),
@@ -31,24 +30,24 @@ _SIGNED: Final = (
 
 
 class BadAccount(Exception):
-    """A connection string that cannot be used. Its text names what is missing and shows no key."""
+    """The connection string is unusable. The message never includes the key."""
 
 
 @dataclass(frozen=True, slots=True)
 class BlobAccount:
-    """Who asks, and where. `endpoint`: the account's blob service, without a slash at its end."""
+    """A storage account. `endpoint` is the URL of its blob service, without a trailing slash."""
 
     name: str
     key: bytes = field(repr=False)
     endpoint: str
 
     def signed(self, method: str, url: str, headers: Mapping[str, str], now: datetime) -> dict[str, str]:
-        """The headers of a request with its date, the version and the signature."""
+        """Return `headers` with the date, API version and authorization added."""
         full = dict(headers) | {"x-ms-date": format_datetime(now.astimezone(UTC), usegmt=True), "x-ms-version": VERSION}
         return full | {"Authorization": f"{SCHEME} {self.name}:{self.signature(method, url, full)}"}
 
     def signature(self, method: str, url: str, headers: Mapping[str, str]) -> str:
-        """What stands behind the account's name: HMAC-SHA256 over the method, the headers and the resource."""
+        """Return the HMAC-SHA256 signature of the method, headers and resource, in base64."""
         lower = {name.lower(): value.strip() for name, value in headers.items()}
         values = [lower.get(name, "") for name in _SIGNED]
         values[2] = "" if values[2] == "0" else values[2]
@@ -60,21 +59,21 @@ class BlobAccount:
         return base64.b64encode(hmac.digest(self.key, text.encode(), hashlib.sha256)).decode()
 
     def admits(self, method: str, url: str, headers: Mapping[str, str], now: datetime) -> bool:
-        """Whether a request was signed with this account's key, and lately."""
+        """Return True if a request is signed with this account's key and its date is recent."""
         lower = {name.lower(): value for name, value in headers.items()}
-        scheme, _, said = lower.get("authorization", "").partition(" ")
-        name, _, signature = said.partition(":")
+        scheme, _, credentials = lower.get("authorization", "").partition(" ")
+        name, _, signature = credentials.partition(":")
         try:
             age = abs((now - parsedate_to_datetime(lower.get("x-ms-date", ""))).total_seconds())
         except (ValueError, TypeError):
             return False
-        right = self.signature(method, url, headers).encode()
+        expected = self.signature(method, url, headers).encode()
         known = scheme == SCHEME and name == self.name and age <= CLOCK_SKEW_S
-        return hmac.compare_digest(right, signature.encode(errors="replace")) and known
+        return hmac.compare_digest(expected, signature.encode(errors="replace")) and known
 
 
 def parse(text: str) -> BlobAccount:
-    """Read a connection string, as the portal of the service shows it. Raises BadAccount."""
+    """Parse a connection string as shown in the Azure portal. Raises BadAccount."""
     values: dict[str, str] = {}
     for part in filter(None, (piece.strip() for piece in text.strip().split(";"))):
         name, _, value = part.partition("=")
@@ -98,7 +97,7 @@ def parse(text: str) -> BlobAccount:
 
 
 def load(path: Path) -> BlobAccount:
-    """Read the file with a connection string. Raises BadAccount, also when the file cannot be read."""
+    """Read a connection string from a file. Raises BadAccount if it is invalid or the file is unreadable."""
     try:
         return parse(path.read_text())
     except (OSError, UnicodeDecodeError) as error:

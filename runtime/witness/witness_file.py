@@ -1,7 +1,7 @@
-"""One witness file in a directory: its form on the disk, and its use by several machines at once.
+"""The on-disk format of a witness file, and locking for a directory that several machines share.
 
-An answer is given only when what it says is on the disk. Whoever changes a file in a directory that other machines use
-too holds the lock beside it from the read to the write. A file carries its version, so that no version is used twice.
+A request returns only after its change is on disk. In a shared directory, the lock file is held from the read until
+after the write. Each file contains its version, so versions are never reused.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from runtime.process import durable_files
 
 FILE: Final = "witness.log"
 LOCK: Final = "lock"
-_LOOK_S: Final = 0.005
+_POLL_INTERVAL_S: Final = 0.005
 _DIGITS: Final = 20
 
 
 class NotAWitness(Exception):
-    """What lies there is not a witness file, or not all of it."""
+    """The file is truncated or is not a witness file."""
 
 
 class Busy(Exception):
-    """Somebody else held the lock all the time."""
+    """The lock could not be acquired before the deadline."""
 
 
 def load(path: Path) -> StoredFile:
-    """Read a file; one that is not there is blank. Raises NotAWitness, OSError."""
+    """Read a witness file. A missing file reads as empty. Raises NotAWitness or OSError."""
     try:
         with path.open("rb") as file:
             text = file.read(MAX_FILE_BYTES + _DIGITS + 1)
@@ -45,36 +45,36 @@ def load(path: Path) -> StoredFile:
 
 
 def store(path: Path, file: StoredFile, power_loss_safe: bool = True) -> None:
-    """Replace a file, durably (see `durable_files.write`). Raises OSError."""
+    """Replace a witness file durably (see `durable_files.write`). Raises OSError."""
     durable_files.make_directory(path.parent)
     durable_files.write(path, b"%d\n" % file.version + file.data, power_loss_safe=power_loss_safe)
 
 
-def ask(directory: Path, cluster_id: str, request: ShareRequest, deadline_s: float) -> ShareAnswer:
-    """Carry out one request in a directory that other machines use too: a share that is mounted on each of them.
+def execute(directory: Path, cluster_id: str, request: ShareRequest, deadline_s: float) -> ShareAnswer:
+    """Execute one request in a directory on a share that several machines have mounted.
 
-    Blocks for `deadline_s` at most while others hold the lock. The folder of the cluster must be there (`prepare`): in
-    the empty directory where a share should be mounted, each machine would find a witness of its own. Raises Busy,
-    NotAWitness, OSError; with OSError the write may have been carried out.
+    Waits up to `deadline_s` for the lock. The cluster's folder must already exist (see `prepare`); otherwise each
+    machine could create a private witness in an empty mount point. Raises Busy, NotAWitness or OSError. After OSError
+    the write may have taken effect.
     """
     folder = directory / cluster_id
     with _locked(folder / LOCK, deadline_s):
         before = load(folder / FILE)
-        after, answer = carried_out(before, request)
+        after, reply = carried_out(before, request)
         if after is not before:
             store(folder / FILE, after)
-        return answer
+        return reply
 
 
 def prepare(directory: Path, cluster_id: str) -> None:
-    """Make the folder of a cluster in a directory that is there. Raises OSError."""
+    """Create a cluster's folder in an existing directory. Raises OSError."""
     (directory / cluster_id).mkdir(exist_ok=True)
     durable_files.sync_directory(directory)
 
 
 @contextmanager
 def _locked(path: Path, deadline_s: float) -> Iterator[None]:
-    """An exclusive lock of the file system, which ends with its holder: flock, that network file systems pass on."""
+    """Hold an exclusive flock. Network file systems forward it, and it is released if its holder dies."""
     end = time.monotonic() + deadline_s
     lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -85,7 +85,7 @@ def _locked(path: Path, deadline_s: float) -> Iterator[None]:
             except BlockingIOError:
                 if time.monotonic() >= end:
                     raise Busy(f"{path} is locked") from None
-                time.sleep(_LOOK_S)
+                time.sleep(_POLL_INTERVAL_S)
         yield
     finally:
         os.close(lock)

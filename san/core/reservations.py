@@ -344,11 +344,11 @@ class Reservations:
 
     def _clear(self, nexus: Nexus) -> ReserveOutcome:
         """CLEAR (SPC-4 5.13.11.6): no reservation and no registration remains."""
-        told = self._notify_registrants(sense.RESERVATIONS_PREEMPTED, nexus)
+        attentions = self._notify_registrants(sense.RESERVATIONS_PREEMPTED, nexus)
         self._keys.clear()
         self._reserve(None, None)
         self._count()
-        return ReserveOutcome(GOOD, True, told)
+        return ReserveOutcome(GOOD, True, attentions)
 
     def _preempt(self, nexus: Nexus, victim_key: int, type: ReservationType) -> ReserveOutcome:
         """PREEMPT (SPC-4 5.13.11.4). The effect depends on whose key is named."""
@@ -376,10 +376,10 @@ class Reservations:
             del self._keys[victim]
         self._reserve(nexus, type)
         self._count()
-        told = self._notify_victims(victims, nexus)
+        attentions = self._notify_victims(victims, nexus)
         if changed:
-            told += self._notify_registrants(sense.RESERVATIONS_RELEASED, nexus)
-        return ReserveOutcome(GOOD, True, told)
+            attentions += self._notify_registrants(sense.RESERVATIONS_RELEASED, nexus)
+        return ReserveOutcome(GOOD, True, attentions)
 
     def _notify_victims(self, victims: list[Nexus], excluding: Nexus) -> tuple[tuple[Nexus, Sense], ...]:
         return tuple((victim, sense.REGISTRATIONS_PREEMPTED) for victim in sorted(victims) if victim != excluding)

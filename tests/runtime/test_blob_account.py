@@ -1,4 +1,4 @@
-"""Connection strings and signatures of a blob service's account."""
+"""Connection strings and request signatures of blob storage accounts."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ URL = "http://127.0.0.1:10000/me/msft-cloud-witness/c1"
 ME = BlobAccount("me", b"key", "http://127.0.0.1:10000/me")
 
 
-def test_a_connection_string_is_read_as_the_portal_shows_it() -> None:
-    """Without BlobEndpoint the endpoint is made of the account's name and the suffix; the key is never shown."""
+def test_connection_string_is_parsed_and_its_key_hidden() -> None:
+    """Without BlobEndpoint, the endpoint is built from the account name and the suffix."""
     key = base64.b64encode(b"secret").decode()
     account = parse(f"DefaultEndpointsProtocol=https;AccountName=me;AccountKey={key};EndpointSuffix=core.windows.net\n")
     assert (account.name, account.key, account.endpoint) == ("me", b"secret", "https://me.blob.core.windows.net")
@@ -28,7 +28,7 @@ def test_a_connection_string_is_read_as_the_portal_shows_it() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("", "has no AccountName"),
         ("AccountName=me", "has no AccountKey"),
@@ -36,14 +36,12 @@ def test_a_connection_string_is_read_as_the_portal_shows_it() -> None:
         ("AccountName=me;AccountKey=a2V5;BlobEndpoint=ftp://h/me", "not an http or https address"),
     ],
 )
-def test_what_is_missing_in_a_connection_string_is_said(text: str, said: str) -> None:
-    """The text of the error names it and shows no key."""
-    with pytest.raises(BadAccount, match=said):
+def test_invalid_connection_string_error_names_the_problem(text: str, message: str) -> None:
+    with pytest.raises(BadAccount, match=message):
         parse(text)
 
 
-def test_a_file_that_cannot_be_read_is_said(tmp_path: Path) -> None:
-    """Not there, or not text."""
+def test_missing_or_binary_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(BadAccount, match="cannot be read"):
         load(tmp_path / "nowhere")
     (tmp_path / "binary").write_bytes(b"\xff\xfe\x00")
@@ -51,8 +49,7 @@ def test_a_file_that_cannot_be_read_is_said(tmp_path: Path) -> None:
         load(tmp_path / "binary")
 
 
-def test_a_request_is_admitted_that_its_account_signed_lately() -> None:
-    """Another key, another account, another request or an old one is not."""
+def test_only_a_recent_request_signed_by_the_account_is_admitted() -> None:
     headers = {"If-None-Match": "*", "x-ms-blob-type": "BlockBlob", "Content-Length": "3"}
     signed = ME.signed("PUT", URL, headers, NOW)
     late = NOW + timedelta(seconds=CLOCK_SKEW_S + 1)
@@ -66,6 +63,5 @@ def test_a_request_is_admitted_that_its_account_signed_lately() -> None:
 
 
 @given(st.dictionaries(st.sampled_from(("Authorization", "x-ms-date", "If-Match", "Content-Length")), st.text()))
-def test_what_arrives_unsigned_is_refused_and_nothing_breaks(headers: dict[str, str]) -> None:
-    """Headers are what a stranger sent."""
+def test_arbitrary_unsigned_headers_are_refused_without_raising(headers: dict[str, str]) -> None:
     assert not ME.admits("PUT", URL, headers, NOW)

@@ -1,4 +1,4 @@
-"""MQTT 3.1.1 packets: what a client may send is understood in any fragmentation, everything else is `Malformed`."""
+"""Valid MQTT 3.1.1 packets are decoded under any fragmentation, and everything else raises `Malformed`."""
 
 import contextlib
 
@@ -29,7 +29,6 @@ CONNECT = b"\x10\x29\x00\x04MQTT\x04\xee\x00\x3c" + b"".join(
 
 @given(st.lists(MESSAGES, max_size=6), st.lists(st.integers(1, 50), min_size=1, max_size=20))
 def test_packets_survive_any_fragmentation(messages: list[Publish], cuts: list[int]) -> None:
-    """TCP has no packets: the decoder must find the same ones however the bytes arrive."""
     stream = b"".join(codec.publish(message) for message in messages)
     decoder, found, at, turn = Decoder(), list[Packet](), 0, 0
     while at < len(stream):
@@ -40,47 +39,44 @@ def test_packets_survive_any_fragmentation(messages: list[Publish], cuts: list[i
 
 
 @given(st.binary(max_size=200))
-def test_whatever_a_peer_sends_only_malformed_is_raised(noise: bytes) -> None:
-    """A foreign program on the port must not end the broker."""
+def test_arbitrary_bytes_raise_only_malformed(noise: bytes) -> None:
     with contextlib.suppress(Malformed):
         Decoder().feed(noise)
 
 
 @given(st.integers(0, len(CONNECT) - 1), st.integers(0, 255))
-def test_a_damaged_connect_is_understood_or_malformed(at: int, value: int) -> None:
-    """One wrong byte anywhere in a real packet."""
+def test_connect_with_one_corrupted_byte_raises_only_malformed(at: int, value: int) -> None:
     with contextlib.suppress(Malformed):
         Decoder().feed(CONNECT[:at] + bytes((value,)) + CONNECT[at + 1 :])
 
 
 @given(FILTERS, TOPICS)
-def test_filters_match_as_in_the_client_library(pattern: str, topic: str) -> None:
-    """paho is the twin; it knows nothing of `$` topics, which no leading wildcard may match [MQTT 4.7.2-1]."""
+def test_filters_match_like_paho(pattern: str, topic: str) -> None:
+    """paho ignores the rule that a leading wildcard does not match `$` topics [MQTT 4.7.2-1]."""
     hidden = topic.startswith("$") and pattern[0] in "+#"
     assert codec.matches(pattern, topic) == (bool(topic_matches_sub(pattern, topic)) and not hidden)
 
 
-def test_a_full_connect_is_read_field_by_field() -> None:
-    """[MQTT 3.1]; user name and password are not used yet, but must be skipped."""
+def test_connect_with_all_fields_is_decoded() -> None:
+    """[MQTT 3.1]: the user name and password are unused but must be skipped."""
     will = Publish("t", b"gone", 1, True)
     assert Decoder().feed(CONNECT) == [Connect("node-1", 60, True, will)]
 
 
-def test_subscriptions_and_acknowledgements_are_read() -> None:
+def test_subscribe_and_puback_are_decoded() -> None:
     """[MQTT 3.8, 3.4]"""
     stream = b"\x82\x0a\x00\x07\x00\x01a\x01\x00\x01#\x02" + b"\x40\x02\x00\x09"
     assert Decoder().feed(stream) == [Subscribe(7, (("a", 1), ("#", 2))), PubAck(9)]
 
 
 @pytest.mark.parametrize("length", [0, 1, 127, 128, 16_383, 16_384, 60_000])
-def test_every_size_class_of_the_length_field_works(length: int) -> None:
-    """[MQTT 2.2.3]: one to three bytes of length below 64 KiB."""
+def test_remaining_length_round_trips_at_each_size_boundary(length: int) -> None:
+    """[MQTT 2.2.3]: packets below 64 KiB need one to three length bytes."""
     message = Publish("t", b"x" * length)
     assert Decoder().feed(codec.publish(message)) == [message]
 
 
-def test_a_packet_of_exactly_the_limit_is_taken_and_one_byte_more_is_not() -> None:
-    """The whole packet counts, less its first byte and length."""
+def test_packet_at_the_size_limit_is_accepted_and_a_larger_one_rejected() -> None:
     fits = codec.publish(Publish("t", b"x" * 80))
     over = codec.publish(Publish("t", b"x" * 81))
     assert len(Decoder(max_packet_bytes=len(fits)).feed(fits)) == 1
@@ -89,6 +85,6 @@ def test_a_packet_of_exactly_the_limit_is_taken_and_one_byte_more_is_not() -> No
 
 
 @pytest.mark.parametrize("pattern", ["", "a#", "#/a", "a/#/b", "a+", "+a/b", "a\0"])
-def test_filters_that_are_none_are_refused(pattern: str) -> None:
+def test_invalid_filters_are_rejected(pattern: str) -> None:
     """[MQTT 4.7.1-2, 4.7.1-3, 4.7.3-2]"""
     assert not codec.valid_filter(pattern)

@@ -1,4 +1,4 @@
-"""SCSI on the wire: what goes in comes out, and nothing that comes in can raise."""
+"""SCSI commands and results round-trip through protobuf, and decoding never raises."""
 
 from __future__ import annotations
 
@@ -73,16 +73,14 @@ results = st.one_of(
 
 
 @given(commands)
-def test_a_command_survives_the_wire(command: Command) -> None:
-    """The array gets what the node sent, byte for byte."""
+def test_command_round_trips(command: Command) -> None:
     wire = san_pb2.ScsiCommand.FromString(scsi_codec.command_to_wire(9, LunId(2), command).SerializeToString())
     assert (wire.tag, wire.lun) == (9, 2)
     assert scsi_codec.command_from_wire(wire) == command
 
 
 @given(results)
-def test_a_result_survives_the_wire(result: Result) -> None:
-    """The node gets what the array answered."""
+def test_result_round_trips(result: Result) -> None:
     wire = san_pb2.ScsiResult.FromString(scsi_codec.result_to_wire(9, result).SerializeToString())
     assert wire.tag == 9
     assert scsi_codec.result_from_wire(wire) == result
@@ -100,8 +98,7 @@ def test_a_result_survives_the_wire(result: Result) -> None:
         ),
     )
 )
-def test_a_command_of_nonsense_is_an_illegal_request(wire: san_pb2.ScsiCommand) -> None:
-    """Wrong numbers and names become CHECK CONDITION, never an exception."""
+def test_invalid_command_becomes_illegal_request(wire: san_pb2.ScsiCommand) -> None:
     found = scsi_codec.command_from_wire(wire)
     if isinstance(found, Result):
         assert found.sense is not None
@@ -125,8 +122,8 @@ def test_a_command_of_nonsense_is_an_illegal_request(wire: san_pb2.ScsiCommand) 
         ]
     ),
 )
-def test_a_result_of_nonsense_is_unknown(wire: san_pb2.ScsiResult, payload: san_pb2.ScsiResult) -> None:
-    """It may well have been executed."""
+def test_invalid_result_becomes_unknown(wire: san_pb2.ScsiResult, payload: san_pb2.ScsiResult) -> None:
+    """The command may have been executed."""
     wire.MergeFrom(payload)
     found = scsi_codec.result_from_wire(wire)
     if wire.status not in (1, 2, 3, 4) or (wire.status == 1 and wire.WhichOneof("payload")):
@@ -134,8 +131,7 @@ def test_a_result_of_nonsense_is_unknown(wire: san_pb2.ScsiResult, payload: san_
 
 
 @given(st.text(), st.text())
-def test_a_nexus_has_names_that_can_be_shown(initiator: str, port: str) -> None:
-    """Not empty, not endless, no control characters, no blanks around."""
+def test_nexus_names_must_be_printable_trimmed_and_bounded(initiator: str, port: str) -> None:
     nexus = scsi_codec.nexus_from_wire(initiator, port)
     good = all(
         name and len(name) <= limit and name.isprintable() and name == name.strip()

@@ -28,7 +28,7 @@ GARBAGE = [
     bytes(48),
     b"\x43\x87\0\0\0\xff\xff\xff" + bytes(40),
     struct.pack(">BB46x", 0x01, 0x80),
-    login_request(0x87, {"InitiatorName": NAME, "TargetName": "iqn.2026-01.lab:nobody"}),
+    login_request(0x87, {"InitiatorName": NAME, "TargetName": "iqn.2026-01.lab:unknown"}),
     login_request(0x87, {"InitiatorName": NAME, "TargetName": TARGET}, version=1),
     *(random.Random(seed).randbytes(4_096) for seed in range(20)),
 ]
@@ -140,11 +140,11 @@ async def test_wrong_secret_or_target_is_refused_and_logged_without_secrets(tmp_
         session = Initiator(port, NAME, chap=("user", "a-secret-of-16-chars"))
         try:
             session.attentions(LUN)
-            for chap in (("user", "another-of-16-chars"), ("nobody", "a-secret-of-16-chars"), None):
+            for chap in (("user", "another-of-16-chars"), ("unknown", "a-secret-of-16-chars"), None):
                 with pytest.raises(Broken, match="Authentication"):
                     Initiator(port, NAME, isid=2, chap=chap)
             with pytest.raises(Broken, match="Target not found"):
-                Initiator(port, NAME, isid=2, target="iqn.2026-01.lab:nobody", chap=("user", "a-secret-of-16-chars"))
+                Initiator(port, NAME, isid=2, target="iqn.2026-01.lab:unknown", chap=("user", "a-secret-of-16-chars"))
             assert_works(session)
             output = san.log.read_text()
             assert (output.count("wrong CHAP name or secret"), output.count("unknown target")) == (2, 1)

@@ -65,7 +65,7 @@ class ChaosServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Cut(self, request, context):
-        """Cut or heal one wire of this node. Cutting twice is cutting once.
+        """Cut or heal one of this node's links. Both calls are idempotent.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -78,7 +78,7 @@ class ChaosServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Degrade(self, request, context):
-        """Let wires lose, double and delay from now on; replaces what was set before, and an empty quality is perfect.
+        """Set the loss, duplication and delay of all links, replacing earlier settings. An empty Quality restores them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -91,7 +91,7 @@ class ChaosServicer:
         raise NotImplementedError('Method not implemented!')
 
     def BreakVm(self, request, context):
-        """Break a VM that runs here. INVALID_ARGUMENT where none of that name runs.
+        """Inject a fault into a VM on this node. Fails with INVALID_ARGUMENT if no such VM runs here.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

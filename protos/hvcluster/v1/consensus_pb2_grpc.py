@@ -45,7 +45,7 @@ class ConsensusServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Deliver(self, request, context):
-        """Hand over one message, or several in order. The reply says only that it was taken; what it leads to comes as messages of the other side.
+        """Deliver one or more messages in order. The reply only confirms receipt; responses arrive as separate messages.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -99,7 +99,7 @@ class Consensus:
 
 
 class MemoryStub:
-    """Node to node: the memory of a VM that is being live-migrated, in bounded chunks. Its content means nothing here.
+    """Transfers the memory of a live-migrating VM between nodes in bounded chunks. The content is ignored.
     """
 
     def __init__(self, channel):
@@ -116,11 +116,11 @@ class MemoryStub:
 
 
 class MemoryServicer:
-    """Node to node: the memory of a VM that is being live-migrated, in bounded chunks. Its content means nothing here.
+    """Transfers the memory of a live-migrating VM between nodes in bounded chunks. The content is ignored.
     """
 
     def Copy(self, request_iterator, context):
-        """One round: answered when all of it has arrived. The first chunk names the cluster, the sender and the VM.
+        """Copy one round, and reply when all of it has arrived. The first chunk identifies the cluster, sender and VM.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -143,7 +143,7 @@ def add_MemoryServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Memory:
-    """Node to node: the memory of a VM that is being live-migrated, in bounded chunks. Its content means nothing here.
+    """Transfers the memory of a live-migrating VM between nodes in bounded chunks. The content is ignored.
     """
 
     @staticmethod

@@ -60,28 +60,28 @@ class NodeAdminServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Status(self, request, context):
-        """The node's own view: its service, the database as it has applied it, its routes, paths and VMs.
+        """Return this node's view: its service state, its applied copy of the database, and its routes, paths and VMs.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Request(self, request, context):
-        """Ask for a change. Any node takes it; it is carried out by the leader. Answered when done, refused, or timed out.
+        """Request a change. Any node accepts it and the leader executes it. Returns once it is done, refused or timed out.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Facts(self, request, context):
-        """The node's recorded facts from a sequence number on; `follow` keeps the stream open.
+        """Stream the node's recorded facts, starting at a sequence number. `follow` keeps the stream open.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Serving(self, request, context):
-        """Where the VMs that run here are served (asked by the switch when the buses are silent).
+        """List the addresses of the VMs on this node. The switch calls this when the buses are down.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -45,9 +45,9 @@ class SanServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Path(self, request_iterator, context):
-        """One stream is one I_T nexus. The first request carries the login alone, and nothing else may be sent before it
-        was accepted. Then commands go in and results come out, both in batches of whatever is ready. A newer login of
-        the same nexus ends this stream with ABORTED; nothing that was still on its way here is executed after that.
+        """Each stream is one I_T nexus. The first request must contain only the login, and nothing else may be sent until
+        the login is accepted. Commands and results are then exchanged in batches. A newer login of the same nexus ends
+        this stream with ABORTED, and commands still in flight on it are not executed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -165,7 +165,7 @@ class SanAdminServicer:
     """Missing associated documentation comment in .proto file."""
 
     def ListLuns(self, request, context):
-        """Every LUN with its masks, registrations and reservation.
+        """List all LUNs with their masks, registrations and reservation.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -178,7 +178,7 @@ class SanAdminServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ResizeLun(self, request, context):
-        """Grow a LUN; it never shrinks.
+        """Grow a LUN. Shrinking is refused.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -191,7 +191,7 @@ class SanAdminServicer:
         raise NotImplementedError('Method not implemented!')
 
     def MaskLun(self, request, context):
-        """Hide a LUN from an initiator, or let it be seen. A new LUN is hidden from all.
+        """Hide a LUN from an initiator, or give it access. A new LUN is masked from all initiators.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -210,21 +210,21 @@ class SanAdminServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListTargets(self, request, context):
-        """The targets there are, each with the portals where it is reached.
+        """List the targets and their portals.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Counters(self, request, context):
-        """Name -> value since the array started.
+        """Return the counters accumulated since the array started.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReadJournal(self, request, context):
-        """The command journal from a sequence number on, in chunks; `follow` keeps the stream open.
+        """Stream the command journal in chunks, starting at a sequence number. `follow` keeps the stream open.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -597,7 +597,7 @@ class SanChaosServicer:
     """
 
     def SetFault(self, request, context):
-        """Put one fault in force in place of an older one for the same initiator and port.
+        """Inject a fault, replacing any earlier one for the same initiator and port.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -56,7 +56,7 @@ class FileShareServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Replace(self, request, context):
-        """Durable before it is answered. Nothing is written when the file has another version.
+        """Replace the file if it has the expected version. The write is durable before the reply.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -137,7 +137,7 @@ async def test_what_direct_calls_do_not_deliver_goes_over_the_buses() -> None:
                 return any(isinstance(delivery.message, Heartbeat) for delivery in two.heard)
 
             await until(direct)
-            await until(lambda: one.peers._lines[NodeId(2)]._last is channels.Outcome.OK)
+            await until(lambda: one.peers._lines[NodeId(2)]._last is channels.CallOutcome.OK)
             two.heard.clear()
             one.peers.send(NodeId(2), TimeoutNow(6))
             await until(lambda: 6 in two.terms())
@@ -202,7 +202,7 @@ async def test_strangers_are_counted_and_ignored() -> None:
     method: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{peers.SERVICE}/{peers.METHOD}")
     try:
         answers = [(await channels.unary(method, payload, DEADLINE_S)).outcome for payload in payloads]
-        assert answers == [channels.Outcome.OK, channels.Outcome.UNAVAILABLE, channels.Outcome.UNAVAILABLE]
+        assert answers == [channels.CallOutcome.OK, channels.CallOutcome.UNAVAILABLE, channels.CallOutcome.UNAVAILABLE]
     finally:
         await channel.close()
         await served.stop(0)
@@ -294,7 +294,7 @@ async def test_a_dead_peer_to_whom_nothing_is_said_keeps_no_channel(monkeypatch:
         return made[-1]
 
     monkeypatch.setattr(channels, "channel", channel)
-    monkeypatch.setattr(channels, "RENEWED_S", 0.05)
+    monkeypatch.setattr(channels, "RENEW_AFTER_S", 0.05)
     here, there = ports.free(2)
     one, two = Node(1, there), Node(2, here)
     async with sending(one):

@@ -1,8 +1,7 @@
-"""Brokers as real processes for the tests: started on free ports, ended by their pid.
+"""Runs brokers as real processes on free ports.
 
-`HVC_BROKER_CANDIDATE` names a program (with arguments) that takes `--bind ADDRESS --port PORT`; the
-conformance tests then run against it as well. That is how other brokers were judged
-(docs/decisions/0002-embedded-broker.md).
+`HVC_BROKER_CANDIDATE` can name another broker command that accepts `--bind ADDRESS --port PORT`. The conformance tests
+then run against it too (see docs/decisions/0002-embedded-broker.md).
 """
 
 import asyncio
@@ -17,11 +16,11 @@ from runtime.broker import launch
 from runtime.process import parent, ports, ready
 
 DEADLINE_S = 20.0
-"""For everything that should take milliseconds: the machine may be busy."""
+"""The timeout for operations that normally take milliseconds. It is generous because the machine may be busy."""
 
 
 def kinds() -> list[str]:
-    """The kinds of broker to test on this machine."""
+    """Return the kinds of broker available on this machine."""
     found = ["embedded"]
     if launch.find_mosquitto() is not None:
         found.append("mosquitto")
@@ -45,7 +44,7 @@ class BrokerProcess:
         return self.process.pid
 
     async def start(self) -> None:
-        """Start and wait until it serves."""
+        """Start the broker and wait until it is ready."""
         log = self.folder / f"{self.kind}.log"
         with log.open("ab") as output, ready.Announcement() as announcement:
             argv, announces = self._argv(announcement)
@@ -59,8 +58,8 @@ class BrokerProcess:
 
     def _argv(self, announcement: ready.Announcement) -> tuple[list[str], bool]:
         if self.kind == "candidate":
-            words = shlex.split(os.environ["HVC_BROKER_CANDIDATE"])
-            return parent.tied([*words, "--bind", ports.LOOPBACK, "--port", str(self.port)]), False
+            argv = shlex.split(os.environ["HVC_BROKER_CANDIDATE"])
+            return parent.tied([*argv, "--bind", ports.LOOPBACK, "--port", str(self.port)]), False
         kind: launch.Kind = "mosquitto" if self.kind == "mosquitto" else "embedded"
         broker = launch.command(kind, "A", self.port, self.folder / "mosquitto.conf")
         if broker.config is not None and broker.config_file is not None:
@@ -70,14 +69,14 @@ class BrokerProcess:
         return parent.tied(broker.argv), False
 
     async def kill(self) -> int:
-        """SIGKILL, by its pid; returns the exit status."""
+        """Send SIGKILL and return the exit status."""
         assert self.process is not None
         with contextlib.suppress(ProcessLookupError):
             self.process.kill()
         return await self.process.wait()
 
     async def terminate(self) -> int:
-        """SIGTERM, by its pid; returns the exit status."""
+        """Send SIGTERM and return the exit status."""
         assert self.process is not None
         self.process.terminate()
         async with asyncio.timeout(DEADLINE_S):
@@ -86,7 +85,7 @@ class BrokerProcess:
 
 @contextlib.asynccontextmanager
 async def running(kind: str, folder: Path) -> AsyncIterator[BrokerProcess]:
-    """A broker of `kind` on a free port, ended afterwards."""
+    """Run a broker of the given kind on a free port."""
     broker = BrokerProcess(kind, folder, ports.free(1)[0])
     try:
         await broker.start()

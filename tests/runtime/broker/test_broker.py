@@ -1,4 +1,4 @@
-"""What nodes need of the broker of a heartbeat network, shown on real processes of every kind there is."""
+"""The MQTT behaviour that nodes rely on, tested against every available broker."""
 
 import asyncio
 import contextlib
@@ -53,38 +53,37 @@ async def take(source: aiomqtt.Client) -> aiomqtt.Message:
 
 
 async def take_until(source: aiomqtt.Client, topic: str) -> list[aiomqtt.Message]:
-    """All messages up to and including the first on `topic`: proves what was *not* delivered before it."""
+    """Return all messages up to and including the first on `topic`, to show what was not delivered before it."""
     seen: list[aiomqtt.Message] = []
     while not seen or seen[-1].topic.value != topic:
         seen.append(await take(source))
     return seen
 
 
-async def test_a_late_subscriber_gets_retained_facts_marked_as_such(broker: BrokerProcess) -> None:
-    """Onlookers learn node status at once [MQTT 3.3.1-6, 3.3.1-8]."""
-    async with client(broker, "node-1") as node, client(broker, "onlooker") as onlooker:
+async def test_late_subscriber_gets_retained_message_with_retain_flag(broker: BrokerProcess) -> None:
+    """Observers learn a node's status immediately [MQTT 3.3.1-6, 3.3.1-8]."""
+    async with client(broker, "node-1") as node, client(broker, "watcher") as watcher:
         await node.publish("lab/nodes/1/status", b"up", qos=1, retain=True)
         await node.publish("lab/nodes/2/status", b"up", qos=1, retain=True)
-        await onlooker.subscribe("lab/nodes/1/status", qos=1)
-        message = await take(onlooker)
+        await watcher.subscribe("lab/nodes/1/status", qos=1)
+        message = await take(watcher)
         assert (message.topic.value, message.payload, message.retain) == ("lab/nodes/1/status", b"up", True)
 
 
-async def test_an_established_subscriber_gets_a_retained_fact_unmarked(broker: BrokerProcess) -> None:
-    """Retain is clear on messages of the present [MQTT 3.3.1-9]."""
-    async with client(broker, "node-1") as node, client(broker, "onlooker") as onlooker:
-        await onlooker.subscribe("lab/nodes/+/status", qos=1)
+async def test_existing_subscriber_gets_retained_message_without_retain_flag(broker: BrokerProcess) -> None:
+    """[MQTT 3.3.1-9]"""
+    async with client(broker, "node-1") as node, client(broker, "watcher") as watcher:
+        await watcher.subscribe("lab/nodes/+/status", qos=1)
         await node.publish("lab/nodes/1/status", b"up", qos=1, retain=True)
-        assert (await take(onlooker)).retain is False
+        assert (await take(watcher)).retain is False
 
 
-async def test_retained_facts_reach_only_those_who_asked_for_their_topic(broker: BrokerProcess) -> None:
-    """A client that subscribes to heartbeats must not be handed somebody's retained status."""
+async def test_retained_message_reaches_only_matching_subscriptions(broker: BrokerProcess) -> None:
     async with client(broker, "node-1") as node:
         await node.publish("lab/nodes/1/status", b"up", qos=1, retain=True)
-        async with client(broker, "onlooker") as onlooker:
-            await onlooker.subscribe("lab/nodes/+/status", qos=1)
-            await take(onlooker)
+        async with client(broker, "watcher") as watcher:
+            await watcher.subscribe("lab/nodes/+/status", qos=1)
+            await take(watcher)
             async with client(broker, "node-2") as other:
                 await other.subscribe("lab/heartbeats/#", qos=1)
                 await node.publish("lab/heartbeats/1", b"beat", qos=1)
@@ -92,18 +91,18 @@ async def test_retained_facts_reach_only_those_who_asked_for_their_topic(broker:
                 assert [message.topic.value for message in seen] == ["lab/heartbeats/1"]
 
 
-async def test_an_empty_retained_message_clears_the_fact(broker: BrokerProcess) -> None:
+async def test_empty_retained_message_clears_the_topic(broker: BrokerProcess) -> None:
     """[MQTT 3.3.1-10]"""
-    async with client(broker, "node-1") as node, client(broker, "onlooker") as onlooker:
+    async with client(broker, "node-1") as node, client(broker, "watcher") as watcher:
         await node.publish("lab/nodes/1/status", b"up", qos=1, retain=True)
         await node.publish("lab/nodes/1/status", b"", qos=1, retain=True)
-        await onlooker.subscribe("lab/nodes/#", qos=1)
+        await watcher.subscribe("lab/nodes/#", qos=1)
         await node.publish("lab/nodes/end", b"end", qos=1)
-        assert len(await take_until(onlooker, "lab/nodes/end")) == 1
+        assert len(await take_until(watcher, "lab/nodes/end")) == 1
 
 
-async def test_wildcards_match_levels_as_the_standard_says(broker: BrokerProcess) -> None:
-    """`+` is one level, `#` any number, parents included [MQTT 4.7.1]."""
+async def test_wildcards_match_topic_levels(broker: BrokerProcess) -> None:
+    """`+` matches one level; `#` matches any number, including the parent [MQTT 4.7.1]."""
     async with client(broker, "node-1") as node, client(broker, "one") as one, client(broker, "all") as all_:
         await one.subscribe("lab/+/beat", qos=1)
         await one.subscribe("end", qos=1)
@@ -118,7 +117,7 @@ async def test_wildcards_match_levels_as_the_standard_says(broker: BrokerProcess
 
 
 async def test_messages_of_one_publisher_arrive_in_order(broker: BrokerProcess) -> None:
-    """[MQTT 4.6]: heartbeat sequence numbers must not run backwards."""
+    """Heartbeat sequence numbers must not go backwards [MQTT 4.6]."""
     async with client(broker, "node-1") as node, client(broker, "node-2") as other:
         await other.subscribe("beat", qos=0)
         for number in range(200):
@@ -126,8 +125,8 @@ async def test_messages_of_one_publisher_arrive_in_order(broker: BrokerProcess) 
         assert [int(bytes((await take(other)).payload)) for _ in range(200)] == list(range(200))
 
 
-async def test_the_will_of_a_killed_client_is_published_and_retained(broker: BrokerProcess) -> None:
-    """Connection-loss detection rests on it (half of it: the direct probe is the other half)."""
+async def test_will_of_killed_client_is_published_and_retained(broker: BrokerProcess) -> None:
+    """Detecting a lost connection relies on the will together with a direct probe."""
     async with client(broker, "node-1") as node:
         await node.subscribe("lab/nodes/+/gone", qos=1)
         process = await asyncio.create_subprocess_exec(
@@ -140,12 +139,12 @@ async def test_the_will_of_a_killed_client_is_published_and_retained(broker: Bro
         await process.wait()
         message = await take(node)
         assert (message.topic.value, message.payload) == ("lab/nodes/2/gone", b"gone")
-        async with client(broker, "onlooker") as onlooker:
-            await onlooker.subscribe("lab/nodes/#", qos=1)
-            assert (await take(onlooker)).retain is True
+        async with client(broker, "watcher") as watcher:
+            await watcher.subscribe("lab/nodes/#", qos=1)
+            assert (await take(watcher)).retain is True
 
 
-async def test_a_client_that_says_goodbye_leaves_no_will(broker: BrokerProcess) -> None:
+async def test_graceful_disconnect_discards_the_will(broker: BrokerProcess) -> None:
     """[MQTT 3.14.4-3]"""
     async with client(broker, "node-1") as node:
         await node.subscribe("lab/#", qos=1)
@@ -155,10 +154,10 @@ async def test_a_client_that_says_goodbye_leaves_no_will(broker: BrokerProcess) 
         assert len(await take_until(node, "lab/end")) == 1
 
 
-async def test_a_client_silent_beyond_its_keepalive_is_dropped_and_its_will_published(
+async def test_keepalive_timeout_drops_the_client_and_publishes_its_will(
     broker: BrokerProcess,
 ) -> None:
-    """A frozen node keeps its connection open but is silent [MQTT 3.1.2-24]."""
+    """A frozen node keeps its connection open but sends nothing [MQTT 3.1.2-24]."""
     async with client(broker, "node-1") as node:
         await node.subscribe("gone", qos=1)
         reader, writer = await raw(broker, connect("frozen", keepalive_s=KEEPALIVE_S, will=("gone", b"gone")))
@@ -168,10 +167,8 @@ async def test_a_client_silent_beyond_its_keepalive_is_dropped_and_its_will_publ
         writer.close()
 
 
-async def test_a_second_connection_of_a_client_takes_over_and_ends_the_first(broker: BrokerProcess) -> None:
-    """A restarted node reconnects before its old connection is known dead [MQTT 3.1.4-2]; the old one's will
-    goes out, for it never said goodbye, and the new one is subscribed to nothing but what it asks for.
-    """
+async def test_second_connection_with_same_identifier_takes_over(broker: BrokerProcess) -> None:
+    """A restarted node reconnects before its old connection times out [MQTT 3.1.4-2]. The old will is published."""
     async with client(broker, "observer") as observer:
         await observer.subscribe("gone", qos=1)
         reader, old = await raw(broker, connect("node-1", will=("gone", b"gone")))
@@ -185,8 +182,8 @@ async def test_a_second_connection_of_a_client_takes_over_and_ends_the_first(bro
         old.close()
 
 
-async def test_clients_come_back_after_the_broker_was_killed_and_restarted(broker: BrokerProcess) -> None:
-    """One bus dead and back: same port, nothing remembered, everybody may connect again at once."""
+async def test_clients_reconnect_after_a_broker_restart(broker: BrokerProcess) -> None:
+    """The broker comes back on the same port with no retained messages."""
     async with client(broker, "node-1") as node:
         await node.publish("status", b"up", qos=1, retain=True)
         assert await broker.kill() == -signal.SIGKILL
@@ -211,8 +208,8 @@ async def test_clients_come_back_after_the_broker_was_killed_and_restarted(broke
     ],
     ids=["http", "torn field", "no filters", "bad quality", "endless length", "over 64 KiB"],
 )
-async def test_a_client_that_breaks_the_protocol_is_cut_and_harms_nobody(broker: BrokerProcess, garbage: bytes) -> None:
-    """[MQTT 4.8.0-1]: the sender loses its connection, everybody else notices nothing."""
+async def test_protocol_violation_disconnects_only_the_sender(broker: BrokerProcess, garbage: bytes) -> None:
+    """[MQTT 4.8.0-1]"""
     async with client(broker, "node-1") as node, client(broker, "node-2") as other:
         await other.subscribe("beat", qos=1)
         reader, writer = await raw(broker, connect("intruder"))
@@ -225,16 +222,16 @@ async def test_a_client_that_breaks_the_protocol_is_cut_and_harms_nobody(broker:
         writer.close()
 
 
-async def test_sigterm_ends_the_broker_with_status_zero(broker: BrokerProcess) -> None:
-    """`hvc down` ends brokers politely first."""
+async def test_sigterm_stops_the_broker_with_status_zero(broker: BrokerProcess) -> None:
+    """`hvc down` tries a graceful stop first."""
     async with client(broker, "node-1"):
         assert await broker.terminate() == 0
 
 
-async def test_a_client_that_never_reads_costs_bounded_memory_and_delays_nobody(
+async def test_client_that_never_reads_uses_bounded_memory_and_blocks_no_one(
     embedded: BrokerProcess,
 ) -> None:
-    """A frozen node is subscribed to everything; what it will not read is dropped, not hoarded."""
+    """Messages for a frozen subscriber are dropped, not queued."""
     async with client(embedded, "node-1") as node, client(embedded, "node-2") as other:
         _, writer = await raw(embedded, connect("frozen") + b"\x82\x06\x00\x01\x00\x01#\x00")
         writer.transport.pause_reading()  # type: ignore[attr-defined]
@@ -243,11 +240,11 @@ async def test_a_client_that_never_reads_costs_bounded_memory_and_delays_nobody(
         for _ in range(500):
             await node.publish("beat", b"x" * 60_000, qos=0)
             assert len(bytes((await take(other)).payload)) == 60_000
-        assert resident_bytes(embedded.pid) - before < 8 * 1024 * 1024  # 30 MB were offered
+        assert resident_bytes(embedded.pid) - before < 8 * 1024 * 1024  # 30 MB were published
         writer.close()
 
 
-async def test_a_protocol_version_that_is_not_spoken_is_named_in_the_answer(embedded: BrokerProcess) -> None:
+async def test_unsupported_protocol_version_is_reported_in_connack(embedded: BrokerProcess) -> None:
     """A client configured for MQTT 5 learns why it cannot connect [MQTT 3.1.2-2]."""
     packet = bytearray(connect("modern"))
     packet[8] = 5
@@ -259,7 +256,7 @@ async def test_a_protocol_version_that_is_not_spoken_is_named_in_the_answer(embe
 
 
 async def test_overlapping_filters_deliver_a_message_once(embedded: BrokerProcess) -> None:
-    """Two filters of one client that both match mean one delivery, at the higher quality of service."""
+    """The single delivery uses the higher QoS."""
     async with client(embedded, "node-1") as node:
         await node.subscribe("lab/+", qos=0)
         await node.subscribe("lab/#", qos=1)
@@ -269,8 +266,7 @@ async def test_overlapping_filters_deliver_a_message_once(embedded: BrokerProces
         assert [(message.topic.value, message.qos) for message in seen] == [("lab/1", 1), ("lab/end", 1)]
 
 
-async def test_a_busy_port_is_reported_with_its_holder(embedded: BrokerProcess, tmp_path: Path) -> None:
-    """Bad input of an operator: which port, and by whom, where known."""
+async def test_busy_port_is_reported_with_its_holder(embedded: BrokerProcess, tmp_path: Path) -> None:
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "runtime.broker", "--port", str(embedded.port), "--name", "B"),
         stderr=asyncio.subprocess.PIPE,
@@ -281,11 +277,11 @@ async def test_a_busy_port_is_reported_with_its_holder(embedded: BrokerProcess, 
     assert f"127.0.0.1:{embedded.port} is busy: held by pid {embedded.pid} (" in errors.decode()
 
 
-# --- a client that can misbehave
+# --- a raw client for protocol violations
 
 
 def connect(identifier: str, keepalive_s: int = 60, will: tuple[str, bytes] | None = None) -> bytes:
-    """A CONNECT packet with a clean session (short enough for a one-byte length)."""
+    """Build a clean-session CONNECT packet that is short enough for a one-byte length."""
     flags, body = 2, field(identifier.encode())
     if will is not None:
         flags |= 4
@@ -300,7 +296,7 @@ def field(raw_bytes: bytes) -> bytes:
 
 
 async def raw(broker: BrokerProcess, hello: bytes) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """A bare connection that has been accepted by the broker."""
+    """Open a raw connection, send `hello`, and wait for a successful CONNACK."""
     reader, writer = await asyncio.open_connection(ports.LOOPBACK, broker.port)
     writer.write(hello)
     async with asyncio.timeout(DEADLINE_S):

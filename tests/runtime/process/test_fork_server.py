@@ -1,4 +1,4 @@
-"""Programs forked from a process that has loaded them: children like any other, each with its own command line."""
+"""Forked programs must behave like normally started child processes."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def main(arguments):
 
 @pytest.fixture
 def environment(tmp_path: Path) -> dict[str, str]:
-    """One in which there is a package `small`."""
+    """An environment in which the package `small` is importable."""
     (tmp_path / "small").mkdir()
     (tmp_path / "small" / "__init__.py").touch()
     (tmp_path / "small" / "__main__.py").write_text(PACKAGE)
@@ -42,10 +42,8 @@ def environment(tmp_path: Path) -> dict[str, str]:
     return {**os.environ, "PYTHONPATH": os.pathsep.join([str(tmp_path), here]), "SMALL": "yes"}
 
 
-async def test_a_forked_program_is_our_child_and_looks_like_one_that_was_started(
-    environment: dict[str, str], tmp_path: Path
-) -> None:
-    """Its parent, session, files, environment and command line are what they would be without the server."""
+async def test_forked_program_looks_like_a_normally_started_child(environment: dict[str, str], tmp_path: Path) -> None:
+    """Compares its parent, session, files, environment and command line."""
     with ForkServer(["small"], environment) as server, (tmp_path / "log").open("wb") as log:
         assert await server.loaded()
         with ready.Announcement() as announcement:
@@ -56,8 +54,8 @@ async def test_a_forked_program_is_our_child_and_looks_like_one_that_was_started
     try:
         status = Path(f"/proc/{child.pid}/stat").read_text().rpartition(")")[2].split()
         assert (int(status[1]), int(status[3])) == (os.getpid(), child.pid), "parent and session"
-        words = Path(f"/proc/{child.pid}/cmdline").read_bytes().rstrip(b"\0").split(b"\0")
-        assert words[1:7] == [b"-P", b"-m", b"hvcluster", b"--module", b"small", b"serve"]
+        argv = Path(f"/proc/{child.pid}/cmdline").read_bytes().rstrip(b"\0").split(b"\0")
+        assert argv[1:7] == [b"-P", b"-m", b"hvcluster", b"--module", b"small", b"serve"]
         assert b"SMALL=yes" in Path(f"/proc/{child.pid}/environ").read_bytes().split(b"\0")
         assert (tmp_path / "log").read_text().startswith("hello from serve")
         assert child.poll() is None
@@ -66,8 +64,7 @@ async def test_a_forked_program_is_our_child_and_looks_like_one_that_was_started
     assert child.wait() == -signal.SIGKILL
 
 
-async def test_two_labs_may_be_started_side_by_side(environment: dict[str, str], tmp_path: Path) -> None:
-    """The end of one server takes nothing from the other."""
+async def test_closing_one_server_does_not_affect_another(environment: dict[str, str], tmp_path: Path) -> None:
     with ForkServer(["small"], environment) as one, (tmp_path / "log").open("wb") as log:
         with ForkServer(["small"], environment) as other:
             assert await other.loaded()
@@ -75,8 +72,8 @@ async def test_two_labs_may_be_started_side_by_side(environment: dict[str, str],
         assert one.start("small", ["exit", "3"], log.fileno(), []).wait() == 3
 
 
-async def test_files_keep_their_numbers_whatever_these_are(environment: dict[str, str], tmp_path: Path) -> None:
-    """A launcher with many open files gives high numbers, and one that has just begun low ones, in any order."""
+async def test_any_file_descriptor_number_is_preserved(environment: dict[str, str], tmp_path: Path) -> None:
+    """A launcher can pass low or high numbers, depending on how many files it has open."""
     with ForkServer(["small"], environment) as server, (tmp_path / "log").open("wb") as log:
         assert await server.loaded()
         for number in (*range(3, 40), 100, 101):
@@ -91,16 +88,15 @@ async def test_files_keep_their_numbers_whatever_these_are(environment: dict[str
             assert child.wait() == -signal.SIGKILL
 
 
-async def test_its_exit_status_is_told(environment: dict[str, str], tmp_path: Path) -> None:
-    """Several at once, each with its own."""
+async def test_each_child_reports_its_own_exit_status(environment: dict[str, str], tmp_path: Path) -> None:
     with ForkServer(["small"], environment) as server, (tmp_path / "log").open("wb") as log:
         assert await server.loaded()
         children: list[Forked] = [server.start("small", ["exit", str(n)], log.fileno(), []) for n in range(5)]
     assert [child.wait() for child in children] == list(range(5))
 
 
-async def test_the_dead_are_buried_when_another_program_starts(environment: dict[str, str], tmp_path: Path) -> None:
-    """Nobody asks for the status of a node that was killed, and a process may start hundreds of labs."""
+async def test_exited_children_are_reaped_when_another_starts(environment: dict[str, str], tmp_path: Path) -> None:
+    """Callers do not wait for killed nodes, and one process may start hundreds of labs."""
     with ForkServer(["small"], environment) as server, (tmp_path / "log").open("wb") as log:
         assert await server.loaded()
         dead = server.start("small", ["exit", "0"], log.fileno(), [])
@@ -110,14 +106,14 @@ async def test_the_dead_are_buried_when_another_program_starts(environment: dict
         assert dead.wait() == 0
 
 
-async def test_what_cannot_be_loaded_is_said(environment: dict[str, str]) -> None:
-    """Whoever asked starts the programs one by one then, and finds out why in their logs."""
+async def test_import_failure_is_reported(environment: dict[str, str]) -> None:
+    """The launcher then starts the programs normally, and their logs show the error."""
     with ForkServer(["no_such_package"], environment) as server:
         assert not await server.loaded()
 
 
-def test_a_tied_program_dies_with_the_launcher(environment: dict[str, str], tmp_path: Path) -> None:
-    """Leftovers are impossible: also when the launcher is killed, which is not the process that forked."""
+def test_tied_program_dies_with_the_launcher(environment: dict[str, str], tmp_path: Path) -> None:
+    """The tie is to the launcher, although the fork server created the process."""
     program = f"""
 import asyncio, os, sys, time
 from runtime.process import ready
@@ -127,8 +123,8 @@ async def main():
     with ForkServer(["small"], os.environ) as server, open({str(tmp_path / "log")!r}, "wb") as log:
         await server.loaded()
         with ready.Announcement() as announcement:
-            words = ["serve", str(announcement.fd), str(os.getpid())]
-            child = server.start("small", words, log.fileno(), [announcement.fd])
+            argv = ["serve", str(announcement.fd), str(os.getpid())]
+            child = server.start("small", argv, log.fileno(), [announcement.fd])
             announcement.started()
             await announcement._line()
     print(child.pid, flush=True)

@@ -1,4 +1,4 @@
-"""Ties between processes, readiness, signals, ports and servers: with real processes and real signals."""
+"""Parent ties, readiness and stop signals, tested with real processes."""
 
 import asyncio
 import os
@@ -68,7 +68,7 @@ sys.exit(loop.run(main(), sys.argv[1]))
 
 @pytest.fixture
 async def children() -> AsyncIterator[list[asyncio.subprocess.Process]]:
-    """Processes a test started; those that live are ended by their pid."""
+    """A list for the processes that a test starts. Any still running are killed afterwards."""
     started: list[asyncio.subprocess.Process] = []
     yield started
     for process in started:
@@ -97,7 +97,7 @@ async def line(process: asyncio.subprocess.Process) -> str:
 
 
 async def gone(pid: int) -> None:
-    """Wait for the end of a process that is not our child, by its pidfd."""
+    """Wait for a process that is not a child of this one to exit, using a pidfd."""
     try:
         fd = os.pidfd_open(pid)
     except ProcessLookupError:
@@ -117,10 +117,8 @@ async def gone(pid: int) -> None:
 
 
 @pytest.mark.parametrize("kind", ["kernel", "pipe", "foreign"])
-async def test_a_tied_child_dies_when_its_parent_is_sigkilled(
-    kind: str, children: list[asyncio.subprocess.Process]
-) -> None:
-    """`hvc demo` and tests leave no process behind, even if they are SIGKILLed themselves."""
+async def test_tied_child_dies_when_its_parent_is_killed(kind: str, children: list[asyncio.subprocess.Process]) -> None:
+    """`hvc demo` and the tests leave no processes behind, even after SIGKILL."""
     process = await python(children, PARENT_OF_A_TIED_CHILD, kind, TIED_CHILD)
     grandchild = int(await line(process))
     process.kill()
@@ -128,22 +126,20 @@ async def test_a_tied_child_dies_when_its_parent_is_sigkilled(
     await gone(grandchild)
 
 
-async def test_a_child_whose_parent_died_before_the_tie_ends_at_once(
+async def test_child_exits_if_its_parent_died_before_the_tie(
     children: list[asyncio.subprocess.Process],
 ) -> None:
-    """The race of PR_SET_PDEATHSIG: the parent named on the command line is not the parent any more."""
+    """The PR_SET_PDEATHSIG race: the process named on the command line is no longer the parent."""
     process = await python(children, TIED_CHILD, "--die-with-parent", "1")
     async with asyncio.timeout(DEADLINE_S):
         assert await process.wait() == parent.ORPHAN_EXIT_STATUS
 
 
 @pytest.mark.skipif(launch.find_mosquitto() is None, reason="mosquitto is not installed")
-async def test_mosquitto_stays_tied_although_it_would_change_its_user(
+async def test_mosquitto_stays_tied_when_started_by_root(
     tmp_path: Path, children: list[asyncio.subprocess.Process]
 ) -> None:
-    """Started by root, Mosquitto changes to the user `mosquitto` unless told otherwise; the kernel would
-    untie it.
-    """
+    """By default it would switch to the user `mosquitto`, which clears the parent-death signal."""
     broker = launch.command("mosquitto", "A", ports.free(1)[0], tmp_path / "mosquitto.conf")
     assert broker.config_file is not None
     assert broker.config is not None
@@ -161,8 +157,7 @@ async def test_mosquitto_stays_tied_although_it_would_change_its_user(
     await gone(pid)
 
 
-async def test_a_program_that_does_not_exist_is_named(children: list[asyncio.subprocess.Process]) -> None:
-    """`parent` fails like a shell: status 127 and the name."""
+async def test_missing_program_exits_with_127_and_its_name(children: list[asyncio.subprocess.Process]) -> None:
     process = await asyncio.create_subprocess_exec(*parent.tied(["no-such-program"]), stderr=asyncio.subprocess.PIPE)
     children.append(process)
     _, errors = await process.communicate()
@@ -174,18 +169,17 @@ async def test_a_program_that_does_not_exist_is_named(children: list[asyncio.sub
 ANNOUNCING = "import sys; from runtime.process import ready; ready.announce(int(sys.argv[1]), ports={'grpc': 4711})"
 
 
-async def test_a_ready_child_names_its_ports(children: list[asyncio.subprocess.Process]) -> None:
-    """The parent learns ports from the child, not by guessing."""
+async def test_ready_child_reports_its_ports(children: list[asyncio.subprocess.Process]) -> None:
     with ready.Announcement() as announcement:
         process = await python(children, ANNOUNCING, str(announcement.fd), fds=(announcement.fd,))
-        said = await announcement.wait(process, "node 1", DEADLINE_S)
-    assert (said.pid, said.ports) == (process.pid, {"grpc": 4711})
+        result = await announcement.wait(process, "node 1", DEADLINE_S)
+    assert (result.pid, result.ports) == (process.pid, {"grpc": 4711})
 
 
-async def test_a_child_that_dies_first_is_reported_with_its_last_log_lines(
+async def test_early_exit_is_reported_with_the_last_log_lines(
     tmp_path: Path, children: list[asyncio.subprocess.Process]
 ) -> None:
-    """`hvc up` must say why a node did not come up, not only that it did not."""
+    """`hvc up` must show why a node failed to start."""
     log = tmp_path / "node-1.log"
     log.write_text("".join(f"line {number}\n" for number in range(100)) + "disk is full\n")
     with ready.Announcement() as announcement:
@@ -197,8 +191,7 @@ async def test_a_child_that_dies_first_is_reported_with_its_last_log_lines(
     assert len(caught.value.log_tail) == ready.LOG_TAIL_LINES
 
 
-async def test_a_silent_child_is_given_up_at_the_deadline(children: list[asyncio.subprocess.Process]) -> None:
-    """It is left running: whoever started it decides what to do with it."""
+async def test_silent_child_times_out_and_is_left_running(children: list[asyncio.subprocess.Process]) -> None:
     with ready.Announcement() as announcement:
         process = await python(children, "import time; time.sleep(600)", fds=(announcement.fd,))
         with pytest.raises(ready.NotReady, match=r"within 0\.2 s"):
@@ -206,19 +199,18 @@ async def test_a_silent_child_is_given_up_at_the_deadline(children: list[asyncio
     assert process.returncode is None
 
 
-async def test_a_child_that_says_something_else_is_not_ready(
+async def test_invalid_readiness_line_is_rejected(
     children: list[asyncio.subprocess.Process],
 ) -> None:
-    """A program that prints into an inherited pipe must not pass for ready."""
     with ready.Announcement() as announcement:
         program = "import os, sys; os.write(int(sys.argv[1]), b'{\"ready\": 1}\\n')"
         process = await python(children, program, str(announcement.fd), fds=(announcement.fd,))
-        with pytest.raises(ready.NotReady, match="something other than ready"):
+        with pytest.raises(ready.NotReady, match="invalid readiness line"):
             await announcement.wait(process, "node 1", DEADLINE_S)
 
 
-def test_a_ready_file_is_there_whole_or_not_at_all(tmp_path: Path) -> None:
-    """For parents that are not the parent: compose health checks, `hvc up` from another terminal."""
+def test_ready_file_round_trips_the_announcement(tmp_path: Path) -> None:
+    """Compose health checks and `hvc up` from another terminal cannot use a pipe."""
     path = tmp_path / "ready.json"
     assert ready.read_file(path) is None
     ready.announce(None, path, {"grpc": 1}, {"node": "HyperV-1"})
@@ -230,10 +222,9 @@ def test_a_ready_file_is_there_whole_or_not_at_all(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-async def test_the_first_signal_cancels_the_work_and_awaits_its_cleanup(
+async def test_first_signal_cancels_the_work_and_awaits_its_cleanup(
     loop: str, number: signal.Signals, children: list[asyncio.subprocess.Process]
 ) -> None:
-    """A polite stop ends with status 0."""
     process = await python(children, STOPPABLE, loop, "quick")
     assert await line(process) == "ready"
     process.send_signal(number)
@@ -244,8 +235,7 @@ async def test_the_first_signal_cancels_the_work_and_awaits_its_cleanup(
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-async def test_the_second_signal_does_not_wait(loop: str, children: list[asyncio.subprocess.Process]) -> None:
-    """An impatient operator presses Ctrl-C twice."""
+async def test_second_signal_exits_immediately(loop: str, children: list[asyncio.subprocess.Process]) -> None:
     process = await python(children, STOPPABLE, loop, "slow")
     assert await line(process) == "ready"
     process.send_signal(signal.SIGINT)

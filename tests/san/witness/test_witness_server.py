@@ -228,7 +228,7 @@ async def test_lock_is_awaited_and_released_when_its_holder_dies(tmp_path: Path)
         assert holder.stdout is not None
         await holder.stdout.readline()
         with pytest.raises(witness_file.Busy):
-            witness_file.ask(tmp_path, "c1", ReadFile(), 0.02)
+            witness_file.execute(tmp_path, "c1", ReadFile(), 0.02)
         async with mounted(tmp_path) as share:
             pending = asyncio.create_task(exchange(share, WriteFile(b"mine", "")))
             holder.send_signal(SIGKILL)
