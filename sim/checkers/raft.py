@@ -334,9 +334,9 @@ class Consensus:
                 raise self._broken(f"node {fact.node} was elected while the lease of node {other.node} stands")
 
     def _won(self, machine: NodeProcess, term: int, quorums: Quorums) -> None:
-        node, counted = machine.node, machine.core.election.granted
+        node, counted = machine.node, {voter.node for voter in machine.core.election.granted}
         for voter in (voter for configuration in quorums for voter in configuration.voters):
-            if voter in counted and self._votes.get((voter.store, term)) != node:
+            if voter.node in counted and self._votes.get((voter.store, term)) != node:
                 raise self._broken(f"node {node} counts a vote of term {term} that node {voter.node} never gave it")
         for configuration in quorums:
             votes = sum(1 for voter in configuration.voters if self._votes.get((voter.store, term)) == node)

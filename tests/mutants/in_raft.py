@@ -109,6 +109,7 @@ def half_is_a_quorum(patch: Patch) -> None:
 def a_wiped_disk_votes(patch: Patch) -> None:
     """A node that lost its disk votes as if it had not."""
     patch.set(Configuration, "has", lambda self, node, store: any(v.node == node for v in self.voters))
+    patch.set(Election, "_has_granted", lambda self, voter: any(v.node == voter.node for v in self.granted))
 
 
 # logs
