@@ -235,7 +235,7 @@ class Adapters:
         if effect.saving_us:
             self.vms.save(effect.group, effect.generation, effect.reason, effect.saving_us)
         else:
-            how = (effect.polite, effect.reason, effect.moved, effect.forced)
+            how = (effect.graceful, effect.reason, effect.moved, effect.forced)
             self.vms.stop(effect.group, effect.generation, *how)
 
     def call_resource(self, effect: fx.CallResource) -> None:
@@ -307,11 +307,11 @@ class Adapters:
 
     def heartbeat(self, bus: str, heartbeat: Heartbeat) -> None:
         """bus.Listener."""
-        self.service.offer(ev.HeartbeatHeard(bus, heartbeat))
+        self.service.offer(ev.HeartbeatReceived(bus, heartbeat))
 
     def will(self, bus: str, node: NodeId, incarnation: Incarnation) -> None:
         """bus.Listener."""
-        self.service.offer(ev.WillHeard(bus, node, incarnation))
+        self.service.offer(ev.LastWillReceived(bus, node, incarnation))
 
     def part(self, bus: str, message: bytes) -> None:
         """bus.Listener."""
@@ -358,7 +358,7 @@ class Adapters:
         self.service.post(ev.VmStopped(group, generation, cause, reason))
 
     def _resource_answered(self, token: int, ok: bool, reason: str) -> None:
-        self.service.post(ev.ResourceAnswered(token, ok, reason))
+        self.service.post(ev.ResourceReplied(token, ok, reason))
 
     def _monitor_died(self, reason: str) -> None:
         self.service.post(ev.MonitorDied(reason))

@@ -34,7 +34,7 @@ from model.storage.scsi import Transport
 
 from .core.interface import events as ev
 from .core.interface.effects import Reply
-from .core.interface.view import GroupView, Problem, View
+from .core.interface.view import GroupView, ProblemView, View
 from .driver import monotonic_us
 from .state.fact_log import FactLog, Numbered
 
@@ -255,11 +255,11 @@ def _group(row: GroupView) -> node_pb2.GroupRow:
     )  # fmt: skip
 
 
-def _reason(problem: Problem | None) -> str:
+def _reason(problem: ProblemView | None) -> str:
     return "" if problem is None else problem.reason
 
 
-def _retry_ms(problem: Problem | None) -> int | None:
+def _retry_ms(problem: ProblemView | None) -> int | None:
     """Rounded up: 0 means as soon as the problem is gone."""
     return None if problem is None or problem.retry_us is None else -(-problem.retry_us // US_PER_MS)
 

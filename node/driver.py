@@ -343,7 +343,7 @@ class Service:
                     outside.redirect(effect)
                 case fx.CloseRedirection(path):
                     outside.end_redirection(path)
-                case fx.AskWitness(token, request):
+                case fx.CallWitness(token, request):
                     outside.ask_witness(request, self._witness_answer(life, token))
                 case fx.ProbePeer(node):
                     outside.probe(node, self._probe_answer(life, node))
@@ -390,14 +390,14 @@ class Service:
     def _scsi_answer(self, life: int, token: int) -> Callable[[Result], None]:
         def answer(result: Result) -> None:
             if life == self._life:
-                self._put(ev.ScsiAnswered(token, result))
+                self._put(ev.ScsiCompleted(token, result))
 
         return answer
 
     def _witness_answer(self, life: int, token: int) -> Callable[[ShareAnswer], None]:
         def answer(said: ShareAnswer) -> None:
             if life == self._life:
-                self._put(ev.WitnessAnswered(token, said))
+                self._put(ev.WitnessReplied(token, said))
 
         return answer
 

@@ -22,7 +22,7 @@ from model.cluster.vocabulary import US_PER_S, Generation, LunId, NodeId, PathNa
 from model.storage.scsi import Transport
 from node.core.fencing.disk_online import join_path
 from node.core.fencing.reservation import enrol
-from node.core.interface.procedure import Answers, Ask, Steps
+from node.core.interface.procedure import ScsiBatch, ScsiResults, Steps
 from node.iscsi.login import LoginOptions
 from node.iscsi.login_proxy import FORBIDDEN, UNAVAILABLE, RewrittenLogin, refusal, rewrite_login, text_bytes
 from runtime.iscsi.isid import path_of
@@ -73,18 +73,18 @@ def _as(line: Line, isid: bytes) -> DiskSession:
     return DiskSession(line.address, LoginOptions(line.initiator, line.target, isid, line.credentials))
 
 
-def _take_back(claim: Claim) -> Steps[Answers]:
+def _take_back(claim: Claim) -> Steps[ScsiResults]:
     """Only what is registered under this key. It is never the holder's registration: that one is the node's own."""
     return enrol(PROGRAM, claim.lun, 0, old=claim.key.encode())
 
 
 def _carried_out(steps: Steps[T], session: DiskSession) -> T:
     """Perform a procedure of the core over one session."""
-    answers: Answers = ()
+    answers: ScsiResults = ()
     try:
         step = next(steps)
         while True:
-            if isinstance(step, Ask):
+            if isinstance(step, ScsiBatch):
                 answers = tuple(session.ask(step.lun, command) for command in step.commands)
             else:
                 time.sleep(step.us / US_PER_S)

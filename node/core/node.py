@@ -69,18 +69,18 @@ class NodeCore(Parts):
             ev.Started: self._started,
             ev.TimerFired: self._timer,
             ev.MessageReceived: self._message,
-            ev.ScsiAnswered: self._scsi,
-            ev.WitnessAnswered: self._witness_answered,
+            ev.ScsiCompleted: self._scsi,
+            ev.WitnessReplied: self._witness_answered,
             ev.PathChanged: self._path,
             ev.LinkChanged: self._link,
-            ev.WillHeard: self._will,
+            ev.LastWillReceived: self._will,
             ev.PeerProbed: self._probed,
             ev.VmStarted: self.groups.vm_started,
             ev.VmPaused: self.migrations.vm_paused,
             ev.MemorySent: self.migrations.memory_sent,
             ev.VmStopped: self._vm_stopped,
             ev.VmChecked: self._vm_checked,
-            ev.ResourceAnswered: self._resource_answered,
+            ev.ResourceReplied: self._resource_answered,
             ev.MonitorDied: self._monitor_died,
             ev.VmFrozen: self._vm_frozen,
             ev.VmThawed: self._vm_thawed,
@@ -111,7 +111,7 @@ class NodeCore(Parts):
             self._settle(now)
             if self.leaving.ended:
                 return self.out.take()
-        if type(event) is ev.HeartbeatHeard:  # by far the most frequent event, and mostly nothing follows from it
+        if type(event) is ev.HeartbeatReceived:  # by far the most frequent event, and mostly nothing follows from it
             if self._beat(now, event.bus, event.heartbeat):
                 self._settle(now)
         else:
@@ -257,11 +257,11 @@ class NodeCore(Parts):
             case msg.Forwarded():
                 self.requests.forwarded(now, message)
 
-    def _scsi(self, now: Instant, event: ev.ScsiAnswered) -> None:
-        self.procedures.answered(now, event.token, event.result)
+    def _scsi(self, now: Instant, event: ev.ScsiCompleted) -> None:
+        self.procedures.scsi_completed(now, event.token, event.result)
 
-    def _witness_answered(self, now: Instant, event: ev.WitnessAnswered) -> None:
-        self.procedures.share_answered(now, event.token, event.answer)
+    def _witness_answered(self, now: Instant, event: ev.WitnessReplied) -> None:
+        self.procedures.share_replied(now, event.token, event.answer)
 
     def _path(self, now: Instant, event: ev.PathChanged) -> None:
         redirected = is_redirected(event.path)
@@ -309,7 +309,7 @@ class NodeCore(Parts):
         self.out.fact(kind, f"its cable to network {event.network!r} is {word}", network=event.network)
         self._dirty = True
 
-    def _will(self, now: Instant, event: ev.WillHeard) -> None:
+    def _will(self, now: Instant, event: ev.LastWillReceived) -> None:
         self.beats.will_heard(event.node, event.incarnation)
 
     def _probed(self, now: Instant, event: ev.PeerProbed) -> None:
@@ -321,7 +321,7 @@ class NodeCore(Parts):
     def _vm_checked(self, now: Instant, event: ev.VmChecked) -> None:
         self.groups.vm_checked(event)
 
-    def _resource_answered(self, now: Instant, event: ev.ResourceAnswered) -> None:
+    def _resource_answered(self, now: Instant, event: ev.ResourceReplied) -> None:
         self.work.answered(now, event)
 
     def _monitor_died(self, now: Instant, event: ev.MonitorDied) -> None:

@@ -22,7 +22,7 @@ from model.cluster.vocabulary import (
 
 from .database.database import Group, Member
 from .interface.messages import Heartbeat
-from .interface.view import GroupView, NodeView, Problem, ResourceView, RouteView, RunView, View
+from .interface.view import GroupView, NodeView, ProblemView, ResourceView, RouteView, RunView, View
 from .membership.heartbeats import DIRECT
 from .migration.handover import admitted
 from .migration.source import Step
@@ -156,11 +156,11 @@ def _groups(core: Parts, now: Instant, groups: list[Group], unmonitored: set[Nod
     )  # fmt: skip
 
 
-def _problem(now: Instant, found: tuple[str, Instant | None] | None) -> Problem | None:
+def _problem(now: Instant, found: tuple[str, Instant | None] | None) -> ProblemView | None:
     if found is None:
         return None
     reason, at = found
-    return Problem(reason, None if at is None else max(0, at - now))
+    return ProblemView(reason, None if at is None else max(0, at - now))
 
 
 def _migration(core: Parts, group: Group) -> MigrationState:
@@ -178,8 +178,8 @@ def _group(
     unmonitored: set[NodeId],
     migration: MigrationState,
     queued: bool,
-    problem: Problem | None,
-    problems: Mapping[str, Problem | None],
+    problem: ProblemView | None,
+    problems: Mapping[str, ProblemView | None],
 ) -> GroupView:
     state = ResourceState.FAILED if group.lacks_memory else _RESOURCE[group.state]
     name = group.name
@@ -219,7 +219,9 @@ def shown_state(group: Group) -> GroupState:
     return GroupState.PARTIAL_ONLINE if ResourceState.OFFLINE in states else GroupState.ONLINE
 
 
-def _resources(group: Group, state: ResourceState, problems: Mapping[str, Problem | None]) -> tuple[ResourceView, ...]:
+def _resources(
+    group: Group, state: ResourceState, problems: Mapping[str, ProblemView | None]
+) -> tuple[ResourceView, ...]:
     """The disk first; then what depends on it. `problems`: of those that have failed here, by name."""
     name, disk = group.name, disk_name(group.definition.lun)
     # A Cluster Shared Volume belongs to no VM's group: its owner is the coordinator (`hvc get sharedvolume`).

@@ -37,7 +37,7 @@ from node.core.guest.interface import (
     Thawed,
 )
 from node.core.interface.effects import CancelTimer, SetTimer, SubmitScsi
-from node.core.interface.events import ScsiAnswered, TimerFired
+from node.core.interface.events import ScsiCompleted, TimerFired
 
 from .http import Answer, GuestService
 from .interface import MachineHost, Placement, now_us
@@ -164,7 +164,7 @@ class VirtualMachine:
 
     def _answered(self, token: int, result: Result) -> None:
         if not self._off:
-            self.feed(ScsiAnswered(token, result))
+            self.feed(ScsiCompleted(token, result))
 
     def _fired(self, name: str) -> None:
         del self._timers[name]

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.storage.scsi import MAX_TRANSFER_BLOCKS, Capacity, Command, Payload, Read, ReadCapacity, Status, Write
 from node.array.blocking_session import CannotLogIn, DiskSession
-from node.core.interface.procedure import again
+from node.core.interface.procedure import should_retry
 from node.iscsi.login import LoginOptions
 from node.iscsi.login_proxy import FORBIDDEN
 
@@ -107,7 +107,7 @@ class Lun:
                     self._drop()  # the next login takes its place, so nothing of it is executed later
                 elif result.status is Status.BUSY:
                     time.sleep(PAUSE_S)
-                elif not again(result):
+                elif not should_retry(result):
                     raise self._gone(f"the array refuses: {why}")
             raise self._gone(f"the disk has not answered for {PATIENCE_S:g} s: {why}")
 

@@ -306,7 +306,7 @@ class GuestNetwork(Network):
                 continue
             cut = (bus, sender, "out") in self.bus_cut or (bus, stale.node, "in") in self.bus_cut
             if self.buses[bus] and not cut and stale.alive and not stale.frozen and stale.node != sender:
-                stale.deliver(ev.HeartbeatHeard(bus, beat))
+                stale.deliver(ev.HeartbeatReceived(bus, beat))
 
 
 class GuestWorld(Lab):

@@ -77,7 +77,7 @@ class Machine(Host):
             ef.Publish: self._publish,
             ef.Send: self._send,
             ef.Save: self._save,
-            ef.AskWitness: self._ask_witness,
+            ef.CallWitness: self._ask_witness,
             ef.Record: self._record,
             ef.StartVm: self._start_vm,
             ef.StopVm: self._stop_vm,
@@ -293,7 +293,7 @@ class Machine(Host):
         self.saved = saved_after(self.saved, effect)
         self._world.watcher.saved(self, effect)
 
-    def _ask_witness(self, effect: ef.AskWitness) -> None:
+    def _ask_witness(self, effect: ef.CallWitness) -> None:
         self._world.share.ask(self, effect.token, effect.request)
 
     def _record(self, effect: ef.Record) -> None:
@@ -366,7 +366,7 @@ class Machine(Host):
     def scsi_answered(self, life: int, owner: Vm | None, token: int, result: Result) -> None:
         if life != self.life or not self.alive:
             return
-        event = ev.ScsiAnswered(token, result)
+        event = ev.ScsiCompleted(token, result)
         if owner is None:
             self.deliver(event)
         else:
@@ -388,11 +388,11 @@ class Machine(Host):
         if sim is None or sim.generation != effect.generation:
             return
         off = gio.PowerOff(effect.reason, "moved" if effect.moved else "terminated")
-        if self.off_us and not effect.polite:
+        if self.off_us and not effect.graceful:
             delay = int(self.off_us * self._world.random.random())
             self._world.after(delay, sim.deliver, off)
             return
-        sim.handle(asked_to_end(effect) if effect.polite else off)
+        sim.handle(asked_to_end(effect) if effect.graceful else off)
 
     def _check_vm(self, effect: ef.CheckVm) -> None:
         sim = self.guests.get(effect.group)

@@ -54,7 +54,7 @@ class Network:
     def _heard(self, bus: str, sender: NodeId, beat: Heartbeat, to: NodeId) -> None:
         if not self._carries(bus, sender, "out"):
             return
-        event = ev.HeartbeatHeard(bus, beat)
+        event = ev.HeartbeatReceived(bus, beat)
         for machine in list(self._machines.values()) if to == NO_NODE else [self._machines[to]]:
             if machine.node != sender and machine.alive and self._carries(bus, machine.node, "in") and not self._lost():
                 machine.deliver(event)
@@ -69,7 +69,7 @@ class Network:
             return
         for node, machine in self._machines.items():
             if node != gone and machine.alive and (bus, node, "in") not in self.bus_cut:
-                machine.deliver(ev.WillHeard(bus, gone, incarnation))
+                machine.deliver(ev.LastWillReceived(bus, gone, incarnation))
 
     # peers
 

@@ -117,7 +117,7 @@ class SimMonitor:
         else:
             ok = hosted.online and not hosted.dead
             reason = "" if ok else "it does not work any more"
-        self._machine.deliver(ev.ResourceAnswered(effect.token, ok, reason))
+        self._machine.deliver(ev.ResourceReplied(effect.token, ok, reason))
 
     # faults
 

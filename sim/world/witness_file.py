@@ -96,4 +96,4 @@ class _Question:
         """The answer, or the end of the time for it."""
         if self._open and self._machine.life == self._life:
             self._open = False
-            self._machine.deliver(ev.WitnessAnswered(self._token, answer))
+            self._machine.deliver(ev.WitnessReplied(self._token, answer))

@@ -35,7 +35,7 @@ from node.core.interface.commands import AssignGroup, Command, ReportGroup
 from node.core.interface.effects import StopVm
 from node.core.interface.messages import GroupReport
 from node.core.interface.outbox import Outbox
-from node.core.interface.procedure import Steps, ask
+from node.core.interface.procedure import Steps, send_scsi
 from node.core.leader.groups import REPORTED, GroupPlanner
 from node.core.leader.planner import Planner
 from node.core.owner.groups import RETRY_TIMER, Groups, Phase, Run
@@ -67,7 +67,7 @@ def preempt_does_not_name_the_key(patch: Patch) -> None:
     """A takeover removes whoever is registered by then, and registers and reserves anew."""
 
     def whoever(path: PathName, lun: LunId, key: int, victim: int) -> Steps[Status]:
-        yield from ask(path, lun, PersistentReserveOut(ReserveOut.CLEAR, key=key))
+        yield from send_scsi(path, lun, PersistentReserveOut(ReserveOut.CLEAR, key=key))
         yield from register(lambda: (path,), lun, key)
         return (yield from reserve(path, lun, key))
 

@@ -11,7 +11,7 @@ from model.cluster.vocabulary import Instant
 from model.storage import witness_file as model_share
 from model.storage.witness_file import ReadFile, ShareAnswer, ShareOutcome, ShareRequest, StoredFile, WriteFile
 from node.core.interface.outbox import Outbox
-from node.core.interface.procedure import AskShare, ShareSteps
+from node.core.interface.procedure import ShareCall, ShareSteps
 from node.core.quorum import file_witness
 from node.core.quorum.file_witness import FileWitness, Owner, Seen, Tag, TagRecord, look
 from node.core.quorum.witness import ArbitrationResult, HoldState
@@ -49,7 +49,7 @@ def an_unknown_write_to_the_file_is_taken_for_done(patch: Patch) -> None:
         new = to(seen.record)
         if new is None or new == seen.record:
             return ArbitrationResult.NO if new is None else seen
-        answer = yield AskShare(WriteFile(new.encode(), seen.version))
+        answer = yield ShareCall(WriteFile(new.encode(), seen.version))
         if answer.outcome is not ShareOutcome.CHANGED:
             return Seen(new, answer.version)
         found = yield from look()

@@ -73,7 +73,7 @@ def memory_of_an_older_move_is_resumed(patch: Patch) -> None:
 
     patch.set(Incoming, "take", take)
     patch.set(Incoming, "_is_over", is_over)
-    patch.set(guest, "stands", lambda *_: True)
+    patch.set(guest, "matches_journal", lambda *_: True)
 
 
 MIGRATION: tuple[Mutant, ...] = (

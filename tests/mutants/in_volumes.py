@@ -14,7 +14,7 @@ from node.core.database.database import Database, Group
 from node.core.fencing import volume_extents
 from node.core.fencing.volume_extents import Known, VolumeKey, Whose
 from node.core.interface.commands import AssignGroup, BeginMove, CancelMove, Preempt, ReportGroup, SetDesired
-from node.core.interface.procedure import Steps, ask
+from node.core.interface.procedure import Steps, send_scsi
 from node.core.owner.groups import Groups, Run
 from node.core.owner.volumes import Volumes
 from tests.mutants.patching import Mutant, Patch, breaks
@@ -76,7 +76,7 @@ def a_key_is_changed_whatever_it_was(patch: Patch) -> None:
         path: PathName, known: Known, rows: dict[PathName, int], initiator: str, lun: LunId, mine: int
     ) -> Steps[bool]:
         command = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=mine)
-        answers = yield from ask(path, lun, command)
+        answers = yield from send_scsi(path, lun, command)
         if answers[0].status is not Status.GOOD:
             return False
         known[path] = (mine,)

@@ -305,7 +305,7 @@ async def test_every_question_gets_its_answer(drive: Drive) -> None:
     await driven.until(lambda: len(driven.script.seen) == 2)
     driven.world.answers[0](GOOD)
     await driven.until(lambda: len(driven.script.seen) == 3)
-    assert driven.script.seen[1:] == [ev.PeerProbed(PEER, ev.ProbeOutcome.REFUSED), ev.ScsiAnswered(7, GOOD)]
+    assert driven.script.seen[1:] == [ev.PeerProbed(PEER, ev.ProbeOutcome.REFUSED), ev.ScsiCompleted(7, GOOD)]
 
 
 async def test_a_restarted_service_forgets_everything_but_what_was_saved(drive: Drive) -> None:

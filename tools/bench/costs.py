@@ -46,7 +46,7 @@ def tapped(world: Lab) -> Counter[str]:
     return counts
 
 
-def look_at(lab: LargeLab) -> Snapshot:
+def tail_range(lab: LargeLab) -> Snapshot:
     """What the nodes would answer to `hvc status`."""
     world, vms = lab.world, Mock(address=lambda *_: "127.0.0.1:50000")
     brief = len(world.machines) * len(world.definition.groups) > MOST_ROWS
@@ -64,7 +64,7 @@ def costs_of(nodes: int, vms: int) -> dict[str, float]:
     lab.wait(10)
     counts = tapped(lab.world)
     lab.wait(REST_S)
-    snapshot = look_at(lab)
+    snapshot = tail_range(lab)
     costs = {
         "heartbeats read a second": (counts["read"] + counts["direct"]) / REST_S,
         "bytes of heartbeats sent a second": counts["heartbeat_bytes"] / REST_S,

@@ -23,7 +23,7 @@ from model.storage.scsi import (
     TestUnitReady,
 )
 from model.values import value
-from node.core.interface.procedure import Answers, Paths, Steps, ask, ask_any
+from node.core.interface.procedure import Paths, ScsiResults, Steps, send_on_any_path, send_scsi
 
 LOGICAL_UNIT_NOT_SUPPORTED = (0x25, 0x00)  # SPC-4 annex D
 READ_KEYS = PersistentReserveIn(ReserveIn.READ_KEYS)
@@ -41,7 +41,7 @@ class Seen:
     holder: int | None
 
 
-def seen(keys: Answers) -> Seen | None:
+def seen(keys: ScsiResults) -> Seen | None:
     """Read the answers to READ KEYS and READ RESERVATION; None unless both were GOOD."""
     first, second = (answer.payload for answer in keys)
     if isinstance(first, Keys) and isinstance(second, Reservation):
@@ -51,11 +51,11 @@ def seen(keys: Answers) -> Seen | None:
 
 def look(paths: Paths, lun: LunId) -> Steps[Seen | None]:
     """READ KEYS and READ RESERVATION on whatever path answers."""
-    answers = yield from ask_any(paths, lun, READ_KEYS, READ_RESERVATION)
+    answers = yield from send_on_any_path(paths, lun, READ_KEYS, READ_RESERVATION)
     return seen(answers)
 
 
-def enrol(path: PathName, lun: LunId, key: int, *more: Command, old: int | None = None) -> Steps[Answers]:
+def enrol(path: PathName, lun: LunId, key: int, *more: Command, old: int | None = None) -> Steps[ScsiResults]:
     """Register a key on one path, or with 0 take ours back, and send `more` after it; answered together.
 
     REGISTER AND IGNORE EXISTING KEY; where `old` is given REGISTER, which is refused unless that is our key there. An
@@ -67,13 +67,13 @@ def enrol(path: PathName, lun: LunId, key: int, *more: Command, old: int | None 
 
 def _enrol(
     path: PathName, lun: LunId, key: int, more: tuple[Command, ...], old: int | None
-) -> Steps[tuple[Answers, bool]]:
+) -> Steps[tuple[ScsiResults, bool]]:
     """Return the answers, and whether the array refused APTPL."""
     action = ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY if old is None else ReserveOut.REGISTER
-    answers = yield from ask(path, lun, PersistentReserveOut(action, old or 0, key, aptpl=True), *more)
+    answers = yield from send_scsi(path, lun, PersistentReserveOut(action, old or 0, key, aptpl=True), *more)
     if answers[0].sense not in APTPL_REFUSED:
         return answers, False
-    answers = yield from ask(path, lun, PersistentReserveOut(action, old or 0, key, aptpl=False), *more)
+    answers = yield from send_scsi(path, lun, PersistentReserveOut(action, old or 0, key, aptpl=False), *more)
     return answers, True
 
 
@@ -96,32 +96,32 @@ def register(paths: Paths, lun: LunId, key: int) -> Steps[tuple[tuple[PathName, 
 
 def is_absent(paths: Paths, lun: LunId) -> Steps[bool]:
     """Whether the array answers that it has no such unit for this node: masked, or deleted."""
-    (answer,) = yield from ask_any(paths, lun, TestUnitReady())
+    (answer,) = yield from send_on_any_path(paths, lun, TestUnitReady())
     return answer.sense is not None and (answer.sense.asc, answer.sense.ascq) == LOGICAL_UNIT_NOT_SUPPORTED
 
 
 def reserve(path: PathName, lun: LunId, key: int) -> Steps[Status]:
     """RESERVE type 5."""
-    answers = yield from ask(path, lun, PersistentReserveOut(ReserveOut.RESERVE, key=key))
+    answers = yield from send_scsi(path, lun, PersistentReserveOut(ReserveOut.RESERVE, key=key))
     return answers[0].status
 
 
 def preempt(path: PathName, lun: LunId, key: int, victim: int) -> Steps[Status]:
     """PREEMPT naming the victim's key: a compare-and-swap, for a key that is gone answers RESERVATION CONFLICT."""
-    answers = yield from ask(path, lun, PersistentReserveOut(ReserveOut.PREEMPT, key=key, service_key=victim))
+    answers = yield from send_scsi(path, lun, PersistentReserveOut(ReserveOut.PREEMPT, key=key, service_key=victim))
     return answers[0].status
 
 
 def full_status(path: PathName, lun: LunId) -> Steps[FullStatus | None]:
     """READ FULL STATUS; None unless GOOD."""
-    answers = yield from ask(path, lun, READ_FULL_STATUS)
+    answers = yield from send_scsi(path, lun, READ_FULL_STATUS)
     payload = answers[0].payload
     return payload if isinstance(payload, FullStatus) else None
 
 
 def proof(path: PathName, lun: LunId) -> Steps[tuple[FullStatus | None, str]]:
     """READ FULL STATUS, None unless GOOD; and what there is to add where a loss of power would end what it shows."""
-    status, capabilities = yield from ask(path, lun, READ_FULL_STATUS, REPORT_CAPABILITIES)
+    status, capabilities = yield from send_scsi(path, lun, READ_FULL_STATUS, REPORT_CAPABILITIES)
     found, able = status.payload, capabilities.payload
     lasts = not isinstance(able, Capabilities) or able.ptpl_active
     return found if isinstance(found, FullStatus) else None, "" if lasts else VOLATILE

@@ -31,7 +31,7 @@ from model.storage.scsi import CompareAndWrite, FullStatus, Nexus, Read, Status
 from model.values import value
 from node.core.database.database import Database
 from node.core.interface.outbox import Outbox
-from node.core.interface.procedure import Paths, Steps, Wait, ask
+from node.core.interface.procedure import Paths, Steps, Wait, send_scsi
 
 from .disk_online import PAUSE_US, ROUNDS, DiskOutcome
 from .reservation import Seen, enrol, full_status, look, preempt, proof, reserve, unregister
@@ -74,7 +74,7 @@ def claim_for(vm: str, generation: Generation, node: NodeId) -> Claim:
 
 def stake(path: PathName, lun: LunId, lba: int, claim: Claim) -> Steps[str | None]:
     """Write a claim over an older one. None when it could not be settled now; else "ours", "newer" or "foreign"."""
-    (answer,) = yield from ask(path, lun, Read(lba, 1))
+    (answer,) = yield from send_scsi(path, lun, Read(lba, 1))
     if answer.status is not Status.GOOD or not isinstance(answer.payload, bytes) or len(answer.payload) != BLOCK_BYTES:
         return None
     before = Claim.decode(answer.payload)
@@ -86,7 +86,7 @@ def stake(path: PathName, lun: LunId, lba: int, claim: Claim) -> Steps[str | Non
         return "foreign"
     if before is not None and before.generation >= claim.generation:
         return "newer"
-    (answer,) = yield from ask(path, lun, CompareAndWrite(lba, answer.payload, claim.encode()))
+    (answer,) = yield from send_scsi(path, lun, CompareAndWrite(lba, answer.payload, claim.encode()))
     return "ours" if answer.status is Status.GOOD else None
 
 

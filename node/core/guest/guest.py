@@ -33,8 +33,8 @@ from model.storage.journal import (
 from model.storage.scsi import Capacity, Command, Payload, Read, ReadCapacity, Result, Write
 from model.storage.vhd import footer_problem, format_disk, is_restored, settled
 from node.core.interface.effects import SetTimer
-from node.core.interface.events import PathChanged, ScsiAnswered, TimerFired
-from node.core.interface.messages import GuestImage, look_at, stands
+from node.core.interface.events import PathChanged, ScsiCompleted, TimerFired
+from node.core.interface.messages import GuestImage, matches_journal, tail_range
 
 from .disk import MAX_FETCHES, Channel, FetchQueue, Freeze, Outcome
 from .interface import (
@@ -202,7 +202,7 @@ class Guest:
         match event:
             case Append():
                 self._append(now, event, out)
-            case ScsiAnswered(token, result):
+            case ScsiCompleted(token, result):
                 self._answered(now, token, result, out)
             case Fetch():
                 self._take_fetch(now, event, out)
@@ -237,7 +237,7 @@ class Guest:
         if self._image is not None:
             self._sized_as(self._image.lun_blocks)
             self._state = GuestState.RESUMING
-            self._disk.begin(now, Read(*look_at(self._image)), self._paths, out)
+            self._disk.begin(now, Read(*tail_range(self._image)), self._paths, out)
             return
         self._power_on(now, out)
 
@@ -346,7 +346,7 @@ class Guest:
             case GuestState.RESUMING:
                 assert isinstance(payload, bytes)
                 assert self._image is not None
-                if stands(self._image, payload):
+                if matches_journal(self._image, payload):
                     self._tail = self._image.tail
                     self._write_first_record(now, Kind.RESUME, out)
                 else:

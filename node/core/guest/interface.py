@@ -1,6 +1,6 @@
 """What can happen to a guest, and what it asks of the machine it runs on.
 
-Only shapes. SubmitScsi, SetTimer and CancelTimer are those of the node's effects; ScsiAnswered, TimerFired and
+Only shapes. SubmitScsi, SetTimer and CancelTimer are those of the node's effects; ScsiCompleted, TimerFired and
 PathChanged those of its events. Timer names and tokens are a guest's own: its host keeps guests apart.
 """
 
@@ -12,7 +12,7 @@ from model.cluster.vocabulary import Generation
 from model.storage.journal import Record
 from model.values import value
 from node.core.interface.effects import CancelTimer, SetTimer, SubmitScsi
-from node.core.interface.events import PathChanged, ScsiAnswered, TimerFired
+from node.core.interface.events import PathChanged, ScsiCompleted, TimerFired
 from node.core.interface.messages import GuestImage
 
 
@@ -94,7 +94,7 @@ GuestEvent: TypeAlias = (
     | Pause
     | Continue
     | Break
-    | ScsiAnswered
+    | ScsiCompleted
     | TimerFired
     | PathChanged
 )

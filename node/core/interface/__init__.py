@@ -1,3 +1,1 @@
-"""What goes into the core and comes out of it: events, effects, messages, commands, saved state. Shapes, and no
-decisions.
-"""
+"""The inputs and outputs of the node core: events, effects, messages, commands and saved state."""

@@ -1,7 +1,7 @@
-"""The commands of the replicated cluster database.
+"""Commands of the replicated cluster database, applied by `database.Database`.
 
-Only shapes; `database` applies them. Each command says what its author had seen, so that a repeated or late one does
-nothing.
+Most commands carry the value that their proposer observed (`seen`), so a duplicate or stale command has no effect.
+Class and field names are part of the stored format.
 """
 
 from __future__ import annotations
@@ -31,15 +31,15 @@ __all__ = ["COMMANDS", "Command", "Configuration", "Voter"]
 
 @dataclass(frozen=True, slots=True)
 class Noop:
-    """Changes nothing. The first entry of a leader's term, with which everything before it is committed."""
+    """The first entry of a leader's term. Committing it commits all earlier entries (Raft 5.4.2)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Configure:
-    """Change who votes by one voter; takes effect when appended, not when committed (Raft section 6).
+    """Add or remove one voter. Takes effect when appended, not when committed (Raft section 6).
 
-    While it is `provisional`, a majority of the votes before it is a quorum as well, so that a change that cannot be
-    carried out strands nobody (decision 0021). The next Configure that is not provisional ends that.
+    While the change is `provisional`, a majority of the previous configuration is also a quorum, so a change that
+    cannot complete does not block the cluster (decision 0021). The next non-provisional Configure ends this period.
     """
 
     configuration: Configuration
@@ -49,9 +49,9 @@ class Configure:
 
 @dataclass(frozen=True, slots=True)
 class FormCluster:
-    """No node carries on from before: all members are down and groups wait for their last owner.
+    """Start the cluster from cold: mark all members down and let each group wait for its last owner.
 
-    `offline`: no group is wanted online any more, until an operator asks for it.
+    With `offline`, all groups stay offline until an operator starts them.
     """
 
     reason: str
@@ -60,7 +60,7 @@ class FormCluster:
 
 @dataclass(frozen=True, slots=True)
 class NodeUp:
-    """A node is a member under this incarnation and saved state."""
+    """Admit a node as a member with this incarnation and store."""
 
     node: NodeId
     incarnation: Incarnation
@@ -69,18 +69,18 @@ class NodeUp:
 
 @dataclass(frozen=True, slots=True)
 class NodeDown:
-    """The node's membership under this incarnation is over."""
+    """End the membership of this incarnation of a node."""
 
     node: NodeId
     incarnation: Incarnation
     reason: str
-    sudden: bool = False  # it left without a word, and that counts towards quarantine
-    waited: bool = False  # it was isolated before
+    sudden: bool = False  # an ungraceful exit, which counts towards quarantine
+    waited: bool = False  # the node was isolated first
 
 
 @dataclass(frozen=True, slots=True)
 class NodeIsolated:
-    """A member is not heard any more and has VMs: it is waited for, and stays a member. Counts towards quarantine."""
+    """Mark an unreachable member that hosts VMs as isolated. It stays a member; this counts towards quarantine."""
 
     node: NodeId
     incarnation: Incarnation
@@ -89,7 +89,7 @@ class NodeIsolated:
 
 @dataclass(frozen=True, slots=True)
 class NodeReturned:
-    """An isolated member is heard again under the same incarnation."""
+    """End the isolation of a member that is reachable again with the same incarnation."""
 
     node: NodeId
     incarnation: Incarnation
@@ -97,7 +97,7 @@ class NodeReturned:
 
 @dataclass(frozen=True, slots=True)
 class QuarantineNode:
-    """The node left suddenly too often: it is not taken in for a while. Ignored unless it left `seen` times."""
+    """Quarantine a node after too many ungraceful exits. Ignored unless its loss count is still `seen`."""
 
     node: NodeId
     seen: int
@@ -106,7 +106,7 @@ class QuarantineNode:
 
 @dataclass(frozen=True, slots=True)
 class ReleaseNode:
-    """Quarantine of a node is over, and what it was for is forgotten."""
+    """End a node's quarantine and reset its loss count."""
 
     node: NodeId
     reason: str
@@ -114,7 +114,7 @@ class ReleaseNode:
 
 @dataclass(frozen=True, slots=True)
 class ForgetLosses:
-    """Of `seen` sudden losses of a node only `left` are recent enough to count."""
+    """Lower a node's loss count from `seen` to `left`, because older losses have expired."""
 
     node: NodeId
     seen: int
@@ -123,10 +123,10 @@ class ForgetLosses:
 
 @dataclass(frozen=True, slots=True)
 class AssignGroup:
-    """Give a group an owner; its generation rises by one. Ignored unless the generation is still `seen`.
+    """Assign a group to an owner and increment its fencing token. Ignored unless the token is still `seen`.
 
-    One that `resumes` a live move is ignored unless that move is still under way: once it was cancelled, or another
-    one was begun, the VM may have gone on where it was.
+    An assignment that `resumes` a live migration is ignored unless that migration is still in progress. After a
+    cancellation or a newer move, the VM may have resumed on the source.
     """
 
     group: str
@@ -135,17 +135,17 @@ class AssignGroup:
     cause: str
     candidates: tuple[NodeId, ...]
     rule: str
-    restarts: int  # on its node, within RestartPeriod
+    restarts: int  # on the current node, within RestartPeriod
     failovers: int  # within FailoverPeriod
-    resumes: int = 0  # the live move whose paused VM it goes on with; 0: it boots
-    holder: Incarnation = NO_LIFE  # of the owner, which has the VM's memory
+    resumes: int = 0  # the number of the live migration whose paused VM is resumed; 0 to boot
+    holder: Incarnation = NO_LIFE  # the owner's incarnation that received the VM's memory
 
 
 @dataclass(frozen=True, slots=True)
 class BeginMove:
-    """Planned move: the owner takes the group offline, or hands its VM over; then the leader assigns it to `target`.
+    """Begin a planned move. The owner stops the group or hands over its VM; the leader then assigns it to `target`.
 
-    `home`: the node that is drained and may get it back, else NO_NODE.
+    `home` is the drained node to which the group may fail back, or NO_NODE.
     """
 
     group: str
@@ -180,16 +180,16 @@ class FailPlacement:
 
 @dataclass(frozen=True, slots=True)
 class MoveTogether:
-    """Planned moves of groups that a rule keeps together: all of them begin, or none does."""
+    """Begin the moves of groups that an affinity rule keeps together, all or none."""
 
     moves: tuple[BeginMove, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class CancelMove:
-    """A live move is over, and the VM stays where it is. From now on its hand-over is ignored.
+    """End a live migration and leave the VM on the source. A later handover for this move is ignored.
 
-    `move` counts the moves of the group, `outcome` is CANCELED or FAILURE.
+    `move` is the number of the move; `outcome` is CANCELED or FAILURE.
     """
 
     group: str
@@ -201,7 +201,7 @@ class CancelMove:
 
 @dataclass(frozen=True, slots=True)
 class Preempt:
-    """A group of lower priority gives up its place; it is assigned again where there is room."""
+    """Take a lower-priority group offline to free its node. It is placed again where there is capacity."""
 
     group: str
     seen: Generation
@@ -210,7 +210,7 @@ class Preempt:
 
 @dataclass(frozen=True, slots=True)
 class ReportGroup:
-    """What the owner of this generation reported. `revision` rises with every change of the states of its resources."""
+    """Record the state reported by a group's owner. `revision` increases with each resource state change."""
 
     group: str
     seen: Generation
@@ -223,9 +223,7 @@ class ReportGroup:
 
 @dataclass(frozen=True, slots=True)
 class SetResource:
-    """Whether a resource should be online (PersistentState). Online: what it depends on as well, and one that has
-    failed is tried again.
-    """
+    """Set a resource's PersistentState. Online also applies to its dependencies, and retries a failed resource."""
 
     group: str
     resource: str
@@ -234,7 +232,7 @@ class SetResource:
 
 @dataclass(frozen=True, slots=True)
 class FailNow:
-    """An administrator has a resource fail, if it is online."""
+    """Make an online resource fail at an operator's request."""
 
     group: str
     resource: str
@@ -242,7 +240,7 @@ class FailNow:
 
 @dataclass(frozen=True, slots=True)
 class SetDesired:
-    """Whether the group should be online at all (PersistentState). Online: one that has failed is tried again."""
+    """Set a group's PersistentState. Online also retries a failed group."""
 
     group: str
     online: bool
@@ -250,7 +248,7 @@ class SetDesired:
 
 @dataclass(frozen=True, slots=True)
 class ChangeGroup:
-    """A group has another policy and other owners from now on."""
+    """Replace a group's policy and owner lists."""
 
     group: str
     policy: Policy
@@ -260,9 +258,10 @@ class ChangeGroup:
 
 @dataclass(frozen=True, slots=True)
 class PauseNode:
-    """A paused node gets no new groups; survives restarts. It keeps those it has, unless it is to be drained.
+    """Pause or resume a node. The setting survives restarts.
 
-    `failback`: what becomes of the groups that a drain moved away when the node is resumed.
+    A paused node receives no new groups, and keeps its current ones unless `drain` is set. On resume, `failback`
+    controls whether drained groups return.
     """
 
     node: NodeId
@@ -274,7 +273,7 @@ class PauseNode:
 
 @dataclass(frozen=True, slots=True)
 class EndDrain:
-    """The drain of a node is over: everything has left it, or what is left can go nowhere."""
+    """End a node's drain: either all groups have moved, or the remaining ones cannot be placed."""
 
     node: NodeId
     status: DrainStatus
@@ -283,7 +282,7 @@ class EndDrain:
 
 @dataclass(frozen=True, slots=True)
 class SetWeight:
-    """NodeWeight of a node from now on, 0 or 1. Whether it votes is changed by the Configure that follows."""
+    """Set a node's NodeWeight to 0 or 1. A later Configure changes its vote."""
 
     node: NodeId
     weight: int
@@ -291,23 +290,21 @@ class SetWeight:
 
 @dataclass(frozen=True, slots=True)
 class EvictMember:
-    """A node belongs to the cluster no more. Its vote and its membership end with the Configure and NodeDown that
-    follow.
-    """
+    """Evict a node. A later Configure and NodeDown remove its vote and its membership."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class AddMember:
-    """A node that does not belong to the cluster may join it."""
+    """Allow a new or evicted node to join the cluster."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class SetProperty:
-    """A property of the cluster has this value from now on. Which ones may change stands in `properties.CHANGEABLE`."""
+    """Set one of the cluster properties listed in `properties.CHANGEABLE`."""
 
     name: str
     value: int
@@ -315,9 +312,9 @@ class SetProperty:
 
 @dataclass(frozen=True, slots=True)
 class UseWitness:
-    """Whether the witness belongs to the quorum from now on. Its vote is changed by the Configure that follows.
+    """Add the witness to the quorum or remove it. A later Configure changes its vote.
 
-    `only`: nobody else has a vote (Disk Only).
+    With `only`, the witness has the only vote (Disk Only).
     """
 
     used: bool
@@ -326,23 +323,23 @@ class UseWitness:
 
 @dataclass(frozen=True, slots=True)
 class PutRule:
-    """An affinity rule from now on, in the place of the one of this name if there is one."""
+    """Create an affinity rule, or replace the rule with the same name."""
 
     rule: AffinityRule
 
 
 @dataclass(frozen=True, slots=True)
 class DropRule:
-    """There is no affinity rule of this name any more."""
+    """Delete an affinity rule."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class AssignVolume:
-    """Give a Cluster Shared Volume a coordinator. Ignored unless it has had `seen` of them so far.
+    """Assign a coordinator to a Cluster Shared Volume. Ignored unless it has had exactly `seen` coordinators.
 
-    `chosen`: by an operator; it stays there until that node is not able any more.
+    `chosen` means that an operator picked the node, which then stays coordinator for as long as it is eligible.
     """
 
     volume: str
@@ -354,7 +351,7 @@ class AssignVolume:
 
 @dataclass(frozen=True, slots=True)
 class ForceQuorum:
-    """An administrator forced quorum: an epoch begins in which nobody is a member yet; generations jump to its own."""
+    """Begin a force epoch: mark all members down and raise all fencing tokens to the epoch's range."""
 
     epoch: int
     reason: str
@@ -362,7 +359,7 @@ class ForceQuorum:
 
 @dataclass(frozen=True, slots=True)
 class EndForced:
-    """Enough votes have joined: the forced state is over, and votes follow the usual rules."""
+    """Leave the forced state because enough voters have joined. Normal quorum rules apply again."""
 
     reason: str
 

@@ -1,7 +1,7 @@
-"""Everything that a node's cluster service can ask its driver to do, in order.
+"""Effects: the actions that a node core asks its driver to perform, in order.
 
-`Save` is a barrier: it is durable before any later effect leaves the process. `saved_after` says what a Save leaves on
-a disk, for all stores that are not a database of their own.
+`Save` is a barrier: it must be durable before any later effect leaves the process. `saved_after` defines the result of
+a Save for stores that are not backed by their own database.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from .saved_state import SavedState, Snapshot
 
 @value
 class Save:
-    """Make durable, all or nothing: None and () mean unchanged.
+    """Persist changes atomically. None and () mean unchanged.
 
-    Order within one Save: `snapshot` replaces the old one and drops entries up to its index; with `reset_log` it drops
-    all entries; then entries from `truncate_from` on are dropped; then `append` is added.
+    The fields apply in this order: `snapshot` replaces the old snapshot and drops the entries it covers, `reset_log`
+    drops all entries, `truncate_from` drops the entries from that index on, and `append` adds entries.
     """
 
     identity: tuple[StoreId, Incarnation] | None = None
@@ -39,7 +39,7 @@ class Save:
 
 @value
 class Publish:
-    """Publish one heartbeat on every bus, for one node alone or for all (NO_NODE)."""
+    """Publish a heartbeat on every bus, to one node or to all (NO_NODE)."""
 
     heartbeat: Heartbeat
     to: NodeId = NO_NODE
@@ -47,7 +47,7 @@ class Publish:
 
 @value
 class Send:
-    """Say something to a peer directly; it may be lost."""
+    """Send a message directly to a peer. Delivery is not guaranteed."""
 
     to: NodeId
     message: Message
@@ -55,7 +55,7 @@ class Send:
 
 @value
 class SetTimer:
-    """Fire TimerFired(name) at `at`; moves a timer of that name."""
+    """Schedule TimerFired(name) for time `at`, replacing any timer with the same name."""
 
     name: str
     at: Instant
@@ -63,14 +63,12 @@ class SetTimer:
 
 @value
 class CancelTimer:
-    """Forget the timer."""
-
     name: str
 
 
 @value
 class SubmitScsi:
-    """Send a command down one path; commands of one path stay in order. Answered by ScsiAnswered(token)."""
+    """Send a SCSI command on one path. Commands on a path stay in order. Completes with ScsiCompleted."""
 
     token: int
     path: PathName
@@ -80,9 +78,7 @@ class SubmitScsi:
 
 @value
 class OpenRedirection:
-    """Log in at the array through another node, again and again until CloseRedirection. PathChanged tells whether the
-    path is up.
-    """
+    """Log in to the array through another node, retrying until CloseRedirection. PathChanged reports the result."""
 
     path: PathName
     carrier: NodeId
@@ -90,14 +86,14 @@ class OpenRedirection:
 
 @value
 class CloseRedirection:
-    """Give up the path through another node; what is outstanding there is UNKNOWN."""
+    """Close a redirected path. Outstanding commands complete with status UNKNOWN."""
 
     path: PathName
 
 
 @value
-class AskWitness:
-    """Read or write the file of a file share or cloud witness. Answered by WitnessAnswered(token)."""
+class CallWitness:
+    """Read or write the file of a file share or cloud witness. Completes with WitnessReplied."""
 
     token: int
     request: ShareRequest
@@ -105,20 +101,22 @@ class AskWitness:
 
 @value
 class ProbePeer:
-    """Try to connect to a peer's port. Answered by PeerProbed."""
+    """Try to connect to a peer's port. Completes with PeerProbed."""
 
     node: NodeId
 
 
 @value
 class StartVm:
-    """Boot the VM of a group from the VHD on its LUN. Answered by VmStarted or VmStopped.
+    """Boot a group's VM from the VHD on its LUN. Completes with VmStarted or VmStopped.
 
-    `format_blank`: the group has never been online, so a blank LUN is a new one and gets its VHD now. `paths`: those it
-    may use, each with the login under which its key was found there; one that has logged in since is not to be used.
-    `image`: it goes on from this memory instead, if the disk is as that says. `restore_us`: how long it takes to read a
-    saved state, if it finds one on its disk.
-    `extent`: its blocks, where the LUN is a Cluster Shared Volume.
+    Attributes:
+        format_blank: The group has never been online, so create the VHD if the LUN is blank.
+        paths: The usable paths, each with the number of the login during which the VM's key was verified. A path that
+            has logged in again since then must not be used.
+        image: Resume from this memory image instead of booting, if it matches the disk.
+        restore_us: The time needed to read a saved state, if the disk has one.
+        extent: The VM's blocks, if the LUN is a Cluster Shared Volume.
     """
 
     group: str
@@ -134,7 +132,7 @@ class StartVm:
 
 @value
 class UsePath:
-    """Let a VM use a path that came up after its disk: its key is there and nobody newer, as of that login."""
+    """Let a running VM use another path. During this `login`, its key was registered there and no newer key was."""
 
     group: str
     generation: Generation
@@ -144,15 +142,18 @@ class UsePath:
 
 @value
 class StopVm:
-    """Turn the VM off (`polite`: let the guest finish its writes and shut down). Answered by VmStopped.
+    """Stop a VM. Completes with VmStopped.
 
-    `moved`: its paused VM goes on elsewhere; requests that it holds are to be kept for a RedirectVm. `saving_us`: its
-    memory is saved on its disk, which takes that long. `forced`: what waits in it is refused.
+    Attributes:
+        graceful: Let the guest finish its writes and shut down.
+        moved: The paused VM resumes on another node; keep its pending requests for RedirectVm.
+        saving_us: Save the VM's memory to its disk, which takes this long.
+        forced: Reject the requests that are waiting in the VM.
     """
 
     group: str
     generation: Generation
-    polite: bool
+    graceful: bool
     reason: str
     moved: bool = False
     saving_us: int = 0
@@ -161,7 +162,7 @@ class StopVm:
 
 @value
 class PauseVm:
-    """Hold the VM between two writes. Answered by VmPaused or VmStopped, or not at all if ContinueVm comes first."""
+    """Pause a VM between two writes. Completes with VmPaused or VmStopped, unless ContinueVm comes first."""
 
     group: str
     generation: Generation
@@ -170,7 +171,7 @@ class PauseVm:
 
 @value
 class ContinueVm:
-    """Let a VM go on that is, or is being, paused."""
+    """Resume a VM that is paused or pausing."""
 
     group: str
     generation: Generation
@@ -178,7 +179,7 @@ class ContinueVm:
 
 @value
 class RedirectVm:
-    """The requests that the moved VM of this generation held are answered by the VM that is served at `address` now."""
+    """Forward the pending requests of a migrated VM to its new `address`."""
 
     group: str
     generation: Generation
@@ -187,7 +188,7 @@ class RedirectVm:
 
 @value
 class SendMemory:
-    """Copy so many bytes of a VM's memory to a peer, while it runs. Answered by MemorySent(token)."""
+    """Copy part of a running VM's memory to a peer. Completes with MemorySent."""
 
     token: int
     to: NodeId
@@ -197,14 +198,14 @@ class SendMemory:
 
 @value
 class CancelMemory:
-    """Send no more of a VM's memory. The one MemorySent that answers SendMemory answers this too."""
+    """Abort the SendMemory with this token. It still completes with exactly one MemorySent."""
 
     token: int
 
 
 @value
 class CheckVm:
-    """Ask how a running VM is. Answered by VmChecked, unless it is off by then."""
+    """Check the health of a running VM. Completes with VmChecked, unless the VM stops first."""
 
     group: str
     generation: Generation
@@ -212,8 +213,9 @@ class CheckVm:
 
 @value
 class CallResource:
-    """Have the resource monitor call an entry point of a resource. Answered by ResourceAnswered(token), unless the
-    monitor ends before. TERMINATE overtakes whatever is under way, and nothing of it takes effect afterwards.
+    """Call a resource's entry point in the resource monitor. Completes with ResourceReplied, unless the monitor dies.
+
+    TERMINATE preempts any call in progress, which then has no further effect.
     """
 
     token: int
@@ -225,14 +227,14 @@ class CallResource:
 
 @value
 class RestartMonitor:
-    """End the resource monitor with all it hosts, and start another. Answered by MonitorDied."""
+    """Kill the resource monitor and everything it hosts, then start a new one. Completes with MonitorDied."""
 
     reason: str
 
 
 @value
 class Announce:
-    """Tell onlookers where the VM of a group is served from now on: this node, under this generation."""
+    """Notify observers that this node now serves the group's VM with this fencing token."""
 
     group: str
     generation: Generation
@@ -240,14 +242,14 @@ class Announce:
 
 @value
 class Record:
-    """Keep a fact."""
+    """Write a fact to the node's log."""
 
     fact: Fact
 
 
 @value
 class Reply:
-    """Answer an operator's request. `code` is ok or a short word a script can test; `text` a sentence with a remedy."""
+    """Reply to an operator's request. `code` is "ok" or a short error code for scripts; `text` is for people."""
 
     ticket: int
     ok: bool
@@ -257,14 +259,14 @@ class Reply:
 
 @value
 class RestartService:
-    """End all VMs at once, forget all that is not saved, and start again with a new core. Last effect."""
+    """Kill all VMs, discard unsaved state and start a new core. Always the last effect."""
 
     reason: str
 
 
 @value
 class EndProcess:
-    """The node has left the cluster politely; the process may end with exit code 0. Last effect."""
+    """Exit with code 0 after leaving the cluster gracefully. Always the last effect."""
 
 
 Effect: TypeAlias = (
@@ -276,7 +278,7 @@ Effect: TypeAlias = (
     | SubmitScsi
     | OpenRedirection
     | CloseRedirection
-    | AskWitness
+    | CallWitness
     | ProbePeer
     | StartVm
     | StopVm
@@ -298,7 +300,7 @@ Effect: TypeAlias = (
 
 
 def saved_after(saved: SavedState, save: Save) -> SavedState:
-    """What is on the disk once a Save has been performed."""
+    """Return the saved state that results from applying `save` to `saved`."""
     store, incarnation = save.identity or (saved.store, saved.incarnation)
     term, voted_for = save.vote or (saved.term, saved.voted_for)
     snapshot, entries = saved.snapshot, saved.entries

@@ -1,6 +1,6 @@
-"""Everything that can happen to a node's cluster service.
+"""Events: the inputs of a node core.
 
-Only shapes. Each question among the effects has exactly one answer among these events.
+An effect that expects a result completes with exactly one of these events.
 """
 
 from __future__ import annotations
@@ -39,21 +39,19 @@ from .operator_requests import (
 
 @value
 class Started:
-    """The process runs and its saved state is loaded. Always the first event. `day_us`: microseconds since midnight."""
+    """The service has loaded its saved state. Always the first event. `day_us` is the time since midnight."""
 
     day_us: int = 0
 
 
 @value
 class TimerFired:
-    """A named timer is due."""
-
     name: str
 
 
 @value
-class HeartbeatHeard:
-    """A heartbeat of our cluster came over a bus."""
+class HeartbeatReceived:
+    """A heartbeat from this cluster arrived on a bus."""
 
     bus: str
     heartbeat: Heartbeat
@@ -61,7 +59,7 @@ class HeartbeatHeard:
 
 @value
 class MessageReceived:
-    """A peer of our cluster said something directly. `store` and `incarnation` are the sender's."""
+    """A message arrived directly from a peer. `store` and `incarnation` identify the sender."""
 
     sender: NodeId
     store: StoreId
@@ -70,16 +68,16 @@ class MessageReceived:
 
 
 @value
-class ScsiAnswered:
-    """The one answer to SubmitScsi; Status.UNKNOWN when none came in time or the path broke."""
+class ScsiCompleted:
+    """The result of SubmitScsi. The status is UNKNOWN if the command timed out or the path failed."""
 
     token: int
     result: Result
 
 
 @value
-class WitnessAnswered:
-    """The one answer to AskWitness; UNKNOWN when none came in time, though what was asked may have been done."""
+class WitnessReplied:
+    """The result of CallWitness. After a timeout the outcome is UNKNOWN: the request may or may not have executed."""
 
     token: int
     answer: ShareAnswer
@@ -87,7 +85,7 @@ class WitnessAnswered:
 
 @value
 class PathChanged:
-    """A path to the array logged in (up) or was lost (down). Paths start down. `login` counts the logins of a path."""
+    """A path to the array logged in or failed. Paths start down. `login` counts the path's logins."""
 
     path: PathName
     up: bool
@@ -96,15 +94,15 @@ class PathChanged:
 
 @value
 class LinkChanged:
-    """The cable to a network of VMs is out, or (`up`) plugged in again. Cables start plugged in."""
+    """The link to a VM network went down or came back up. Links start up."""
 
     network: str
     up: bool
 
 
 @value
-class WillHeard:
-    """A bus published the last will of a peer's connection."""
+class LastWillReceived:
+    """The broker reported that a peer's bus connection was lost (an MQTT last will)."""
 
     bus: str
     node: NodeId
@@ -112,16 +110,16 @@ class WillHeard:
 
 
 class ProbeOutcome(Enum):
-    """How a direct probe of a peer's port ended."""
+    """The outcome of a connection attempt to a peer's port."""
 
-    ANSWERED = "the peer answers"
-    REFUSED = "the peer's machine says that nothing listens there"
-    UNKNOWN = "no answer"
+    ANSWERED = "the peer responded"
+    REFUSED = "the connection was refused"
+    UNKNOWN = "no response"
 
 
 @value
 class PeerProbed:
-    """The one answer to ProbePeer."""
+    """The result of ProbePeer."""
 
     node: NodeId
     outcome: ProbeOutcome
@@ -129,9 +127,9 @@ class PeerProbed:
 
 @value
 class VmStarted:
-    """The VM serves, at `address` for its clients. `resumed`: it goes on from its memory and has not booted.
+    """The VM is serving clients at `address`.
 
-    `restored`: it goes on from a saved state, and has not booted either.
+    It has booted, unless it was `resumed` from migrated memory or `restored` from a saved state.
     """
 
     group: str
@@ -143,7 +141,7 @@ class VmStarted:
 
 @value
 class VmPaused:
-    """The answer to PauseVm of that move: until ContinueVm, the VM writes nothing more, and this is its memory."""
+    """The result of PauseVm. `image` is the VM's memory; the VM writes nothing until ContinueVm."""
 
     group: str
     generation: Generation
@@ -153,7 +151,7 @@ class VmPaused:
 
 @value
 class MemorySent:
-    """The one answer to SendMemory. Not `ok`: the peer did not take all of it, or it was cancelled."""
+    """The result of SendMemory. `ok` is False if the transfer was incomplete or cancelled."""
 
     token: int
     ok: bool
@@ -162,7 +160,7 @@ class MemorySent:
 
 @value
 class VmFrozen:
-    """The VM of this generation has lost its disk and is frozen (Paused-Critical)."""
+    """The VM lost access to its disk and is frozen (Paused-Critical)."""
 
     group: str
     generation: Generation
@@ -171,7 +169,7 @@ class VmFrozen:
 
 @value
 class VmThawed:
-    """The disk of a frozen VM answers again: it goes on."""
+    """A frozen VM resumed because its disk is accessible again."""
 
     group: str
     generation: Generation
@@ -179,7 +177,7 @@ class VmThawed:
 
 @value
 class VmDamaged:
-    """What is broken inside a VM that serves, and lies on its disk (`damage`)."""
+    """A running VM has internal damage that is stored on its disk."""
 
     group: str
     generation: Generation
@@ -188,10 +186,10 @@ class VmDamaged:
 
 @value
 class VmStopped:
-    """The VM is off, because we asked or not, and will write nothing more. Exactly once for each StartVm.
+    """The VM has stopped and will not write again. Occurs exactly once for each StartVm.
 
-    `cause`: terminated | moved | shutdown | saved | fenced (its write met RESERVATION CONFLICT) | disk (guest disk
-    timeout) | boot (no valid VHD) | crashed.
+    `cause` is one of: terminated, moved, shutdown, saved, fenced (a write got RESERVATION CONFLICT), disk (guest disk
+    timeout), boot (no valid VHD), crashed.
     """
 
     group: str
@@ -201,8 +199,8 @@ class VmStopped:
 
 
 @value
-class ResourceAnswered:
-    """The one answer to CallResource: whether the entry point succeeded, or the resource is alive."""
+class ResourceReplied:
+    """The result of CallResource. `ok` means that the call succeeded or, for a health check, the resource is alive."""
 
     token: int
     ok: bool
@@ -211,14 +209,14 @@ class ResourceAnswered:
 
 @value
 class MonitorDied:
-    """The resource monitor has ended, and nothing that it hosted runs any more; the next one runs."""
+    """The resource monitor died along with everything it hosted. A new monitor is already running."""
 
     reason: str
 
 
 @value
 class VmChecked:
-    """How a VM is that still runs, and which services in it have failed."""
+    """The result of CheckVm: the VM's health and the guest services that have failed."""
 
     group: str
     generation: Generation
@@ -228,7 +226,7 @@ class VmChecked:
 
 @value
 class Requested:
-    """An operator asks for something at this node. Answered by exactly one Reply with the same ticket."""
+    """An operator sent a request to this node. The core emits exactly one Reply with the same ticket."""
 
     ticket: int
     request: Request
@@ -237,20 +235,20 @@ class Requested:
 Event: TypeAlias = (
     Started
     | TimerFired
-    | HeartbeatHeard
+    | HeartbeatReceived
     | MessageReceived
-    | ScsiAnswered
-    | WitnessAnswered
+    | ScsiCompleted
+    | WitnessReplied
     | PathChanged
     | LinkChanged
-    | WillHeard
+    | LastWillReceived
     | PeerProbed
     | VmStarted
     | VmPaused
     | MemorySent
     | VmStopped
     | VmChecked
-    | ResourceAnswered
+    | ResourceReplied
     | MonitorDied
     | VmFrozen
     | VmDamaged
@@ -266,7 +264,8 @@ __all__ = [
     "Event",
     "EvictNode",
     "FailResource",
-    "HeartbeatHeard",
+    "HeartbeatReceived",
+    "LastWillReceived",
     "LinkChanged",
     "MemorySent",
     "MessageReceived",
@@ -279,8 +278,8 @@ __all__ = [
     "RemoveAffinityRule",
     "Request",
     "Requested",
-    "ResourceAnswered",
-    "ScsiAnswered",
+    "ResourceReplied",
+    "ScsiCompleted",
     "SetAffinityRule",
     "SetClusterProperty",
     "SetGroup",
@@ -299,6 +298,5 @@ __all__ = [
     "VmStarted",
     "VmStopped",
     "VmThawed",
-    "WillHeard",
-    "WitnessAnswered",
+    "WitnessReplied",
 ]

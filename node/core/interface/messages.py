@@ -1,12 +1,12 @@
-"""What nodes say to each other: heartbeats on the buses; consensus, reports and live migrations between peers.
+"""Messages between nodes: heartbeats, Raft RPCs, reports to the leader, and live migration.
 
-Messages go one way; a reply is a message too. All may be lost, doubled, late or out of order. Those of a live migration
-name the group, its generation on the source and the number of the move, so that nothing of an older move is taken for
-this one. Names follow the Raft paper (Ongaro and Ousterhout, 2014) and, for pre-vote, Ongaro's dissertation section
-9.6.
+Messages are one-way; a reply is a separate message. Any message may be lost, duplicated, delayed or reordered.
+Migration messages therefore carry the group, its fencing token on the source, and the move number. Raft names follow
+the paper (Ongaro and Ousterhout, 2014) and, for pre-vote, section 9.6 of Ongaro's dissertation. Class and field names
+are part of the wire format.
 
-The memory of a paused VM (`GuestImage`) is worth something only with the very disk for which it was written. So whoever
-resumes a VM reads the end of its journal first; if that is not as the memory says, the memory is thrown away and the VM
+The memory of a paused VM (`GuestImage`) is valid only for the exact disk contents at the time of the pause. Before
+resuming a VM, the target reads the end of its journal. If that does not match, the memory is discarded and the VM
 boots.
 """
 
@@ -21,32 +21,32 @@ from model.values import value
 
 from .commands import Command, Configuration
 
-LOOK_BLOCKS = 2
-"""The last record, and the block behind it: what a guest that went on would have written next."""
+TAIL_BLOCKS = 2
+"""The last journal record and the next block, which the guest would have written had it kept running."""
 
 
 @value
 class GuestImage:
-    """A paused VM: the end of its journal, all of which is on the LUN, and how large that LUN is."""
+    """The memory of a paused VM: the tail of its fully flushed journal, and the size of its LUN."""
 
     tail: Tail
     lun_blocks: int
 
 
 def is_sane(image: GuestImage) -> bool:
-    """Whether an image that came over a wire can be a VM's memory at all."""
+    """Return True if an image received from a peer could be the memory of a running VM."""
     if image.tail.saved:
-        return False  # it does not run
+        return False  # a saved VM is not running
     return size_problem(image.lun_blocks) is None and 0 < image.tail.sequence <= capacity(image.lun_blocks)
 
 
-def look_at(image: GuestImage) -> tuple[int, int]:
-    """What to read before a VM goes on: (lba, blocks). A journal ends before the VHD footer, so both blocks exist."""
-    return lba_of(image.tail.sequence), LOOK_BLOCKS
+def tail_range(image: GuestImage) -> tuple[int, int]:
+    """Return the (lba, blocks) to read before resuming. Both blocks exist, as the VHD footer follows the journal."""
+    return lba_of(image.tail.sequence), TAIL_BLOCKS
 
 
-def stands(image: GuestImage, data: bytes) -> bool:
-    """Whether the journal still ends where the memory says, by what `look_at` has read."""
+def matches_journal(image: GuestImage, data: bytes) -> bool:
+    """Return True if the journal still ends where the image expects. `data` is the content of `tail_range`."""
     last, behind = decode(data[:BLOCK_BYTES]), decode(data[BLOCK_BYTES:])
     if last is None or tail_after(last) != image.tail:
         return False
@@ -55,7 +55,7 @@ def stands(image: GuestImage, data: bytes) -> bool:
 
 @value
 class OfferVm:
-    """Setup: can you take this VM? Asked again until it is answered."""
+    """Ask the target to accept a live migration. Repeated until the target replies."""
 
     group: str
     generation: Generation
@@ -65,7 +65,7 @@ class OfferVm:
 
 @value
 class VmTaken:
-    """The target's answer, to an offer or (`holds`) to the last of the memory: it has it and keeps it."""
+    """The target's reply to OfferVm or, with `holds`, its confirmation that it has the complete memory."""
 
     group: str
     generation: Generation
@@ -77,7 +77,7 @@ class VmTaken:
 
 @value
 class LastOfVm:
-    """The VM is paused; with this its memory is complete. Said again until the target holds it."""
+    """The final memory transfer, sent after the VM has paused. Repeated until the target confirms it."""
 
     group: str
     generation: Generation
@@ -87,7 +87,7 @@ class LastOfVm:
 
 @value
 class WhereIsVm:
-    """The source holds requests for the VM of this generation, and asks where they are to go."""
+    """Ask the target for the address to which the source should forward the VM's pending requests."""
 
     group: str
     generation: Generation
@@ -95,7 +95,7 @@ class WhereIsVm:
 
 @value
 class VmServed:
-    """The VM that was handed over under that generation is served at `address` now."""
+    """The reply to WhereIsVm: the migrated VM is now served at `address`."""
 
     group: str
     generation: Generation
@@ -104,10 +104,10 @@ class VmServed:
 
 @value
 class MoveReport:
-    """The source tells the leader how a live move stands; repeated until the database says so.
+    """The source's report on a live migration. Repeated to the leader until the database reflects it.
 
-    `handed`: the VM is paused and `holder`, a life of the target, has all its memory. From then on the source does not
-    go on with it until the database says that this move is over. Otherwise the VM has gone on where it was.
+    If `handed` is set, the VM is paused and incarnation `holder` of the target has all its memory. The source then must
+    not resume the VM until the database shows that the move has ended. Otherwise the VM has resumed on the source.
     """
 
     group: str
@@ -133,7 +133,7 @@ MIGRATION_MESSAGES: tuple[type[MigrationMessage], ...] = (
 
 @value
 class Heard:
-    """What a heartbeat says of one peer: the newest sequence heard from it, per incarnation, on any bus or directly."""
+    """An acknowledgement inside a heartbeat: the highest sequence number received from a peer's incarnation."""
 
     node: NodeId
     incarnation: Incarnation
@@ -143,29 +143,29 @@ class Heard:
 
 @value
 class Heartbeat:
-    """One beat of a node, the same on every bus."""
+    """A node's periodic status. The same heartbeat is sent on every bus."""
 
     node: NodeId
     store: StoreId
     incarnation: Incarnation
     sequence: int
-    member: bool  # in the cluster under this incarnation, as far as the sender knows
+    member: bool  # the sender believes that this incarnation is a cluster member
     term: int
-    leader: NodeId  # whom the sender follows in `term`, NO_NODE when unknown
-    quorum: bool  # from a leader: enough voters answered it recently
+    leader: NodeId  # the sender's leader in `term`, or NO_NODE
+    quorum: bool  # set by a leader that a quorum has acknowledged recently
     last_index: int
     commit: int
     storage: bool  # at least one path to the array is up
-    leaving: bool  # the sender was asked to stop
+    leaving: bool  # the sender is stopping gracefully
     hears: Sequence[Heard]
-    unlinked: tuple[str, ...] = ()  # networks of VMs to which its cable is out, sorted
-    ignores: bool = False  # it was started to ignore persistent state, and has not joined yet
-    redirected: bool = False  # it reaches shared volumes through another node, or is about to
+    unlinked: tuple[str, ...] = ()  # the VM networks whose link is down, sorted
+    ignores: bool = False  # the sender was started with IgnorePersistentState and has not joined yet
+    redirected: bool = False  # the sender uses, or is about to use, redirected I/O for shared volumes
 
 
 @value
 class Entry:
-    """One log entry."""
+    """A Raft log entry."""
 
     index: int
     term: int
@@ -174,7 +174,7 @@ class Entry:
 
 @value
 class PreVote:
-    """Could I win an election in `term`? Changes nothing at the receiver."""
+    """Ask whether the receiver would vote for the sender in `term`. Does not change the receiver's term or vote."""
 
     term: int
     last_index: int
@@ -184,10 +184,10 @@ class PreVote:
 
 @value
 class PreVoteReply:
-    """Answer to PreVote of `term`; `own_term` lets a stale asker catch up.
+    """The reply to a PreVote for `term`.
 
-    `abstains`: it votes for nobody, for it was started with prevented quorum and no cluster has taken it in yet.
-    `last_index`, `last_term`: where the log of whoever answers ends.
+    `own_term` lets a stale candidate catch up. `abstains` means that the voter cannot vote for any candidate yet, for
+    example because it was started with prevented quorum. `last_index` and `last_term` describe the voter's log.
     """
 
     term: int
@@ -201,7 +201,7 @@ class PreVoteReply:
 
 @value
 class RequestVote:
-    """Vote for me in `term`. `transfer`: the leader itself asked for this election (TimeoutNow)."""
+    """Request a vote in `term`. `transfer` is set if the leader triggered this election with TimeoutNow."""
 
     term: int
     last_index: int
@@ -211,7 +211,7 @@ class RequestVote:
 
 @value
 class VoteReply:
-    """Answer to RequestVote; `own_term` is the voter's term after it answered."""
+    """The reply to RequestVote. `own_term` is the voter's term after handling the request."""
 
     term: int
     granted: bool
@@ -221,7 +221,7 @@ class VoteReply:
 
 @value
 class AppendEntries:
-    """Entries after (prev_index, prev_term), and how far the leader has committed. `probe` numbers the exchange."""
+    """The entries after (prev_index, prev_term), and the leader's commit index. `probe` identifies the request."""
 
     term: int
     prev_index: int
@@ -233,7 +233,7 @@ class AppendEntries:
 
 @value
 class AppendReply:
-    """Success: the logs match up to `match`. Failure: they differ at or before `match` + 1, try from there."""
+    """On success, the logs match up to `match`. On failure, the leader should retry from `match` + 1."""
 
     term: int
     success: bool
@@ -243,7 +243,7 @@ class AppendReply:
 
 @value
 class InstallSnapshot:
-    """The database as of `last_index`, for a follower whose next entry is no longer in the leader's log."""
+    """The database at `last_index`, for a follower that needs entries the leader has already compacted."""
 
     term: int
     last_index: int
@@ -255,16 +255,16 @@ class InstallSnapshot:
 
 @value
 class TimeoutNow:
-    """Leadership transfer: the receiver starts an election at once."""
+    """Transfer leadership: the receiver starts an election immediately."""
 
     term: int
 
 
 @value
 class Nominate:
-    """A voter that needs the witness and cannot reach it asks the receiver to stand instead, and gives it its log.
+    """Ask the receiver to campaign because the sender needs the witness's vote and cannot get it.
 
-    `entries` are what the receiver lacks; `snapshot` comes first if the receiver's log ends before them.
+    `entries` are the entries that the receiver lacks, preceded by `snapshot` if the sender has compacted some of them.
     """
 
     entries: AppendEntries
@@ -273,10 +273,10 @@ class Nominate:
 
 @value
 class GroupReport:
-    """An owner tells the leader how a group stands; repeated until the database says so.
+    """An owner's report on a group. Repeated to the leader until the database reflects it.
 
-    `outcome` is one of ONLINE, OFFLINE, FAILED, and PENDING of a role of resources that changes; `cause` says why it
-    failed: path, superseded, reservation, vm, resource. `revision` rises with every change of a resource's state.
+    `outcome` is ONLINE, OFFLINE, FAILED, or PENDING while a role's resources are changing state. `cause` classifies a
+    failure: path, superseded, reservation, vm or resource. `revision` increases with each resource state change.
     """
 
     group: str
@@ -290,7 +290,7 @@ class GroupReport:
 
 @value
 class Forward:
-    """An operator's request handed on to the leader; `ticket` comes back with the answer."""
+    """An operator's request, forwarded to the leader. The reply carries the same `ticket`."""
 
     ticket: int
     command: bytes
@@ -298,7 +298,7 @@ class Forward:
 
 @value
 class Forwarded:
-    """The leader's answer to Forward."""
+    """The leader's reply to Forward."""
 
     ticket: int
     ok: bool
@@ -325,7 +325,7 @@ Message: TypeAlias = (
 
 
 def term_in(message: Message) -> int:
-    """The term that the sender is in, as far as a message tells; 0 where it tells nothing."""
+    """Return the sender's current term, or 0 if the message does not reveal it."""
     match message:
         case PreVote():
             return message.term - 1

@@ -1,7 +1,4 @@
-"""What an operator may ask of a node.
-
-Only shapes. A node that does not lead sends a request on to the leader as it is written here.
-"""
+"""Requests that an operator can send to any node. Followers forward them unchanged to the leader."""
 
 from __future__ import annotations
 
@@ -14,7 +11,7 @@ from model.cluster.vocabulary import NO_NODE, Failback, LunId, MoveKind, NodeId
 
 @dataclass(frozen=True, slots=True)
 class MoveGroup:
-    """Move a group to a node, or to the best one (target NO_NODE). `ignore_locked`: although its policy locks it."""
+    """Move a group to `target`, or to the best node (NO_NODE). `ignore_locked` overrides a lock in its policy."""
 
     group: str
     target: NodeId
@@ -24,7 +21,7 @@ class MoveGroup:
 
 @dataclass(frozen=True, slots=True)
 class MoveVolume:
-    """Let another node coordinate a Cluster Shared Volume: one that is named, or the best (target NO_NODE)."""
+    """Make `target`, or the best node (NO_NODE), the coordinator of a Cluster Shared Volume."""
 
     volume: str
     target: NodeId
@@ -32,7 +29,7 @@ class MoveVolume:
 
 @dataclass(frozen=True, slots=True)
 class CancelMigration:
-    """End the live move of a group that is under way or waits for its turn; the VM stays where it is."""
+    """Cancel a running or queued live migration. The VM stays on its current node."""
 
     group: str
 
@@ -47,7 +44,7 @@ class SetGroupOnline:
 
 @dataclass(frozen=True, slots=True)
 class SetResourceOnline:
-    """Bring one resource online, and what it depends on, or take it offline, and what depends on it."""
+    """Bring a resource online with its dependencies, or take it offline with its dependents."""
 
     resource: str
     online: bool
@@ -55,14 +52,14 @@ class SetResourceOnline:
 
 @dataclass(frozen=True, slots=True)
 class FailResource:
-    """Have a resource that is online fail, as Test-ClusterResourceFailure does; its policy says what follows."""
+    """Make an online resource fail, like Test-ClusterResourceFailure. Its restart policy then applies."""
 
     resource: str
 
 
 @dataclass(frozen=True, slots=True)
 class SetGroup:
-    """Give a group another policy, and other preferred and possible owners; what runs of it goes on."""
+    """Change a group's policy and its preferred and possible owners, without interrupting it."""
 
     group: str
     policy: Policy
@@ -72,10 +69,10 @@ class SetGroup:
 
 @dataclass(frozen=True, slots=True)
 class StopNode:
-    """Drain the node politely and stop its cluster service. Answered when it has left. Refused (5925) if quorum would
-    be lost.
+    """Drain a node and stop its cluster service. The reply is sent once the node has left the cluster.
 
-    `shutdown`: its host shuts down. That is not refused, and does not last longer than ShutdownTimeoutInMinutes.
+    Refused with status 5925 if quorum would be lost. `shutdown` means that the host is shutting down: the request is
+    then never refused and takes at most ShutdownTimeoutInMinutes.
     """
 
     node: NodeId
@@ -84,10 +81,10 @@ class StopNode:
 
 @dataclass(frozen=True, slots=True)
 class SetNodePaused:
-    """Pause or resume a node. `drain`: move away what it has, and with `force` turn off what cannot be moved.
+    """Pause or resume a node.
 
-    `failback`: what becomes of the groups that a drain moved away, when the node is resumed. `target`: the node that a
-    drain gives whatever it can take.
+    `drain` moves its groups away, to `target` where possible; `force` also turns off the groups that cannot move. On
+    resume, `failback` controls whether drained groups return.
     """
 
     node: NodeId
@@ -100,14 +97,14 @@ class SetNodePaused:
 
 @dataclass(frozen=True, slots=True)
 class ClearQuarantine:
-    """Let a quarantined node join again, and forget how often it left."""
+    """Let a quarantined node rejoin, and reset its loss count."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class SetNodeWeight:
-    """Give a node a vote (NodeWeight 1) or take it away (0); it stays a member. Refused if quorum would be lost."""
+    """Set NodeWeight to 1 (votes) or 0 (does not vote). Refused if quorum would be lost."""
 
     node: NodeId
     weight: int
@@ -115,9 +112,10 @@ class SetNodeWeight:
 
 @dataclass(frozen=True, slots=True)
 class EvictNode:
-    """Take a node out of the cluster, up or not. Refused if quorum would be lost, or while it has groups that run.
+    """Remove a node from the cluster, whether it is up or down.
 
-    `force`: these are turned off, and start on the others.
+    Refused if quorum would be lost or the node has running groups. With `force`, those groups are turned off and
+    restarted on other nodes.
     """
 
     node: NodeId
@@ -126,14 +124,14 @@ class EvictNode:
 
 @dataclass(frozen=True, slots=True)
 class AddNode:
-    """Let a node that was evicted, or has never been in the cluster, join it."""
+    """Allow a new or evicted node to join the cluster."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class SetClusterProperty:
-    """Give a property of the cluster another value, one of those that may change while it runs."""
+    """Set a cluster property that may be changed at run time."""
 
     name: str
     value: int
@@ -141,9 +139,9 @@ class SetClusterProperty:
 
 @dataclass(frozen=True, slots=True)
 class SetQuorum:
-    """Use the cluster's witness, or go on with the nodes' votes alone. Refused if quorum would be lost.
+    """Enable or disable the witness. Refused if quorum would be lost.
 
-    `only`: a disk witness is to have the only vote (Disk Only).
+    With `only`, the disk witness has the only vote (Disk Only).
     """
 
     witness: bool
@@ -152,21 +150,21 @@ class SetQuorum:
 
 @dataclass(frozen=True, slots=True)
 class SetAffinityRule:
-    """Make an affinity rule, or replace the one of this name. It binds from the next placement on; nothing is moved."""
+    """Create or replace an affinity rule. It applies to future placements and moves no groups."""
 
     rule: AffinityRule
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveAffinityRule:
-    """An affinity rule binds nobody any more."""
+    """Delete an affinity rule."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class ClearDiskReservation:
-    """Remove from a LUN what hosts outside the cluster have registered there. The node that is asked does it itself."""
+    """Remove the registrations of foreign initiators from a LUN. Executed by the receiving node, not the leader."""
 
     lun: LunId
 

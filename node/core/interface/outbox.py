@@ -1,7 +1,7 @@
-"""Collects the effects of one event in order, and the facts that explain them.
+"""The outbox, which collects the effects and facts of one event in order.
 
-Everything that is to be saved for one event becomes one Save, and it comes first. So no message to anybody and no
-command to a disk leaves before what it rests on is durable.
+All changes to saved state are merged into one Save, which comes first. No message or disk command can therefore leave
+the node before the state it depends on is durable.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from .saved_state import Snapshot
 
 
 class Outbox:
-    """One per core; emptied by `take` after each event."""
+    """The pending effects of a core. `take` empties the outbox after each event."""
 
     __slots__ = (
         "_append",
@@ -48,7 +48,7 @@ class Outbox:
         self._append: list[Entry] = []
 
     def add(self, effect: Effect) -> None:
-        """Any effect but Save."""
+        """Queue an effect. For Save, use the `save_*` methods instead."""
         self._effects.append(effect)
 
     def send(self, to: NodeId, message: Message) -> None:
@@ -61,7 +61,7 @@ class Outbox:
         self._effects.append(CancelTimer(name))
 
     def fact(self, kind: FactKind, reason: str, **about: Value) -> None:
-        """Record a change with its reason; particulars keep the order they are written in."""
+        """Record a fact with its reason. The attributes keep their order."""
         self._effects.append(Record(Fact(kind, self.now, self._node, reason, tuple(about.items()))))
 
     def save_identity(self, store: StoreId, incarnation: Incarnation) -> None:
@@ -78,7 +78,7 @@ class Outbox:
             self._unsaved = True
 
     def is_unsaved(self, index: int) -> bool:
-        """Whether the entry at an index was appended in this event, and so is not on the disk yet."""
+        """Return True if the entry at `index` was appended during this event and is not durable yet."""
         return any(entry.index == index for entry in self._append)
 
     def save_truncate(self, index: int) -> None:
@@ -97,7 +97,7 @@ class Outbox:
         self._unsaved = True
 
     def take(self) -> list[Effect]:
-        """The effects of this event, the Save first; the outbox is empty afterwards."""
+        """Remove and return the pending effects, with the Save first."""
         effects = self._effects
         if not effects and not self._unsaved:
             return effects

@@ -1,8 +1,7 @@
-"""Runs procedures of several steps: generators that yield questions and pauses, and are resumed with the answers.
+"""Multi-step I/O procedures, written as generators that yield requests or delays and receive the results.
 
-The runner knows tokens and timers, and not what the questions are about; a procedure knows its steps, and not who
-performs them. Any step may be the last one before a crash, so what a procedure did is found again by reading, never by
-remembering.
+`Procedures` turns the yielded values into effects and resumes the generator when they complete. A node can crash after
+any step, so a procedure must recover its progress by reading from the device, never from memory.
 """
 
 from __future__ import annotations
@@ -15,19 +14,19 @@ from model.storage.scsi import Command, Result, SenseKey, Status
 from model.storage.witness_file import ShareAnswer, ShareRequest
 from model.values import value
 
-from .effects import AskWitness, SubmitScsi
+from .effects import CallWitness, SubmitScsi
 from .outbox import Outbox
 
 PREFIX = "step:"
-ATTEMPTS = 6  # unit attentions are reported once each; more in a row than kinds exist means something is wrong
+ATTEMPTS = 6  # each unit attention is reported once, so more retries than this indicate a fault
 BUSY_PAUSE_US = 20 * US_PER_MS
 
 T = TypeVar("T")
 
 
 @value
-class Ask:
-    """Commands down one path, in order; answered together, in the same order."""
+class ScsiBatch:
+    """SCSI commands to send in order on one path. The procedure receives all results together, in the same order."""
 
     path: PathName
     lun: LunId
@@ -35,27 +34,27 @@ class Ask:
 
 
 @value
-class AskShare:
-    """One question to the share or the container where a witness's file lies."""
+class ShareCall:
+    """A request to the file share or blob container that stores the witness file."""
 
     request: ShareRequest
 
 
 @value
 class Wait:
-    """Let so much time pass."""
+    """A delay in microseconds."""
 
     us: int
 
 
-Answers: TypeAlias = tuple[Result, ...]
-Steps: TypeAlias = Generator[Ask | Wait, Answers, T]
-ShareSteps: TypeAlias = Generator[AskShare | Wait, ShareAnswer, T]
+ScsiResults: TypeAlias = tuple[Result, ...]
+Steps: TypeAlias = Generator[ScsiBatch | Wait, ScsiResults, T]
+ShareSteps: TypeAlias = Generator[ShareCall | Wait, ShareAnswer, T]
 Paths: TypeAlias = Callable[[], tuple[PathName, ...]]
 
 
-def again(result: Result) -> bool:
-    """Whether a command was not executed and should simply be sent again (unit attention, busy, aborted)."""
+def should_retry(result: Result) -> bool:
+    """Return True if the command was not executed and can be retried (unit attention, busy or aborted)."""
     if result.status is Status.BUSY:
         return True
     return (
@@ -65,50 +64,53 @@ def again(result: Result) -> bool:
     )
 
 
-def ask(path: PathName, lun: LunId, *commands: Command) -> Steps[Answers]:
-    """Send commands that may be repeated as a whole; repeats them past unit attentions."""
-    answers: Answers = ()
+def send_scsi(path: PathName, lun: LunId, *commands: Command) -> Steps[ScsiResults]:
+    """Send commands on one path and return their results.
+
+    The whole batch is retried after a transient error, so it must be safe to repeat.
+    """
+    results: ScsiResults = ()
     for _ in range(ATTEMPTS):
-        answers = yield Ask(path, lun, commands)
-        if not any(again(result) for result in answers):
+        results = yield ScsiBatch(path, lun, commands)
+        if not any(should_retry(result) for result in results):
             break
-        if any(result.status is Status.BUSY for result in answers):
+        if any(result.status is Status.BUSY for result in results):
             yield Wait(BUSY_PAUSE_US)
-    return answers
+    return results
 
 
-def ask_any(paths: Paths, lun: LunId, *commands: Command) -> Steps[Answers]:
-    """Like ask, on the first path that answers; all UNKNOWN when none does."""
-    answers: Answers = tuple(Result(Status.UNKNOWN) for _ in commands)
+def send_on_any_path(paths: Paths, lun: LunId, *commands: Command) -> Steps[ScsiResults]:
+    """Call `send_scsi` on each path until one responds. If none does, the results have status UNKNOWN."""
+    results: ScsiResults = tuple(Result(Status.UNKNOWN) for _ in commands)
     for path in paths():
-        answers = yield from ask(path, lun, *commands)
-        if all(result.status is not Status.UNKNOWN for result in answers):
+        results = yield from send_scsi(path, lun, *commands)
+        if all(result.status is not Status.UNKNOWN for result in results):
             break
-    return answers
+    return results
 
 
 class _Running:
-    __slots__ = ("answers", "begun", "done", "missing", "name", "steps")
+    __slots__ = ("begun", "done", "missing", "name", "results", "steps")
 
     def __init__(self, name: str, steps: Steps[Any] | ShareSteps[Any], done: Callable[[Instant, Any], None]) -> None:
         self.name = name
-        self.steps: Generator[Ask | AskShare | Wait, Any, Any] = steps
+        self.steps: Generator[ScsiBatch | ShareCall | Wait, Any, Any] = steps
         self.done = done
         self.begun = False
-        self.answers: list[Result | None] = []
+        self.results: list[Result | None] = []
         self.missing = 0
 
 
 class Procedures:
-    """All procedures under way in one core, by name."""
+    """The running procedures of one core, by name."""
 
-    __slots__ = ("_asked", "_next_token", "_out", "_running", "_tokens")
+    __slots__ = ("_next_token", "_out", "_running", "_share_calls", "_tokens")
 
     def __init__(self, out: Outbox) -> None:
         self._out = out
         self._running: dict[str, _Running] = {}
         self._tokens: dict[int, tuple[_Running, int]] = {}
-        self._asked: dict[int, _Running] = {}
+        self._share_calls: dict[int, _Running] = {}
         self._next_token = 0
 
     def active(self, name: str) -> bool:
@@ -117,53 +119,53 @@ class Procedures:
     def start(
         self, now: Instant, name: str, steps: Steps[T] | ShareSteps[T], done: Callable[[Instant, T], None]
     ) -> None:
-        """Begin a procedure; `done` gets what it returns. One of a name at a time."""
-        assert name not in self._running, f"{name} is under way"
+        """Start a procedure, and call `done` with its return value when it ends. `name` must not be in use."""
+        assert name not in self._running, f"procedure {name} is already running"
         running = _Running(name, steps, done)
         self._running[name] = running
         self._resume(now, running, ())
 
     def cancel(self, name: str) -> None:
-        """Forget a procedure where it stands; answers still to come are ignored."""
+        """Cancel a procedure and ignore its outstanding results."""
         running = self._running.pop(name, None)
         if running is not None:
             running.steps.close()
             self._out.cancel(PREFIX + name)
 
-    def answered(self, now: Instant, token: int, result: Result) -> None:
-        """An answer came; unknown tokens belong to procedures that were cancelled."""
+    def scsi_completed(self, now: Instant, token: int, result: Result) -> None:
+        """Deliver a SCSI result. Results for cancelled procedures are ignored."""
         found = self._tokens.pop(token, None)
         if found is None:
             return
         running, position = found
         if self._running.get(running.name) is not running:
             return
-        running.answers[position] = result
+        running.results[position] = result
         running.missing -= 1
         if running.missing == 0:
-            self._resume(now, running, tuple(answer for answer in running.answers if answer is not None))
+            self._resume(now, running, tuple(each for each in running.results if each is not None))
 
-    def share_answered(self, now: Instant, token: int, answer: ShareAnswer) -> None:
-        """The share answered; unknown tokens belong to procedures that were cancelled."""
-        running = self._asked.pop(token, None)
+    def share_replied(self, now: Instant, token: int, answer: ShareAnswer) -> None:
+        """Deliver a reply from the witness share. Replies for cancelled procedures are ignored."""
+        running = self._share_calls.pop(token, None)
         if running is not None and self._running.get(running.name) is running:
             running.missing = 0
             self._resume(now, running, answer)
 
     def timer(self, now: Instant, name: str) -> None:
-        """A pause is over."""
+        """Resume a procedure after its Wait."""
         running = self._running.get(name)
         if running is not None and running.missing == 0:
             self._resume(now, running, ())
 
     def submit(self, path: PathName, lun: LunId, command: Command) -> None:
-        """Send a command whose answer nobody waits for."""
+        """Send a command and ignore its result."""
         self._next_token += 1
         self._out.add(SubmitScsi(self._next_token, path, lun, command))
 
-    def _resume(self, now: Instant, running: _Running, answers: Answers | ShareAnswer) -> None:
+    def _resume(self, now: Instant, running: _Running, results: ScsiResults | ShareAnswer) -> None:
         try:
-            step = running.steps.send(answers) if running.begun else next(running.steps)
+            step = running.steps.send(results) if running.begun else next(running.steps)
         except StopIteration as stop:
             del self._running[running.name]
             running.done(now, stop.value)
@@ -172,13 +174,13 @@ class Procedures:
         match step:
             case Wait(us):
                 self._out.timer(PREFIX + running.name, now + us)
-            case AskShare(request):
+            case ShareCall(request):
                 running.missing = 1
                 self._next_token += 1
-                self._asked[self._next_token] = running
-                self._out.add(AskWitness(self._next_token, request))
-            case Ask(path, lun, commands):
-                running.answers = [None] * len(commands)
+                self._share_calls[self._next_token] = running
+                self._out.add(CallWitness(self._next_token, request))
+            case ScsiBatch(path, lun, commands):
+                running.results = [None] * len(commands)
                 running.missing = len(commands)
                 for position, command in enumerate(commands):
                     self._next_token += 1

@@ -1,6 +1,6 @@
-"""What a node must remember through a crash: its identity, its term and vote, its log and the newest snapshot.
+"""The state that survives a crash: a node's identity, term, vote, log and latest snapshot.
 
-Only shapes. The shell performs each `Save` effect so that all of it is durable, or none of it is.
+The shell applies each `Save` effect to it atomically.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from .messages import Entry
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The database as of log index `index`, with the configuration that was in force there."""
+    """The database and the voter configuration at log index `index`."""
 
     index: int
     term: int
@@ -25,8 +25,9 @@ class Snapshot:
 
 @dataclass(frozen=True, slots=True)
 class SavedState:
-    """All that a node remembers. `entries` follow `snapshot.index` without a gap. No snapshot: the disk is new (wiped),
-    and the node may only join.
+    """The contents of a node's store. `entries` follow `snapshot.index` without gaps.
+
+    A wiped store has no snapshot. Such a node can join a cluster but cannot form one.
     """
 
     store: StoreId

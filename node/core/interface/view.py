@@ -1,7 +1,4 @@
-"""What a node shows of itself, to its shell and to status commands.
-
-It is a copy, made on demand; changing it changes nothing.
-"""
+"""Read-only snapshots of a node's state, built on demand for its shell and for status commands."""
 
 from __future__ import annotations
 
@@ -41,15 +38,15 @@ class NodeView:
     status: NodeStatus
     needs_prevent_quorum: bool
     outside: bool
-    admission: int  # the number of its key on shared volumes; 0: it is no member
+    admission: int  # the number in the node's shared-volume key; 0 if it is not a member
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
-    """Why something is not online now although it should be.
+class ProblemView:
+    """The reason why a group or resource that should be online is not.
 
-    `retry_us`: microseconds until it is tried again by itself; 0: as soon as the problem is gone; None: not before an
-    operator brings it online.
+    `retry_us` is the time until the next automatic retry. It is 0 if the retry follows as soon as the problem clears,
+    and None if an operator must intervene.
     """
 
     reason: str
@@ -62,7 +59,7 @@ class ResourceView:
     type: str
     state: ResourceState
     depends: str = ""
-    problem: Problem | None = None  # known to the node that owns the group
+    problem: ProblemView | None = None  # set only on the group's owner
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,8 +80,8 @@ class GroupView:
     queued: bool
     resources: tuple[ResourceView, ...]
     unmonitored: bool
-    problem: Problem | None  # known to the leader
-    drained_from: NodeId  # the node to which a failback would return it
+    problem: ProblemView | None  # set only on the leader
+    drained_from: NodeId  # the node to which the group would fail back
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +93,7 @@ class RouteView:
 
 @dataclass(frozen=True, slots=True)
 class RunView:
-    """A group this node is bringing online, runs, or takes offline: ARBITRATING, BOOTING, RUNNING, PAUSED, STOPPING."""
+    """A group that is active on this node. `phase` is ARBITRATING, BOOTING, RUNNING, PAUSED or STOPPING."""
 
     group: str
     generation: Generation
@@ -106,7 +103,7 @@ class RunView:
 
 @dataclass(frozen=True, slots=True)
 class VolumeView:
-    """A Cluster Shared Volume as this node reaches it. `number`: of its key there, 0 while it is no member."""
+    """This node's access to a Cluster Shared Volume. `number` is that of its key, or 0 if it is not a member."""
 
     name: str
     lun: LunId

@@ -45,7 +45,7 @@ from node.core.fencing.volume_extents import (
 )
 from node.core.interface.effects import StopVm
 from node.core.interface.outbox import Outbox
-from node.core.interface.procedure import Paths, Procedures, Steps, ask_any
+from node.core.interface.procedure import Paths, Procedures, Steps, send_on_any_path
 from node.core.interface.view import VolumeView
 
 from .group_run import Phase, Run
@@ -269,7 +269,7 @@ class Volumes:
 
         Such a key was registered late. This node's own keys on its other paths are left to `adopt`.
         """
-        (answer,) = yield from ask_any(self.paths, run.lun, READ_KEYS)
+        (answer,) = yield from send_on_any_path(self.paths, run.lun, READ_KEYS)
         if not isinstance(answer.payload, Keys):
             return None
         keys = answer.payload.keys

@@ -14,7 +14,7 @@ from model.cluster.vocabulary import Generation, Instant, PathName, ResourceStat
 from model.history.facts import FactKind
 from node.core.database.database import Group
 from node.core.interface.effects import Announce, CallResource, CheckVm, RestartMonitor, StartVm, StopVm, UsePath
-from node.core.interface.events import ResourceAnswered, VmChecked
+from node.core.interface.events import ResourceReplied, VmChecked
 from node.core.interface.outbox import Outbox
 from node.core.migration.offline import POWER_OFF, Ending
 
@@ -134,7 +134,7 @@ class Workloads:
 
     # for the node
 
-    def answered(self, now: Instant, event: ResourceAnswered) -> None:
+    def answered(self, now: Instant, event: ResourceReplied) -> None:
         """The monitor answers a call."""
         name, generation, resource = self._calls.pop(event.token, ("", Generation(0), ""))
         found = self._controls.get(name)

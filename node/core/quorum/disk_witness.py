@@ -17,7 +17,7 @@ from model.values import value
 from node.core.fencing.reservation import Seen, give_up, look, preempt, register, reserve
 from node.core.interface.messages import Entry
 from node.core.interface.outbox import Outbox
-from node.core.interface.procedure import Paths, Procedures, Steps, Wait, ask, ask_any
+from node.core.interface.procedure import Paths, Procedures, Steps, Wait, send_on_any_path, send_scsi
 from node.core.interface.saved_state import Snapshot
 from node.core.membership.heartbeats import NEVER
 from node.core.raft.election import Election
@@ -121,7 +121,7 @@ def _was_held(path: PathName, lun: LunId) -> Steps[bool]:
     """Whether something is written on it, or may be. No owner ever releases the reservation, so if nobody holds it
     then, the array has lost it.
     """
-    (answer,) = yield from ask(path, lun, Read(0, 1))
+    (answer,) = yield from send_scsi(path, lun, Read(0, 1))
     return not isinstance(answer.payload, bytes) or any(answer.payload)
 
 
@@ -180,7 +180,7 @@ def write(paths: Paths, lun: LunId, lba: int, data: bytes) -> Steps[Status]:
         if not up:
             return Status.UNKNOWN
         command = Write(lba + at // BLOCK_BYTES, data[at : at + step], True)
-        status = (yield from ask(up[0], lun, command))[0].status
+        status = (yield from send_scsi(up[0], lun, command))[0].status
         if status is not Status.GOOD:
             return status
     return Status.GOOD
@@ -188,7 +188,7 @@ def write(paths: Paths, lun: LunId, lba: int, data: bytes) -> Steps[Status]:
 
 def read(paths: Paths, lun: LunId) -> Steps[Content | None]:
     """Read the whole witness. None when it cannot be read, or is not a witness (and not blank either)."""
-    answers = yield from ask_any(paths, lun, ReadCapacity(), Read(0, 1))
+    answers = yield from send_on_any_path(paths, lun, ReadCapacity(), Read(0, 1))
     capacity, block = answers[0].payload, answers[1].payload
     if not isinstance(capacity, Capacity) or not isinstance(block, bytes):
         return None
@@ -211,7 +211,7 @@ def read(paths: Paths, lun: LunId) -> Steps[Content | None]:
 def _read_blocks(paths: Paths, lun: LunId, start: int, end: int) -> Steps[bytes | None]:
     parts: list[bytes] = []
     for lba in range(start, end, IO_BLOCKS):
-        payload = (yield from ask_any(paths, lun, Read(lba, min(IO_BLOCKS, end - lba))))[0].payload
+        payload = (yield from send_on_any_path(paths, lun, Read(lba, min(IO_BLOCKS, end - lba))))[0].payload
         if not isinstance(payload, bytes):
             return None
         parts.append(payload)

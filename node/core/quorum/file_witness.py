@@ -20,7 +20,7 @@ from model.history.facts import FactKind
 from model.storage.witness_file import NO_FILE, ReadFile, ShareAnswer, ShareOutcome, WriteFile
 from model.values import value
 from node.core.interface.outbox import Outbox
-from node.core.interface.procedure import AskShare, Procedures, ShareSteps, Wait
+from node.core.interface.procedure import Procedures, ShareCall, ShareSteps, Wait
 from node.core.membership.heartbeats import NEVER
 from node.core.raft.election import Election
 from node.core.raft.replication import Replication
@@ -121,7 +121,7 @@ class Seen:
 
 def look() -> ShareSteps[Seen | ArbitrationResult]:
     """Read the file; the reason in the place of a record when it cannot be read."""
-    return _seen((yield AskShare(ReadFile())))
+    return _seen((yield ShareCall(ReadFile())))
 
 
 def _seen(answer: ShareAnswer) -> Seen | ArbitrationResult:
@@ -149,7 +149,7 @@ def change(
             return ArbitrationResult.NO
         if new == seen.record:
             return seen
-        answer = yield AskShare(WriteFile(new.encode(), seen.version))
+        answer = yield ShareCall(WriteFile(new.encode(), seen.version))
         if answer.outcome is ShareOutcome.DONE:
             _note_defence(out, seen.record, new)
             return Seen(new, answer.version)
@@ -186,7 +186,7 @@ def hold(
         if record.owner.node in (NO_NODE, me.node) or found.version == challenged:
             if not may_form(record.tag):
                 return ArbitrationResult.BEHIND, found, asked
-            answer = yield AskShare(WriteFile(replace(record, owner=me, challenger=FREE).encode(), found.version))
+            answer = yield ShareCall(WriteFile(replace(record, owner=me, challenger=FREE).encode(), found.version))
             if answer.outcome is ShareOutcome.DONE:
                 return ArbitrationResult.YES, Seen(replace(record, owner=me, challenger=FREE), answer.version), asked
             continue  # changed: somebody was first, or lives; unknown: look what became of it
@@ -197,7 +197,7 @@ def hold(
             reason = f"node {record.owner.node} holds it; it has {delay_us // 1000} ms to defend"
             out.fact(FactKind.WITNESS_CHALLENGED, reason, holder=record.owner.node)
         if record.challenger == FREE:
-            answer = yield AskShare(WriteFile(replace(record, challenger=me).encode(), found.version))
+            answer = yield ShareCall(WriteFile(replace(record, challenger=me).encode(), found.version))
             if answer.outcome is not ShareOutcome.DONE:
                 continue
             challenged = answer.version

@@ -14,7 +14,7 @@ from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, Stor
 from model.history.facts import FactKind
 from node.core.database.database import founded
 from node.core.interface.effects import Effect, Record, Save, Send, SetTimer, saved_after
-from node.core.interface.events import Event, HeartbeatHeard, MessageReceived, Started, TimerFired
+from node.core.interface.events import Event, HeartbeatReceived, MessageReceived, Started, TimerFired
 from node.core.interface.messages import Heard, Heartbeat, Message, PreVote, PreVoteReply, RequestVote, VoteReply
 from node.core.interface.saved_state import SavedState
 from node.core.node import NodeCore
@@ -91,7 +91,7 @@ class Desk:
     def hear(self, *nodes: int, leader: int = NO_NODE, term: int = 1, bus: str = "A", **more: object) -> None:
         """A heartbeat of each of these peers arrives."""
         for node in nodes:
-            self.feed(HeartbeatHeard(bus, self.beat(node, leader=leader, term=term, **more)))
+            self.feed(HeartbeatReceived(bus, self.beat(node, leader=leader, term=term, **more)))
 
     def echo(self, node: int, *, term: int, leader: int) -> None:
         """A peer's heartbeat that says it heard our newest one."""

@@ -14,7 +14,7 @@ from typing import Generic, TypeVar
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, LunId, NodeId, PathName, ReservationKey
 from model.storage.scsi import UNKNOWN, Command, FullStatus, PersistentReserveIn, ReserveIn, Result, Status, Write
 from node.core.interface.outbox import Outbox
-from node.core.interface.procedure import Ask, Paths, Steps, Wait
+from node.core.interface.procedure import Paths, ScsiBatch, Steps, Wait
 from tests.san.core.array_driver import LUN, Bench, nexus
 
 T = TypeVar("T")
@@ -61,7 +61,7 @@ class Life(Generic[T]):
     def step(self) -> bool:
         """Go on to the next question; False when the procedure has returned."""
         assert not self.ended
-        steps: Generator[Ask | Wait, tuple[Result, ...], T] = self.steps
+        steps: Generator[ScsiBatch | Wait, tuple[Result, ...], T] = self.steps
         try:
             what = next(steps) if self._answers is None else steps.send(self._answers)
         except StopIteration as stop:
@@ -75,7 +75,7 @@ class Life(Generic[T]):
             self._answers = self._perform(what)
         return True
 
-    def _perform(self, ask: Ask) -> tuple[Result, ...]:
+    def _perform(self, ask: ScsiBatch) -> tuple[Result, ...]:
         fate = self.wire(self.asked)
         self.asked += 1
         self.commands += ask.commands

@@ -101,7 +101,7 @@ def test_peers_may_say_anything_at_any_time(
         if sent is not None:
             desk.feed(ev.MessageReceived(sender, store, incarnation, sent))
             if isinstance(sent, Heartbeat) and honest(desk, sent) is not None:
-                desk.feed(ev.HeartbeatHeard("A", sent))
+                desk.feed(ev.HeartbeatReceived("A", sent))
 
 
 @starts
@@ -119,7 +119,7 @@ def test_the_array_may_answer_anything(
     for pause, result in answers:
         desk.wait(pause)
         token = data.draw(st.sampled_from(open_tokens) | st.integers(0, 99))
-        effects = desk.feed(ev.ScsiAnswered(token, result))  # type: ignore[arg-type]
+        effects = desk.feed(ev.ScsiCompleted(token, result))  # type: ignore[arg-type]
         effects += desk.feed(ev.TimerFired(data.draw(st.sampled_from(timers))))
         open_tokens += [effect.token for effect in effects if isinstance(effect, SubmitScsi)]
 
@@ -148,14 +148,14 @@ def test_operators_may_ask_anything_and_nobody_is_answered_twice(
 @given(
     st.lists(
         st.one_of(
-            st.builds(ev.WillHeard, st.just("A"), senders, some.incarnations),
+            st.builds(ev.LastWillReceived, st.just("A"), senders, some.incarnations),
             st.builds(ev.PeerProbed, senders, st.sampled_from(ev.ProbeOutcome)),
             st.builds(ev.VmStarted, some.texts, some.generations),
             st.builds(ev.VmFrozen, some.texts, some.generations, some.texts),
             st.builds(ev.VmDamaged, some.texts, some.generations, some.numbers),
             st.builds(ev.VmThawed, some.texts, some.generations),
             st.builds(ev.VmStopped, some.texts, some.generations, some.texts, some.texts),
-            st.builds(ev.ResourceAnswered, st.integers(0, 5), st.booleans(), some.texts),
+            st.builds(ev.ResourceReplied, st.integers(0, 5), st.booleans(), some.texts),
             st.builds(ev.MonitorDied, some.texts),
             st.builds(ev.VmPaused, some.texts, some.generations, some.numbers, some.images),
             st.builds(ev.MemorySent, st.integers(0, 3), st.booleans()),

@@ -8,7 +8,7 @@ from __future__ import annotations
 from model.cluster.vocabulary import GroupState
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
-from node.core.interface.view import Problem
+from node.core.interface.view import ProblemView
 from node.core.status import view_of
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
@@ -16,7 +16,7 @@ from sim.faults.labs import Plan
 from tests.sim.lab import hide, leader, owners, running, since, wait
 
 
-def problem(world: Lab, name: str) -> Problem | None:
+def problem(world: Lab, name: str) -> ProblemView | None:
     """What the leader says is wrong with a group now."""
     machine = leader(world)
     return next(group.problem for group in view_of(machine.core, machine.clock()).groups if group.name == name)
@@ -28,7 +28,7 @@ def test_while_the_array_is_away_its_vms_wait_for_it_and_say_so() -> None:
     injector, began = FaultInjector(world), world.now
     injector.inject(Fault(FaultKind.SAN_KILL))
     wait(world, 90)
-    assert problem(world, "D1") == Problem("no node that may have it sees the array", 0)
+    assert problem(world, "D1") == ProblemView("no node that may have it sees the array", 0)
     injector.inject(Fault(FaultKind.SAN_START))
     wait(world, 20)
     assert owners(world) == {"D1": 1, "D2": 2, "D3": 3}

@@ -27,7 +27,7 @@ from node.core.fencing.volume_extents import (
     whose,
 )
 from node.core.interface.commands import AssignGroup, AssignVolume, ForceQuorum, NodeUp
-from node.core.interface.procedure import Ask, Steps
+from node.core.interface.procedure import ScsiBatch, Steps
 from node.core.placement.balancer import coordinators
 from sim.faults.labs import Plan
 from tests.node.core.scsi_steps import Life, Wire, holder, initiator, key, may_write, once, outbox, registrations, these
@@ -318,7 +318,7 @@ def test_owners_that_remove_the_same_keys_do_not_wear_each_other_out() -> None:
     def outrun() -> Steps[DiskOutcome]:
         step = next(steps)
         while True:
-            command = step.commands[0] if isinstance(step, Ask) else None
+            command = step.commands[0] if isinstance(step, ScsiBatch) else None
             if isinstance(command, PersistentReserveOut):
                 Life(bench, 1, preempt(PathName("A"), LUN, key(1, 1).encode(), command.service_key)).run()
             try:

@@ -15,7 +15,7 @@ from model.storage.scsi import GOOD, Capacity, Command, Read, ReadCapacity, Resu
 from node.core.guest.guest import Guest
 from node.core.guest.interface import Acknowledge, Append, Boot, GuestEffect, GuestEvent, Online, Refuse, Stopped
 from node.core.interface.effects import CancelTimer, SetTimer, SubmitScsi
-from node.core.interface.events import ScsiAnswered, TimerFired
+from node.core.interface.events import ScsiCompleted, TimerFired
 from node.core.interface.messages import GuestImage
 
 A, B = PathName("A"), PathName("B")
@@ -105,7 +105,7 @@ class Bench:
                         if result is None:
                             self.open.append(effect)
                         else:
-                            inbox.append(ScsiAnswered(effect.token, result))
+                            inbox.append(ScsiCompleted(effect.token, result))
                     case SetTimer(name, at):
                         self.timers[name] = at
                         heapq.heappush(self._due, (at, name))
@@ -127,7 +127,7 @@ class Bench:
     def reply(self, result: Result | None = None) -> SubmitScsi:
         """Answer the oldest open command: with `result`, or by doing it."""
         asked = self.open.pop(0)
-        self.feed(ScsiAnswered(asked.token, result or self.lun.execute(asked.command)))
+        self.feed(ScsiCompleted(asked.token, result or self.lun.execute(asked.command)))
         return asked
 
     def next_timer(self) -> str | None:

@@ -10,7 +10,7 @@ from model.storage.scsi import CONFLICT, GOOD, UNKNOWN, Capacity, Read, Result, 
 from node.core.guest import guest as limits
 from node.core.guest.interface import Append, Fetch, Fetched, PowerOff, ShutDown, Stopped
 from node.core.interface.effects import SubmitScsi
-from node.core.interface.events import PathChanged, ScsiAnswered
+from node.core.interface.events import PathChanged, ScsiCompleted
 from tests.node.core.guest.guest_bench import DISK_TIMEOUT_US, A, B, Bench, Lun
 
 PREEMPTED = Result(Status.CHECK_CONDITION, Sense(SenseKey.UNIT_ATTENTION, 0x2A, 0x05))
@@ -230,8 +230,8 @@ def test_a_late_answer_to_a_forgotten_command_changes_nothing() -> None:
     bench.append("a")
     old = bench.open[0]
     bench.reply(UNKNOWN)
-    bench.feed(ScsiAnswered(old.token, GOOD))
-    bench.feed(ScsiAnswered(999, GOOD))
+    bench.feed(ScsiCompleted(old.token, GOOD))
+    bench.feed(ScsiCompleted(999, GOOD))
     assert bench.acknowledged == {}
 
 

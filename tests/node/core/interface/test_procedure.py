@@ -9,7 +9,16 @@ from model.storage.scsi import GOOD, UNKNOWN, Read, Result, Sense, SenseKey, Sta
 from model.storage.scsi import TestUnitReady as UnitReady
 from node.core.interface.effects import CancelTimer, Effect, SetTimer, SubmitScsi
 from node.core.interface.outbox import Outbox
-from node.core.interface.procedure import ATTEMPTS, BUSY_PAUSE_US, Answers, Procedures, Steps, Wait, ask, ask_any
+from node.core.interface.procedure import (
+    ATTEMPTS,
+    BUSY_PAUSE_US,
+    Procedures,
+    ScsiResults,
+    Steps,
+    Wait,
+    send_on_any_path,
+    send_scsi,
+)
 
 A, B = PathName("A"), PathName("B")
 LUN = LunId(2)
@@ -26,7 +35,7 @@ class Runner:
         self.now = Instant(1000)
         self.results: list[object] = []
 
-    def start(self, steps: Steps[Answers], name: str = "one") -> list[SubmitScsi]:
+    def start(self, steps: Steps[ScsiResults], name: str = "one") -> list[SubmitScsi]:
         """Begin; the questions it asks."""
         self.procedures.start(self.now, name, steps, lambda _, result: self.results.append(result))
         return self.questions()
@@ -38,13 +47,13 @@ class Runner:
         return [effect for effect in self.effects() if isinstance(effect, SubmitScsi)]
 
     def answer(self, question: SubmitScsi, result: Result) -> None:
-        self.procedures.answered(self.now, question.token, result)
+        self.procedures.scsi_completed(self.now, question.token, result)
 
 
 def test_answers_come_back_in_the_order_of_the_questions() -> None:
     """Commands of one step are answered together, whatever order the answers arrive in."""
     runner = Runner()
-    first, second = runner.start(ask(A, LUN, UnitReady(), Read(0, 1)))
+    first, second = runner.start(send_scsi(A, LUN, UnitReady(), Read(0, 1)))
     runner.answer(second, Result(Status.GOOD, payload=b"x"))
     assert runner.results == []
     runner.answer(first, GOOD)
@@ -55,10 +64,10 @@ def test_answers_come_back_in_the_order_of_the_questions() -> None:
 def test_an_answer_counts_once() -> None:
     """A doubled answer, or one to a question never asked, is ignored."""
     runner = Runner()
-    first, second = runner.start(ask(A, LUN, UnitReady(), Read(0, 1)))
+    first, second = runner.start(send_scsi(A, LUN, UnitReady(), Read(0, 1)))
     runner.answer(first, GOOD)
     runner.answer(first, GOOD)
-    runner.procedures.answered(runner.now, 4711, GOOD)
+    runner.procedures.scsi_completed(runner.now, 4711, GOOD)
     assert runner.results == []
     runner.answer(second, UNKNOWN)
     assert runner.results == [(GOOD, UNKNOWN)]
@@ -67,7 +76,7 @@ def test_an_answer_counts_once() -> None:
 def test_a_unit_attention_is_asked_past_at_once() -> None:
     """SAM: the command was not executed; it is simply sent again, but not for ever."""
     runner = Runner()
-    (question,) = runner.start(ask(A, LUN, UnitReady()))
+    (question,) = runner.start(send_scsi(A, LUN, UnitReady()))
     for _ in range(ATTEMPTS - 1):
         runner.answer(question, ATTENTION)
         (question,) = runner.questions()
@@ -78,7 +87,7 @@ def test_a_unit_attention_is_asked_past_at_once() -> None:
 def test_a_busy_array_is_given_a_pause() -> None:
     """BUSY: ask again, a little later."""
     runner = Runner()
-    (question,) = runner.start(ask(A, LUN, UnitReady()))
+    (question,) = runner.start(send_scsi(A, LUN, UnitReady()))
     runner.answer(question, BUSY)
     assert runner.effects() == [SetTimer("step:one", Instant(runner.now + BUSY_PAUSE_US))]
     runner.procedures.timer(runner.now, "one")
@@ -91,17 +100,17 @@ def test_a_busy_array_is_given_a_pause() -> None:
 def test_unknown_and_conflict_are_answers_not_reasons_to_repeat(result: Result) -> None:
     """UNKNOWN may have been executed: whoever asked must read again, not send again."""
     runner = Runner()
-    (question,) = runner.start(ask(A, LUN, UnitReady()))
+    (question,) = runner.start(send_scsi(A, LUN, UnitReady()))
     runner.answer(question, result)
     assert runner.results == [(result,)]
     assert runner.questions() == []
 
 
 def test_any_path_will_do_for_looking() -> None:
-    """ask_any: on the first path that answers; all UNKNOWN when none does."""
+    """send_on_any_path: on the first path that answers; all UNKNOWN when none does."""
     for answers, expected in (((UNKNOWN, GOOD), GOOD), ((UNKNOWN, UNKNOWN), UNKNOWN)):
         runner = Runner()
-        (question,) = runner.start(ask_any(lambda: (A, B), LUN, UnitReady()))
+        (question,) = runner.start(send_on_any_path(lambda: (A, B), LUN, UnitReady()))
         assert question.path == A
         runner.answer(question, answers[0])
         (question,) = runner.questions()
@@ -109,17 +118,17 @@ def test_any_path_will_do_for_looking() -> None:
         runner.answer(question, answers[1])
         assert runner.results == [(expected,)]
     nowhere = Runner()
-    assert nowhere.start(ask_any(lambda: (), LUN, UnitReady())) == []
+    assert nowhere.start(send_on_any_path(lambda: (), LUN, UnitReady())) == []
     assert nowhere.results == [(UNKNOWN,)]
 
 
 def test_what_was_cancelled_never_goes_on() -> None:
     """Answers to a cancelled procedure are ignored, also when another of its name is under way."""
     runner = Runner()
-    (old,) = runner.start(ask(A, LUN, UnitReady()))
+    (old,) = runner.start(send_scsi(A, LUN, UnitReady()))
     runner.procedures.cancel("one")
     assert runner.effects() == [CancelTimer("step:one")]
-    (new,) = runner.start(ask(B, LUN, UnitReady()))
+    (new,) = runner.start(send_scsi(B, LUN, UnitReady()))
     runner.answer(old, GOOD)
     assert runner.results == []
     runner.answer(new, UNKNOWN)
@@ -129,7 +138,7 @@ def test_what_was_cancelled_never_goes_on() -> None:
 def test_a_timer_does_not_stand_in_for_an_answer() -> None:
     """A pause that is over says nothing while a question is open."""
     runner = Runner()
-    runner.start(ask(A, LUN, UnitReady()))
+    runner.start(send_scsi(A, LUN, UnitReady()))
     runner.procedures.timer(runner.now, "one")
     runner.procedures.timer(runner.now, "never started")
     assert runner.results == []
@@ -159,6 +168,6 @@ def test_a_procedure_may_start_the_next_when_it_ends() -> None:
 def test_one_of_a_name_at_a_time() -> None:
     """Two hands on one disk is our own bug."""
     runner = Runner()
-    runner.start(ask(A, LUN, UnitReady()))
+    runner.start(send_scsi(A, LUN, UnitReady()))
     with pytest.raises(AssertionError):
-        runner.start(ask(A, LUN, UnitReady()))
+        runner.start(send_scsi(A, LUN, UnitReady()))

@@ -20,7 +20,7 @@ from model.history.facts import FactKind
 from node.core.database.records import Group, fresh
 from node.core.interface.commands import FailNow, ReportGroup, SetResource
 from node.core.interface.effects import CallResource, Record, RestartMonitor
-from node.core.interface.events import ResourceAnswered
+from node.core.interface.events import ResourceReplied
 from node.core.interface.outbox import Outbox
 from node.core.migration.offline import Ending
 from node.core.owner.group_run import Run
@@ -98,7 +98,7 @@ class Bench:
             self.up.add(name)
         elif call.entry is Entry.IS_ALIVE and not ok:
             self.up.discard(name)
-        self.work.answered(self.now, ResourceAnswered(call.token, ok and newest, "as the test says"))
+        self.work.answered(self.now, ResourceReplied(call.token, ok and newest, "as the test says"))
         self.collect()
 
     def pass_time(self, seconds: float) -> None:
@@ -322,7 +322,7 @@ def test_a_late_answer_to_a_call_that_was_given_up_changes_nothing() -> None:
     late = bench.calls.pop()
     bench.pass_time(180.0)
     assert bench.states() == {"Web": ResourceState.FAILED}
-    bench.work.answered(bench.now, ResourceAnswered(late.token, True))
+    bench.work.answered(bench.now, ResourceReplied(late.token, True))
     assert bench.states() == {"Web": ResourceState.FAILED}
 
 

@@ -22,7 +22,7 @@ from model.storage.witness_file import (
 )
 from node.core.interface.effects import Record
 from node.core.interface.outbox import Outbox
-from node.core.interface.procedure import AskShare, ShareSteps
+from node.core.interface.procedure import ShareCall, ShareSteps
 from node.core.quorum.file_witness import FREE, Owner, Seen, Tag, TagRecord, change, defend, give_up, hold
 from node.core.quorum.witness import ArbitrationResult
 
@@ -39,7 +39,7 @@ class Share:
         self.file = StoredFile(record.encode(), 1) if record is not None else StoredFile()
         self.troubles: list[str] = []
 
-    def ask(self, step: AskShare) -> ShareAnswer:
+    def ask(self, step: ShareCall) -> ShareAnswer:
         """One question, answered or not."""
         trouble = self.troubles.pop(0) if self.troubles else ""
         if trouble == "lost":
@@ -69,7 +69,7 @@ class Life(Generic[T]):
         """Up to the next pause."""
         try:
             step = next(self._steps)
-            while isinstance(step, AskShare):
+            while isinstance(step, ShareCall):
                 step = self._steps.send(self._share.ask(step))
             self.waited.append(step.us)
         except StopIteration as stop:
