@@ -14,7 +14,7 @@ from model.cluster.definition import ClusterDefinition, FileWitnessKind, GroupDe
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import LunId, NodeId
 from model.history.facts import FactKind
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 
 from .cause import CAUSE_WINDOW
 from .correlation import Incident
@@ -69,7 +69,7 @@ class IncidentFacts:
     """An incident as facts. `events` has the id() of each fact's source event, or 0 for the inferred initial state."""
 
     definition: ClusterDefinition
-    facts: tuple[Recorded, ...]
+    facts: tuple[RecordedFact, ...]
     events: tuple[int, ...]
 
 
@@ -90,7 +90,7 @@ class _FactWriter:
         self._generations: dict[str, int] = {}
         self._stopped: set[int] = set()
         self._lost = {node for cause in incident.causes for node in cause.lost}
-        self._facts: list[tuple[Recorded, int]] = []
+        self._facts: list[tuple[RecordedFact, int]] = []
 
     def write(self) -> IncidentFacts:
         steps = [(case, event) for case in self._incident.cases for event in case.events]
@@ -208,5 +208,5 @@ class _FactWriter:
         clock = event.line.at.astimezone(self._incident.cases[0].log.zone).replace(tzinfo=UTC)
         wall_us = (clock - EPOCH) // timedelta(microseconds=1)
         number = len(self._facts) + 1
-        fact = Recorded(NodeId(node), number, wall_us, wall_us, kind, reason, event.line.text, about=about)
+        fact = RecordedFact(NodeId(node), number, wall_us, wall_us, kind, reason, event.line.text, about=about)
         self._facts.append((fact, source))

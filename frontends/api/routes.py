@@ -25,10 +25,10 @@ from orchestrator.driver.driver import member
 from orchestrator.driver.state import Role
 from orchestrator.errors import Exit, Failure, find
 from orchestrator.lab.lab import BUS_NAMES
-from orchestrator.observe import causes, json_models, json_views, logs
+from orchestrator.observe import explanation, json_models, json_views, logs
 from orchestrator.observe.inventory import network_state, properties_of
 from orchestrator.observe.observer import Observer
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 from runtime.process import origin
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -176,7 +176,7 @@ def router(watch: Watch) -> APIRouter:
 
 async def _look(lab: Lab) -> json_models.Status:
     """A new look: who asks over HTTP wants to know how it is now."""
-    return json_views.as_json(await lab.observer.look(), await lab.driver.addresses())
+    return json_views.as_json(await lab.observer.snapshot(), await lab.driver.addresses())
 
 
 def _reads(api: APIRouter, watch: Watch) -> None:
@@ -184,7 +184,7 @@ def _reads(api: APIRouter, watch: Watch) -> None:
     async def cluster() -> Cluster:
         """The whole lab: nodes, groups, disks, quorum, and what keeps it from being healthy."""
         lab = watch.of()
-        snapshot = await lab.observer.look()
+        snapshot = await lab.observer.snapshot()
         properties = properties_of(snapshot)
         shown = {name: getattr(properties, name) for name in properties.__slots__}
         return {**json_views.as_json(snapshot, await lab.driver.addresses()), "properties": shown}
@@ -228,7 +228,7 @@ def _reads(api: APIRouter, watch: Watch) -> None:
     @api.get("/networks", tags=["read"])
     async def networks() -> list[Network]:
         """The heartbeat networks."""
-        snapshot = await watch.of().observer.look()
+        snapshot = await watch.of().observer.snapshot()
         return [{"name": bus, "state": network_state(snapshot, bus)} for bus in BUS_NAMES]
 
     @api.get("/why/{group}", tags=["read"])
@@ -237,8 +237,8 @@ def _reads(api: APIRouter, watch: Watch) -> None:
     ) -> json_models.Account:
         """Why a group is where it is: from its assignment back to the first cause, and on to its VM."""
         lab = watch.of()
-        answer = await causes.why(lab.observer, group, generation)
-        return causes.as_document(answer, lab.definition)
+        answer = await explanation.why(lab.observer, group, generation)
+        return explanation.as_document(answer, lab.definition)
 
 
 def _records(api: APIRouter, watch: Watch) -> None:
@@ -287,7 +287,7 @@ def _records(api: APIRouter, watch: Watch) -> None:
         kinds = {find("fact", each, FactKind.__members__) for each in kind}
         number = await _number(lab.observer, node)
 
-        def wanted(fact: Recorded) -> bool:
+        def wanted(fact: RecordedFact) -> bool:
             if not fact.node or fact.wall_us <= since:
                 return False
             return number in (NO_NODE, fact.node) and (not kinds or fact.kind in kinds)
@@ -303,7 +303,7 @@ async def _number(observer: Observer, name: str | None) -> NodeId:
     return NO_NODE if name is None else (await member(observer.driver, name, Role.NODE)).node
 
 
-def _fact(fact: Recorded, lab: Lab) -> json_models.Fact:
+def _fact(fact: RecordedFact, lab: Lab) -> json_models.Fact:
     return {
         "node": lab.definition.node_name(fact.node),
         "sequence": fact.sequence,
@@ -317,7 +317,7 @@ def _fact(fact: Recorded, lab: Lab) -> json_models.Fact:
 
 
 async def _stream(
-    lab: Lab, found: list[json_models.Fact], told: int, wanted: Callable[[Recorded], bool]
+    lab: Lab, found: list[json_models.Fact], told: int, wanted: Callable[[RecordedFact], bool]
 ) -> AsyncIterator[str]:
     """Server-sent events: what was `found` among the first `told` facts, then all later ones."""
     more = asyncio.Event()

@@ -87,8 +87,8 @@ class StaleClients:
         """Connect to the VMs of a host that is about to freeze. Raises Failure if it does not say which it has."""
         if not self.wanted:
             return
-        snapshot = await self._observer.until(lambda seen: node in seen.answers, "an answer of the host", ANSWER_S)
-        answer = snapshot.answers[node]
+        snapshot = await self._observer.until(lambda seen: node in seen.replies, "an answer of the host", ANSWER_S)
+        answer = snapshot.replies[node]
         host = (await self._driver.addresses()).nodes.get(node)
         for vm in answer.vms if host is not None else ():
             place = split_address(vm.address)

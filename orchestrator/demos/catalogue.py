@@ -15,7 +15,7 @@ from orchestrator.errors import Failure
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from .stage import Step
+    from .steps import DemoStep
 
 DEFAULT: Final = "host-cluster"
 
@@ -30,10 +30,10 @@ class Entry:
     title: str
     shows: str
 
-    def steps(self) -> tuple[Step, ...]:
+    def steps(self) -> tuple[DemoStep, ...]:
         """The steps of one telling; they share what they remember."""
         make = getattr(importlib.import_module(f".{self.module}", __package__), self.function)
-        return cast("Callable[[], tuple[Step, ...]]", make)()
+        return cast("Callable[[], tuple[DemoStep, ...]]", make)()
 
 
 DEMOS: Final = {
@@ -95,15 +95,16 @@ async def run(name: str, home: Path, connection_loss: bool) -> bool:
     Who owns what is drawn whenever that has changed. Raises Failure for a story that did not come to its first broken
     promise.
     """
-    from orchestrator.observe.narrator import Terminal
+    from orchestrator.observe.terminal_narrator import TerminalNarrator
 
     from . import lab_files, topology
-    from .stage import opened, table
+    from .outcomes import table
+    from .stage import open_stage
 
-    entry, narrator, drawn = DEMOS[name], Terminal(), None
+    entry, narrator, drawn = DEMOS[name], TerminalNarrator(), None
     narrator.chapter(entry.title)
     try:
-        async with opened(home, lab_files.read(lab_text(name), connection_loss), narrator) as stage:
+        async with open_stage(home, lab_files.read(lab_text(name), connection_loss), narrator) as stage:
             for step in entry.steps():
                 await step.play(stage)
                 scene = await stage.scene()
@@ -113,7 +114,7 @@ async def run(name: str, home: Path, connection_loss: bool) -> bool:
             narrator.chapter("What each fault did")
             narrator.show(table(stage.outcomes))
     except Failure as error:
-        if not narrator.broken:
+        if not narrator.failures:
             raise
         narrator.check(False, "", f"the story cannot go on: {error.text}")
     return narrator.end()

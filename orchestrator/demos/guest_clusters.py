@@ -12,44 +12,46 @@ from orchestrator.driver.state import Life
 from orchestrator.errors import Failure
 from orchestrator.operate import faults, groups
 
-from .stage import HEALTHY_S, Outcome, Owner, Plan, Recovery, Stage, Step, kept, noticed
+from .outcomes import FaultOutcome
+from .stage import HEALTHY_S, Owner, Recovery, Stage
+from .steps import DemoStep, Plan, kept, noticed
 
 ROLE: Final = "Orders"
 GONE_S: Final = 4.0
 """A role that no cluster brings back is waited for this long: several times what a failover takes."""
 
 
-def guest_cluster() -> tuple[Step, ...]:
+def guest_cluster() -> tuple[DemoStep, ...]:
     """Two hosts that do nothing for each other, a guest node on each: a guest dies, then a host."""
     return (
-        Step("Who owns what", looked),
-        Step("A VM crashes", guest_killed),
-        Step("A host dies", host_killed),
-        Step("The host returns", host_returned),
-        Step("What the clients were promised", kept(ROLE)),
+        DemoStep("Who owns what", looked),
+        DemoStep("A VM crashes", guest_killed),
+        DemoStep("A host dies", host_killed),
+        DemoStep("The host returns", host_returned),
+        DemoStep("What the clients were promised", kept(ROLE)),
     )
 
 
-def single_host() -> tuple[Step, ...]:
+def single_host() -> tuple[DemoStep, ...]:
     """Both guest nodes on one host: the failure of a guest is survived, that of the host is not."""
     alone = OnlyHost()
     return (
-        Step("Who owns what", looked),
-        Step("A VM crashes", guest_killed),
-        Step("The only host dies", alone.killed),
-        Step("Somebody starts the host again", alone.started),
-        Step("What the clients were promised", kept(ROLE)),
+        DemoStep("Who owns what", looked),
+        DemoStep("A VM crashes", guest_killed),
+        DemoStep("The only host dies", alone.killed),
+        DemoStep("Somebody starts the host again", alone.started),
+        DemoStep("What the clients were promised", kept(ROLE)),
     )
 
 
-def both() -> tuple[Step, ...]:
+def both() -> tuple[DemoStep, ...]:
     """A guest cluster on a host cluster: the role fails over at once, and the lost guest node comes back elsewhere."""
     return (
-        Step("Who owns what", looked),
-        Step("A host dies, and its VM returns without it", host_killed),
-        Step("The host returns, and its VM moves back", host_returned),
-        Step("A VM crashes", guest_killed),
-        Step("What the clients were promised", kept(ROLE)),
+        DemoStep("Who owns what", looked),
+        DemoStep("A host dies, and its VM returns without it", host_killed),
+        DemoStep("The host returns, and its VM moves back", host_returned),
+        DemoStep("A VM crashes", guest_killed),
+        DemoStep("What the clients were promised", kept(ROLE)),
     )
 
 
@@ -70,10 +72,10 @@ async def looked(stage: Stage) -> AsyncGenerator[Plan, None]:
         f"{ROLE} runs in one VM, and could go on in the other one.",
     )
     for warning in stage.warnings:
-        stage.narrator.say(f"`hvc check` warns: {warning}")
+        stage.narrator.note(f"`hvc check` warns: {warning}")
     vm = await stage.owner(ROLE)
     host = await stage.owner(vm.name)
-    stage.narrator.say(f"{ROLE} runs in {vm.name}, which runs on {host.name}")
+    stage.narrator.note(f"{ROLE} runs in {vm.name}, which runs on {host.name}")
     await stage.warm(ROLE)
 
 
@@ -112,7 +114,7 @@ def _went_on(stage: Stage, recovery: Recovery, lost: str) -> None:
     """The role has left a VM; what its client saw of that."""
     successor = recovery.owner.name
     stage.narrator.check(successor != lost, f"{ROLE} goes on in {successor}", f"{ROLE} is still in {lost}")
-    stage.narrator.say(
+    stage.narrator.note(
         f"its client, which knows one address and keeps it, saw no answer for {recovery.gap.seconds * 1000:.0f} ms"
     )
 
@@ -136,7 +138,9 @@ async def guest_killed(stage: Stage) -> AsyncGenerator[Plan, None]:
         return
     await _stayed(stage, recovery.owner, f"{lost.name} was restarted by its host, rejoined, and took nothing back")
     told = f"{ROLE} goes on in {recovery.owner.name}"
-    stage.outcomes.append(Outcome(f"{lost.name} crashes", ROLE, f"restarts {lost.name}", told, recovery.gap.seconds))
+    stage.outcomes.append(
+        FaultOutcome(f"{lost.name} crashes", ROLE, f"restarts {lost.name}", told, recovery.gap.seconds)
+    )
 
 
 async def host_killed(stage: Stage) -> AsyncGenerator[Plan, None]:
@@ -156,9 +160,9 @@ async def host_killed(stage: Stage) -> AsyncGenerator[Plan, None]:
     _went_on(stage, recovery, vm)
     does = f"nothing: {vm} is bound to {host}" if bound else f"restarts {vm} on the other host"
     told = f"{ROLE} goes on in {recovery.owner.name}"
-    stage.outcomes.append(Outcome(f"{host} dies", ROLE, does, told, recovery.gap.seconds))
+    stage.outcomes.append(FaultOutcome(f"{host} dies", ROLE, does, told, recovery.gap.seconds))
     if bound:
-        row = (await stage.hosts.look()).group(vm)
+        row = (await stage.hosts.snapshot()).group(vm)
         running = row is not None and row.state == "ONLINE"
         promise = f"{vm} is lost with {host}, and {ROLE} does not need it"
         stage.narrator.check(not running, promise, f"{vm} runs elsewhere")
@@ -171,7 +175,7 @@ async def host_killed(stage: Stage) -> AsyncGenerator[Plan, None]:
         f"{vm} did not rejoin",
     )
     seconds = (stage.narrator.now_us() - recovery.fault_us) / US_PER_S
-    stage.narrator.say(f"that took {seconds:.1f} s, and no client waited for it")
+    stage.narrator.note(f"that took {seconds:.1f} s, and no client waited for it")
 
 
 async def _dead(stage: Stage) -> Member | None:
@@ -194,12 +198,12 @@ async def host_returned(stage: Stage) -> AsyncGenerator[Plan, None]:
         f"`hvc start {host.name}`{move}: the host has power again.",
         f"{then}, and its cluster has two nodes again. {ROLE} stays in {owner.name}.",
     )
-    stage.narrator.zero()
-    stage.narrator.done((await faults.start(stage.hosts.driver, host.name)).text)
+    stage.narrator.reset_clock()
+    stage.narrator.action((await faults.start(stage.hosts.driver, host.name)).text)
     if not _bound(vm):
         try:
             await stage.hosts.until_healthy(HEALTHY_S)
-            stage.narrator.done((await groups.move(stage.hosts, vm.name, host.name)).text)
+            stage.narrator.action((await groups.move(stage.hosts, vm.name, host.name)).text)
         except Failure as error:
             stage.narrator.check(False, "", f"{vm.name} did not move: {error.text}")
             return
@@ -228,8 +232,8 @@ class OnlyHost:
             f"{ROLE} is gone. Its cluster has two nodes and a witness, and all of that needs {host}.",
         )
         self._generation = (await stage.owner(ROLE)).generation
-        async with stage.told() as self._died_us:
-            narrator.done((await faults.kill(stage.hosts.driver, host)).text)
+        async with stage.narrating() as self._died_us:
+            narrator.action((await faults.kill(stage.hosts.driver, host)).text)
             await stage.probe.until_unanswered(ROLE, GONE_S)  # an answer that left before the host died still arrives
             answers = seen.answers
             await stage.probe.until_acknowledged(ROLE, narrator.now_us() / US_PER_S, GONE_S)
@@ -249,16 +253,16 @@ class OnlyHost:
             f"`hvc start {host}`: somebody has found the fault.",
             f"The VMs boot, form their cluster again, and {ROLE} is back with everything it had.",
         )
-        async with stage.told():
-            stage.narrator.done((await faults.start(stage.hosts.driver, host)).text)
+        async with stage.narrating():
+            stage.narrator.action((await faults.start(stage.hosts.driver, host)).text)
             recovery = await stage.back(ROLE, self._generation, self._died_us)
         if recovery is None:
             return
-        stage.narrator.say(
+        stage.narrator.note(
             f"{ROLE} is back in {recovery.owner.name}; its client saw no answer for {recovery.gap.seconds:.1f} s"
         )
         until = f"{host} is started"
         stage.outcomes.append(
-            Outcome(f"{host} dies", ROLE, "no other host", "no other VM lives", recovery.gap.seconds, until)
+            FaultOutcome(f"{host} dies", ROLE, "no other host", "no other VM lives", recovery.gap.seconds, until)
         )
         await _rejoined(stage)

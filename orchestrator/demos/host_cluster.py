@@ -13,25 +13,27 @@ from orchestrator.clients.probe import INTERVAL_S
 from orchestrator.clients.stale_clients import LateWriter
 from orchestrator.errors import Failure
 from orchestrator.observe.array_status import accepted, conflicts, journal_line, writes
-from orchestrator.observe.narrator import cut
+from orchestrator.observe.downtime import split_downtime
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 
-from .stage import NO_NODE, Outcome, Owner, Plan, Recovery, Stage, Step, kept, noticed, owner_in
+from .outcomes import NO_CLUSTER, FaultOutcome
+from .stage import Owner, Recovery, Stage, owner_in
+from .steps import DemoStep, Plan, kept, noticed
 
 VM: Final = "D1"
 BACK_S: Final = 60.0
 FREEZES: Final = 3
 
 
-def steps() -> tuple[Step, ...]:
+def steps() -> tuple[DemoStep, ...]:
     """The whole story."""
     return (
-        Step("Who owns what", looked),
-        Step("The host of D1 dies", killed),
-        Step("The dead host returns", returned),
-        Step("The host of D1 freezes, and wakes up late", frozen),
-        Step("What the client was promised", kept(VM)),
+        DemoStep("Who owns what", looked),
+        DemoStep("The host of D1 dies", killed),
+        DemoStep("The dead host returns", returned),
+        DemoStep("The host of D1 freezes, and wakes up late", frozen),
+        DemoStep("What the client was promised", kept(VM)),
     )
 
 
@@ -46,7 +48,7 @@ def _tell_holder(stage: Stage, snapshot: Snapshot) -> None:
     initiator, key = _holder(snapshot)
     parts = ReservationKey.decode(key) if key else None
     meaning = f"generation {parts.generation}, node {parts.node}" if parts else "not one of ours"
-    stage.narrator.say(f"LUN 2 is reserved by {initiator}, key {key:016x}: {meaning}  (the array says)")
+    stage.narrator.note(f"LUN 2 is reserved by {initiator}, key {key:016x}: {meaning}  (the array says)")
 
 
 async def looked(stage: Stage) -> AsyncGenerator[Plan, None]:
@@ -58,26 +60,26 @@ async def looked(stage: Stage) -> AsyncGenerator[Plan, None]:
         "and keeps one address to the end.",
         f"One host runs {VM}. The array lets that host alone write to LUN {definition.groups[0].lun}, its disk.",
     )
-    snapshot = await stage.hosts.look()
+    snapshot = await stage.hosts.snapshot()
     best = snapshot.best
     assert best is not None, "the lab was healthy a moment ago"
     row, owner = best.quorum_row, owner_in(snapshot, VM)
     states = ", ".join(f"{n.name} {n.state.lower()}" for n in best.nodes)
-    narrator.say(f"nodes    {states}; {snapshot.node_name(best.leader)} leads")
+    narrator.note(f"nodes    {states}; {snapshot.node_name(best.leader)} leads")
     witness = f"witness on LUN {row.witness_lun} (vote {row.witness_dynamic_weight})"
-    narrator.say(f"quorum   {row.needed} of {row.votes} votes, {witness}")
+    narrator.note(f"quorum   {row.needed} of {row.votes} votes, {witness}")
     where = f"runs on {owner.name}, generation {owner.generation}"
-    narrator.say(f"{VM}       {where}; its VHD is on LUN {definition.groups[0].lun}")
+    narrator.note(f"{VM}       {where}; its VHD is on LUN {definition.groups[0].lun}")
     _tell_holder(stage, snapshot)
     address = (await stage.hosts.driver.addresses()).vms[VM]
-    narrator.say(f"client   appends to http://{address}/")
+    narrator.note(f"client   appends to http://{address}/")
     await stage.warm(VM)
 
 
 async def killed(stage: Stage) -> AsyncGenerator[Plan, None]:
     """Kill the owner's process and follow the VM to its next host."""
     narrator = stage.narrator
-    snapshot = await stage.hosts.look()
+    snapshot = await stage.hosts.snapshot()
     lost = owner_in(snapshot, VM)
     leads = " and leads the cluster" if snapshot.best is not None and snapshot.best.leader == lost.node else ""
     yield Plan(
@@ -95,24 +97,26 @@ async def killed(stage: Stage) -> AsyncGenerator[Plan, None]:
         f"{VM} runs on {successor.name}, generation {successor.generation}",
         f"{VM} is said to run on {successor.name}, which is dead",
     )
-    _tell_holder(stage, await stage.hosts.look())
+    _tell_holder(stage, await stage.hosts.snapshot())
     await _explain(stage, lost, recovery)
     stage.outcomes.append(
-        Outcome(f"{lost.name} is killed", VM, f"restarts {VM} on {successor.name}", NO_NODE, recovery.gap.seconds)
+        FaultOutcome(
+            f"{lost.name} is killed", VM, f"restarts {VM} on {successor.name}", NO_CLUSTER, recovery.gap.seconds
+        )
     )
 
 
 async def _explain(stage: Stage, lost: Owner, recovery: Recovery) -> None:
     narrator, properties = stage.narrator, stage.hosts.driver.definition.properties
     timing = Timing.of(properties)
-    narrator.say(f"the client saw no answer for {recovery.gap.seconds * 1000:.0f} ms; from the fault on, that was:")
+    narrator.note(f"the client saw no answer for {recovery.gap.seconds * 1000:.0f} ms; from the fault on, that was:")
     facts = [told.line for told in await stage.hosts.all_facts()]
-    parts = cut(facts, VM, recovery.owner.generation, lost.node, recovery.fault_us, recovery.gap.end_s)
+    parts = split_downtime(facts, VM, recovery.owner.generation, lost.node, recovery.fault_us, recovery.gap.end_s)
     boot_ms = stage.hosts.driver.definition.groups[0].boot_delay_ms * properties.time_scale
     silence = f"{timing.threshold} heartbeats of {timing.delay / 1000:.0f} ms missed on every route"
     if properties.connection_loss_detection:
         silence = "last will and refused probe"
-    narrator.cut(
+    narrator.downtime(
         parts,
         {
             "detection": silence,
@@ -130,8 +134,8 @@ async def _explain(stage: Stage, lost: Owner, recovery: Recovery) -> None:
 async def returned(stage: Stage) -> AsyncGenerator[Plan, None]:
     """The dead node comes back and takes nothing."""
     narrator = stage.narrator
-    snapshot = await stage.hosts.look()
-    dead = next((m for m in snapshot.members if m.node and m.node not in snapshot.answers), None)
+    snapshot = await stage.hosts.snapshot()
+    dead = next((m for m in snapshot.members if m.node and m.node not in snapshot.replies), None)
     if dead is None:
         return
     before = owner_in(snapshot, VM)
@@ -140,8 +144,8 @@ async def returned(stage: Stage) -> AsyncGenerator[Plan, None]:
         f"`hvc start {dead.name}`: the host has power again.",
         f"{dead.name} joins the cluster, and takes nothing back: {VM} stays on {before.name}.",
     )
-    narrator.zero()
-    narrator.done((await faults.start(stage.hosts.driver, dead.name)).text)
+    narrator.reset_clock()
+    narrator.action((await faults.start(stage.hosts.driver, dead.name)).text)
     try:
         after = await stage.hosts.until_healthy(BACK_S)
     except Failure as error:
@@ -150,7 +154,7 @@ async def returned(stage: Stage) -> AsyncGenerator[Plan, None]:
     best = after.best
     row = next((n for n in best.nodes if n.id == dead.node), None) if best is not None else None
     if row is not None:
-        narrator.say(f"{dead.name} is {row.state.lower()} as incarnation {row.incarnation}, vote {row.dynamic_weight}")
+        narrator.note(f"{dead.name} is {row.state.lower()} as incarnation {row.incarnation}, vote {row.dynamic_weight}")
     now = owner_in(after, VM)
     narrator.check(
         now == before,
@@ -178,7 +182,7 @@ async def frozen(stage: Stage) -> AsyncGenerator[Plan, None]:
         late = await _freeze_once(stage)
         if late is None or late:
             break
-        stage.narrator.say("this time its own lease ended the VM before a write left: nothing to refuse; once more")
+        stage.narrator.note("this time its own lease ended the VM before a write left: nothing to refuse; once more")
     stage.narrator.check(
         bool(late), "its late write met RESERVATION CONFLICT", "no late write met RESERVATION CONFLICT"
     )
@@ -187,9 +191,9 @@ async def frozen(stage: Stage) -> AsyncGenerator[Plan, None]:
 async def _freeze_once(stage: Stage) -> int | None:
     """One freeze and one late awakening; how many writes the array refused, None if there was no takeover."""
     narrator, driver = stage.narrator, stage.hosts.driver
-    snapshot = await stage.hosts.look()
+    snapshot = await stage.hosts.snapshot()
     lost = owner_in(snapshot, VM)
-    answer = snapshot.answers[NodeId(lost.node)]
+    answer = snapshot.replies[NodeId(lost.node)]
     guest = next((vm.address for vm in answer.vms if vm.group == VM and vm.generation == lost.generation), "")
     async with LateWriter(guest) as late:
         await late.warm()
@@ -203,16 +207,18 @@ async def _freeze_once(stage: Stage) -> int | None:
         narrator.check(successor.name != lost.name, promise, f"{VM} is still said to be on {lost.name}")
         mark = max((row.sequence for row in await stage.hosts.journal()), default=0)
         await late.replay_writes()
-        narrator.say(f"now {lost.name} wakes up and does not know; an old client hands it more writes")
-        async with stage.told():
-            narrator.done((await faults.thaw(driver, lost.name)).text)
+        narrator.note(f"now {lost.name} wakes up and does not know; an old client hands it more writes")
+        async with stage.narrating():
+            narrator.action((await faults.thaw(driver, lost.name)).text)
             with contextlib.suppress(Failure):
                 await stage.hosts.until_healthy(BACK_S)
         acknowledged = await late.acknowledged()
     told = f"restarts {VM} on {successor.name}, and the array refuses the late write"
     refused = await _judge_late_writes(stage, lost.name, mark, acknowledged)
     if refused:
-        stage.outcomes.append(Outcome(f"{lost.name} is frozen, and wakes up", VM, told, NO_NODE, recovery.gap.seconds))
+        stage.outcomes.append(
+            FaultOutcome(f"{lost.name} is frozen, and wakes up", VM, told, NO_CLUSTER, recovery.gap.seconds)
+        )
     return refused
 
 
@@ -222,13 +228,13 @@ async def _judge_late_writes(stage: Stage, name: str, mark: int, acknowledged: i
     rows = await stage.hosts.journal(mark + 1)
     late = writes(rows, 2, initiator_name(name))
     executed = len(accepted(late))
-    narrator.say(f"the array's journal after the takeover, {name} on LUN 2: {len(late)} write(s)")
+    narrator.note(f"the array's journal after the takeover, {name} on LUN 2: {len(late)} write(s)")
     narrator.journal(journal_line(row) for row in late)
     narrator.check(not executed, f"no late write of {name} was executed", f"{executed} late writes were executed")
     told = f"{acknowledged} late writes were acknowledged"
     narrator.check(acknowledged == 0, "nothing was acknowledged to its old client", told)
-    snapshot = await stage.hosts.look()
-    answer = next((a for a in snapshot.answers.values() if a.name == name), None)
+    snapshot = await stage.hosts.snapshot()
+    answer = next((a for a in snapshot.replies.values() if a.name == name), None)
     running = [vm.group for vm in answer.vms] if answer is not None else []
     narrator.check(not running, f"{name} turned its VM off", f"{name} still runs {', '.join(running)}")
     missing = snapshot.unhealthy()

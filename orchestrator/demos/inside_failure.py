@@ -13,7 +13,9 @@ from model.history.facts import FactKind
 from orchestrator.disks import checkpoint
 from orchestrator.operate import faults
 
-from .stage import NO_NODE, TAKEOVER_S, Outcome, Plan, Stage, Step, kept, noticed
+from .outcomes import NO_CLUSTER, FaultOutcome
+from .stage import TAKEOVER_S, Stage
+from .steps import DemoStep, Plan, kept, noticed
 
 ROLE: Final = "Orders"
 SYSTEM: Final = "os-corruption"
@@ -22,29 +24,29 @@ UNSERVED_S: Final = 1.0
 """How long an answer is waited for before a client counts as not served; one that is waits some milliseconds."""
 
 
-def follows_its_disk() -> tuple[Step, ...]:
+def follows_its_disk() -> tuple[DemoStep, ...]:
     """The same fault in VMs of a host cluster and in one of a guest cluster; only a file mends the first ones."""
     first, second = BrokenVm("D1", "system", SYSTEM), BrokenVm("D2", "application", APPLICATION)
     return (
-        Step("Who owns what", looked),
-        Step("D1 is written to a file, as every night", first.written),
-        Step("The system of D1 is corrupted, on its disk", first.corrupted),
-        Step("The disk of D1 is restored", first.restored),
-        Step("D2 is written to a file", second.written),
-        Step("The application of D2 is corrupted, on its disk", second.corrupted),
-        Step("The disk of D2 is restored", second.restored),
-        Step("The same in a node of the guest cluster", guest_corrupted),
-        Step("What the clients were promised", kept(ROLE)),
+        DemoStep("Who owns what", looked),
+        DemoStep("D1 is written to a file, as every night", first.written),
+        DemoStep("The system of D1 is corrupted, on its disk", first.corrupted),
+        DemoStep("The disk of D1 is restored", first.restored),
+        DemoStep("D2 is written to a file", second.written),
+        DemoStep("The application of D2 is corrupted, on its disk", second.corrupted),
+        DemoStep("The disk of D2 is restored", second.restored),
+        DemoStep("The same in a node of the guest cluster", guest_corrupted),
+        DemoStep("What the clients were promised", kept(ROLE)),
     )
 
 
-def recovery() -> tuple[Step, ...]:
+def recovery() -> tuple[DemoStep, ...]:
     """What one file brings back, and what it does not."""
     vm = BrokenVm("D1", "system", SYSTEM)
     return (
-        Step("D1 is written to one file", vm.written),
-        Step("The system of D1 is corrupted, on its disk", vm.corrupted),
-        Step("D1 is recovered from the file", vm.restored),
+        DemoStep("D1 is written to one file", vm.written),
+        DemoStep("The system of D1 is corrupted, on its disk", vm.corrupted),
+        DemoStep("D1 is recovered from the file", vm.restored),
     )
 
 
@@ -87,7 +89,7 @@ class BrokenVm:
         self._kept = frozenset(stage.probe.seen[vm].acknowledged)
         size, absence = await checkpoint.checkpoint(stage.hosts, vm, self._file(stage), lambda _: None, force=True)
         away = "" if absence.seconds is None else f"; {vm} was away for {absence.seconds:.1f} s"
-        stage.narrator.say(f"{self._file(stage).name} has {size >> 20} MiB and {len(self._kept)} appends{away}")
+        stage.narrator.note(f"{self._file(stage).name} has {size >> 20} MiB and {len(self._kept)} appends{away}")
         await stage.warm(vm)
 
     async def corrupted(self, stage: Stage) -> AsyncGenerator[Plan, None]:
@@ -101,8 +103,8 @@ class BrokenVm:
             f"The hosts start {vm} again, on {' and on '.join(node.name for node in hosts)}, in vain: each starts it "
             "from the same disk. Then they give it up.",
         )
-        async with stage.told() as self._fault_us:
-            narrator.done((await faults.break_vm(stage.hosts, vm, self._how)).text)
+        async with stage.narrating() as self._fault_us:
+            narrator.action((await faults.break_vm(stage.hosts, vm, self._how)).text)
             given_up = await stage.recorded(FactKind.GROUP_FAILED, vm, self._fault_us, TAKEOVER_S)
         narrator.check(bool(given_up), f"the hosts have given {vm} up", f"nobody gave {vm} up in {TAKEOVER_S:g} s")
         starts = [told.node for told in await stage.recorded(FactKind.VM_STARTING, vm, self._fault_us)]
@@ -136,10 +138,10 @@ class BrokenVm:
             "appends from before the checkpoint are lost",
         )
         lost = f"{len(verdict.lost)} appends since the checkpoint"
-        narrator.say(f"lost: {lost}; {vm} was away for {gap.seconds:.1f} s")
+        narrator.note(f"lost: {lost}; {vm} was away for {gap.seconds:.1f} s")
         does = f"restarts {vm}, fails it over, gives it up"
         fault = f"{self._part} of {vm} corrupted"
-        stage.outcomes.append(Outcome(fault, vm, does, NO_NODE, gap.seconds, "it is restored", lost))
+        stage.outcomes.append(FaultOutcome(fault, vm, does, NO_CLUSTER, gap.seconds, "it is restored", lost))
 
 
 async def guest_corrupted(stage: Stage) -> AsyncGenerator[Plan, None]:
@@ -162,5 +164,5 @@ async def guest_corrupted(stage: Stage) -> AsyncGenerator[Plan, None]:
     narrator.check(successor != vm, f"{ROLE} goes on in {successor}; {downtime}", f"{ROLE} is in {vm}")
     told = f"{ROLE} goes on in {successor}"
     stage.outcomes.append(
-        Outcome(f"system of {vm} corrupted", ROLE, f"restarts {vm}, in vain", told, recovery.gap.seconds)
+        FaultOutcome(f"system of {vm} corrupted", ROLE, f"restarts {vm}, in vain", told, recovery.gap.seconds)
     )

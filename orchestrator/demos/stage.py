@@ -9,15 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
-from rich import box
-from rich.table import Table
-
-from model.cluster.properties import Properties, Timing
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from orchestrator.clients.journal_check import Verdict
@@ -29,47 +25,13 @@ from orchestrator.lab.lab import Lab
 from orchestrator.launch import launcher
 from orchestrator.launch.launcher import StartOptions
 from orchestrator.observe.narrator import Narrator
-from orchestrator.observe.observer import LOOK_S, Observer, Told
+from orchestrator.observe.observer import POLL_S, NodeFact, Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import Done
 from orchestrator.operate.guest_lab import GuestLab
 
 from . import topology
-
-NO_NODE = "-"
-"""There is no cluster of that kind."""
-
-
-@dataclass(frozen=True, slots=True)
-class Outcome:
-    """One fault. `client`: the group whose client measured it; `until`: what ended it where no cluster did.
-
-    `lost`: what data was lost, "" until it is known.
-    """
-
-    fault: str
-    client: str
-    hosts: str
-    guests: str
-    downtime_s: float
-    until: str = ""
-    lost: str = ""
-
-    @property
-    def downtime(self) -> str:
-        """As people read it."""
-        length = f"{self.downtime_s * 1000:.0f} ms" if self.downtime_s < 1 else f"{self.downtime_s:.1f} s"
-        return f"{length}, until {self.until}" if self.until else length
-
-
-def table(outcomes: Iterable[Outcome]) -> Table:
-    """A row for each fault."""
-    columns = ("Fault", "The host cluster", "The guest cluster", "Downtime", "Data lost")
-    shown = Table(*columns, box=box.ASCII2, show_lines=True)
-    for row in outcomes:
-        shown.add_row(row.fault, row.hosts, row.guests, row.downtime, row.lost or "not known")
-    return shown
-
+from .outcomes import FaultOutcome
 
 HEALTHY_S: Final = 120.0
 """A guest node starts when its VM has booted, and on a busy machine each of them takes seconds."""
@@ -108,7 +70,7 @@ class Stage:
     narrator: Narrator
     probe: Probe
     warnings: tuple[str, ...] = ()
-    outcomes: list[Outcome] = field(default_factory=list)
+    outcomes: list[FaultOutcome] = field(default_factory=list)
 
     def level(self, group: str) -> Observer:
         """The cluster that a group is one of."""
@@ -128,7 +90,9 @@ class Stage:
 
     async def scene(self) -> topology.Scene:
         """Both levels as they are now."""
-        return topology.scene(await self.hosts.look(), None if self.guests is None else await self.guests.look())
+        return topology.scene(
+            await self.hosts.snapshot(), None if self.guests is None else await self.guests.snapshot()
+        )
 
     async def warm(self, *groups: str) -> None:
         """Wait until the clients of these groups have written for a moment."""
@@ -147,10 +111,10 @@ class Stage:
             )
 
     @contextlib.asynccontextmanager
-    async def told(self) -> AsyncIterator[int]:
+    async def narrating(self) -> AsyncIterator[int]:
         """Tell what the nodes of both levels record while the block runs; the instant it began in microseconds."""
         levels = [self.hosts] if self.guests is None else [self.hosts, self.guests]
-        zero_us = self.narrator.zero()
+        zero_us = self.narrator.reset_clock()
         task = asyncio.create_task(self.narrator.follow(*levels), name="the story")
         try:
             yield zero_us
@@ -164,8 +128,8 @@ class Stage:
         that does not happen.
         """
         before = await self.owner(group)
-        async with self.told() as fault_us:
-            self.narrator.done((await fault()).text)
+        async with self.narrating() as fault_us:
+            self.narrator.action((await fault()).text)
             return await self.back(group, before.generation, fault_us)
 
     async def back(self, group: str, generation: int, fault_us: int) -> Recovery | None:
@@ -184,7 +148,7 @@ class Stage:
             return None
         return Recovery(owner_in(after, group), gap, fault_us)
 
-    async def recorded(self, kind: FactKind, group: str, since_us: int, wait_s: float = 0.0) -> list[Told]:
+    async def recorded(self, kind: FactKind, group: str, since_us: int, wait_s: float = 0.0) -> list[NodeFact]:
         """What the cluster of a group has recorded of that kind since an instant; with `wait_s`, once there is any."""
         end = time.monotonic() + wait_s
         while True:
@@ -192,7 +156,7 @@ class Stage:
             found = [t for t in facts if t.line.kind == kind.name and t.line.about.get("group") == group]
             if found or time.monotonic() >= end:
                 return found
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
     def absence(self, group: str, fault_us: int) -> Gap | None:
         """The longest time without answers to a client of a group that ended after a fault."""
@@ -205,7 +169,7 @@ class Stage:
         verdict = await self.probe.verify(group)
         generations = ", ".join(map(str, verdict.generations))
         counts = f"{verdict.records} records of generations {generations}; {verdict.acknowledged} were acknowledged"
-        self.narrator.say(f"{group}: {counts} to this client")
+        self.narrator.note(f"{group}: {counts} to this client")
         self.narrator.check(
             not verdict.problems,
             "one chain, generations never fall, every acknowledged append is in it",
@@ -226,11 +190,11 @@ def owner_in(snapshot: Snapshot, group: str) -> Owner:
 
 
 @contextlib.asynccontextmanager
-async def opened(home: Path, lab: Lab, narrator: Narrator) -> AsyncIterator[Stage]:
+async def open_stage(home: Path, lab: Lab, narrator: Narrator) -> AsyncIterator[Stage]:
     """A healthy lab with a client for everything that serves. Leaves no process, port or file behind."""
     directory = launcher.demo_directory(home)
     async with contextlib.AsyncExitStack() as stack:
-        driver = await stack.enter_async_context(launcher.tied(lab, directory, StartOptions(tied=True), narrator.say))
+        driver = await stack.enter_async_context(launcher.tied(lab, directory, StartOptions(tied=True), narrator.note))
         hosts = await stack.enter_async_context(Observer(driver))
         await hosts.until_healthy(HEALTHY_S)
         guests = None
@@ -241,66 +205,3 @@ async def opened(home: Path, lab: Lab, narrator: Narrator) -> AsyncIterator[Stag
             clients |= (await guests.driver.addresses()).vms
         probe = await stack.enter_async_context(Probe(clients))
         yield Stage(directory, hosts, guests, narrator, probe, tuple(guest_clusters.warnings(lab)))
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# What every story is made of: steps that first say what they will do and what to expect, and then do it.
-#
-# A terminal plays them one after the other; a page waits before each until somebody wants it.
-
-
-@dataclass(frozen=True, slots=True)
-class Plan:
-    """What a step will do now. `button`: in a few words; `does`: in sentences; `expect`: what should come of it."""
-
-    button: str
-    does: str
-    expect: str
-
-
-Act: TypeAlias = Callable[[Stage], AsyncGenerator[Plan, None]]
-"""Looks at the lab and yields one plan; carries it out when it goes on. Yields none where nothing is left to do."""
-
-
-@dataclass(frozen=True, slots=True)
-class Step:
-    """One step of a story. `act` may be begun any number of times: until its plan is taken up it changes nothing."""
-
-    title: str
-    act: Act
-
-    async def plan(self, stage: Stage) -> Plan | None:
-        """What it would do if it were played now."""
-        act = self.act(stage)
-        try:
-            return await anext(act, None)
-        finally:
-            await act.aclose()
-
-    async def play(self, stage: Stage) -> None:
-        """Say what it will do, and do it. Raises Failure."""
-        stage.narrator.chapter(self.title)
-        async for plan in self.act(stage):
-            stage.narrator.announce(plan.does, plan.expect)
-
-
-def noticed(properties: Properties) -> str:
-    """How soon nodes with these properties miss one of theirs, as the end of a sentence."""
-    if properties.connection_loss_detection:
-        return "at once, as its connections break"
-    timing = Timing.of(properties)
-    return f"after {timing.detection / US_PER_S:g} s without a heartbeat"
-
-
-def kept(group: str) -> Act:
-    """The last act of a story: what the clients of a group were promised is read back."""
-
-    async def act(stage: Stage) -> AsyncGenerator[Plan, None]:
-        yield Plan(
-            f"Read {group} back",
-            f"The client of {group} stops, and reads back all that is on the disk.",
-            "Each append that was acknowledged is there, once and in its order.",
-        )
-        await stage.verify(group)
-
-    return act

@@ -83,7 +83,7 @@ def scene(hosts: Snapshot, guests: Snapshot | None = None) -> Scene:
 
 def _state(snapshot: Snapshot, node: NodeId) -> str:
     life = next((m.life for m in snapshot.members if m.node == node), Life.DEAD)
-    answer, best = snapshot.answers.get(node), snapshot.best
+    answer, best = snapshot.replies.get(node), snapshot.best
     if life is not Life.RUNNING or answer is None:
         return life.value if life is not Life.RUNNING else "silent"
     leads = best is not None and best.leader == node and best.quorum
@@ -91,7 +91,7 @@ def _state(snapshot: Snapshot, node: NodeId) -> str:
 
 
 def _up(snapshot: Snapshot, node: NodeId) -> bool:
-    answer = snapshot.answers.get(node)
+    answer = snapshot.replies.get(node)
     return answer is not None and answer.service == "UP"
 
 

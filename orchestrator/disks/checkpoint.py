@@ -20,9 +20,10 @@ from model.storage.damage import Damage, sentence
 from model.storage.journal import Broken, TailSearch, capacity, genesis
 from orchestrator.clients.probe import Probe
 from orchestrator.errors import Exit, Failure
-from orchestrator.observe.observer import LOOK_S, Observer
-from orchestrator.operate.guest_lab import dispensable
-from orchestrator.operate.vm import bring_online, known, place, state, take_offline
+from orchestrator.observe.observer import POLL_S, Observer
+from orchestrator.operate.guest_quorum import require_quorum_without
+from orchestrator.operate.vm import bring_online, state, take_offline
+from orchestrator.operate.vm_disk import find_vm, locate_disk
 
 from . import vhd_copy
 from .vhd_file import Image, new, opened
@@ -57,14 +58,14 @@ async def checkpoint(observer: Observer, vm: str, file: Path, percent: Percent, 
 
     Raises Failure: no such VM, a file that cannot be made, an array or a cluster that does not answer.
     """
-    group = known(observer, vm)
+    group = find_vm(observer, vm)
 
     def require_free() -> None:
         if file.exists() and not force:
             raise Failure(Exit.REFUSED, f"{file} is there already", "name another file, or replace it with --force")
 
     require_free()
-    await place(observer, group)
+    await locate_disk(observer, group)
     part = file.with_name(f"{file.name}.{secrets.token_hex(4)}.part")
     with new(part) as descriptor:
         async with _away(observer, group.name) as absence:
@@ -82,8 +83,8 @@ async def restore(observer: Observer, vm: str, file: Path, percent: Percent) -> 
     Raises Failure: no such VM, a file that is damaged, too large or another VM's; a guest cluster that would be lost;
     an array or a cluster that does not answer; a VM that does not start from that disk.
     """
-    group = known(observer, vm)
-    disk = await place(observer, group)
+    group = find_vm(observer, vm)
+    disk = await locate_disk(observer, group)
     with opened(file) as image:
         vhd_copy.fit(disk, image, file)
         others = (each.name for each in observer.driver.definition.groups if each.name != group.name)
@@ -93,7 +94,7 @@ async def restore(observer: Observer, vm: str, file: Path, percent: Percent) -> 
         if (problem := _start_problem(image, group.name)) is not None:
             text = f"{group.name} does not start from {file}: {problem}"
             raise Failure(Exit.REFUSED, text, f"name another file that `hvc checkpoint vm {group.name}` wrote")
-    await dispensable(observer, group.name)
+    await require_quorum_without(observer, group.name)
     begun = False
 
     def told(done: int) -> None:
@@ -166,5 +167,5 @@ async def _given_up(observer: Observer, vm: str) -> bool:
     while (await state(observer, vm)).state == "FAILED":
         if time.monotonic() >= end:
             return True
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_S)
     return False

@@ -41,8 +41,8 @@ from model.storage.scsi import (
 from orchestrator.driver.initiator import Session
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.guest_lab import dispensable
-from orchestrator.operate.vm import CHUNK_BLOCKS, VmDisk, find, offline, session
+from orchestrator.operate.guest_quorum import require_quorum_without
+from orchestrator.operate.vm_disk import CHUNK_BLOCKS, VmDisk, offline_disk, require_offline, session
 
 from .vhd_file import Image, new, opened
 
@@ -52,7 +52,7 @@ async def export(observer: Observer, vm: str, file: Path, tell: Callable[[int], 
 
     Raises Failure: no such VM, one that is not offline, an array that does not answer, a file that is there already.
     """
-    await find(observer, vm)  # what is refused makes no file
+    await offline_disk(observer, vm)  # what is refused makes no file
     with new(file) as descriptor:
         return await fill(observer, vm, descriptor, tell)
 
@@ -62,7 +62,7 @@ async def fill(observer: Observer, vm: str, descriptor: int, tell: Callable[[int
 
     Its disk has whole MiB, as clouds want it: it is a little larger than that of the VM, which ends before its footer.
     """
-    disk = await find(observer, vm)
+    disk = await offline_disk(observer, vm)
     async with session(observer, disk.lun) as opened:
         footer = vhd.read_footer(await _copy(opened, disk, descriptor, tell))
     if footer is None:
@@ -142,12 +142,12 @@ async def load(observer: Observer, vm: str, file: Path, tell: Callable[[int], No
     `tell` hears the percents done. Raises Failure: no such VM, one that is not offline, a file that is no whole VHD or
     too large, a guest cluster that would be lost, an array that does not answer, a VM that is brought online meanwhile.
     """
-    disk = await find(observer, vm)
+    disk = await offline_disk(observer, vm)
     with opened(file) as image:
         fit(disk, image, file)
-        await dispensable(observer, disk.vm)
+        await require_quorum_without(observer, disk.vm)
         async with session(observer, disk.lun) as path, registered(path, disk):
-            await offline(observer, vm)  # a node that began before we registered may not have seen our key
+            await require_offline(observer, vm)  # a node that began before we registered may not have seen our key
             await fence(observer, path, disk)
             await write(path, disk, image, tell)
     return (disk.blocks - 1) * BLOCK_BYTES
@@ -183,7 +183,7 @@ async def fence(observer: Observer, session: Session, disk: VmDisk) -> None:
     key on a volume, where its other VMs go on, unless a VM has been taken from it since it got that key.
     """
     found = (await session.do(disk.lun, PersistentReserveIn(ReserveIn.READ_KEYS))).payload
-    best = (await observer.look()).best
+    best = (await observer.snapshot()).best
     if best is None or not isinstance(found, Keys):
         raise Failure(Exit.UNREACHABLE, f"nobody says who may write to LUN {disk.lun}", "see `hvc status`")
     shared = any(volume.lun == disk.lun for volume in observer.driver.definition.volumes)

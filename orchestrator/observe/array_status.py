@@ -80,7 +80,7 @@ DONE: Final = ("Reads", "Writes", "ReadBytes", "WrittenBytes", "Conflicts", "Med
 
 
 @dataclass(frozen=True, slots=True)
-class Answers:
+class ArrayStatus:
     """One look at the array."""
 
     snapshot: Snapshot
@@ -92,19 +92,19 @@ class Answers:
     """What was done on each LUN."""
 
 
-async def ask(observer: Observer) -> Answers:
+async def query(observer: Observer) -> ArrayStatus:
     """Ask the array. Raises Failure when it does not answer."""
     address = (await observer.driver.addresses()).san
     if address is None:
         raise Failure(Exit.UNREACHABLE, "the array cannot be reached", "start it with `hvc san start`")
     admin = observer.san_stub(address)
-    snapshot = await observer.look()
+    snapshot = await observer.snapshot()
     sessions = (await channels.unary(admin.ListSessions, san_pb2.SanSessionsRequest(), ASK_S)).reply
     counters = (await channels.unary(admin.Counters, san_pb2.SanCountersRequest(), ASK_S)).reply
     targets = (await channels.unary(admin.ListTargets, san_pb2.SanTargetsRequest(), ASK_S)).reply
     if snapshot.luns is None or sessions is None or counters is None or targets is None:
         raise Failure(Exit.UNREACHABLE, "the array does not answer", "start it with `hvc san start`")
-    return Answers(
+    return ArrayStatus(
         snapshot,
         snapshot.luns,
         tuple(sessions.sessions),
@@ -114,7 +114,7 @@ async def ask(observer: Observer) -> Answers:
     )
 
 
-def targets(said: Answers) -> list[Row]:
+def targets(said: ArrayStatus) -> list[Row]:
     """Each target, once for each portal where it is reached."""
     return [
         {
@@ -160,7 +160,7 @@ def _bound(tally: san_pb2.SanTally, at: int) -> str:
     return f"< {1 << at} us"
 
 
-def luns(said: Answers) -> list[Row]:
+def luns(said: ArrayStatus) -> list[Row]:
     """Each LUN: its size, what it is for, who sees it, how it is reserved."""
     return [
         {
@@ -176,7 +176,7 @@ def luns(said: Answers) -> list[Row]:
     ]
 
 
-def sessions(said: Answers) -> list[Row]:
+def sessions(said: ArrayStatus) -> list[Row]:
     """Each I_T nexus that is logged in."""
     return [
         {
@@ -192,7 +192,7 @@ def sessions(said: Answers) -> list[Row]:
     ]
 
 
-def reservations(said: Answers) -> list[Row]:
+def reservations(said: ArrayStatus) -> list[Row]:
     """Each registration of each LUN; the holder's has a type."""
     return [
         {
@@ -208,7 +208,7 @@ def reservations(said: Answers) -> list[Row]:
     ]
 
 
-def counters(said: Answers) -> list[Row]:
+def counters(said: ArrayStatus) -> list[Row]:
     """Each counter since the array was started: of all of it, of each LUN, and of each session that is there."""
     found = dict(sorted(said.counters.items()))
     parts = [(f"LUN {lun}", tally) for lun, tally in sorted(said.tallies.items())]
@@ -227,18 +227,18 @@ def _type(number: int) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class Listing:
     """How one kind of rows is made and shown."""
 
-    rows: Callable[[Answers], list[Row]]
+    rows: Callable[[ArrayStatus], list[Row]]
     columns: tuple[str, ...]
     wide: tuple[str, ...] = ()
 
 
-KINDS: Final = {
-    "luns": Kind(luns, ("LUN", "Size", "Use", "Reservation", "Registrations"), (*DONE, "Initiators")),
-    "targets": Kind(targets, ("Target", "Transport", "Portal", "Group", "LUNs")),
-    "sessions": Kind(sessions, ("Session", "Initiator", "Port", "Transport", "Commands"), (*DONE, "Peer")),
-    "reservations": Kind(reservations, ("LUN", "Initiator", "Port", "Key", "Meaning", "Holds")),
-    "counters": Kind(counters, ("Counter", "Value")),
+LISTINGS: Final = {
+    "luns": Listing(luns, ("LUN", "Size", "Use", "Reservation", "Registrations"), (*DONE, "Initiators")),
+    "targets": Listing(targets, ("Target", "Transport", "Portal", "Group", "LUNs")),
+    "sessions": Listing(sessions, ("Session", "Initiator", "Port", "Transport", "Commands"), (*DONE, "Peer")),
+    "reservations": Listing(reservations, ("LUN", "Initiator", "Port", "Key", "Meaning", "Holds")),
+    "counters": Listing(counters, ("Counter", "Value")),
 }

@@ -13,14 +13,8 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NO_NODE, NodeId
-from model.history.facts import FactKind
-from orchestrator.errors import Exit, Failure, find
 
-from . import current_state, json_models, records
-from .logs import stamp
-from .observer import Observer
-from .records import Recorded, Records, named
-from .snapshot import Snapshot
+from .records import RecordedFact, with_node_names
 
 
 class Trigger(Enum):
@@ -103,11 +97,11 @@ _ENDED_BY: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class TimelineEntry:
     """One fact and what it is to the account."""
 
     phase: Phase
-    fact: Recorded
+    fact: RecordedFact
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,14 +117,14 @@ class Account:
     rule: str
     candidates: tuple[NodeId, ...]
     leader: NodeId
-    steps: tuple[Step, ...]
+    steps: tuple[TimelineEntry, ...]
     zero_us: int
     online_us: int | None
     unknown: tuple[str, ...]
 
 
 def explain(
-    facts: Sequence[Recorded],
+    facts: Sequence[RecordedFact],
     definition: ClusterDefinition,
     group: str,
     generation: int = 0,
@@ -147,7 +141,7 @@ class _Inquiry:
     """One question about one group. Everything is looked up in the facts; nothing is kept between questions."""
 
     def __init__(
-        self, facts: Sequence[Recorded], definition: ClusterDefinition, group: str, unread: Sequence[NodeId]
+        self, facts: Sequence[RecordedFact], definition: ClusterDefinition, group: str, unread: Sequence[NodeId]
     ) -> None:
         self._facts = facts
         self._definition = definition
@@ -199,23 +193,23 @@ class _Inquiry:
             unknown=tuple(self._unknown),
         )
 
-    def _online(self, generation: int) -> Recorded | None:
+    def _online(self, generation: int) -> RecordedFact | None:
         """The fact that a generation came online: its VM's, or its owner's report, which is all that a role has."""
         mine = [fact for fact in self._facts if self._is(fact, generation)]
         serves = [fact for fact in mine if fact.kind == "VM_ONLINE"]
         reports = [fact for fact in mine if fact.kind == "GROUP_REPORTED" and fact.about.get("state") == "ONLINE"]
         return next(iter(serves + reports), None)
 
-    def _is(self, fact: Recorded, generation: int) -> bool:
+    def _is(self, fact: RecordedFact, generation: int) -> bool:
         return fact.about.get("group") == self._group and fact.number("generation") == generation
 
-    def _reason(self, trigger: Trigger, cause: Recorded | None, said: str) -> str:
+    def _reason(self, trigger: Trigger, cause: RecordedFact | None, said: str) -> str:
         """The leader's own words, or those of the fact where a failed resource said more."""
         more = trigger in (Trigger.FAILURE, Trigger.PREEMPTED)
         words = cause.reason if more and cause is not None and cause.reason not in said else ""
-        return named("; ".join(text for text in (said, words) if text), self._definition)
+        return with_node_names("; ".join(text for text in (said, words) if text), self._definition)
 
-    def _trigger(self, chosen: Recorded, previous: NodeId, since: int) -> tuple[Trigger, Recorded | None]:
+    def _trigger(self, chosen: RecordedFact, previous: NodeId, since: int) -> tuple[Trigger, RecordedFact | None]:
         """The newest fact of its time that made the leader look for an owner."""
         seen = chosen.number("generation") - 1
         window = [f for f in self._facts if since <= f.wall_us <= chosen.wall_us]
@@ -233,14 +227,14 @@ class _Inquiry:
         stopped = [f for f in window if f.kind == "VM_STOPPED" and self._is(f, seen)]
         return (Trigger.ONLINE, stopped[-1]) if stopped else (Trigger.UNKNOWN, None)
 
-    def _failure(self, fact: Recorded, seen: int, chosen: Recorded) -> bool:
+    def _failure(self, fact: RecordedFact, seen: int, chosen: RecordedFact) -> bool:
         if fact.kind == "PATH_DOWN":
             return "path to the array" in chosen.reason
         return self._is(fact, seen) and fact.about.get("cause") not in ("shutdown", "saved")
 
     def _roots(
-        self, trigger: Trigger, cause: Recorded | None, previous: NodeId, since: int, chosen: Recorded
-    ) -> list[Recorded]:
+        self, trigger: Trigger, cause: RecordedFact | None, previous: NodeId, since: int, chosen: RecordedFact
+    ) -> list[RecordedFact]:
         """The facts that come before all others of the account."""
         window = [f for f in self._facts if since <= f.wall_us <= chosen.wall_us]
         roots = [] if cause is None else [cause]
@@ -252,7 +246,7 @@ class _Inquiry:
         roots += [f for f in window if f.kind in _FAILURES and f.node == previous and self._failed_here(f, chosen)]
         return [fact for fact in roots if fact is cause or not self._is_over(fact, window)]
 
-    def _is_over(self, cause: Recorded, window: Sequence[Recorded]) -> bool:
+    def _is_over(self, cause: RecordedFact, window: Sequence[RecordedFact]) -> bool:
         """Whether a cause had ended before the decision: a path that came back, a group that was online again since."""
         later = [fact for fact in window if fact.wall_us > cause.wall_us]
         if cause.kind in _ENDED_BY:
@@ -266,20 +260,20 @@ class _Inquiry:
         served = any(fact.kind == "VM_ONLINE" and self._about(fact) for fact in later)
         return served or any(fact.about.get("state") == "ONLINE" for fact in reported)
 
-    def _leaves(self, fact: Recorded, node: NodeId) -> bool:
+    def _leaves(self, fact: RecordedFact, node: NodeId) -> bool:
         """Whether an operator wanted a node empty: it was asked to stop, or paused."""
         paused = fact.kind == "NODE_PAUSED" and fact.number("peer") == node and fact.number("paused") == 1
         return paused or (fact.kind == "NODE_LEAVING" and fact.node == node)
 
-    def _about(self, fact: Recorded) -> bool:
+    def _about(self, fact: RecordedFact) -> bool:
         return fact.about.get("group") == self._group
 
-    def _failed_here(self, fact: Recorded, chosen: Recorded) -> bool:
+    def _failed_here(self, fact: RecordedFact, chosen: RecordedFact) -> bool:
         return self._failure(fact, chosen.number("generation") - 1, chosen)
 
-    def _detection(self, window: list[Recorded], lost: NodeId, down: Recorded) -> list[Recorded]:
+    def _detection(self, window: list[RecordedFact], lost: NodeId, down: RecordedFact) -> list[RecordedFact]:
         """Who noticed that a node was gone, each observer's newest word; and what the node itself said about it."""
-        noticed: dict[tuple[NodeId, str], Recorded] = {}
+        noticed: dict[tuple[NodeId, str], RecordedFact] = {}
         for fact in window:
             if _PHASES.get(fact.kind) is Phase.DETECTION and fact.number("peer") == lost:
                 noticed[fact.node, fact.kind] = fact
@@ -299,7 +293,7 @@ class _Inquiry:
         started = next((at for at, f in enumerate(later) if f.kind == "SERVICE_STARTED"), len(later))
         return found + [f for f in later[: started + 1] if f.kind in _LOSSES]
 
-    def _end(self, chosen: Recorded, generation: int) -> int:
+    def _end(self, chosen: RecordedFact, generation: int) -> int:
         """Until when facts belong to this generation's account: it is online, or another generation came."""
         later = self._assigned.get(generation + 1)
         limit = later.wall_us if later is not None else max(fact.wall_us for fact in self._facts)
@@ -307,8 +301,8 @@ class _Inquiry:
         return limit if online is None else min(limit, online.wall_us)
 
     def _steps(
-        self, roots: list[Recorded], chosen: Recorded, previous: NodeId, zero_us: int, end_us: int
-    ) -> tuple[Step, ...]:
+        self, roots: list[RecordedFact], chosen: RecordedFact, previous: NodeId, zero_us: int, end_us: int
+    ) -> tuple[TimelineEntry, ...]:
         generation = chosen.number("generation")
         newest = generation + 1 not in self._assigned
         picked = {id(fact): fact for fact in (*roots, chosen)}
@@ -324,9 +318,9 @@ class _Inquiry:
             if own or old or shared or (taking and fact.wall_us <= end_us):
                 picked[id(fact)] = fact
         ordered = sorted(picked.values(), key=lambda f: (f.wall_us, f.node, f.sequence))
-        return tuple(Step(self._phase(fact, chosen, previous), fact) for fact in ordered)
+        return tuple(TimelineEntry(self._phase(fact, chosen, previous), fact) for fact in ordered)
 
-    def _phase(self, fact: Recorded, chosen: Recorded, previous: NodeId) -> Phase:
+    def _phase(self, fact: RecordedFact, chosen: RecordedFact, previous: NodeId) -> Phase:
         generation = chosen.number("generation")
         known = _PHASES.get(fact.kind)
         if known in (Phase.CAUSE, Phase.DETECTION, Phase.DECISION) or fact.kind in _SHARED:
@@ -335,137 +329,3 @@ class _Inquiry:
         if fact.node == previous and not self._is(fact, generation) and fact.kind != "DISK_PREEMPTED":
             return Phase.OLD_OWNER if fact.wall_us > chosen.wall_us else Phase.CAUSE
         return known or Phase.VM
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# Tells why a group is where it is: what was found above, as a sentence, as lines, and as plain values.
-#
-# Lays out, and decides nothing about causes.
-
-
-@dataclass(frozen=True, slots=True)
-class Answer:
-    """The account of a group, what is not known beside it, and how the lab looked at that moment."""
-
-    account: Account
-    unknown: list[str]
-    snapshot: Snapshot
-    records: Records
-    now: str
-    """The state of the group now, and its cause."""
-
-
-class NeverStarted(Failure):
-    """The group has no history to explain. `now`: its state now, and the cause."""
-
-    def __init__(self, now: str) -> None:
-        super().__init__(Exit.FAILED, f"{now} It has never been started")
-        self.now = now
-
-
-async def why(observer: Observer, group: str, generation: int = 0) -> Answer:
-    """Why a group is where it is, or was in that generation; 0: the newest. Raises Failure: nobody knows."""
-    definition = observer.driver.definition
-    name = find("group", group, (each.name for each in definition.groups))
-    found = await records.read(observer)
-    if not found.facts and found.unread:
-        raise Failure(Exit.UNREACHABLE, "no node's record can be read", "see `hvc status`")
-    snapshot = await observer.look()
-    account = explain(found.facts, definition, name, generation, found.unread)
-    now = current_state.describe(snapshot, name)
-    row = snapshot.group(name) if snapshot.quorum else None
-    if account is None and row is not None and not row.generation and not generation:
-        raise NeverStarted(now)
-    if account is None:
-        what = f"generation {generation} of {name}" if generation else name
-        raise Failure(Exit.FAILED, f"{now} Not known: no log that can be read says who got {what}", "see `hvc status`")
-    unknown = list(account.unknown)
-    if row is not None and not generation and row.generation > account.generation:
-        unknown.append(f"the newest: the database has generation {row.generation}, whose assignment is in no log")
-    return Answer(account, unknown, snapshot, found, now)
-
-
-def sentence(account: Account, definition: ClusterDefinition) -> str:
-    """The account in one sentence."""
-    owner = definition.node_name(account.owner)
-    name = f"{account.group} (generation {account.generation})"
-    before = f" from {definition.node_name(account.previous)}" if account.previous else ""
-    reason = account.reason
-    match account.trigger:
-        case Trigger.MOVE:
-            return f"{name} was moved{before} to {owner} as planned: {reason}."
-        case Trigger.NODE:
-            lost = definition.node_name(account.previous)
-            return f"{name} went{before} to {owner} because {lost} was removed from membership: {reason}."
-        case Trigger.FAILURE if account.previous == account.owner:
-            return f"{name} was started again on {owner} because it failed there: {reason}."
-        case Trigger.FAILURE:
-            return f"{name} went{before} to {owner} because it failed where it was: {reason}."
-        case Trigger.PREEMPTED:
-            return f"{name} gave up its place{before} to a group of higher priority and got {owner}: {reason}."
-        case Trigger.ONLINE:
-            return f"{name} was brought online again on {owner}; it had been taken offline on purpose: {reason}."
-        case Trigger.FORMED:
-            return f"{name} was given to {owner} when the cluster formed: {reason}."
-        case Trigger.UNKNOWN:
-            return f"{name} was given to {owner}; the leader recorded: {reason}."
-
-
-def told(account: Account, definition: ClusterDefinition, unknown: list[str]) -> list[str]:
-    """The account as lines for people."""
-    able = ", ".join(definition.node_name(node) for node in account.candidates) or "nobody else"
-    lines = [
-        sentence(account, definition),
-        f"Chosen among {able} by {definition.node_name(account.leader)}; the rule: {named(account.rule, definition)}.",
-        f"Times from the first recorded cause, {stamp(account.zero_us)} GMT:",
-    ]
-    width = max(len(definition.node_name(step.fact.node)) for step in account.steps)
-    for step in account.steps:
-        seconds = (step.fact.wall_us - account.zero_us) / 1e6
-        name = definition.node_name(step.fact.node)
-        lines.append(f"  {seconds:+9.3f} s  {name:<{width}}  {step.phase.value:<9}  {_text(step, definition)}")
-    if account.online_us is not None:
-        lines.append(f"Online {(account.online_us - account.zero_us) / 1e6:.3f} s after the first recorded cause.")
-    else:
-        lines.append("Nobody recorded that this generation came online.")
-    return lines + [f"Not known: {text}." for text in unknown]
-
-
-def _text(step: Step, definition: ClusterDefinition) -> str:
-    kind = FactKind.__members__.get(step.fact.kind)
-    meaning = kind.meaning if kind is not None else step.fact.kind.lower().replace("_", " ")
-    event = f" [event {step.fact.event_id}]" if step.fact.event_id else ""
-    return f"{named(f'{meaning}: {step.fact.reason}', definition)}{event}"
-
-
-def as_document(answer: Answer, definition: ClusterDefinition) -> json_models.Account:
-    """The account as plain values."""
-    account = answer.account
-    return {
-        "group": account.group,
-        "now": answer.now,
-        "generation": account.generation,
-        "owner": definition.node_name(account.owner),
-        "previous_owner": definition.node_name(account.previous) if account.previous else None,
-        "trigger": account.trigger.name.lower(),
-        "summary": sentence(account, definition),
-        "reason": account.reason,
-        "rule": account.rule,
-        "candidates": [definition.node_name(node) for node in account.candidates],
-        "decided_by": definition.node_name(account.leader),
-        "first_cause_wall_us": account.zero_us,
-        "online_after_us": None if account.online_us is None else account.online_us - account.zero_us,
-        "steps": [
-            {
-                "after_us": step.fact.wall_us - account.zero_us,
-                "node": definition.node_name(step.fact.node),
-                "phase": step.phase.value,
-                "fact": step.fact.kind,
-                "event_id": step.fact.event_id or None,
-                "reason": step.fact.reason,
-                "about": dict(step.fact.about),
-            }
-            for step in account.steps
-        ],
-        "unknown": [*answer.unknown],
-    }

@@ -8,7 +8,7 @@ from model.cluster.vocabulary import NodeId
 from model.formats import canonical_json
 
 from .json_views import group_state
-from .records import named
+from .records import with_node_names
 from .snapshot import Snapshot
 
 
@@ -20,17 +20,17 @@ def describe(snapshot: Snapshot, name: str) -> str:
     if not snapshot.quorum:
         return f"{name} is {_without_quorum(snapshot, name)}: the cluster has no quorum."
     state = group_state(snapshot, row).lower().replace("_", " ")
-    cause = named(_cause(snapshot, row), snapshot.definition)
+    cause = with_node_names(_cause(snapshot, row), snapshot.definition)
     return f"{name} is {state} on {snapshot.node_name(row.owner)}, generation {row.generation}{cause and f': {cause}'}."
 
 
 def _without_quorum(snapshot: Snapshot, name: str) -> str:
     """Return the state from what each node runs. Without quorum, a node's copy of the database may be out of date."""
-    for node, answer in sorted(snapshot.answers.items()):
+    for node, answer in sorted(snapshot.replies.items()):
         if any(run.group == name for run in answer.vms):
             return f"unmonitored on {snapshot.node_name(node)}"
     return (
-        "offline" if len(snapshot.answers) == len(snapshot.definition.nodes) else "offline on every node that answers"
+        "offline" if len(snapshot.replies) == len(snapshot.definition.nodes) else "offline on every node that answers"
     )
 
 
@@ -57,7 +57,7 @@ def _why_unwanted(row: node_pb2.GroupRow) -> str:
 
 def _why_impaired(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
     """Return what is wrong inside a group that its owner runs, or ""."""
-    owner = snapshot.answers.get(NodeId(row.owner))
+    owner = snapshot.replies.get(NodeId(row.owner))
     if owner is None:
         return "its owner does not answer" if row.state in ("ONLINE", "PENDING") else ""
     if not any(run.group == row.name for run in owner.vms):

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 Row = dict[str, Json]
 _FILE_WITNESSES: Final = {FileWitnessKind.FILE_SHARE: "File Share Witness", FileWitnessKind.CLOUD: "Cloud Witness"}
-BUS: Final = "Cluster Network "
+NETWORK_PREFIX: Final = "Cluster Network "
 """A heartbeat network's name is this and the letter of its bus."""
 
 
@@ -44,7 +44,7 @@ class Noun:
     rows: Callable[[Snapshot, Addresses], list[Row]]
 
 
-def word(state: str) -> str:
+def state_name(state: str) -> str:
     """A state as the product prints it: `ONLINE_PENDING` is OnlinePending."""
     return "".join(part.capitalize() for part in state.split("_"))
 
@@ -55,18 +55,18 @@ def _nodes(snapshot: Snapshot, _: Addresses) -> list[Row]:
     lives = {member.node: member.life for member in snapshot.members}
     found: list[Row] = []
     for node in members(snapshot):  # as in the product; `hvc status` shows the machines of others as well
-        row, answer = rows.get(node.id), snapshot.answers.get(node.id)
+        row, answer = rows.get(node.id), snapshot.replies.get(node.id)
         found.append(
             {
                 "Name": node.name,
                 "ID": str(node.id),
-                "State": word(node_state(snapshot, row)) if row is not None else "Unknown",
+                "State": state_name(node_state(snapshot, row)) if row is not None else "Unknown",
                 "NodeWeight": node.weight if row is None else row.weight,
                 "DynamicWeight": None if row is None else row.dynamic_weight,
-                "DrainStatus": None if row is None else word(row.drain),
+                "DrainStatus": None if row is None else state_name(row.drain),
                 "Site": node.site or None,
                 "Incarnation": None if row is None else row.incarnation,
-                "Service": None if answer is None else word(answer.service),
+                "Service": None if answer is None else state_name(answer.service),
                 "Process": lives.get(node.id, Life.DEAD).value,
                 "Groups": [] if answer is None else [vm.group for vm in answer.vms],
                 "Transport": [] if answer is None else [*sorted({_carrier(path) for path in answer.paths})],
@@ -95,7 +95,7 @@ def _groups(snapshot: Snapshot, addresses: Addresses) -> list[Row]:
         {
             "Name": row.name,
             "OwnerNode": snapshot.node_name(row.owner) if row.owner else None,
-            "State": word(group_state(snapshot, row)),
+            "State": state_name(group_state(snapshot, row)),
             "GroupType": group_type([resource.type for resource in row.resources]),
             "Priority": None if (policy := policy_of(row)) is None else int(policy.priority),
             "Generation": row.generation,
@@ -129,7 +129,7 @@ def _resources(snapshot: Snapshot, _: Addresses) -> list[Row]:
     found: list[Row] = [
         {
             "Name": resource.name,
-            "State": word(resource_state(snapshot, row, resource)),
+            "State": state_name(resource_state(snapshot, row, resource)),
             "OwnerGroup": row.name,
             "ResourceType": resource.type,
             "OwnerNode": snapshot.node_name(row.owner) if row.owner else None,
@@ -186,7 +186,7 @@ def _quorum(snapshot: Snapshot, _: Addresses) -> list[Row]:
 
 def interface_state(snapshot: Snapshot, node: NodeId, bus: str) -> str:
     """How one node's interface to a heartbeat network is: Up, Unreachable (nobody is heard there) or Unavailable."""
-    if node not in snapshot.answers:
+    if node not in snapshot.replies:
         return "Unavailable"
     ups = [up for name, _, up in snapshot.routes(node) if name == bus]
     if not ups:
@@ -201,7 +201,7 @@ def _broker(snapshot: Snapshot, bus: str) -> Life:
 
 def network_state(snapshot: Snapshot, bus: str) -> str:
     """How a heartbeat network is: Up, Partitioned (some routes are), Down (none is) or Unavailable (nobody answers)."""
-    if not snapshot.answers:
+    if not snapshot.replies:
         return "Unavailable"
     ups = [up for node in members(snapshot) for name, _, up in snapshot.routes(node.id) if name == bus]
     if not ups:
@@ -235,13 +235,13 @@ def _volumes(snapshot: Snapshot, _: Addresses) -> list[Row]:
     for volume in snapshot.definition.volumes:
         groups = [g.name for g in snapshot.definition.groups if g.extent is not None and g.lun == volume.lun]
         for node in members(snapshot):
-            answer = snapshot.answers.get(node.id)
+            answer = snapshot.replies.get(node.id)
             row = next((v for v in answer.volumes if v.name == volume.name), None) if answer is not None else None
             found.append(
                 {
                     "Name": volume.name,
                     "Node": node.name,
-                    "State": word(row.state) if row is not None else "Unknown",
+                    "State": state_name(row.state) if row is not None else "Unknown",
                     "Lun": int(volume.lun),
                     "Coordinator": snapshot.node_name(row.coordinator) if row is not None else None,
                     "Number": row.number if row is not None else None,
@@ -254,7 +254,7 @@ def _volumes(snapshot: Snapshot, _: Addresses) -> list[Row]:
 def _networks(snapshot: Snapshot, _: Addresses) -> list[Row]:
     return [
         {
-            "Name": f"{BUS}{bus}",
+            "Name": f"{NETWORK_PREFIX}{bus}",
             "State": network_state(snapshot, bus),
             "Role": "Cluster",
             "Broker": _broker(snapshot, bus).value,
@@ -266,9 +266,9 @@ def _networks(snapshot: Snapshot, _: Addresses) -> list[Row]:
 def _interfaces(snapshot: Snapshot, _: Addresses) -> list[Row]:
     return [
         {
-            "Name": f"{node.name} - {BUS}{bus}",
+            "Name": f"{node.name} - {NETWORK_PREFIX}{bus}",
             "Node": node.name,
-            "Network": f"{BUS}{bus}",
+            "Network": f"{NETWORK_PREFIX}{bus}",
             "State": interface_state(snapshot, node.id, bus),
         }
         for node in members(snapshot)
@@ -303,7 +303,7 @@ def _rules(snapshot: Snapshot, _: Addresses) -> list[Row]:
     return [
         {
             "Name": rule.name,
-            "RuleType": word(rule.kind.upper().replace("-", "_")),
+            "RuleType": state_name(rule.kind.upper().replace("-", "_")),
             "Groups": [*rule.groups],
             "SoftAntiAffinity": rule.soft,
         }

@@ -72,7 +72,7 @@ def _quorum(snapshot: Snapshot) -> models.Quorum | None:
 
 def witness_holder(snapshot: Snapshot) -> str | None:
     """The node that says it holds the witness, if any does."""
-    for number, answer in sorted(snapshot.answers.items()):
+    for number, answer in sorted(snapshot.replies.items()):
         if answer.quorum_row.witness_held_here:
             return snapshot.node_name(number)
     return None
@@ -88,7 +88,7 @@ def node_state(snapshot: Snapshot, row: node_pb2.NodeRow) -> str:
     """How a member is: its status where that says more than its state, and without quorum what it says itself."""
     if row.status in _STATUSES:
         return row.status
-    answer = snapshot.answers.get(NodeId(row.id))
+    answer = snapshot.replies.get(NodeId(row.id))
     service = answer.service if answer is not None else ""
     if snapshot.quorum and (row.state != "DOWN" or service != "JOINING"):
         return row.state
@@ -99,7 +99,7 @@ def group_state(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
     """How a group is. Without quorum the database is old, and its owner alone knows: UNKNOWN where that is silent."""
     if snapshot.quorum or row.state in ("OFFLINE", "FAILED"):
         return "UNMONITORED" if row.unmonitored else row.state
-    owner = snapshot.answers.get(NodeId(row.owner))
+    owner = snapshot.replies.get(NodeId(row.owner))
     if owner is None:
         return "UNKNOWN"
     return "UNMONITORED" if row.name in [run.group for run in owner.vms] else "OFFLINE"
@@ -117,7 +117,7 @@ def _nodes(snapshot: Snapshot) -> list[models.Node]:
     found: list[models.Node] = []
     for node in snapshot.definition.nodes:
         row = rows.get(node.id)
-        answer = snapshot.answers.get(node.id)
+        answer = snapshot.replies.get(node.id)
         found.append(
             {
                 "id": node.id,

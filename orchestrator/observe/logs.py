@@ -23,7 +23,7 @@ from model.history.event_ids import LOG_LEVEL, Event, Level, event_of, level_of
 from orchestrator.lab.lab import BUS_NAMES
 
 from . import json_models
-from .records import Recorded, named
+from .records import RecordedFact, with_node_names
 
 WITH_SECTIONS: Final = frozenset(PROFILES[PROFILES.index("ws2016") :])
 """Versions whose log opens with what the cluster is, and shows verbose lines under a mark of their own."""
@@ -40,7 +40,7 @@ SPEAKERS: Final = ("[CORE] ", "[QUORUM] ")
 """Components whose messages begin with the number of the node that says so."""
 
 
-def text(fact: Recorded, definition: ClusterDefinition) -> str:
+def text(fact: RecordedFact, definition: ClusterDefinition) -> str:
     """The line's text. What is about a disk names its resource, and what is about members who says so, as there."""
     for component in SPEAKERS:
         if fact.line.startswith(component):
@@ -52,7 +52,7 @@ def text(fact: Recorded, definition: ClusterDefinition) -> str:
     return f"[RES] Physical Disk <{name}>: {fact.line.removeprefix('[RES] ')}"
 
 
-def line(fact: Recorded, definition: ClusterDefinition, local: bool = False) -> str:
+def line(fact: RecordedFact, definition: ClusterDefinition, local: bool = False) -> str:
     """One line of the log."""
     level = level_of(fact.kind, fact.event_id)
     verbose = VERBOSE if level is Level.DEBUG and definition.properties.profile in WITH_SECTIONS else ""
@@ -60,7 +60,7 @@ def line(fact: Recorded, definition: ClusterDefinition, local: bool = False) -> 
     return f"{verbose}{process}::{stamp(fact.wall_us, local)} {level.column:<5} {text(fact, definition)}"
 
 
-def written(fact: Recorded, definition: ClusterDefinition, log_level: int = LOG_LEVEL) -> bool:
+def written(fact: RecordedFact, definition: ClusterDefinition, log_level: int = LOG_LEVEL) -> bool:
     """Whether a line is in the log: from 2016 on verbose lines always are, before that at ClusterLogLevel 4."""
     level = level_of(fact.kind, fact.event_id)
     verbose = level is Level.DEBUG and definition.properties.profile in WITH_SECTIONS and log_level > 0
@@ -68,7 +68,7 @@ def written(fact: Recorded, definition: ClusterDefinition, log_level: int = LOG_
 
 
 def of_node(
-    facts: Iterable[Recorded],
+    facts: Iterable[RecordedFact],
     definition: ClusterDefinition,
     node: NodeId,
     local: bool = False,
@@ -83,7 +83,7 @@ def of_node(
             yield line(fact, definition, local)
 
 
-def _sections(facts: Iterable[Recorded], definition: ClusterDefinition, node: NodeId, local: bool) -> Iterator[str]:
+def _sections(facts: Iterable[RecordedFact], definition: ClusterDefinition, node: NodeId, local: bool) -> Iterator[str]:
     yield from ("[=== Get-ClusterLog Parameters ===]", f"UseLocalTime : {str(local).lower()}", "")
     properties = definition.properties
     yield from ("[=== Cluster ===]", "name,id,profile,sameSubnetDelay,sameSubnetThreshold")
@@ -117,12 +117,12 @@ class Entry:
     """One event of one node."""
 
     event: Event
-    fact: Recorded
+    fact: RecordedFact
     computer: str
     message: str
 
 
-def entries(facts: Iterable[Recorded], definition: ClusterDefinition) -> Iterator[Entry]:
+def entries(facts: Iterable[RecordedFact], definition: ClusterDefinition) -> Iterator[Entry]:
     """The events among the facts, in their order."""
     for fact in facts:
         if fact.event_id:
@@ -130,7 +130,7 @@ def entries(facts: Iterable[Recorded], definition: ClusterDefinition) -> Iterato
             yield Entry(event, fact, definition.node_name(fact.node), _message(event, fact, definition))
 
 
-def _message(event: Event, fact: Recorded, definition: ClusterDefinition) -> str:
+def _message(event: Event, fact: RecordedFact, definition: ClusterDefinition) -> str:
     """The gist, whom it is about, and the reason that was recorded."""
     about = []
     if fact.number("peer"):
@@ -145,7 +145,7 @@ def _message(event: Event, fact: Recorded, definition: ClusterDefinition) -> str
     if "lun" in fact.about:
         about.append(f"disk 'Cluster Disk {fact.about['lun']}'")
     whom = f" ({', '.join(about)})" if about else ""
-    return f"{event.gist}{whom}: {named(fact.reason, definition)}"
+    return f"{event.gist}{whom}: {with_node_names(fact.reason, definition)}"
 
 
 def row(entry: Entry) -> json_models.Event:

@@ -28,13 +28,13 @@ ASK_S: Final = 1.0
 """A healthy process answers in milliseconds; a frozen one must not hold up the snapshot for long."""
 BUSY_S: Final = 4.0
 """On a machine with much else to do, every node may be late at once."""
-LOOK_S: Final = 0.05
+POLL_S: Final = 0.05
 """Seconds between two looks while waiting."""
 SELDOM_S: Final = 0.2
 """Who has waited for long looks less often, but this often: each look takes time from the lab that is waited for."""
 ROUTE_S: Final = 0.0005
 """Or so long for each pair of nodes, which tell of their routes to each other: looking must not keep a lab busy."""
-MOST_ROWS: Final = 500
+MAX_GROUP_ROWS: Final = 500
 """Where all nodes together would tell of more groups, each tells of its own, and the one to believe of all."""
 REQUEST_S: Final = 60.0
 """A planned move waits for a boot; the product's own pending timeout is 180 s, more than a person waits."""
@@ -52,7 +52,7 @@ MAX_FACTS: Final = 200_000
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class NodeFact:
     """A fact and the node that recorded it."""
 
     node: NodeId
@@ -90,12 +90,12 @@ class Observer:
         """The admin service of the array."""
         return san_pb2_grpc.SanAdminStub(self._channel(address))
 
-    async def look(self) -> Snapshot:
+    async def snapshot(self) -> Snapshot:
         """Return a complete snapshot: that of `poll`, and the result of a client's request to each running group."""
         return await self._with_clients(await self.poll())
 
     async def _with_clients(self, snapshot: Snapshot) -> Snapshot:
-        running = sorted({name for node in snapshot.answers for name in snapshot.running(node)})
+        running = sorted({name for node in snapshot.replies for name in snapshot.running(node)})
         if not running:
             return snapshot
         return replace(snapshot, client_errors=await client_errors(await self.driver.addresses(), running))
@@ -110,7 +110,7 @@ class Observer:
         running = {m.node for m in members if m.life is Life.RUNNING and m.node}
         asked = {node: address for node, address in sorted(addresses.nodes.items()) if node in running}
         definition = self.driver.definition
-        brief = len(asked) * len(definition.groups) > MOST_ROWS
+        brief = len(asked) * len(definition.groups) > MAX_GROUP_ROWS
         answers, luns = await asyncio.gather(
             self._answers(asked, BUSY_S if brief else ASK_S, brief=brief), self._luns(addresses.san)
         )
@@ -151,7 +151,7 @@ class Observer:
         wanted: Callable[[Snapshot], bool],
         what: str,
         deadline_s: float,
-        shown: Callable[[Snapshot], None] | None = None,
+        on_snapshot: Callable[[Snapshot], None] | None = None,
         *,
         clients: bool = False,
     ) -> Snapshot:
@@ -165,8 +165,8 @@ class Observer:
             snapshot = await self.poll()
             if clients and wanted(snapshot):
                 snapshot = await self._with_clients(snapshot)
-            if shown is not None:
-                shown(snapshot)
+            if on_snapshot is not None:
+                on_snapshot(snapshot)
             if wanted(snapshot):
                 return snapshot
             if loop.time() >= end:
@@ -175,11 +175,11 @@ class Observer:
                     Exit.TIMEOUT, f"{what} was not reached within {deadline_s:g} s ({missing})", "see `hvc log`"
                 )
             waited_s = deadline_s - (end - loop.time())
-            await asyncio.sleep(max(LOOK_S, min(waited_s / 10, SELDOM_S), ROUTE_S * len(snapshot.answers) ** 2))
+            await asyncio.sleep(max(POLL_S, min(waited_s / 10, SELDOM_S), ROUTE_S * len(snapshot.replies) ** 2))
 
-    async def until_healthy(self, deadline_s: float, shown: Callable[[Snapshot], None] | None = None) -> Snapshot:
+    async def until_healthy(self, deadline_s: float, on_snapshot: Callable[[Snapshot], None] | None = None) -> Snapshot:
         """Wait until the lab is healthy, as `model.cluster.health` defines it. Raises Failure TIMEOUT."""
-        return await self.until(lambda now: not now.unhealthy(), "a healthy lab", deadline_s, shown, clients=True)
+        return await self.until(lambda now: not now.unhealthy(), "a healthy lab", deadline_s, on_snapshot, clients=True)
 
     async def until_online_after(self, vm: str, generation: int, deadline_s: float) -> Snapshot:
         """Wait until a newer generation of a VM is Online."""
@@ -194,7 +194,9 @@ class Observer:
         """Ask the cluster for a change, at a given node or at the one to believe. Raises Failure."""
         return _granted(await self._asked(request, await self._whom(at)))
 
-    async def insist(self, request: node_pb2.OperatorRequest, at: NodeId | None = None) -> node_pb2.OperatorReply:
+    async def request_with_retry(
+        self, request: node_pb2.OperatorRequest, at: NodeId | None = None
+    ) -> node_pb2.OperatorReply:
         """The same, for a change that does no harm when it is asked for twice: one that says how something is to be.
 
         The cluster is asked again when it can answer: after the election where nobody leads just now, and when a node
@@ -207,17 +209,17 @@ class Observer:
             left = end - asyncio.get_running_loop().time()
             if reply.ok or left <= 0 or reply.code not in (RESTARTED, LEADERLESS):
                 return _granted(reply)
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
             if reply.code == RESTARTED:
 
                 def back(snapshot: Snapshot, whom: NodeId = whom) -> bool:
-                    answer = snapshot.answers.get(whom)
+                    answer = snapshot.replies.get(whom)
                     return snapshot.quorum and answer is not None and answer.service == "UP"
 
                 await self.until(back, "the node back in the cluster, to be asked again,", left)
                 continue
             try:
-                await self.until(lambda snapshot: snapshot.led, "a leader", min(left, ELECTION_S))
+                await self.until(lambda snapshot: snapshot.has_leader, "a leader", min(left, ELECTION_S))
             except Failure:
                 return _granted(reply)
 
@@ -228,7 +230,7 @@ class Observer:
         best = snapshot.best
         if best is None:
             raise Failure(Exit.UNREACHABLE, "no node answers", "start one with `hvc start NODE`")
-        return NodeId(best.leader if best.quorum and NodeId(best.leader) in snapshot.answers else best.node)
+        return NodeId(best.leader if best.quorum and NodeId(best.leader) in snapshot.replies else best.node)
 
     async def _asked(self, request: node_pb2.OperatorRequest, at: NodeId) -> node_pb2.OperatorReply:
         name = next((node.name for node in self.driver.definition.nodes if node.id == at), f"node {at}")
@@ -244,23 +246,25 @@ class Observer:
             raise Failure(Exit.UNREACHABLE, f"{name} does not answer: {answer.detail}", "see `hvc status`")
         return answer.reply
 
-    async def facts(self, node: NodeId, address: Address, follow: bool = False, start: int = 0) -> AsyncIterator[Told]:
+    async def facts(
+        self, node: NodeId, address: Address, follow: bool = False, start: int = 0
+    ) -> AsyncIterator[NodeFact]:
         """The recorded facts of one node, oldest first; ends quietly when the node cannot be asked."""
         request = node_pb2.FactsRequest(from_sequence=start, follow=follow)
         try:
             async with contextlib.nullcontext() if follow else self._reading:
                 async for line in self.node_stub(address).Facts(request, timeout=None if follow else READ_S):
-                    yield Told(node, line)
+                    yield NodeFact(node, line)
         except grpc.aio.AioRpcError:
             return
 
-    async def all_facts(self) -> list[Told]:
+    async def all_facts(self) -> list[NodeFact]:
         """The facts of every node that answers, in the order of the machine's monotonic clock."""
         addresses = await self.driver.addresses()
         running = {m.node for m in await self.driver.members() if m.life is Life.RUNNING}
 
-        async def of(node: NodeId, address: Address) -> list[Told]:
-            told: list[Told] = []
+        async def of(node: NodeId, address: Address) -> list[NodeFact]:
+            told: list[NodeFact] = []
             async for fact in self.facts(node, address):
                 told.append(fact)
                 if len(told) >= MAX_FACTS:

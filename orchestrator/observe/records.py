@@ -21,7 +21,7 @@ from orchestrator.driver.driver import Address, Driver, Member
 from orchestrator.driver.state import Life, Role
 
 from . import json_models
-from .observer import MAX_FACTS, Observer, Told
+from .observer import MAX_FACTS, NodeFact, Observer
 
 if TYPE_CHECKING:
     from hvcluster.v1 import node_pb2
@@ -32,7 +32,7 @@ FILES: Final = ("facts.jsonl.1", "facts.jsonl")
 
 
 @dataclass(frozen=True, slots=True)
-class Recorded:
+class RecordedFact:
     """One fact as a node recorded it; `wall_us` is microseconds since 1970, `pid` 0 where it is not known."""
 
     node: NodeId
@@ -56,11 +56,11 @@ class Recorded:
 class Records:
     """What could be read, in order of time, and the nodes whose record could not."""
 
-    facts: tuple[Recorded, ...]
+    facts: tuple[RecordedFact, ...]
     unread: tuple[NodeId, ...] = ()
 
 
-def named(text: str, definition: ClusterDefinition) -> str:
+def with_node_names(text: str, definition: ClusterDefinition) -> str:
     """A sentence with the names of nodes in place of their numbers, as people read it."""
     return _NUMBERED.sub(lambda match: definition.node_name(NodeId(int(match[1]))), text)
 
@@ -71,7 +71,7 @@ async def read(observer: Observer) -> Records:
     addresses = await driver.addresses()
     members = {m.node: m for m in await driver.members() if m.role is Role.NODE}
 
-    async def of(node: NodeId) -> list[Recorded] | None:
+    async def of(node: NodeId) -> list[RecordedFact] | None:
         member, address = members.get(node), addresses.nodes.get(node)
         asked = await _ask(observer, member, address)
         kept = await asyncio.to_thread(from_folder, node, _folder(driver, member))
@@ -84,11 +84,11 @@ async def read(observer: Observer) -> Records:
     return Records(tuple(sorted(facts, key=_order)), unread)
 
 
-def as_told(fact: Recorded) -> Told:
+def as_node_fact(fact: RecordedFact) -> NodeFact:
     """The same fact as a node tells it."""
     from hvcluster.v1 import node_pb2
 
-    return Told(
+    return NodeFact(
         fact.node,
         node_pb2.FactLine(
             sequence=fact.sequence,
@@ -104,9 +104,9 @@ def as_told(fact: Recorded) -> Told:
     )
 
 
-def as_model(told: Told, name: str) -> json_models.Fact:
+def as_model(fact: NodeFact, name: str) -> json_models.Fact:
     """A fact for scripts. `name`: of the node that recorded it."""
-    line = told.line
+    line = fact.line
     return {
         "node": name,
         "sequence": line.sequence,
@@ -119,11 +119,11 @@ def as_model(told: Told, name: str) -> json_models.Fact:
     }
 
 
-def _order(fact: Recorded) -> tuple[int, int, int]:
+def _order(fact: RecordedFact) -> tuple[int, int, int]:
     return fact.wall_us, fact.node, fact.sequence
 
 
-def merged(facts: Iterable[Recorded]) -> list[Recorded]:
+def merged(facts: Iterable[RecordedFact]) -> list[RecordedFact]:
     """The facts of one node, each once, in the order it recorded them."""
     once = {(fact.sequence, fact.monotonic_us): fact for fact in reversed(list(facts))}
     return sorted(once.values(), key=lambda fact: (fact.sequence, fact.monotonic_us))
@@ -133,10 +133,10 @@ def _folder(driver: Driver, member: Member | None) -> Path | None:
     return None if member is None else driver.kept(member.name)
 
 
-async def _ask(observer: Observer, member: Member | None, address: Address | None) -> list[Recorded] | None:
+async def _ask(observer: Observer, member: Member | None, address: Address | None) -> list[RecordedFact] | None:
     if member is None or address is None or member.life is not Life.RUNNING:
         return None
-    told: list[Recorded] = []
+    told: list[RecordedFact] = []
     async for fact in observer.facts(member.node, address):
         told.append(_from_wire(fact.node, member.pid, fact.line))
         if len(told) >= MAX_FACTS:
@@ -144,8 +144,8 @@ async def _ask(observer: Observer, member: Member | None, address: Address | Non
     return told or None
 
 
-def _from_wire(node: NodeId, pid: int, line: node_pb2.FactLine) -> Recorded:
-    return Recorded(
+def _from_wire(node: NodeId, pid: int, line: node_pb2.FactLine) -> RecordedFact:
+    return RecordedFact(
         node=node,
         sequence=line.sequence,
         wall_us=line.wall_us,
@@ -159,7 +159,7 @@ def _from_wire(node: NodeId, pid: int, line: node_pb2.FactLine) -> Recorded:
     )
 
 
-def from_folder(node: NodeId, folder: Path | None) -> list[Recorded] | None:
+def from_folder(node: NodeId, folder: Path | None) -> list[RecordedFact] | None:
     """What a node's own files say, or None where there are none to be read."""
     if folder is None:
         return None
@@ -170,12 +170,12 @@ def from_folder(node: NodeId, folder: Path | None) -> list[Recorded] | None:
     return [fact for text in texts for fact in from_lines(node, text.splitlines())] if texts else None
 
 
-def from_lines(node: NodeId, lines: Iterable[str]) -> Iterator[Recorded]:
+def from_lines(node: NodeId, lines: Iterable[str]) -> Iterator[RecordedFact]:
     """Facts of a file. A line that a kill tore is none, and neither is one that makes no sense."""
     for line in lines:
         try:
             row = json.loads(line)
-            yield Recorded(
+            yield RecordedFact(
                 node=node,
                 sequence=int(row["sequence"]),
                 wall_us=int(row["wall_us"]),

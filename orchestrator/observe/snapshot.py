@@ -21,7 +21,7 @@ from runtime.iscsi.isid import path_of_port
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
+class OnlineProblem:
     """Why a group or a resource is not online now.
 
     `retry_s`: seconds until it is tried again by itself; 0: as soon as that has changed; None: not at all.
@@ -46,24 +46,24 @@ class Snapshot:
 
     definition: ClusterDefinition
     members: tuple[Member, ...]
-    answers: Mapping[NodeId, node_pb2.StatusReply] = field(default_factory=dict)
+    replies: Mapping[NodeId, node_pb2.StatusReply] = field(default_factory=dict)
     luns: tuple[san_pb2.LunRow, ...] | None = None
     client_errors: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def best(self) -> node_pb2.StatusReply | None:
         """The answer to believe, None when no node answered."""
-        return max(self.answers.values(), key=_weight, default=None)
+        return max(self.replies.values(), key=_weight, default=None)
 
     @property
     def quorum(self) -> bool:
         """Whether some node has evidence of quorum. That outlasts a leader by the time of an election."""
-        return any(answer.quorum for answer in self.answers.values())
+        return any(answer.quorum for answer in self.replies.values())
 
     @property
-    def led(self) -> bool:
+    def has_leader(self) -> bool:
         """Whether some node says that it leads the cluster, with quorum."""
-        return any(answer.quorum and answer.leader == node for node, answer in self.answers.items())
+        return any(answer.quorum and answer.leader == node for node, answer in self.replies.items())
 
     def group(self, name: str) -> node_pb2.GroupRow | None:
         """A group as the node to believe has it."""
@@ -78,19 +78,19 @@ class Snapshot:
         row = self.group(name)
         if row is None:
             return ""
-        source = self.answers.get(NodeId(row.owner))
+        source = self.replies.get(NodeId(row.owner))
         rows = source.groups if source is not None and row.moving_to else ()
         return next((g.migration for g in rows if g.name == name and g.moving_to), row.migration)
 
-    def problems(self) -> list[Problem]:
+    def problems(self) -> list[OnlineProblem]:
         """What is not online now although it should be, and why: groups by their leader, resources by their owners."""
-        best, found = self.best, list[Problem]()
+        best, found = self.best, list[OnlineProblem]()
         for row in best.groups if best is not None else ():
             if row.problem:
-                found.append(Problem(row.name, row.problem, _retry_s(row)))
-            owner = self.answers.get(NodeId(row.owner))
+                found.append(OnlineProblem(row.name, row.problem, _retry_s(row)))
+            owner = self.replies.get(NodeId(row.owner))
             rows = next((r.resources for r in owner.groups if r.name == row.name), ()) if owner is not None else ()
-            found += [Problem(r.name, r.problem, _retry_s(r)) for r in rows if r.problem]
+            found += [OnlineProblem(r.name, r.problem, _retry_s(r)) for r in rows if r.problem]
         return found
 
     def node_name(self, node: int) -> str:
@@ -106,7 +106,7 @@ class Snapshot:
 
         Direct calls stand in for a bus that fails; they are no route of their own here.
         """
-        best, answer = self.best, self.answers.get(node)
+        best, answer = self.best, self.replies.get(node)
         if best is None or answer is None:
             return []
         up = {(route.bus, route.peer) for route in answer.routes if route.up}
@@ -119,7 +119,7 @@ class Snapshot:
 
     def running(self, node: NodeId) -> frozenset[str]:
         """Return the groups that a node reports as running on it."""
-        return frozenset(vm.group for vm in self.answers[node].vms if vm.phase == "RUNNING")
+        return frozenset(vm.group for vm in self.replies[node].vms if vm.phase == "RUNNING")
 
     def lab_state(self) -> health.LabState:
         """Return the input of the health check."""
@@ -131,7 +131,7 @@ class Snapshot:
                 self.node_name(node): health.NodeReport(
                     answer.service, self.running(node), frozenset(vm.group for vm in answer.vms if vm.disk_full)
                 )
-                for node, answer in sorted(self.answers.items())
+                for node, answer in sorted(self.replies.items())
             },
             stopped={m.name: m.condition for m in self.members if m.life is not Life.RUNNING},
             array_replies=self.luns is not None,

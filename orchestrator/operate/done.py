@@ -16,11 +16,11 @@ Wait: TypeAlias = Annotated[
     float | None, "Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when done."
 ]
 
-Tell = Callable[[str], None]
+Progress = Callable[[str], None]
 """Is given a sentence for each step of something that takes a while."""
 
 
-def quiet(_: str) -> None:
+def no_progress(_: str) -> None:
     """Tell nobody."""
 
 

@@ -75,7 +75,7 @@ async def clear_quarantine(observer: Observer, name: Node, how: How = How.NORMAL
     if found.life is Life.DEAD:
         await observer.driver.start(found.name, how)
     request = node_pb2.ClearQuarantineRequest(node=found.node)
-    text = (await observer.insist(node_pb2.OperatorRequest(clear_quarantine=request))).text
+    text = (await observer.request_with_retry(node_pb2.OperatorRequest(clear_quarantine=request))).text
     return Done(f"{found.name} started; {text}" if found.life is Life.DEAD else text)
 
 
@@ -107,7 +107,7 @@ async def wipe(driver: Driver, name: Node) -> Done:
 async def stop(observer: Observer, name: Node) -> Done:
     """Stop a node politely: its VMs move to other nodes first."""
     found = await leave(observer, name)
-    best = (await observer.look()).best
+    best = (await observer.snapshot()).best
     if best is None or not best.quorum:
         return Done(f"{found.name} stopped; the cluster has no quorum")
     left = [group.name for group in best.groups if group.owner == found.node]
@@ -131,17 +131,17 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
     found = await member(observer.driver, name, Role.NODE)
     if found.life is not Life.RUNNING:
         raise Failure(Exit.REFUSED, f"{found.name} is {found.life.value}", f"see `hvc start {found.name}`")
-    before = await observer.look()
-    answer = before.answers.get(found.node)
+    before = await observer.snapshot()
+    answer = before.replies.get(found.node)
     if not before.quorum and answer is not None and not any(vm.phase == "RUNNING" for vm in answer.vms):
         await observer.driver.end(found.name, found.pid or 0)
         return found
     request = node_pb2.OperatorRequest(stop_node=node_pb2.StopNodeRequest(node=found.node, shutdown=shutdown))
-    await observer.insist(request, via or found.node)
+    await observer.request_with_retry(request, via or found.node)
     loop = asyncio.get_running_loop()
     end = loop.time() + STOP_S
     while loop.time() < end:
-        answer = (await observer.look()).answers.get(found.node)
+        answer = (await observer.snapshot()).replies.get(found.node)
         now = await member(observer.driver, found.name)
         if now.life is Life.DEAD or now.pid != found.pid:  # a guest node is back as soon as its VM is
             return found
@@ -155,7 +155,7 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
 async def cut(driver: Driver, name: Node, wires: Wires, way: Way = Way.BOTH) -> Done:
     """Cut a node from wires. `out` loses what it sends, `in` what is sent to it."""
     found = await member(driver, name, Role.NODE)
-    for wire in [await wire_of(driver, text, way) for text in wires]:
+    for wire in [await parse_link(driver, text, way) for text in wires]:
         await driver.cut(found.name, wire)
     direction = "" if way is Way.BOTH else f" ({way.value})"
     return Done(f"{found.name} cut from {', '.join(wires)}{direction}", "mend it", f"hvc heal {found.name}")
@@ -164,7 +164,7 @@ async def cut(driver: Driver, name: Node, wires: Wires, way: Way = Way.BOTH) -> 
 async def heal(driver: Driver, name: Node, wires: Wires = ()) -> Done:
     """Heal wires of a node; all of them when none is named."""
     found = await member(driver, name, Role.NODE)
-    for wire in [await wire_of(driver, text) for text in wires] or (None,):
+    for wire in [await parse_link(driver, text) for text in wires] or (None,):
         await driver.heal(found.name, wire)
     return Done(f"{found.name} healed: {', '.join(wires) or 'every wire'}")
 
@@ -175,7 +175,7 @@ async def break_vm(observer: Observer, vm: Vm, how: Fault = "crash") -> Done:
     A restart of the VM mends it, unless it is on its disk (`os-corruption`, `app-corruption`, `virus`): that goes with
     it to every node, and only a restored disk mends it. `service:NAME`: that service in it fails.
     """
-    snapshot = await observer.look()
+    snapshot = await observer.snapshot()
     names = [group.name for group in observer.driver.definition.groups if not group.resources]
     group = snapshot.group(find("VM", vm, names))
     if group is None:
@@ -197,7 +197,7 @@ async def break_on(driver: Driver, name: str, vm: str, how: str) -> Member:
     return found
 
 
-async def wire_of(driver: Driver, text: str, way: Way = Way.BOTH) -> Cut:
+async def parse_link(driver: Driver, text: str, way: Way = Way.BOTH) -> Cut:
     """`bus`, `bus:A`, `peers`, `peers:HyperV-2`, `array`, `array:A` as a Cut. Raises Failure USAGE or NOT_FOUND."""
     word, _, name = text.partition(":")
     words = {

@@ -20,10 +20,10 @@ from orchestrator.driver.state import Role
 from orchestrator.errors import Exit, Failure, find
 from orchestrator.observe.inventory import NOUNS
 from orchestrator.observe.observer import Observer
-from orchestrator.observe.records import named
+from orchestrator.observe.records import with_node_names
 from orchestrator.observe.snapshot import Snapshot
 
-from .done import Done, Group, Node, Tell, Vm, Wait, quiet
+from .done import Done, Group, Node, Progress, Vm, Wait, no_progress
 from .requests import answered, group_under_way, resource_under_way
 from .vm import bring_online
 
@@ -49,7 +49,7 @@ async def move(
     type: MoveType = "live",
     ignore_locked: bool = False,
     wait_s: Wait = None,
-    tell: Tell = quiet,
+    progress: Progress = no_progress,
 ) -> Done:
     """Move a VM to another node, the best if none is named.
 
@@ -59,7 +59,7 @@ async def move(
     driver = observer.driver
     name = group_name(driver.definition, vm)
     node = 0 if to is None else (await member(driver, to, Role.NODE)).node
-    before = (await observer.look()).group(name) or node_pb2.GroupRow()
+    before = (await observer.snapshot()).group(name) or node_pb2.GroupRow()
     how = _by_offline_action(before) if type == "offline-action" else type
 
     def under_way(snapshot: Snapshot) -> bool:
@@ -68,13 +68,13 @@ async def move(
 
     wanted = node_pb2.MoveGroupRequest(group=name, target=node, type=how, ignore_locked=ignore_locked)
     asking = observer.request(node_pb2.OperatorRequest(move_group=wanted))
-    showing = asyncio.create_task(_show_migration(observer, name, tell), name="progress")
+    showing = asyncio.create_task(_show_migration(observer, name, progress), name="progress")
     try:
         text = await answered(observer, asking, wait_s, under_way)
     finally:
         showing.cancel()
         await asyncio.wait((showing,))
-    snapshot = await observer.look()
+    snapshot = await observer.snapshot()
     row = snapshot.group(name)
     if row is None:
         return Done(text or "done")
@@ -82,7 +82,7 @@ async def move(
         return Done(f"{name} is on its way to {snapshot.node_name(row.moving_to)}; see `hvc get group {name}`")
     said = f"{name} is {row.state.lower()} on {snapshot.node_name(row.owner)}, generation {row.generation}"
     along = (text or "").partition("; ")[2]  # who was moved with it, and for which rule
-    return Done("; ".join(filter(None, (said, named(along, driver.definition)))))
+    return Done("; ".join(filter(None, (said, with_node_names(along, driver.definition)))))
 
 
 def _by_offline_action(row: node_pb2.GroupRow) -> str:
@@ -91,17 +91,17 @@ def _by_offline_action(row: node_pb2.GroupRow) -> str:
     return next(name for name, kind in MOVE_KINDS.items() if kind is MoveKind(action))
 
 
-async def _show_migration(observer: Observer, vm: str, tell: Tell) -> None:
+async def _show_migration(observer: Observer, vm: str, progress: Progress) -> None:
     """Say how far the migration of a VM is, as often as that changes."""
     said = ""
     while True:
         with contextlib.suppress(Failure):
-            snapshot = await observer.look()
+            snapshot = await observer.snapshot()
             group = snapshot.group(vm)
             queued = group is not None and group.queued
             now = "queued for move" if queued else _MIGRATION.get(snapshot.migration(vm), "")
             if now and now != said:
-                tell(f"{vm}: {now}")
+                progress(f"{vm}: {now}")
             said = now or said
         await asyncio.sleep(PROGRESS_S)
 
@@ -118,7 +118,7 @@ async def move_volume(observer: Observer, volume: str, to: Node | None = None) -
     name = find("shared volume", volume, (each.name for each in driver.definition.volumes))
     node = 0 if to is None else (await member(driver, to, Role.NODE)).node
     await observer.request(node_pb2.OperatorRequest(move_volume=node_pb2.MoveVolumeRequest(volume=name, target=node)))
-    snapshot = await observer.look()
+    snapshot = await observer.snapshot()
     rows = {row.name: row.coordinator for row in snapshot.best.volumes} if snapshot.best is not None else {}
     return Done(f"{name} is coordinated by {snapshot.node_name(rows.get(name, 0))}")
 
@@ -164,7 +164,7 @@ async def _set_online(observer: Observer, meant: str, kind: Kind, wanted: bool, 
     if kind is None:
         kind = "resource" if meant.lower() in map(str.lower, resource_names(definition)) else "group"
     if kind == "resource":
-        before = await observer.look()
+        before = await observer.snapshot()
         name = known_resource(meant, before)["Name"]
         message = node_pb2.SetResourceOnlineRequest(resource=name, online=wanted)
         request = node_pb2.OperatorRequest(set_resource_online=message)
@@ -175,14 +175,14 @@ async def _set_online(observer: Observer, meant: str, kind: Kind, wanted: bool, 
         if wanted and is_vm and wait_s is None:
             return Done(await bring_online(observer, name))
         request = node_pb2.OperatorRequest(set_group_online=node_pb2.SetGroupOnlineRequest(group=name, online=wanted))
-        seen = group_under_way(await observer.look(), name, online=wanted)
-    text = await answered(observer, observer.insist(request), wait_s, seen)
+        seen = group_under_way(await observer.snapshot(), name, online=wanted)
+    text = await answered(observer, observer.request_with_retry(request), wait_s, seen)
     return Done(text or f"{name} is being {'brought online' if wanted else 'taken offline'}")
 
 
 async def fail(observer: Observer, resource: str) -> Done:
     """Have a resource of a role fail (Test-ClusterResourceFailure); its policies say what follows."""
-    found = known_resource(resource, await observer.look())
+    found = known_resource(resource, await observer.snapshot())
     if found["ResourceType"].startswith("Virtual Machine"):
         remedy = f"`hvc break vm {found['OwnerGroup']}` lets that crash or hang"
         raise Failure(Exit.REFUSED, f"{found['Name']} fails when its VM does", remedy)

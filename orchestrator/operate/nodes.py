@@ -5,23 +5,18 @@ The cluster decides; done here is only what has to be done to the machine as wel
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Annotated, Final, Literal
+from typing import Annotated, Literal
 
 from hvcluster.v1 import node_pb2
-from model.cluster.definition import NodeDefinition
-from model.cluster.vocabulary import NO_NODE, NodeId
+from model.cluster.vocabulary import NO_NODE
 from orchestrator.driver.driver import How, member
 from orchestrator.driver.state import Life, Role
 from orchestrator.errors import Exit, Failure
-from orchestrator.observe.json_views import members
 from orchestrator.observe.observer import Observer
-from orchestrator.observe.snapshot import Snapshot
 
-from . import faults, requests
-from .done import Done, Node, Tell, Wait, quiet
+from . import requests
+from .done import Done, Node, Wait
 from .guest_lab import GuestLab
-from .requests import drain
 
 
 async def pause(
@@ -39,7 +34,7 @@ async def pause(
         if force or to is not None:
             raise Failure(Exit.USAGE, f"--{'force' if force else 'to'} is for a drain", "add --drain")
         request = node_pb2.SetNodePausedRequest(node=found.node, paused=True)
-        await observer.insist(node_pb2.OperatorRequest(set_node_paused=request))
+        await observer.request_with_retry(node_pb2.OperatorRequest(set_node_paused=request))
         return Done(f"{found.name} is paused")
     target = NO_NODE if to is None else (await member(driver, to, Role.NODE)).node
     if await requests.drain(observer, found.node, force=force, target=target, wait_s=wait_s):
@@ -63,10 +58,10 @@ async def resume(
     found = await member(observer.driver, name, Role.NODE)
     word = {"none": "NO_FAILBACK"}.get(failback, failback.upper())
     request = node_pb2.SetNodePausedRequest(node=found.node, paused=False, failback=word)
-    before = (await observer.look()).best
+    before = (await observer.snapshot()).best
     rows = before.groups if before is not None else ()
     drained = [row.name for row in rows if row.drained_from == found.node and row.desired_online]
-    await observer.insist(node_pb2.OperatorRequest(set_node_paused=request))
+    await observer.request_with_retry(node_pb2.OperatorRequest(set_node_paused=request))
     resumed = f"{found.name} is resumed"
     if failback == "none":
         return Done(resumed)
@@ -89,7 +84,7 @@ async def set_node(observer: Observer, name: Node, weight: Literal[0, 1]) -> Don
     """Give a node a vote (NodeWeight 1) or take it away (0); it stays a member and keeps its VMs."""
     found = await member(observer.driver, name, Role.NODE)
     vote = node_pb2.SetNodeWeightRequest(node=found.node, weight=weight)
-    return Done((await observer.insist(node_pb2.OperatorRequest(set_node_weight=vote))).text)
+    return Done((await observer.request_with_retry(node_pb2.OperatorRequest(set_node_weight=vote))).text)
 
 
 async def add(observer: Observer, name: Node) -> Done:
@@ -129,7 +124,7 @@ async def clear(
     found = await member(driver, name, Role.NODE)
     if isinstance(driver, GuestLab):
         await driver.wipe(found.name)  # always refused, and here before the node is killed for it
-    snapshot = await observer.look()
+    snapshot = await observer.snapshot()
     best = snapshot.best
     knows = best is not None and best.quorum
     if knows and found.node not in snapshot.outside():
@@ -142,91 +137,3 @@ async def clear(
     await driver.wipe(found.name)
     await driver.start(found.name, How.REJOIN_EMPTY)
     return Done(f"{found.name} has no cluster configuration any more; `hvc add node {found.name}` lets it in again")
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# Cluster-aware updating: one node after the other is drained, restarted as if it had been patched, and resumed.
-#
-# Asks the cluster and the lab for each step, and goes on only when it is done. At the first step that fails it stops
-# and leaves the cluster as it is, with what is left to do in the error.
-
-REJOIN_S: Final = 120.0
-"""A node joins within seconds; a slow laptop with many VMs may take longer."""
-
-
-def order(snapshot: Snapshot) -> list[NodeDefinition]:
-    """The members in the order in which they are updated: those with the fewest VMs first, the leader last.
-
-    A leader that is drained hands leadership over, so the last one does that once for all.
-    """
-    best = snapshot.best
-    vms = {node.id: 0 for node in snapshot.definition.nodes}
-    for group in best.groups if best is not None else ():
-        if group.state == "ONLINE":
-            vms[NodeId(group.owner)] = vms.get(NodeId(group.owner), 0) + 1
-    leader = 0 if best is None else best.leader
-    return sorted(members(snapshot), key=lambda node: (node.id == leader, vms[node.id], node.id))
-
-
-async def planned(observer: Observer, names: Sequence[str] = ()) -> list[NodeDefinition]:
-    """The nodes in the order in which they are to be updated: that of `names`, if any. Raises Failure."""
-    nodes = order(await observer.look())
-    if not names:
-        return nodes
-    known = {node.id: node for node in nodes}
-    wanted: list[NodeDefinition] = []
-    for name in names:
-        found = await member(observer.driver, name, Role.NODE)
-        if found.node not in known:
-            text = f"{found.name} is not in the cluster"
-            raise Failure(Exit.REFUSED, text, f"add it with `hvc add node {found.name}`")
-        wanted.append(known[found.node])
-    return wanted
-
-
-async def update(
-    observer: Observer,
-    nodes: Annotated[Sequence[str], "In this order; all, if none is named."] = (),
-    tell: Tell = quiet,
-) -> Done:
-    """Go round the nodes: drain one, restart it as a patch would, resume it and give it its VMs back; then the next.
-
-    Those with the fewest VMs are first and the leader is last, unless nodes are named. Stops at the first step that is
-    refused or not done in time (raises Failure).
-    """
-    wanted = await planned(observer, nodes)
-    for at, node in enumerate(wanted):
-        left, remedy = wanted[at:], f"see `hvc status`; then `hvc resume {node.name}`"
-        try:
-            await _drain_and_restart(observer, node, tell)
-            left, remedy = wanted[at + 1 :], ""
-            await resume(observer, node.name, "immediate")
-            tell(f"{node.name}: resumed")
-            await observer.until_healthy(REJOIN_S)
-        except Failure as error:
-            text = f"{error.text}; not updated: {', '.join(each.name for each in left)}" if left else error.text
-            raise Failure(error.status, text, remedy or error.remedy) from None
-    return Done(f"{len(wanted)} nodes updated")
-
-
-async def _drain_and_restart(observer: Observer, node: NodeDefinition, tell: Tell) -> None:
-    driver = observer.driver
-    snapshot = await observer.look()
-    missing = snapshot.unhealthy()
-    if missing:
-        raise Failure(Exit.REFUSED, f"the cluster is not healthy: {'; '.join(missing[:3])}")
-    before = snapshot.answers[node.id].incarnation
-    await drain(observer, node.id)
-    tell(f"{node.name}: drained")
-    await faults.leave(observer, node.name)
-    if (await member(driver, node.name)).life is Life.DEAD:  # the hosts of a guest node may have been faster
-        await driver.start(node.name)
-
-    def back(snapshot: Snapshot) -> bool:
-        answer, best = snapshot.answers.get(node.id), snapshot.best
-        row = next((row for row in best.nodes if row.id == node.id), None) if best is not None else None
-        newer = answer is not None and answer.incarnation > before and answer.service == "UP"
-        return newer and row is not None and row.state == "PAUSED"
-
-    await observer.until(back, f"{node.name} back in the cluster", REJOIN_S)
-    tell(f"{node.name}: restarted")

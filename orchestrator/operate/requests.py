@@ -14,7 +14,7 @@ from typing import Any, Final
 from hvcluster.v1 import node_pb2
 from model.cluster.vocabulary import NO_NODE, NodeId
 from orchestrator.errors import Exit, Failure
-from orchestrator.observe.observer import LOOK_S, REQUEST_S, Observer
+from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 
 Seen = Callable[[Snapshot], bool]
@@ -33,9 +33,9 @@ async def answered(
     began = asyncio.get_running_loop().time()
     try:
         while not task.done():
-            await asyncio.wait((task,), timeout=None if wait_s is None else LOOK_S)
+            await asyncio.wait((task,), timeout=None if wait_s is None else POLL_S)
             late = wait_s is not None and asyncio.get_running_loop().time() - began >= wait_s
-            if late and not task.done() and under_way(await observer.look()) and not task.done():
+            if late and not task.done() and under_way(await observer.snapshot()) and not task.done():
                 return None
         return task.result().text
     finally:
@@ -52,11 +52,11 @@ async def drain(
     long as it lasts, which no request would. Raises Failure: refused, or what is left can go nowhere.
     """
     wanted = node_pb2.SetNodePausedRequest(node=node, paused=True, drain=True, force=force, target=target)
-    asking = observer.insist(node_pb2.OperatorRequest(set_node_paused=wanted))
+    asking = observer.request_with_retry(node_pb2.OperatorRequest(set_node_paused=wanted))
     name = observer.driver.definition.node_name(node)
     loop = asyncio.get_running_loop()
     end = math.inf if wait_s is None else loop.time() + wait_s
-    before, since = _row(await observer.look(), node).drains, 0
+    before, since = _row(await observer.snapshot(), node).drains, 0
 
     def under_way(snapshot: Snapshot) -> bool:
         nonlocal since

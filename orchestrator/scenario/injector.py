@@ -223,7 +223,7 @@ async def look(observer: Observer) -> Snapshot:
     snapshot = await observer.poll()
     for _ in range(LOOKS):
         alive = {m.node for m in snapshot.members if m.node and m.life is Life.RUNNING}
-        if alive <= snapshot.answers.keys():
+        if alive <= snapshot.replies.keys():
             break
         snapshot = await observer.poll()
     return snapshot
@@ -527,12 +527,12 @@ def _by_duty(snapshot: Snapshot, target: str) -> str:
     best = snapshot.best
     if target == LEADER:
         # Followers keep naming a dead leader until they detect its failure.
-        return snapshot.node_name(best.leader) if best is not None and best.leader in snapshot.answers else ""
+        return snapshot.node_name(best.leader) if best is not None and best.leader in snapshot.replies else ""
     if target == A_FOLLOWER:
-        alive = [number for number in sorted(snapshot.answers) if best is not None and number != best.leader]
+        alive = [number for number in sorted(snapshot.replies) if best is not None and number != best.leader]
         return snapshot.node_name(alive[0]) if alive else ""
     if target == HOLDER:
-        held = [n for n, answer in sorted(snapshot.answers.items()) if answer.quorum_row.witness_held_here]
+        held = [n for n, answer in sorted(snapshot.replies.items()) if answer.quorum_row.witness_held_here]
         return snapshot.node_name(held[0]) if held else ""
     if target.startswith(OWNER_OF):
         group = snapshot.group(target.removeprefix(OWNER_OF))

@@ -67,11 +67,11 @@ class Level:
         """One look. VMs are sent a client's record, and the array's journal is read, only where `expect` needs it."""
         asked = () if expect is None else (*expect.served, *expect.unserved)
         health_needed = expect is not None and expect.healthy
-        snapshot = await (self.observer.look() if health_needed else look(self.observer))
+        snapshot = await (self.observer.snapshot() if health_needed else look(self.observer))
         best = snapshot.best
         rows = best.groups if best is not None else ()
         running: dict[str, list[str]] = {}
-        for number in sorted(snapshot.answers):
+        for number in sorted(snapshot.replies):
             for name in sorted(snapshot.running(number)):
                 running.setdefault(name, []).append(snapshot.node_name(number))
         return Observation(
@@ -324,7 +324,7 @@ class ScenarioRunner:
 
     async def lights_on(self) -> str:
         """Liveness: where the story left something broken, all is well again once it is mended."""
-        if not [missing for level in self._levels for missing in self._missing(await level.observer.look())]:
+        if not [missing for level in self._levels for missing in self._missing(await level.observer.snapshot())]:
             return ""
         self._progress("the story is over: mend everything, and read what the disks say")
         await self._inject(Fault(FaultKind.MEND))

@@ -15,7 +15,7 @@ from model.cluster.policy import complaints
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver.state import Life, Role
 from orchestrator.lab.lab import BUS_NAMES, size_text
-from orchestrator.observe.inventory import BUS, network_state
+from orchestrator.observe.inventory import NETWORK_PREFIX, network_state
 from orchestrator.observe.json_views import lun_for, lun_use, members, witness_holder
 from orchestrator.observe.snapshot import Snapshot
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 def _answers(snapshot: Snapshot) -> list[tuple[NodeId, node_pb2.StatusReply]]:
     """What members say, in the order of their ids."""
     outside = snapshot.outside()
-    return [(number, answer) for number, answer in sorted(snapshot.answers.items()) if number not in outside]
+    return [(number, answer) for number, answer in sorted(snapshot.replies.items()) if number not in outside]
 
 
 def processes(snapshot: Snapshot) -> list[Line]:
@@ -113,7 +113,7 @@ def quorum(snapshot: Snapshot) -> list[Line]:
 
 def communication(snapshot: Snapshot) -> list[Line]:
     """Every node hears every other one on every network; a pair that hears each other on none has failed."""
-    nodes = [node for node in members(snapshot) if node.id in snapshot.answers]
+    nodes = [node for node in members(snapshot) if node.id in snapshot.replies]
     if len(nodes) < 2:
         return [skipped(f"{len(nodes)} node answers: there is no pair")]
     up = {node.id: {(bus, peer) for bus, peer, is_up in snapshot.routes(node.id) if is_up} for node in nodes}
@@ -124,11 +124,11 @@ def communication(snapshot: Snapshot) -> list[Line]:
             for here, there in ((one, two), (two, one)):
                 heard = (bus, there.id) in up[here.id]
                 reached += heard
-                text = f"{here.name} {'hears' if heard else 'does not hear'} {there.name} on {BUS}{bus}"
+                text = f"{here.name} {'hears' if heard else 'does not hear'} {there.name} on {NETWORK_PREFIX}{bus}"
                 lines.append(ok(text) if heard else warning(text))
         if not reached:
             lines.append(failed(f"{one.name} and {two.name} reach each other on no network"))
-    silent = [node.name for node in members(snapshot) if node.id not in snapshot.answers]
+    silent = [node.name for node in members(snapshot) if node.id not in snapshot.replies]
     return lines + [failed(f"{name} does not answer: its routes are not known") for name in silent]
 
 
@@ -136,7 +136,7 @@ def networks(snapshot: Snapshot) -> list[Line]:
     """Two networks, both up: one alone is a single point of failure."""
     states = {bus: network_state(snapshot, bus) for bus in BUS_NAMES}
     lines = [
-        ok(f"{BUS}{bus} is up") if state == "Up" else warning(f"{BUS}{bus} is {state.lower()}")
+        ok(f"{NETWORK_PREFIX}{bus} is up") if state == "Up" else warning(f"{NETWORK_PREFIX}{bus} is {state.lower()}")
         for bus, state in states.items()
     ]
     if not any(state in ("Up", "Partitioned") for state in states.values()):
@@ -202,7 +202,7 @@ def services(snapshot: Snapshot) -> list[Line]:
     states = {row.id: row.state for row in best.nodes} if best is not None else {}
     lines = []
     for node in members(snapshot):
-        answer, state = snapshot.answers.get(node.id), states.get(node.id, "unknown")
+        answer, state = snapshot.replies.get(node.id), states.get(node.id, "unknown")
         if answer is None:
             lines.append(failed(f"{node.name} does not answer; the cluster has it as {state.lower()}"))
         elif answer.service != "UP" or state not in ("UP", "PAUSED"):

@@ -8,67 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum
-from html import escape
 from typing import Final
 
-from orchestrator.observe.html_page import page
 from orchestrator.observe.json_views import Json
 
-_STYLE: Final = """
-.Success { color: #0b6b2e; } .Warning { color: #8a5300; } .Failed { color: #b00020; font-weight: 600; }
-.Not { color: #666; } .pass { color: #0b6b2e; } .fail { color: #b00020; }
-@media (prefers-color-scheme: dark) {
-  .Success, .pass { color: #6fd08c; } .Warning { color: #f0b45a; }
-  .Failed, .fail { color: #ff8a8a; } .Not { color: #999; }
-}
-"""
 
-
-def render(report: Report) -> str:
-    """The page: a verdict, a table of all tests, then each test with what it did and saw."""
-    verdict = "passed" if report.passed else "failed"
-    words = "The cluster has passed validation." if report.passed else "The cluster has failed validation."
-    counts = ", ".join(f"{report.count(outcome)} {escape(outcome.value.lower())}" for outcome in Outcome)
-    rows = "\n".join(_row(number, finding) for number, finding in enumerate(report.findings))
-    body = f"""<p class="{verdict[:4]}"><strong>{words}</strong></p>
-<p>Profile {escape(report.profile)}, {escape(report.when)} GMT. Tests: {counts}.</p>
-<table><tr><th>Category</th><th>Test</th><th>Result</th></tr>
-{rows}
-</table>
-{_parts(report)}"""
-    return page(f"Failover Cluster Validation Report: {report.cluster}", body, _STYLE)
-
-
-def _class(outcome: Outcome) -> str:
-    return outcome.value.partition(" ")[0]
-
-
-def _row(number: int, finding: Finding) -> str:
-    name, outcome = escape(finding.name), finding.outcome
-    return (
-        f'<tr><td>{escape(finding.category.value)}</td><td><a href="#t{number}">{name}</a></td>'
-        f'<td class="{_class(outcome)}">{outcome.value}</td></tr>'
-    )
-
-
-def _parts(report: Report) -> str:
-    parts = []
-    for category in Category:
-        mine = [(n, finding) for n, finding in enumerate(report.findings) if finding.category is category]
-        if mine:
-            parts.append(f"<h2>{escape(category.value)}</h2>")
-            parts += [_test(number, finding) for number, finding in mine]
-    return "\n".join(parts)
-
-
-def _test(number: int, finding: Finding) -> str:
-    lines = "\n".join(f'<li class="{_class(line.outcome)}">{escape(line.text)}</li>' for line in finding.lines)
-    opened = " open" if finding.outcome in (Outcome.WARNING, Outcome.FAILED) else ""
-    head = f'{escape(finding.name)}: <span class="{_class(finding.outcome)}">{finding.outcome.value}</span>'
-    return f'<details id="t{number}"{opened}><summary>{head}</summary><ul>\n{lines}\n</ul></details>'
-
-
-class Outcome(Enum):
+class CheckStatus(Enum):
     """How a test ended, as the product's report says it."""
 
     SUCCESS = "Success"
@@ -87,7 +32,7 @@ class Category(Enum):
     SYSTEM = "System Configuration"
 
 
-_RANK: Final = (Outcome.NOT_APPLICABLE, Outcome.SUCCESS, Outcome.WARNING, Outcome.FAILED)
+_RANK: Final = (CheckStatus.NOT_APPLICABLE, CheckStatus.SUCCESS, CheckStatus.WARNING, CheckStatus.FAILED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +40,7 @@ class Line:
     """One thing that was done or seen; its outcome is SUCCESS unless it is the reason for another one."""
 
     text: str
-    outcome: Outcome = Outcome.SUCCESS
+    outcome: CheckStatus = CheckStatus.SUCCESS
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,9 +52,9 @@ class Finding:
     lines: tuple[Line, ...]
 
     @property
-    def outcome(self) -> Outcome:
+    def outcome(self) -> CheckStatus:
         """That of the worst line; not applicable only if nothing at all was tested."""
-        return max((line.outcome for line in self.lines), key=_RANK.index, default=Outcome.SUCCESS)
+        return max((line.outcome for line in self.lines), key=_RANK.index, default=CheckStatus.SUCCESS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,14 +66,14 @@ class Report:
     when: str
     findings: tuple[Finding, ...]
 
-    def count(self, outcome: Outcome) -> int:
+    def count(self, outcome: CheckStatus) -> int:
         """How many tests ended so."""
         return sum(finding.outcome is outcome for finding in self.findings)
 
     @property
     def passed(self) -> bool:
         """Nothing failed; there may be warnings."""
-        return self.count(Outcome.FAILED) == 0
+        return self.count(CheckStatus.FAILED) == 0
 
 
 def ok(text: str) -> Line:
@@ -138,17 +83,17 @@ def ok(text: str) -> Line:
 
 def warning(text: str) -> Line:
     """Something the cluster copes with."""
-    return Line(text, Outcome.WARNING)
+    return Line(text, CheckStatus.WARNING)
 
 
 def failed(text: str) -> Line:
     """Something that is not as it must be."""
-    return Line(text, Outcome.FAILED)
+    return Line(text, CheckStatus.FAILED)
 
 
 def skipped(text: str) -> Line:
     """Something that was not tested, and why."""
-    return Line(text, Outcome.NOT_APPLICABLE)
+    return Line(text, CheckStatus.NOT_APPLICABLE)
 
 
 def as_json(report: Report) -> dict[str, Json]:
@@ -158,7 +103,7 @@ def as_json(report: Report) -> dict[str, Json]:
         "profile": report.profile,
         "when": report.when,
         "passed": report.passed,
-        "counts": {outcome.value: report.count(outcome) for outcome in Outcome},
+        "counts": {outcome.value: report.count(outcome) for outcome in CheckStatus},
         "tests": [
             {
                 "category": finding.category.value,
@@ -173,5 +118,5 @@ def as_json(report: Report) -> dict[str, Json]:
 
 def problems(findings: Iterable[Finding]) -> list[tuple[Finding, Line]]:
     """Every line that is a warning or a failure, with its test."""
-    bad = (Outcome.WARNING, Outcome.FAILED)
+    bad = (CheckStatus.WARNING, CheckStatus.FAILED)
     return [(finding, line) for finding in findings for line in finding.lines if line.outcome in bad]

@@ -18,7 +18,7 @@ from orchestrator.scenario.injector import look
 
 from . import configuration, storage
 from .report import Category, Finding, Line, Report, failed, skipped
-from .storage import Scratch, scratch
+from .scratch_disks import Scratch, scratch
 
 OnSnapshot = Callable[[Snapshot], list[Line]]
 OnDisks = Callable[[Scratch], Awaitable[list[Line]]]
@@ -67,7 +67,7 @@ TESTS: Final[tuple[Test, ...]] = (
 )
 
 
-def wanted(include: Iterable[str], ignore: Iterable[str]) -> tuple[Test, ...]:
+def select(include: Iterable[str], ignore: Iterable[str]) -> tuple[Test, ...]:
     """The tests of these categories or names, all for none, without those to be ignored; any case."""
     only, without = {name.lower() for name in include}, {name.lower() for name in ignore}
     return tuple(test for test in TESTS if (not only or _called(test) & only) and not _called(test) & without)

@@ -27,7 +27,7 @@ from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.driver.engine import Engine
 from orchestrator.driver.state import Life
 from orchestrator.errors import Exit
-from orchestrator.observe import causes
+from orchestrator.observe import explanation
 from orchestrator.observe.array_status import accepted, executed, writes
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -82,7 +82,7 @@ class Lab:
         """
         _, _, newest = await self.owner()
         for each in range(generation + 1, newest + 1):
-            account = (await causes.why(self.observer, "D1", each)).account
+            account = (await explanation.why(self.observer, "D1", each)).account
             reasons = [step.fact.reason for step in account.steps]
             assert any(reason.startswith("nothing heard on any route") for reason in reasons), reasons
 
@@ -113,7 +113,7 @@ async def lab(project: None) -> AsyncIterator[Lab]:
 
 
 def _on_every_bus(look: Snapshot) -> bool:
-    routes = [up for node in look.answers for _, _, up in look.routes(node)]
+    routes = [up for node in look.replies for _, _, up in look.routes(node)]
     return len(routes) > 0 and all(routes)
 
 
@@ -170,7 +170,7 @@ async def test_a_bus_is_enough_where_no_direct_call_gets_through(lab: Lab) -> No
     assert after.owner != node
     await lab.served()
     await faults.start(lab.driver, name)
-    await lab.observer.until(lambda look: look.answers.keys() == {1, 2, 3}, "every node", WAIT_S)
+    await lab.observer.until(lambda look: look.replies.keys() == {1, 2, 3}, "every node", WAIT_S)
     await lab.stays(after.generation)  # and whoever is back has joined
     for each in nodes:
         await faults.heal(lab.driver, each)
@@ -184,7 +184,7 @@ async def test_a_disconnected_minority_stops_and_the_majority_runs_its_vm(lab: L
     assert after.group("D1") is not None
     await lab.served()
     await lab.observer.until(
-        lambda look: node in look.answers and not look.answers[node].vms and not look.answers[node].quorum,
+        lambda look: node in look.replies and not look.replies[node].vms and not look.replies[node].quorum,
         f"{name} without a VM and without quorum",
         WAIT_S,
     )
@@ -275,7 +275,7 @@ async def test_the_console_cuts_a_network_and_heals_it(lab: Lab, console: aiohtt
     name, node, _ = await lab.owner()
     await _post(console, "cut", name=name, wires=["peers", "bus:A"])
     await lab.observer.until(
-        lambda look: node in look.answers and not all(up for _, _, up in look.routes(node)),
+        lambda look: node in look.replies and not all(up for _, _, up in look.routes(node)),
         f"{name} without some routes",
         WAIT_S,
     )
@@ -409,7 +409,7 @@ async def test_a_newcomer_kills_a_host_with_the_mouse_and_reads_why(lab: Lab) ->
         await expect(page.get_by_text(f"{name} killed")).to_be_visible(timeout=SOON_MS)
         await lab.moved(generation)
         await page.get_by_role("button", name=re.compile("D1 Online")).click()
-        account = (await causes.why(lab.observer, "D1")).account
+        account = (await explanation.why(lab.observer, "D1")).account
         assert account.generation > generation
         why = re.compile(rf"^D1 \(generation {account.generation}\) .*{re.escape(account.reason)}")
         await expect(page.get_by_text(why)).to_be_visible(timeout=SOON_MS)

@@ -11,7 +11,7 @@ import pytest
 
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 from tests.docker import engine
 from tools.docker_chaos.__main__ import chaos, figures, plan
 from tools.docker_chaos.liveness import History, Span, Votes, longest
@@ -101,8 +101,8 @@ def test_the_judge_fires_after_15_s_and_not_before() -> None:
     assert longest([Span(10.2, 39.0)], made.should_serve(60)) is None
 
 
-def _fact(at_s: float, kind: FactKind, **about: str) -> Recorded:
-    return Recorded(NodeId(1), 0, int(at_s * US_PER_S), 0, kind.name, "", "", about=about)
+def _fact(at_s: float, kind: FactKind, **about: str) -> RecordedFact:
+    return RecordedFact(NodeId(1), 0, int(at_s * US_PER_S), 0, kind.name, "", "", about=about)
 
 
 def test_votes_and_members_are_read_from_facts() -> None:

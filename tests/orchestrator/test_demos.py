@@ -11,9 +11,9 @@ from rich.console import Console, RenderableType
 from hvcluster.v1 import node_pb2, san_pb2
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import NodeId
-from orchestrator.demos import lab_files, stage, topology
+from orchestrator.demos import lab_files, outcomes, topology
 from orchestrator.demos.catalogue import DEFAULT, DEMOS, lab_text
-from orchestrator.demos.stage import NO_NODE, Outcome
+from orchestrator.demos.outcomes import NO_CLUSTER, FaultOutcome
 from orchestrator.driver.driver import Member
 from orchestrator.driver.state import Life, Role
 from orchestrator.errors import Exit
@@ -102,10 +102,12 @@ def test_a_drawing_shows_what_died() -> None:
 def test_the_closing_table_has_a_row_for_each_fault() -> None:
     """Demos: fault, what each cluster did, downtime, data lost; what is not known is not said to be nothing."""
     rows = [
-        Outcome("G1 crashes", "Orders", "restarts G1", "goes on in G2", 0.9344, lost="none"),
-        Outcome("HyperV-1 dies", "D1", "no other host", NO_NODE, 12.34, "it is started"),
+        FaultOutcome("G1 crashes", "Orders", "restarts G1", "goes on in G2", 0.9344, lost="none"),
+        FaultOutcome("HyperV-1 dies", "D1", "no other host", NO_CLUSTER, 12.34, "it is started"),
     ]
-    lines = [[cell.strip() for cell in line.strip("|").split("|")] for line in shown(stage.table(rows)) if "|" in line]
+    lines = [
+        [cell.strip() for cell in line.strip("|").split("|")] for line in shown(outcomes.table(rows)) if "|" in line
+    ]
     assert lines[1] == ["G1 crashes", "restarts G1", "goes on in G2", "934 ms", "none"]
     assert lines[2] == ["HyperV-1 dies", "no other host", "-", "12.3 s, until it is started", "not known"]
 

@@ -13,7 +13,7 @@ from orchestrator.clients import probe
 from orchestrator.clients.journal_check import JournalCheck, RecordJson, Verdict
 from orchestrator.clients.probe import Gap, Probe, Seen
 from orchestrator.driver.driver import Address
-from orchestrator.observe.narrator import cut
+from orchestrator.observe.downtime import split_downtime
 
 
 def chain(*generations: int) -> list[RecordJson]:
@@ -189,8 +189,8 @@ def test_downtime_is_cut_by_recorded_facts() -> None:
         fact("DISK_ONLINE", 1100, group="D1", generation="2"),
         fact("VM_ONLINE", -5, group="D1", generation="2"),
     ]
-    parts = cut(facts, "D1", 2, 1, 1_000_000, 2.35)
+    parts = split_downtime(facts, "D1", 2, 1, 1_000_000, 2.35)
     assert [(name, round(value or -1, 3)) for name, value in parts.steps()] == [
         ("detection", 1.0), ("decision", 0.05), ("reservation", 0.05), ("VM start", 0.2), ("client", 0.05),
     ]  # fmt: skip
-    assert cut([], "D1", 2, 1, 1_000_000, None).steps()[0] == ("detection", None)
+    assert split_downtime([], "D1", 2, 1, 1_000_000, None).steps()[0] == ("detection", None)

@@ -18,7 +18,7 @@ from orchestrator.disks import vhd_copy, vhd_file
 from orchestrator.errors import Exit
 from orchestrator.lab import lab_file
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import nodes, vm
+from orchestrator.operate import rolling_update, vm
 from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import Lab
 
@@ -126,8 +126,8 @@ async def test_update_returns_when_the_vms_are_back(lab: Lab) -> None:
     async with Observer(Choice(lab.name, lab.folder.parent, False, "").driver()) as observer:
         before = await observer.until_healthy(30)
         owner = (before.group("D1") or pytest.fail("no D1")).owner
-        await nodes.update(observer, [before.node_name(owner)])
-        after = (await observer.look()).group("D1") or pytest.fail("no D1")
+        await rolling_update.update(observer, [before.node_name(owner)])
+        after = (await observer.snapshot()).group("D1") or pytest.fail("no D1")
     assert (after.owner, after.state, after.moving_to) == (owner, "ONLINE", 0)
 
 

@@ -22,12 +22,12 @@ from orchestrator.errors import Failure
 from orchestrator.lab import lab_file
 from orchestrator.lab.lab_file import render
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.validation import configuration, report, run, storage
+from orchestrator.validation import configuration, html_report, run, storage
 from orchestrator.validation.report import (
     Category,
+    CheckStatus,
     Finding,
     Line,
-    Outcome,
     Report,
     as_json,
     failed,
@@ -35,7 +35,7 @@ from orchestrator.validation.report import (
     skipped,
     warning,
 )
-from orchestrator.validation.storage import PREFIX, Scratch, is_left_over, scratch
+from orchestrator.validation.scratch_disks import PREFIX, Scratch, is_left_over, scratch
 from tests.orchestrator.observe.test_inventory import HEALTHY, look
 from tests.san.san_process import SanProcess, array
 
@@ -43,7 +43,7 @@ DEFINITION = lab_file.parse(render("HVCLUSTER", "x")).definition("c0ffee")
 ON_DISKS = [test for test in run.TESTS if test.disks is not None]
 
 
-def outcome(lines: list[Line]) -> Outcome:
+def outcome(lines: list[Line]) -> CheckStatus:
     """What a test with these lines comes to."""
     return Finding(Category.SYSTEM, "a test", tuple(lines)).outcome
 
@@ -78,7 +78,9 @@ async def test_an_array_that_keeps_the_standard_passes_every_storage_test(
         for test in ON_DISKS:
             assert test.disks is not None
             lines = await test.disks(disks)
-            assert outcome(lines) is not Outcome.FAILED, [line for line in lines if line.outcome is Outcome.FAILED]
+            assert outcome(lines) is not CheckStatus.FAILED, [
+                line for line in lines if line.outcome is CheckStatus.FAILED
+            ]
             assert len(lines) >= len(disks.hosts)
     assert await luns(san) == before, "what was made for it is gone again"
 
@@ -100,8 +102,8 @@ async def test_a_stranger_on_the_disk_makes_storage_tests_fail(san: SanProcess) 
                 assert await session.do(lun, register) == GOOD
                 await session.do(lun, PersistentReserveOut(ReserveOut.RESERVE, 7, type=exclusive))
                 lines = await test(disks)
-                assert outcome(lines) is Outcome.FAILED
-                assert any("RESERVATION CONFLICT" in line.text for line in lines if line.outcome is Outcome.FAILED)
+                assert outcome(lines) is CheckStatus.FAILED
+                assert any("RESERVATION CONFLICT" in line.text for line in lines if line.outcome is CheckStatus.FAILED)
 
 
 async def test_an_array_that_dies_fails_the_tests_and_ends_nothing_else(san: SanProcess) -> None:
@@ -109,8 +111,8 @@ async def test_an_array_that_dies_fails_the_tests_and_ends_nothing_else(san: San
     async with scratch(san.admin(), where(san), DEFINITION) as disks:
         await san.end(SIGKILL)
         lines = await storage.failover(disks)
-    assert outcome(lines) is Outcome.FAILED
-    assert all("no answer" in line.text for line in lines if line.outcome is Outcome.FAILED)
+    assert outcome(lines) is CheckStatus.FAILED
+    assert all("no answer" in line.text for line in lines if line.outcome is CheckStatus.FAILED)
 
 
 async def test_what_an_interrupted_validation_left_is_removed_by_the_next(san: SanProcess) -> None:
@@ -132,7 +134,7 @@ async def test_one_node_gets_a_second_host_to_contend_with(san: SanProcess) -> N
     async with scratch(san.admin(), where(san), alone) as disks:
         assert isinstance(disks, Scratch)
         assert [host.name for host in disks.hosts] == ["HyperV-1", "a-second-host"]
-        assert outcome(await storage.multiple(disks)) is Outcome.SUCCESS
+        assert outcome(await storage.multiple(disks)) is CheckStatus.SUCCESS
 
 
 async def test_a_login_that_is_refused_says_why(san: SanProcess) -> None:
@@ -150,39 +152,39 @@ def test_a_healthy_lab_passes_what_a_look_can_tell() -> None:
         configuration.settings,
         configuration.same_database,
     ):
-        assert outcome(test(HEALTHY)) is Outcome.SUCCESS, test
-    assert outcome(configuration.quorum(HEALTHY)) is Outcome.WARNING, "nobody holds the witness"
+        assert outcome(test(HEALTHY)) is CheckStatus.SUCCESS, test
+    assert outcome(configuration.quorum(HEALTHY)) is CheckStatus.WARNING, "nobody holds the witness"
 
 
 @pytest.mark.conforms("validation")
 def test_pairs_that_do_not_hear_each_other_are_named() -> None:
     """One network missing for a pair is a warning, all of them are a failure, and so is a node that does not answer."""
     half = configuration.communication(look(("B",), ("A", "B"), ("A", "B")))
-    assert outcome(half) is Outcome.WARNING
+    assert outcome(half) is CheckStatus.WARNING
     assert "HyperV-1 does not hear HyperV-2 on Cluster Network A" in [line.text for line in half]
     deaf = look((), ("A", "B"), ("A", "B"))
-    assert outcome(configuration.communication(deaf)) is Outcome.WARNING, "it is still heard"
-    silent = replace(HEALTHY, answers={n: a for n, a in HEALTHY.answers.items() if n != 3})
-    assert outcome(configuration.communication(silent)) is Outcome.FAILED
+    assert outcome(configuration.communication(deaf)) is CheckStatus.WARNING, "it is still heard"
+    silent = replace(HEALTHY, replies={n: a for n, a in HEALTHY.replies.items() if n != 3})
+    assert outcome(configuration.communication(silent)) is CheckStatus.FAILED
     assert any("HyperV-3 does not answer" in line.text for line in configuration.services(silent))
     none = look((), (), ())
     assert "HyperV-1 and HyperV-2 reach each other on no network" in [
         line.text for line in configuration.communication(none)
     ]
-    assert outcome(configuration.networks(none)) is Outcome.FAILED
-    alone = replace(HEALTHY, answers={NodeId(1): HEALTHY.answers[NodeId(1)]})
-    assert configuration.communication(alone)[0].outcome is Outcome.NOT_APPLICABLE
+    assert outcome(configuration.networks(none)) is CheckStatus.FAILED
+    alone = replace(HEALTHY, replies={NodeId(1): HEALTHY.replies[NodeId(1)]})
+    assert configuration.communication(alone)[0].outcome is CheckStatus.NOT_APPLICABLE
 
 
 def test_a_node_that_was_evicted_is_not_judged() -> None:
     """Dead or alive, it is no member: nobody has to hear it, and its process need not run."""
     seen = look(("A", "B"), ("A", "B"), ())
-    for answer in seen.answers.values():
+    for answer in seen.replies.values():
         answer.nodes[2].outside, answer.nodes[2].state = True, "DOWN"
-    seen.answers[NodeId(3)].term = 1
+    seen.replies[NodeId(3)].term = 1
     gone = replace(
         seen,
-        answers={n: a for n, a in seen.answers.items() if n != 3},
+        replies={n: a for n, a in seen.replies.items() if n != 3},
         members=tuple(replace(m, life=Life.DEAD) if m.node == 3 else m for m in seen.members),
     )
     for test in (
@@ -192,13 +194,13 @@ def test_a_node_that_was_evicted_is_not_judged() -> None:
         configuration.services,
         configuration.same_database,
     ):
-        assert outcome(test(seen)) is Outcome.SUCCESS, test
-        assert outcome(test(gone)) is Outcome.SUCCESS, test
+        assert outcome(test(seen)) is CheckStatus.SUCCESS, test
+        assert outcome(test(gone)) is CheckStatus.SUCCESS, test
 
 
 def test_disks_in_use_are_skipped_and_masked_ones_fail() -> None:
     """As the product: a disk of an online role is left alone, with the reason; one that an owner cannot see fails."""
-    group, everyone = HEALTHY.answers[NodeId(2)].groups[0], [initiator_name(f"HyperV-{n}") for n in (1, 2, 3)]
+    group, everyone = HEALTHY.replies[NodeId(2)].groups[0], [initiator_name(f"HyperV-{n}") for n in (1, 2, 3)]
     assert group.state == "ONLINE"
     rows = (
         san_pb2.LunRow(lun=1, initiators=everyone),
@@ -206,23 +208,23 @@ def test_disks_in_use_are_skipped_and_masked_ones_fail() -> None:
         san_pb2.LunRow(lun=9),
     )
     lines = configuration.potential_disks(replace(HEALTHY, luns=rows))
-    assert outcome(lines) is Outcome.SUCCESS
-    left_alone = [line.text for line in lines if line.outcome is Outcome.NOT_APPLICABLE]
+    assert outcome(lines) is CheckStatus.SUCCESS
+    left_alone = [line.text for line in lines if line.outcome is CheckStatus.NOT_APPLICABLE]
     assert left_alone == [
         "LUN 1 is the witness of this cluster: it is not tested",
         "LUN 2 is in use by the online role D1: it is not tested",
     ]
     masked = (rows[0], san_pb2.LunRow(lun=2, initiators=everyone[:2]))
     lines = configuration.potential_disks(replace(HEALTHY, luns=masked))
-    assert [line.text for line in lines if line.outcome is Outcome.FAILED] == ["LUN 2 (D1) is masked from HyperV-3"]
-    assert outcome(configuration.disks(replace(HEALTHY, luns=None))) is Outcome.FAILED
+    assert [line.text for line in lines if line.outcome is CheckStatus.FAILED] == ["LUN 2 (D1) is masked from HyperV-3"]
+    assert outcome(configuration.disks(replace(HEALTHY, luns=None))) is CheckStatus.FAILED
 
 
 def test_settings_that_do_not_fit_together_fail() -> None:
     """The cross checks of the properties, one line for each broken rule."""
     broken = replace(DEFINITION, properties=Properties(dynamic_quorum=False, guest_disk_timeout_ms=1000))
     lines = configuration.settings(replace(HEALTHY, definition=broken))
-    assert len([line for line in lines if line.outcome is Outcome.FAILED]) == 2
+    assert len([line for line in lines if line.outcome is CheckStatus.FAILED]) == 2
 
 
 def test_a_lab_that_answers_nothing_fails_without_an_error() -> None:
@@ -235,14 +237,14 @@ def test_a_lab_that_answers_nothing_fails_without_an_error() -> None:
             configuration.settings,
         ):
             worst = outcome(test.snapshot(empty))
-            assert worst in (Outcome.FAILED, Outcome.WARNING, Outcome.NOT_APPLICABLE), test.name
+            assert worst in (CheckStatus.FAILED, CheckStatus.WARNING, CheckStatus.NOT_APPLICABLE), test.name
 
 
 def test_tests_are_chosen_by_category_or_name() -> None:
     """-Include and -Ignore of the product; what is not applicable has its reason."""
-    assert run.wanted((), ()) == run.TESTS
-    assert {test.category for test in run.wanted(("storage",), ())} == {Category.STORAGE}
-    only = run.wanted(("Storage",), ("validate disk failover",))
+    assert run.select((), ()) == run.TESTS
+    assert {test.category for test in run.select(("storage",), ())} == {Category.STORAGE}
+    only = run.select(("Storage",), ("validate disk failover",))
     assert "Validate Disk Failover" not in [test.name for test in only]
     assert len({test.name for test in run.TESTS}) == len(run.TESTS)
     for test in run.TESTS:
@@ -271,7 +273,7 @@ def test_the_page_needs_nothing_else_and_says_all() -> None:
     """One self-contained file: no script, nothing loaded, every text escaped, links only into itself."""
     lines = (ok("fine"), warning("<b>odd</b>"), failed("bad & worse"), skipped("not here"))
     found = Report("HV<1>", "ws2012r2", "2026-05-31 14:00:00", (Finding(Category.STORAGE, "Validate X", lines),))
-    text = report.render(found)
+    text = html_report.render(found)
     read = _Page()
     read.feed(text)
     assert not {"script", "link", "img", "b"} & set(read.tags)
@@ -285,18 +287,18 @@ def test_the_page_needs_nothing_else_and_says_all() -> None:
 @pytest.mark.parametrize(
     ("lines", "expected"),
     [
-        ((), Outcome.SUCCESS),
-        ((skipped("x"),), Outcome.NOT_APPLICABLE),
-        ((skipped("x"), ok("y")), Outcome.SUCCESS),
-        ((ok("y"), warning("z")), Outcome.WARNING),
-        ((failed("w"), warning("z")), Outcome.FAILED),
+        ((), CheckStatus.SUCCESS),
+        ((skipped("x"),), CheckStatus.NOT_APPLICABLE),
+        ((skipped("x"), ok("y")), CheckStatus.SUCCESS),
+        ((ok("y"), warning("z")), CheckStatus.WARNING),
+        ((failed("w"), warning("z")), CheckStatus.FAILED),
     ],
 )
-def test_a_test_is_as_its_worst_line(lines: tuple[Line, ...], expected: Outcome) -> None:
+def test_a_test_is_as_its_worst_line(lines: tuple[Line, ...], expected: CheckStatus) -> None:
     """A test that did anything is not `not applicable`; warnings do not fail it."""
     finding = Finding(Category.STORAGE, "x", lines)
     assert finding.outcome is expected
-    assert Report("C", "p", "t", (finding,)).passed == (expected is not Outcome.FAILED)
+    assert Report("C", "p", "t", (finding,)).passed == (expected is not CheckStatus.FAILED)
 
 
 def test_a_lun_number_is_what_a_scratch_disk_has() -> None:

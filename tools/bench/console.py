@@ -26,7 +26,7 @@ from frontends.console import server
 from frontends.console.pages import live
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.vocabulary import LunId, NodeId
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 from tools.bench.usage import cpu_seconds, rss_mib
 
 WATCHED: Final = """window.changes = []; new MutationObserver(() => window.changes.push(Date.now()))
@@ -51,16 +51,16 @@ class Moving:
         for number in range(1, vms + 1):
             self._take(self._placed(number, 1 + number % hosts, 1))
 
-    def _fact(self, node: int, kind: str, about: dict[str, str]) -> Recorded:
+    def _fact(self, node: int, kind: str, about: dict[str, str]) -> RecordedFact:
         self._sequence += 1
         now = time.time_ns() // 1000
-        return Recorded(NodeId(node), self._sequence, now, now, kind, "measured", kind, about=about)
+        return RecordedFact(NodeId(node), self._sequence, now, now, kind, "measured", kind, about=about)
 
-    def _placed(self, vm: int, host: int, generation: int) -> list[Recorded]:
+    def _placed(self, vm: int, host: int, generation: int) -> list[RecordedFact]:
         about = {"group": f"D{vm}", "owner": str(host), "generation": str(generation), "lun": str(vm + 1)}
         return [self._fact(host, kind, about) for kind in ("GROUP_ASSIGNED", "DISK_ONLINE", "VM_ONLINE")]
 
-    def _take(self, facts: list[Recorded]) -> None:
+    def _take(self, facts: list[RecordedFact]) -> None:
         self.lab.reel.extend(facts)
         for fact in facts:
             self.lab._live.apply(fact)  # what Lab does with facts that have arrived

@@ -14,7 +14,7 @@ from node.admin import Admin
 from node.core.interface.effects import Publish, Send
 from node.core.interface.messages import Heartbeat
 from node.net import codec
-from orchestrator.observe.observer import MOST_ROWS
+from orchestrator.observe.observer import MAX_GROUP_ROWS
 from orchestrator.observe.snapshot import Snapshot
 from sim.checkers.lab import Lab
 from sim.world.machine import Machine
@@ -49,7 +49,7 @@ def tapped(world: Lab) -> Counter[str]:
 def tail_range(lab: LargeLab) -> Snapshot:
     """What the nodes would answer to `hvc status`."""
     world, vms = lab.world, Mock(address=lambda *_: "127.0.0.1:50000")
-    brief = len(world.machines) * len(world.definition.groups) > MOST_ROWS
+    brief = len(world.machines) * len(world.definition.groups) > MAX_GROUP_ROWS
     answers = {}
     for node, machine in world.machines.items():
         admin = Admin(world.definition, node, Mock(), vms, Mock(), dict, {}, {})
@@ -69,7 +69,7 @@ def costs_of(nodes: int, vms: int) -> dict[str, float]:
         "heartbeats read a second": (counts["read"] + counts["direct"]) / REST_S,
         "bytes of heartbeats sent a second": counts["heartbeat_bytes"] / REST_S,
         "bytes of the database": len(lab.leader.core.replica.database.encode()),
-        "bytes of one status": sum(answer.ByteSize() for answer in snapshot.answers.values()),
+        "bytes of one status": sum(answer.ByteSize() for answer in snapshot.replies.values()),
         "series of metrics": sum(len(family.samples) for family in Scrape(snapshot).collect()),
     }
     counts.clear()

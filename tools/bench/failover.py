@@ -29,7 +29,7 @@ from orchestrator.driver.state import LabDir
 from orchestrator.lab.lab import Lab, LabLun, LabNode, LabVm
 from orchestrator.launch import launcher
 from orchestrator.launch.launcher import StartOptions
-from orchestrator.observe.observer import Observer, Told
+from orchestrator.observe.observer import NodeFact, Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 from tools.bench import floor
@@ -88,7 +88,7 @@ async def gather_on(observer: Observer, target: NodeId) -> Snapshot:
     return await observer.until_healthy(DEADLINE_S)
 
 
-def first(told: Sequence[Told], since_us: int, kind: str, **about: str) -> int | None:
+def first(told: Sequence[NodeFact], since_us: int, kind: str, **about: str) -> int | None:
     """When the first fact of a kind, about these values, was recorded after an instant; None when there is none."""
     times = [
         t.line.monotonic_us
@@ -100,7 +100,7 @@ def first(told: Sequence[Told], since_us: int, kind: str, **about: str) -> int |
     return min(times, default=None)
 
 
-def last(told: Sequence[Told], since_us: int, kind: str) -> int:
+def last(told: Sequence[NodeFact], since_us: int, kind: str) -> int:
     """When the last fact of a kind was recorded after an instant."""
     return max(t.line.monotonic_us for t in told if t.line.kind == kind and t.line.monotonic_us >= since_us)
 
@@ -135,7 +135,7 @@ async def one_kill(
     return kill
 
 
-def cut_up(told: Sequence[Told], probe: Probe, killed_us: int, victim: NodeId, *, leader: bool) -> Kill:
+def cut_up(told: Sequence[NodeFact], probe: Probe, killed_us: int, victim: NodeId, *, leader: bool) -> Kill:
     """The time from a kill until everything was online again, in parts; from the nodes' facts and the clients."""
     detected = first(told, killed_us, "NODE_UNREACHABLE", peer=str(victim))
     assert detected is not None, "what it owned moved, so the node was found unreachable"

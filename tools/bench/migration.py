@@ -27,7 +27,7 @@ from orchestrator.driver.state import LabDir
 from orchestrator.lab.lab import Lab, LabLun, LabNode, LabVm
 from orchestrator.launch import launcher
 from orchestrator.launch.launcher import StartOptions
-from orchestrator.observe.observer import Observer, Told
+from orchestrator.observe.observer import NodeFact, Observer
 
 DEADLINE_S = 60.0
 SETTLE_S = 0.5
@@ -46,7 +46,7 @@ def make_lab(nodes: int, time_scale: float) -> Lab:
     )
 
 
-def first(told: Sequence[Told], since_us: int, kind: str) -> int | None:
+def first(told: Sequence[NodeFact], since_us: int, kind: str) -> int | None:
     """When the first fact of a kind was recorded after an instant."""
     times = [t.line.monotonic_us for t in told if t.line.kind == kind and t.line.monotonic_us >= since_us]
     return min(times, default=None)

@@ -21,7 +21,7 @@ from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.errors import Failure
 from orchestrator.observe.array_status import executed
 from orchestrator.observe.observer import Observer
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 from runtime.process import ports
 
 from .containers import Containers, breakable
@@ -186,7 +186,7 @@ class Campaign:
         except Failure as error:
             self.report.broken.append(f"after everything was mended: {error.text}")
 
-    async def _facts(self) -> list[Recorded]:
+    async def _facts(self) -> list[RecordedFact]:
         """What all nodes have recorded in all their lives, in order of time."""
         found = [fact for node in self._driver.definition.nodes
                  for fact in await self._containers.facts(self._services[int(node.id)], node.id)]  # fmt: skip

@@ -19,7 +19,7 @@ from orchestrator.driver import compose
 from orchestrator.driver.compose import PAUSES, docker
 from orchestrator.errors import Failure
 from orchestrator.observe import records
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 
 from .liveness import ARRAY, STORAGE
 from .schedule import Act, Standing
@@ -78,7 +78,7 @@ class Containers:
             apart |= {(service, network) for network in networks if f"{self._project}_{network}" not in there}
         return Standing(frozenset(dead), frozenset(paused), frozenset(apart))
 
-    async def facts(self, service: str, node: NodeId) -> list[Recorded]:
+    async def facts(self, service: str, node: NodeId) -> list[RecordedFact]:
         """What a node has recorded in all its lives, whether it runs or not."""
         with tempfile.TemporaryDirectory(prefix="hvc-chaos-") as folder:
             for name in records.FILES:

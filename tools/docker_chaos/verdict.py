@@ -12,7 +12,7 @@ from typing import Final
 from model.cluster.vocabulary import US_PER_S
 from model.history import invariants
 from model.history.facts import FactKind
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 
 from .liveness import History, Span, Votes, longest
 
@@ -61,22 +61,22 @@ def _when(span: Span, began_s: float) -> str:
     return f" for {span.seconds:.1f} s, from {span.begin_s - began_s:.1f} s on,"
 
 
-def votes_of(facts: Iterable[Recorded], services: Mapping[int, str], offset_s: float) -> list[tuple[float, Votes]]:
+def votes_of(facts: Iterable[RecordedFact], services: Mapping[int, str], offset_s: float) -> list[tuple[float, Votes]]:
     """Every change of votes that was committed. `offset_s`: what is added to a node's wall clock."""
     changes = [fact for fact in facts if fact.kind == FactKind.VOTES_CHANGED.name]
     return [(_at(fact, offset_s), _votes(fact, services)) for fact in changes]
 
 
-def _votes(fact: Recorded, services: Mapping[int, str]) -> Votes:
+def _votes(fact: RecordedFact, services: Mapping[int, str]) -> Votes:
     nodes = fact.about.get("nodes", "")
     return Votes(frozenset(services[int(node)] for node in nodes.split(",") if node), fact.number("witness") > 0)
 
 
-def _at(fact: Recorded, offset_s: float) -> float:
+def _at(fact: RecordedFact, offset_s: float) -> float:
     return fact.wall_us / US_PER_S + offset_s
 
 
-def _shows_member(fact: Recorded, node: int) -> bool:
+def _shows_member(fact: RecordedFact, node: int) -> bool:
     """Whether a fact shows that a node is a member. NODE_UP may be missing where a leader's service has ended."""
     if fact.kind == FactKind.NODE_UP.name:
         return fact.number("peer") == node
@@ -85,7 +85,7 @@ def _shows_member(fact: Recorded, node: int) -> bool:
     return fact.kind == FactKind.NODE_LOSS_SEEN.name and fact.node == node
 
 
-def outside(facts: Iterable[Recorded], node: int, began_s: float, end_s: float, offset_s: float) -> list[Span]:
+def outside(facts: Iterable[RecordedFact], node: int, began_s: float, end_s: float, offset_s: float) -> list[Span]:
     """When a node was no member, as the leaders decided."""
     spans: list[Span] = []
     since: float | None = None
@@ -105,7 +105,7 @@ def down(history: History, gaps: Sequence[Span], end_s: float) -> Span | None:
     return longest(gaps, history.should_serve(end_s))
 
 
-def histories(facts: Iterable[Recorded]) -> list[str]:
+def histories(facts: Iterable[RecordedFact]) -> list[str]:
     """What facts say against consensus: one leader a term, one owner a generation."""
     told = [invariants.Recorded(fact.kind, fact.node, fact.reason, fact.about) for fact in facts]
     return [*invariants.one_leader_a_term(told), *invariants.one_owner_a_generation(told)]

@@ -17,10 +17,10 @@ from pydantic import BaseModel, ConfigDict, Field, create_model
 
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import faults, groups, nodes, settings
+from orchestrator.operate import faults, groups, nodes, rolling_update, settings
 from orchestrator.operate.done import Done
 
-_GIVEN: Final = {"observer", "driver", "tell"}
+_GIVEN: Final = {"observer", "driver", "progress"}
 """What an action gets from whoever calls it, and no client sends."""
 
 
@@ -122,7 +122,7 @@ _ACTIONS: Final = (
     Action("set-affinity-rule", "cluster", settings.set_affinity_rule, {"name": "apart", "kind": "different-node"}),
     Action("remove-affinity-rule", "cluster", settings.remove_affinity_rule, {"name": "apart"}),
     Action("clear-disk-reservation", "cluster", settings.clear_disk_reservation, {"disks": ["2"]}),
-    Action("update", "cluster", nodes.update, {"nodes": []}),
+    Action("update", "cluster", rolling_update.update, {"nodes": []}),
 )
 ACTIONS: Final = {action.name: action for action in _ACTIONS}
 """All actions by name."""

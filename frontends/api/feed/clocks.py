@@ -11,7 +11,7 @@ from typing import Final
 
 from typing_extensions import TypedDict
 
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 
 PROCESS: Final = "PROCESS"
 """The kind of what the console itself has seen of a process: `process` is its name, `life` how it lives now."""
@@ -48,7 +48,7 @@ class Clocks:
     _noticed: dict[int, int] = field(default_factory=dict)
     _groups: dict[str, _Takeover] = field(default_factory=dict)
 
-    def hear(self, fact: Recorded) -> None:
+    def hear(self, fact: RecordedFact) -> None:
         """One fact more. What was seen of a process may come later than what nodes made of it."""
         match fact.kind:
             case "PROCESS" if fact.about.get("life") != "running":
@@ -75,7 +75,7 @@ class Clocks:
             if takeover.previous == node and 0 <= takeover.instants["decision"] - at < OLD_US:
                 takeover.instants.setdefault("fault", at)
 
-    def _assigned(self, fact: Recorded) -> None:
+    def _assigned(self, fact: RecordedFact) -> None:
         name, at = fact.about.get("group", ""), fact.wall_us
         before = self._groups.get(name)
         previous = 0 if before is None else before.owner
@@ -84,7 +84,7 @@ class Clocks:
         owner, generation = fact.number("owner"), fact.number("generation")
         self._groups[name] = _Takeover(previous, owner, generation, {**instants, "decision": at})
 
-    def _over(self, fact: Recorded, part: str) -> None:
+    def _over(self, fact: RecordedFact, part: str) -> None:
         takeover = self._groups.get(fact.about.get("group", ""))
         if takeover is not None and takeover.generation == fact.number("generation"):
             takeover.instants.setdefault(part, fact.wall_us)

@@ -15,7 +15,7 @@ from frontends.api.feed.scene import Scene, empty
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.cluster.votes import majority
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 
 KEYFRAME: Final = 2_000
 """A copy of the scene is kept after so many facts, so that a jump back plays no more than these."""
@@ -47,7 +47,7 @@ class Playback:
         """Take over a scene that a look at the lab has shown."""
         self.scene = scene
 
-    def apply(self, fact: Recorded) -> None:
+    def apply(self, fact: RecordedFact) -> None:
         """What a fact changes."""
         play = _PLAYS.get(fact.kind)
         if play is not None:
@@ -56,7 +56,7 @@ class Playback:
     def _name(self, node: int) -> str:
         return self._definition.node_name(NodeId(node)) if node else ""
 
-    def _life(self, fact: Recorded, _: str) -> None:
+    def _life(self, fact: RecordedFact, _: str) -> None:
         """What the console has seen of a process itself."""
         name, life = fact.about.get("process", ""), fact.about.get("life", "")
         if name in self.scene["nodes"]:
@@ -73,7 +73,7 @@ class Playback:
 
     # Each of these is one kind of fact. `me`: the node that recorded it.
 
-    def _started(self, fact: Recorded, me: str) -> None:
+    def _started(self, fact: RecordedFact, me: str) -> None:
         node = self.scene["nodes"][me]
         node["process"] = "running"
         if node["state"] == "Down":
@@ -82,7 +82,7 @@ class Playback:
         self._lost[me].clear()
         self._wires(me)
 
-    def _stopped(self, fact: Recorded, me: str) -> None:
+    def _stopped(self, fact: RecordedFact, me: str) -> None:
         if self.scene["nodes"][me]["state"] != "Evicted":
             self.scene["nodes"][me]["state"] = "Down"
         self._forget_leader(me)
@@ -95,14 +95,14 @@ class Playback:
         if cluster["witness_holder"] == me:
             cluster["witness_holder"] = ""
 
-    def _leads(self, fact: Recorded, me: str) -> None:
+    def _leads(self, fact: RecordedFact, me: str) -> None:
         self.scene["cluster"].update({"leader": me, "term": fact.number("term"), "quorum": True})
 
-    def _resigned(self, fact: Recorded, me: str) -> None:
+    def _resigned(self, fact: RecordedFact, me: str) -> None:
         if self.scene["cluster"]["leader"] == me:
             self.scene["cluster"].update({"leader": "", "quorum": False})
 
-    def _held(self, fact: Recorded, me: str) -> None:
+    def _held(self, fact: RecordedFact, me: str) -> None:
         self.scene["cluster"].update({"leader": self._name(fact.number("leader")), "quorum": True})
         self._state(me, "Up")
 
@@ -111,34 +111,34 @@ class Playback:
         if node is not None:
             node["state"] = "Paused" if state == "Up" and name in self._paused else state
 
-    def _up(self, fact: Recorded, _: str) -> None:
+    def _up(self, fact: RecordedFact, _: str) -> None:
         self._state(self._name(fact.number("peer")), "Up")
 
-    def _down(self, fact: Recorded, _: str) -> None:
+    def _down(self, fact: RecordedFact, _: str) -> None:
         name = self._name(fact.number("peer"))
         if name in self.scene["nodes"] and self.scene["nodes"][name]["state"] not in ("Evicted", "Quarantined"):
             self._state(name, "Down")
         self._forget_leader(name)
 
-    def _isolated(self, fact: Recorded, _: str) -> None:
+    def _isolated(self, fact: RecordedFact, _: str) -> None:
         self._state(self._name(fact.number("peer")), "Isolated")
 
-    def _quarantined(self, fact: Recorded, _: str) -> None:
+    def _quarantined(self, fact: RecordedFact, _: str) -> None:
         self._state(self._name(fact.number("peer")), "Quarantined")
 
-    def _released(self, fact: Recorded, _: str) -> None:
+    def _released(self, fact: RecordedFact, _: str) -> None:
         self._state(self._name(fact.number("peer")), "Joining")
 
-    def _evicted(self, fact: Recorded, _: str) -> None:
+    def _evicted(self, fact: RecordedFact, _: str) -> None:
         self._state(self._name(fact.number("peer")), "Evicted")
 
-    def _pause(self, fact: Recorded, _: str) -> None:
+    def _pause(self, fact: RecordedFact, _: str) -> None:
         name = self._name(fact.number("peer"))
         (self._paused.add if fact.number("paused") else self._paused.discard)(name)
         if name in self.scene["nodes"] and self.scene["nodes"][name]["state"] in ("Up", "Paused"):
             self._state(name, "Up")
 
-    def _votes(self, fact: Recorded, _: str) -> None:
+    def _votes(self, fact: RecordedFact, _: str) -> None:
         voters = {int(number) for number in fact.about.get("nodes", "").split(",") if number.isdigit()}
         for node in self.scene["nodes"].values():
             node["vote"] = int(node["id"] in voters)
@@ -146,10 +146,10 @@ class Playback:
         votes = len(voters) + witness
         self.scene["cluster"].update({"votes": votes, "needed": majority(votes), "witness_vote": witness})
 
-    def _forced(self, fact: Recorded, _: str) -> None:
+    def _forced(self, fact: RecordedFact, _: str) -> None:
         self.scene["cluster"]["forced"] = fact.kind == "QUORUM_FORCED"
 
-    def _witness(self, fact: Recorded, me: str) -> None:
+    def _witness(self, fact: RecordedFact, me: str) -> None:
         cluster = self.scene["cluster"]
         if fact.kind == "WITNESS_HELD":
             cluster["witness_holder"] = me
@@ -162,7 +162,7 @@ class Playback:
         if disk is not None:
             disk["holder"] = holder
 
-    def _assigned(self, fact: Recorded, _: str) -> None:
+    def _assigned(self, fact: RecordedFact, _: str) -> None:
         group = self.scene["groups"].get(fact.about.get("group", ""))
         if group is not None:
             group.update(
@@ -175,52 +175,52 @@ class Playback:
                 }
             )
 
-    def _group(self, fact: Recorded, state: str) -> None:
+    def _group(self, fact: RecordedFact, state: str) -> None:
         group = self.scene["groups"].get(fact.about.get("group", ""))
         if group is not None and fact.number("generation") in (0, group["generation"]):
             group["state"] = state
             if state == "Failed":
                 group["why"] = fact.reason
 
-    def _reported(self, fact: Recorded, _: str) -> None:
+    def _reported(self, fact: RecordedFact, _: str) -> None:
         self._group(fact, fact.about.get("state", "").capitalize())
 
-    def _online(self, fact: Recorded, _: str) -> None:
+    def _online(self, fact: RecordedFact, _: str) -> None:
         self._group(fact, "Online")
 
-    def _ended(self, fact: Recorded, me: str) -> None:
+    def _ended(self, fact: RecordedFact, me: str) -> None:
         group = self.scene["groups"].get(fact.about.get("group", ""))
         if group is not None and group["owner"] == me:
             self._group(fact, "Offline" if fact.about.get("cause") in ("saved", "shutdown") else "Pending")
 
-    def _failed(self, fact: Recorded, _: str) -> None:
+    def _failed(self, fact: RecordedFact, _: str) -> None:
         self._group(fact, "Failed")
 
-    def _moved_offline(self, fact: Recorded, _: str) -> None:
+    def _moved_offline(self, fact: RecordedFact, _: str) -> None:
         group = self.scene["groups"].get(fact.about.get("group", ""))
         if group is not None:
             group["owner"], group["to"] = self._name(fact.number("owner")), ""
 
-    def _moving(self, fact: Recorded, _: str) -> None:
+    def _moving(self, fact: RecordedFact, _: str) -> None:
         group = self.scene["groups"].get(fact.about.get("group", ""))
         if group is not None:
             group["to"] = self._name(fact.number("target"))
 
-    def _monitored(self, fact: Recorded, _: str) -> None:
+    def _monitored(self, fact: RecordedFact, _: str) -> None:
         state = "Unmonitored" if fact.kind == "VMS_UNMONITORED" else "Online"
         for name in fact.about.get("groups", "").split(","):
             if name in self.scene["groups"]:
                 self.scene["groups"][name]["state"] = state
 
-    def _disk(self, fact: Recorded, me: str) -> None:
+    def _disk(self, fact: RecordedFact, me: str) -> None:
         self._reserve(fact.number("lun"), me)
 
-    def _route(self, fact: Recorded, me: str) -> None:
+    def _route(self, fact: RecordedFact, me: str) -> None:
         route = (fact.about.get("route", ""), fact.number("peer"))
         (self._silent[me].discard if fact.kind == "ROUTE_UP" else self._silent[me].add)(route)
         self._wires(me)
 
-    def _cable(self, fact: Recorded, me: str) -> None:
+    def _cable(self, fact: RecordedFact, me: str) -> None:
         name = f"array:{fact.about['path']}" if "path" in fact.about else f"network:{fact.about.get('network', '')}"
         (self._lost[me].discard if fact.kind in ("PATH_UP", "LINK_UP") else self._lost[me].add)(name)
         self._wires(me)
@@ -233,7 +233,7 @@ class Playback:
         self.scene["nodes"][me]["cut"] = sorted({f"bus:{bus}" for bus in silent} | self._lost[me])
 
 
-_Play = Callable[[Playback, Recorded, str], None]
+_Play = Callable[[Playback, RecordedFact, str], None]
 _PLAYS: Final[dict[str, _Play]] = {
     PROCESS: Playback._life,
     "SERVICE_STARTED": Playback._started,
@@ -288,11 +288,13 @@ class Reel:
     count from the oldest fact that is kept; `dropped` is the number before it.
     """
 
-    def __init__(self, definition: ClusterDefinition, facts: Sequence[Recorded] = (), limit: int | None = None) -> None:
+    def __init__(
+        self, definition: ClusterDefinition, facts: Sequence[RecordedFact] = (), limit: int | None = None
+    ) -> None:
         self._limit = limit
         self.dropped = 0
         self.definition = definition
-        self.facts: list[Recorded] = []
+        self.facts: list[RecordedFact] = []
         self._last = Playback(definition)
         self._keyframes: list[Playback] = [self._last.copy()]
         self._numbers: dict[tuple[int, int, int], int] = {}
@@ -300,7 +302,7 @@ class Reel:
         """For each fact, the time until then in microseconds; a pause in which nothing happened counts as PAUSE_US."""
         self.extend(facts)
 
-    def extend(self, facts: Sequence[Recorded]) -> None:
+    def extend(self, facts: Sequence[RecordedFact]) -> None:
         """Add facts that are newer than all others."""
         for fact in facts:
             self.facts.append(fact)
@@ -326,7 +328,7 @@ class Reel:
         """The number of facts ever added, including dropped ones."""
         return self.dropped + len(self.facts)
 
-    def since(self, total: int) -> list[Recorded]:
+    def since(self, total: int) -> list[RecordedFact]:
         """Return the kept facts that were added after `self.total` had this value."""
         return self.facts[max(0, total - self.dropped) :]
 
@@ -338,10 +340,10 @@ class Reel:
             playback.apply(fact)
         return playback.scene
 
-    def number(self, fact: Recorded) -> int:
+    def number(self, fact: RecordedFact) -> int:
         """How many facts had been recorded with this one; 0 for one that is not here."""
         return max(0, self._numbers.get(_identity(fact), 0) - self.dropped)
 
 
-def _identity(fact: Recorded) -> tuple[int, int, int]:
+def _identity(fact: RecordedFact) -> tuple[int, int, int]:
     return fact.node, fact.sequence, fact.wall_us

@@ -24,8 +24,8 @@ from orchestrator.driver.driver import Address, Driver
 from orchestrator.driver.state import Life
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe import json_models, json_views, records
-from orchestrator.observe.observer import Observer, Told
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.observer import NodeFact, Observer
+from orchestrator.observe.records import RecordedFact
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import Done
 
@@ -65,7 +65,7 @@ class Lab:
         self.status: json_models.Status | None = None
         self._live = Playback(self.definition)
         self._lives: dict[str, Life] = {}
-        self._waiting: list[Recorded] = []
+        self._waiting: list[RecordedFact] = []
         self._arrived = asyncio.Event()
         self._stale = asyncio.Event()
         self._heard = 0
@@ -101,7 +101,7 @@ class Lab:
             for task in (*tasks, *self._clients):
                 task.cancel()
 
-    async def _listen(self, node: NodeId, newest: Recorded | None) -> None:
+    async def _listen(self, node: NodeId, newest: RecordedFact | None) -> None:
         """The facts of one node after the newest that is known.
 
         A stream that breaks is the first sign that its process has died. The next process tells its own facts alone,
@@ -120,7 +120,7 @@ class Lab:
                 await self._see_lives(_now_us())
             await asyncio.sleep(AGAIN_S)
 
-    def _hear(self, fact: Recorded) -> None:
+    def _hear(self, fact: RecordedFact) -> None:
         self._waiting.append(fact)
         self._arrived.set()
 
@@ -135,7 +135,7 @@ class Lab:
             self._stale.set()
             self._tell()
 
-    def _take(self, facts: list[Recorded]) -> None:
+    def _take(self, facts: list[RecordedFact]) -> None:
         self._heard += len(facts)
         self.reel.extend(facts)
         for fact in facts:
@@ -203,7 +203,7 @@ class Lab:
             self._stale.clear()
             await self._calm()
             heard, began = self._heard, time.monotonic()
-            snapshot, addresses = await self.observer.look(), await self.driver.addresses()
+            snapshot, addresses = await self.observer.snapshot(), await self.driver.addresses()
             self.snapshot, self.status = snapshot, json_views.as_json(snapshot, addresses)
             if heard == self._heard:  # else facts say more than this look
                 self._live.correct(of_status(self.status, self.definition))
@@ -222,7 +222,7 @@ class Lab:
 
     # clients
 
-    def _ask_as_client(self, fact: Recorded) -> None:
+    def _ask_as_client(self, fact: RecordedFact) -> None:
         task = asyncio.create_task(self._client(fact.about.get("group", ""), fact.number("generation")))
         self._clients.add(task)
         task.add_done_callback(self._clients.discard)
@@ -256,14 +256,14 @@ def _now_us() -> int:
     return time.time_ns() // 1000
 
 
-def _seen(kind: str, text: str, about: dict[str, str], at_us: int = 0) -> Recorded:
+def _seen(kind: str, text: str, about: dict[str, str], at_us: int = 0) -> RecordedFact:
     """What the console has seen itself, in the form of a fact."""
-    return Recorded(NO_NODE, 0, at_us or _now_us(), time.monotonic_ns() // 1000, kind, text, text, about=about)
+    return RecordedFact(NO_NODE, 0, at_us or _now_us(), time.monotonic_ns() // 1000, kind, text, text, about=about)
 
 
-def _recorded(told: Told) -> Recorded:
+def _recorded(told: NodeFact) -> RecordedFact:
     line = told.line
-    return Recorded(
+    return RecordedFact(
         told.node, line.sequence, line.wall_us, line.monotonic_us, line.kind, line.reason, line.line, line.event_id,
         about=dict(line.about),
     )  # fmt: skip

@@ -15,9 +15,9 @@ from model.cluster.definition import ClusterDefinition
 from model.history.facts import FactKind
 from orchestrator.driver.state import Life
 from orchestrator.lab.lab import BUS_NAMES
-from orchestrator.observe.inventory import BUS
+from orchestrator.observe.inventory import NETWORK_PREFIX
 from orchestrator.observe.json_views import members
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 from orchestrator.observe.snapshot import Snapshot
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -79,7 +79,7 @@ class Tally:
         self._open: dict[str, int] = {}
         """Groups whose newest failover is not in the histograms yet, and when it was decided."""
 
-    def read(self, facts: Sequence[Recorded], now_us: int, dropped: int = 0) -> None:
+    def read(self, facts: Sequence[RecordedFact], now_us: int, dropped: int = 0) -> None:
         """Count the facts that are new since the last call. `dropped`: how many older facts precede `facts`."""
         self._hear(facts[max(0, self._read - dropped) :])
         self._read = dropped + len(facts)
@@ -88,7 +88,7 @@ class Tally:
             if now_us - decided_us > SETTLED_US or (clock is not None and PHASES[-1] in clock["parts"]):
                 self._close(group)
 
-    def _hear(self, facts: Iterable[Recorded]) -> None:
+    def _hear(self, facts: Iterable[RecordedFact]) -> None:
         for fact in facts:
             group = fact.about.get("group", "")
             match fact.kind:
@@ -118,7 +118,7 @@ class Tally:
                     pass
             self._clocks.hear(fact)
 
-    def _assigned(self, fact: Recorded, group: str) -> None:
+    def _assigned(self, fact: RecordedFact, group: str) -> None:
         self._close(group)
         owner, before = fact.number("owner"), self._owners.get(group, 0)
         self._owners[group] = owner
@@ -180,11 +180,11 @@ def _nodes(snapshot: Snapshot) -> Iterator[Metric]:
     best = snapshot.best
     for node in members(snapshot):
         leads.add_metric((node.name,), int(snapshot.quorum and best is not None and best.leader == node.id))
-        answer = snapshot.answers.get(node.id)
+        answer = snapshot.replies.get(node.id)
         if answer is not None and best is not None:
             lag.add_metric((node.name,), max(0, best.commit - answer.commit))
         for bus, peer, heard in snapshot.routes(node.id):
-            routes.add_metric((node.name, snapshot.node_name(peer), f"{BUS}{bus}"), int(heard))
+            routes.add_metric((node.name, snapshot.node_name(peer), f"{NETWORK_PREFIX}{bus}"), int(heard))
     yield from (leads, lag, routes)
 
 
@@ -213,7 +213,7 @@ def of_records(tally: Tally, definition: ClusterDefinition) -> Iterator[Metric]:
     missed = _counter("heartbeats_missed", words, "network")
     for node in definition.nodes:
         for bus in BUS_NAMES:
-            missed.add_metric((node.name, f"{BUS}{bus}"), tally.missed[node.id, bus])
+            missed.add_metric((node.name, f"{NETWORK_PREFIX}{bus}"), tally.missed[node.id, bus])
     yield from (elections, failovers, disks, missed)
     phases = HistogramMetricFamily(
         f"{PREFIX}_failover_phase_seconds", "How long each part of a failover took.", labels=("phase",)

@@ -17,7 +17,14 @@ from model.cluster.properties import PROFILES, Properties, knows_sites
 from model.cluster.resources import PHYSICAL_DISK, VIRTUAL_MACHINE, ResourcePolicy
 from model.cluster.vocabulary import DrainStatus, GroupState, NodeState, NodeStatus, ResourceState
 from orchestrator.lab.lab import BUS_NAMES
-from orchestrator.observe.inventory import BUS, group_type, network_state, policy_of, properties_of, witness_name
+from orchestrator.observe.inventory import (
+    NETWORK_PREFIX,
+    group_type,
+    network_state,
+    policy_of,
+    properties_of,
+    witness_name,
+)
 from orchestrator.observe.json_views import group_state, members, node_state, resource_state, witness_holder
 from orchestrator.observe.snapshot import Snapshot
 
@@ -220,7 +227,10 @@ def families(snapshot: Snapshot) -> Iterator[GaugeMetricFamily]:
 def _networks(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:
     for bus in BUS_NAMES:
         state = NETWORK_STATES[network_state(snapshot, bus)]
-        yield {"name": f"{BUS}{bus}"}, {"characteristics": 0, "flags": 0, "role": NETWORK_ROLE, "state": state}
+        yield (
+            {"name": f"{NETWORK_PREFIX}{bus}"},
+            {"characteristics": 0, "flags": 0, "role": NETWORK_ROLE, "state": state},
+        )
 
 
 def _nodes(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:

@@ -39,7 +39,7 @@ async def _look(driver: Driver) -> tuple[Snapshot, Addresses]:
     from orchestrator.observe.observer import Observer
 
     async with Observer(driver) as observer:
-        return await observer.look(), await driver.addresses()
+        return await observer.snapshot(), await driver.addresses()
 
 
 def _show(
@@ -62,9 +62,9 @@ def _show(
     text = render(rows, kind.columns, kind.wide, form)
     if text:
         click.echo(text)
-    if snapshot.answers and not snapshot.quorum:
+    if snapshot.replies and not snapshot.quorum:
         click.echo("hvc: quorum is not held: this is what was known last", err=True)
-    return Exit.OK if snapshot.answers else Exit.UNREACHABLE
+    return Exit.OK if snapshot.replies else Exit.UNREACHABLE
 
 
 def _filter(text: str, columns: tuple[str, ...]) -> tuple[str, list[str]]:

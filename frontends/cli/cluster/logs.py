@@ -197,28 +197,28 @@ def why(group: str, generation: int | None, as_json: bool, choice: Choice) -> in
     hvc why D1 --generation 2
     """
 
-    from orchestrator.observe import causes
+    from orchestrator.observe import explanation
     from orchestrator.observe.observer import Observer
 
     driver = choice.driver()
 
-    async def work() -> causes.Answer:
+    async def work() -> explanation.Explanation:
         async with Observer(driver) as observer:
-            return await causes.why(observer, group, generation or 0)
+            return await explanation.why(observer, group, generation or 0)
 
     try:
         answer = asyncio.run(work())
-    except causes.NeverStarted as error:
+    except explanation.NeverStarted as error:
         if as_json:
             raise
         click.echo(f"{error.now}\nIt has never been started.")
         return Exit.OK
     complain_unread(answer.records, driver)
     if as_json:
-        click.echo(json.dumps(causes.as_document(answer, driver.definition), indent=2))
+        click.echo(json.dumps(explanation.as_document(answer, driver.definition), indent=2))
         return Exit.OK
     click.echo(answer.now)
-    lines = causes.told(answer.account, driver.definition, answer.unknown)
+    lines = explanation.format_lines(answer.account, driver.definition, answer.unknown)
     row = answer.snapshot.group(answer.account.group)
     if not generation and (row is None or not answer.snapshot.quorum or row.state not in ("ONLINE", "PENDING")):
         lines = [f"Its last start: {lines[0]}", *lines[1:], f"Now: {answer.now}"]

@@ -171,13 +171,13 @@ def update(nodes: tuple[str, ...], dry_run: bool, choice: Choice) -> None:
     hvc update
     """
 
-    from orchestrator.operate import nodes as operations
+    from orchestrator.operate import rolling_update
     from orchestrator.operate.done import Done
 
     async def work(observer: Observer) -> Done:
         if dry_run:
-            return Done("\n".join(node.name for node in await operations.planned(observer, nodes)))
-        return await operations.update(observer, nodes, click.echo)
+            return Done("\n".join(node.name for node in await rolling_update.planned(observer, nodes)))
+        return await rolling_update.update(observer, nodes, click.echo)
 
     operate(choice, work)
 
@@ -222,7 +222,7 @@ def backup(file: Path, choice: Choice) -> None:
 
     async def work() -> str:
         from orchestrator.observe.observer import Observer
-        from orchestrator.operate import settings as backups
+        from orchestrator.operate import backups
 
         async with Observer(choice.driver()) as observer:
             now = await backups.current(observer)
@@ -249,7 +249,7 @@ def restore(file: Path, dry_run: bool, choice: Choice) -> None:
 
     async def work() -> None:
         from orchestrator.observe.observer import Observer
-        from orchestrator.operate import settings as backups
+        from orchestrator.operate import backups
 
         kept = backups.load(file)
         async with Observer(choice.driver()) as observer:

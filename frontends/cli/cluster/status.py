@@ -17,7 +17,7 @@ from orchestrator.errors import Exit
 
 if TYPE_CHECKING:
     from orchestrator.driver.driver import Driver
-    from orchestrator.observe.observer import Observer, Told
+    from orchestrator.observe.observer import NodeFact, Observer
 
 WATCH_S = 0.5
 SETTLE_S = 0.3
@@ -45,7 +45,7 @@ def status(as_json: bool, wait: float | None, check: bool, choice: Choice) -> in
         from orchestrator.observe.observer import Observer
 
         async with Observer(driver) as observer:
-            snapshot = await observer.look() if wait is None else await observer.until_healthy(wait)
+            snapshot = await observer.snapshot() if wait is None else await observer.until_healthy(wait)
             addresses = await driver.addresses()
         if as_json:
             click.echo(json.dumps(json_views.as_json(snapshot, addresses), indent=2))
@@ -59,7 +59,7 @@ def status(as_json: bool, wait: float | None, check: bool, choice: Choice) -> in
             console.print(tables.status(snapshot, addresses, console.width))
         if check:
             return [*Health].index(snapshot.verdict())
-        return Exit.OK if snapshot.answers else Exit.UNREACHABLE
+        return Exit.OK if snapshot.replies else Exit.UNREACHABLE
 
     return asyncio.run(work(choice.driver()))
 
@@ -79,7 +79,7 @@ def watch(choice: Choice) -> None:
             console = safe_output.rich_console()
             with Live(console=console, screen=True, auto_refresh=False) as live:
                 while True:
-                    snapshot, addresses = await observer.look(), await driver.addresses()
+                    snapshot, addresses = await observer.snapshot(), await driver.addresses()
                     live.update(tables.status(snapshot, addresses, console.width), refresh=True)
                     await asyncio.sleep(WATCH_S)
 
@@ -127,15 +127,15 @@ def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: b
     asyncio.run(work(choice.driver()))
 
 
-async def _facts(observer: Observer, driver: Driver, follow: bool) -> AsyncIterator[Told]:
+async def _facts(observer: Observer, driver: Driver, follow: bool) -> AsyncIterator[NodeFact]:
     if not follow:
         from orchestrator.observe import records
 
         for fact in (await records.read(observer)).facts:
-            yield records.as_told(fact)
+            yield records.as_node_fact(fact)
         return
     addresses = await driver.addresses()
-    waiting: list[Told] = []
+    waiting: list[NodeFact] = []
     arrived = asyncio.Event()
 
     async def listen(node: int) -> None:
@@ -159,7 +159,7 @@ async def _facts(observer: Observer, driver: Driver, follow: bool) -> AsyncItera
                 yield told
 
 
-def _log_line(told: Told, name: str) -> str:
+def _log_line(told: NodeFact, name: str) -> str:
     """Date and time, node, level, component, text, event; `hvc get log` writes the product's form."""
     from model.history.event_ids import level_of
 

@@ -43,8 +43,8 @@ def _command(noun: str, what: str) -> click.Command:
             from orchestrator.observe.observer import Observer
 
             async with Observer(choice.driver()) as observer:
-                said = await array_status.ask(observer)
-            kind = array_status.KINDS[noun]
+                said = await array_status.query(observer)
+            kind = array_status.LISTINGS[noun]
             return render(kind.rows(said), kind.columns, kind.wide, form)
 
         click.echo(asyncio.run(work()))

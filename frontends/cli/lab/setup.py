@@ -252,9 +252,9 @@ async def healthy(driver: Driver, timeout_s: float) -> Snapshot:
 def _serves(snapshot: Snapshot) -> bool:
     """Return True if every group that should run is online on a node that responds."""
     best = snapshot.best
-    if best is None or not snapshot.led:
+    if best is None or not snapshot.has_leader:
         return False
-    return all(row.state == "ONLINE" and row.owner in snapshot.answers for row in best.groups if row.desired_online)
+    return all(row.state == "ONLINE" and row.owner in snapshot.replies for row in best.groups if row.desired_online)
 
 
 def tell(text: str) -> None:

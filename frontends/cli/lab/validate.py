@@ -58,7 +58,7 @@ def cluster(
     from orchestrator.validation.report import as_json as document
 
     known = run.names()
-    chosen = run.wanted([find("test", name, known) for name in include], [find("test", name, known) for name in ignore])
+    chosen = run.select([find("test", name, known) for name in include], [find("test", name, known) for name in ignore])
     if only_list:
         for each in chosen:
             click.echo(f"{each.category.value:<22} {each.name}")
@@ -84,7 +84,7 @@ def _default(choice: Choice) -> Path | None:
 
 
 def _write(found: Report, path: Path) -> None:
-    from orchestrator.validation.report import render
+    from orchestrator.validation.html_report import render
 
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(render(found), encoding="utf-8")
@@ -105,8 +105,8 @@ def _tell(finding: Finding) -> None:
 
 
 def _end(found: Report) -> None:
-    from orchestrator.validation.report import Outcome
+    from orchestrator.validation.report import CheckStatus
 
-    counts = ", ".join(f"{found.count(outcome)} {outcome.value.lower()}" for outcome in Outcome)
+    counts = ", ".join(f"{found.count(outcome)} {outcome.value.lower()}" for outcome in CheckStatus)
     words = styled("passed", fg="green") if found.passed else styled("failed", fg="red", bold=True)
     echo("The cluster has ", words, f" validation: {counts}.")

@@ -26,7 +26,7 @@ from orchestrator.observe.json_views import (
     resource_state,
     witness_holder,
 )
-from orchestrator.observe.snapshot import Problem, Snapshot, key_text, port_text
+from orchestrator.observe.snapshot import OnlineProblem, Snapshot, key_text, port_text
 
 if TYPE_CHECKING:
     from hvcluster.v1 import node_pb2
@@ -57,7 +57,7 @@ def status(snapshot: Snapshot, addresses: Addresses, width: int) -> RenderableTy
     return Group(*parts)
 
 
-def _problem(problem: Problem) -> Text:
+def _problem(problem: OnlineProblem) -> Text:
     """What is wrong now, when it is tried again, and the command that does not wait."""
     retry = "it is not tried again by itself"
     if problem.retry_s is not None:
@@ -119,7 +119,7 @@ def nodes(snapshot: Snapshot) -> Table:
     rows = {row.id: row for row in best.nodes} if best is not None else {}
     for node in snapshot.definition.nodes:
         row = rows.get(node.id)
-        answer = snapshot.answers.get(node.id)
+        answer = snapshot.replies.get(node.id)
         life = next((m.life for m in snapshot.members if m.node == node.id), Life.DEAD)
         service = answer.service if answer is not None else ("no answer" if life is Life.RUNNING else life.value)
         table.add_row(

@@ -21,12 +21,15 @@ from frontends.api.feed.watch import Lab
 from model.cluster.definition import ClusterDefinition
 from model.history.facts import FactKind
 from orchestrator.demos import catalogue, lab_files
-from orchestrator.demos.stage import Outcome, Plan, Stage, Step, opened
+from orchestrator.demos.outcomes import FaultOutcome
+from orchestrator.demos.stage import Stage, open_stage
+from orchestrator.demos.steps import DemoStep, Plan
 from orchestrator.errors import Exit, Failure, unexpected
 from orchestrator.launch import launcher
-from orchestrator.observe.narrator import Narrator, Parts
-from orchestrator.observe.observer import Told
-from orchestrator.observe.records import named
+from orchestrator.observe.downtime import DowntimeParts
+from orchestrator.observe.narrator import Narrator
+from orchestrator.observe.observer import NodeFact
+from orchestrator.observe.records import with_node_names
 
 FOLDER: Final = ".lessons"
 """Within the directory of all labs; no lab can have this name."""
@@ -99,34 +102,34 @@ class Notes(Narrator):
     def chapter(self, title: str) -> None:
         """From now on this step is told."""
         self._part = self._parts[title]
-        self.zero()
+        self.reset_clock()
 
     def announce(self, does: str, expect: str) -> None:
         """Nothing: it has been shown since before the step began."""
 
-    def say(self, text: str) -> None:
+    def note(self, text: str) -> None:
         """A sentence."""
         self._part.said.append(Said(text))
 
-    def promise(self, held: bool, text: str) -> None:
+    def check_result(self, passed: bool, text: str) -> None:
         """A sentence that says whether it held."""
-        self._part.said.append(Said(text, held))
+        self._part.said.append(Said(text, passed))
 
-    def fact(self, told: Told, cluster: ClusterDefinition) -> None:
+    def fact(self, fact: NodeFact, cluster: ClusterDefinition) -> None:
         """One event, in the words that pages have for it."""
-        kind = FactKind.__members__.get(told.line.kind)
-        reason = named(told.line.reason, cluster)
+        kind = FactKind.__members__.get(fact.line.kind)
+        reason = with_node_names(fact.line.reason, cluster)
         text = reason if kind is None else f"{kind.meaning}: {reason}"
-        group = f"{told.line.about['group']}: " if "group" in told.line.about else ""
+        group = f"{fact.line.about['group']}: " if "group" in fact.line.about else ""
         self._part.events.append(
-            Event(self.since_zero_s(told.line.monotonic_us), cluster.node_name(told.node), group + text)
+            Event(self.elapsed_s(fact.line.monotonic_us), cluster.node_name(fact.node), group + text)
         )
 
-    def done(self, text: str) -> None:
+    def action(self, text: str) -> None:
         """One event."""
-        self._part.events.append(Event(self.since_zero_s(), "hvc", text))
+        self._part.events.append(Event(self.elapsed_s(), "hvc", text))
 
-    def cut(self, parts: Parts, explained: Mapping[str, str]) -> None:
+    def downtime(self, parts: DowntimeParts, explained: Mapping[str, str]) -> None:
         """The parts that are known."""
         known = ((name, value) for name, value in parts.steps() if value is not None)
         self._part.said.append(Downtime(tuple((name, value * 1000, explained.get(name, "")) for name, value in known)))
@@ -145,7 +148,7 @@ class Lesson:
         self.state = State.STARTS
         self.at = 0
         self.problem: Failure | None = None
-        self.outcomes: tuple[Outcome, ...] = ()
+        self.outcomes: tuple[FaultOutcome, ...] = ()
         self._home = home / FOLDER
         self._steps = self.entry.steps()
         self.parts = tuple(Part(step.title) for step in self._steps)
@@ -170,7 +173,7 @@ class Lesson:
         notes.chapter(self.start.title)
         lab = lab_files.read(catalogue.lab_text(self.name))
         try:
-            async with opened(self._home, lab, notes) as stage, self._followed(stage):
+            async with open_stage(self._home, lab, notes) as stage, self._followed(stage):
                 for step, part in zip(self._steps, self.parts, strict=True):
                     await self._play(stage, step, part)
                     part.played = True
@@ -192,7 +195,7 @@ class Lesson:
             with contextlib.suppress(OSError):  # another console's lesson may be there
                 self._home.rmdir()
 
-    async def _play(self, stage: Stage, step: Step, part: Part) -> None:
+    async def _play(self, stage: Stage, step: DemoStep, part: Part) -> None:
         """One step, as soon as somebody wants it. Until then the clients rest: they would fill the disks."""
         await stage.probe.pause()
         part.plan = await step.plan(stage)

@@ -19,7 +19,7 @@ from model.cluster.vocabulary import NO_NODE
 from model.history.facts import Fact
 from model.scenario.faults import Fault, FaultKind
 from orchestrator.lab.lab import BUS_NAMES
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 from sim.faults.schedule import ScheduledFault
 from sim.scenario.branches import Start
 
@@ -32,7 +32,7 @@ class Recording:
 
     virtual = True
 
-    def __init__(self, definition: ClusterDefinition, facts: Sequence[Recorded], undisturbed: int) -> None:
+    def __init__(self, definition: ClusterDefinition, facts: Sequence[RecordedFact], undisturbed: int) -> None:
         self.definition = definition
         self.undisturbed = undisturbed
         self.reel = Reel(definition, facts)
@@ -79,11 +79,11 @@ _LIVES: Final = {
 
 def recorded(
     definition: ClusterDefinition, facts: Iterable[Fact], performed: Iterable[ScheduledFault] = ()
-) -> list[Recorded]:
+) -> list[RecordedFact]:
     """Facts of the simulator as nodes of a lab record them, and what became of processes; times are virtual."""
     ids = {node.name: node.id for node in definition.nodes}
     found = [
-        Recorded(
+        RecordedFact(
             node=fact.node,
             sequence=number,
             wall_us=fact.at,
@@ -100,7 +100,7 @@ def recorded(
         for process, life in _lives(scheduled.fault, list(ids)):
             about = {"process": process, "life": life, "node": str(ids.get(process, 0))}
             text = f"{process} is {life}"
-            found.append(Recorded(NO_NODE, 0, scheduled.at_us, scheduled.at_us, PROCESS, text, text, about=about))
+            found.append(RecordedFact(NO_NODE, 0, scheduled.at_us, scheduled.at_us, PROCESS, text, text, about=about))
     return sorted(found, key=lambda fact: (fact.wall_us, fact.node, fact.sequence))
 
 

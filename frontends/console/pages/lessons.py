@@ -15,7 +15,7 @@ from frontends.console.pages.frame import frame
 from frontends.console.pages.panel import title, what
 from frontends.console.pages.widgets import Topology
 from orchestrator.demos.catalogue import DEMOS
-from orchestrator.demos.stage import NO_NODE, Outcome
+from orchestrator.demos.outcomes import NO_CLUSTER, FaultOutcome
 
 EVERY_S: Final = 0.15
 """Between two looks at a lesson; what has not changed is not sent again."""
@@ -286,12 +286,12 @@ def events(part: Part) -> str:
     return f"<details><summary>Fact by fact ({len(part.events)})</summary>{shown}</details>" if part.played else shown
 
 
-def losses(outcomes: tuple[Outcome, ...]) -> str:
+def losses(outcomes: tuple[FaultOutcome, ...]) -> str:
     """What was lost, and for how long, as a client has measured it."""
     heads = ("What broke", "Not served for", "Data lost", "The hosts", "The guest cluster")
     rows = ""
     for row in outcomes:
-        guests = "there is none" if row.guests == NO_NODE else row.guests
+        guests = "there is none" if row.guests == NO_CLUSTER else row.guests
         cells = (row.downtime, row.lost or "not known yet", row.hosts, guests)
         rest = "".join(
             f"<td data-head='{head}'>{html.escape(cell)}</td>" for head, cell in zip(heads[1:], cells, strict=True)

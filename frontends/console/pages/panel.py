@@ -13,8 +13,8 @@ from frontends.api.feed.actions import ACTIONS
 from frontends.api.feed.scene import Scene
 from frontends.api.feed.watch import Lab
 from orchestrator.errors import Failure, unexpected
-from orchestrator.observe import causes
-from orchestrator.observe.records import Recorded, named
+from orchestrator.observe import causes, explanation
+from orchestrator.observe.records import RecordedFact, with_node_names
 from orchestrator.operate.done import Done
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -256,12 +256,12 @@ def what(kind: str, name: str, scene: Scene) -> str:
             return f"It is {scene['processes'].get(name, 'unknown')}."
 
 
-def _about(fact: Recorded, node: int) -> bool:
+def _about(fact: RecordedFact, node: int) -> bool:
     return fact.kind in ABOUT_NODE and node in ((fact.number("peer"),) if "peer" in fact.about else (fact.node,))
 
 
-def _facts(lab: Lab, facts: list[Recorded]) -> str:
-    rows = "".join(f"<li>{html.escape(named(fact.reason, lab.definition))}</li>" for fact in facts)
+def _facts(lab: Lab, facts: list[RecordedFact]) -> str:
+    rows = "".join(f"<li>{html.escape(with_node_names(fact.reason, lab.definition))}</li>" for fact in facts)
     return f"<h3>Why</h3><ul>{rows}</ul>" if rows else ""
 
 
@@ -272,11 +272,11 @@ def _account(lab: Lab, group: str) -> str:
         if lab.reel.dropped:
             return "<h3>Why</h3><p>It was placed before the oldest fact that the console keeps.</p>"
         return "<h3>Why</h3><p>Nobody has recorded it yet.</p>"
-    sentence = html.escape(causes.sentence(account, lab.definition))
+    sentence = html.escape(explanation.summary(account, lab.definition))
     steps = "".join(
         f"<li><b>{(step.fact.wall_us - account.zero_us) / 1e6:+.3f} s</b> "
         f"{html.escape(lab.definition.node_name(step.fact.node))}: "
-        f"{html.escape(named(step.fact.reason, lab.definition))}</li>"
+        f"{html.escape(with_node_names(step.fact.reason, lab.definition))}</li>"
         for step in account.steps[:STEPS]
     )
     return f"<h3>Why</h3><p>{sentence}</p><details><summary>Step by step</summary><ol>{steps}</ol></details>"

@@ -16,8 +16,8 @@ from frontends.console.feed.shown import Shown, Source
 from frontends.console.pages.frame import follow, frame
 from frontends.console.pages.widgets import Topology, cells, matters
 from model.history.event_ids import Level, level_of
-from orchestrator.observe import causes
-from orchestrator.observe.records import Recorded, named
+from orchestrator.observe import causes, explanation
+from orchestrator.observe.records import RecordedFact, with_node_names
 
 WIDTH: Final = 1000
 """Units of the axis."""
@@ -191,9 +191,9 @@ class Timeline:
         steps = []
         for step in account.steps[:MOST_STEPS]:
             seconds = (step.fact.wall_us - account.zero_us) / 1e6
-            who, reason = lab.definition.node_name(step.fact.node), named(step.fact.reason, lab.definition)
+            who, reason = lab.definition.node_name(step.fact.node), with_node_names(step.fact.reason, lab.definition)
             steps.append((f"{seconds:+.3f} s {who}, {step.phase.value}: {reason}", lab.reel.number(step.fact)))
-        return causes.sentence(account, lab.definition), steps
+        return explanation.summary(account, lab.definition), steps
 
     def _tell_causes(self, logs: Logs) -> None:
         """What a real cluster's logs give away; each line that proves it leads to its instant."""
@@ -234,7 +234,7 @@ def lanes(reel: Reel) -> list[dict[str, Any]]:
     ]
 
 
-def tone(fact: Recorded) -> str:
+def tone(fact: RecordedFact) -> str:
     """Whether a fact is good news, bad news, or neither."""
     if fact.kind in GOOD or (fact.kind == PROCESS and fact.about.get("life") == "running"):
         return "good"

@@ -13,7 +13,7 @@ from analysis.explain.correlation import incidents
 from analysis.explain.logs.case import read_lines
 from model.scenario.faults import Fault, FaultKind
 from orchestrator.observe import logs
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 from tests.scenarios.test_in_simulator import played, read
 
 SCENARIOS = Path(__file__).parents[3] / "examples" / "scenarios"
@@ -47,7 +47,7 @@ def run_and_explain(name: str) -> tuple[tuple[Fault, ...], tuple[Cause, ...]]:
     path = SCENARIOS / f"{name}.toml"
     outcome, definition = played(path), read(path).definition
     facts = [
-        Recorded(
+        RecordedFact(
             fact.node,
             number,
             BEGAN_US + fact.at,

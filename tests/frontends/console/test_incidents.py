@@ -9,7 +9,7 @@ import pytest
 from analysis.explain.correlation import incidents
 from analysis.explain.logs.case import read, read_lines
 from frontends.console.feed.recordings import Logs
-from orchestrator.observe import causes
+from orchestrator.observe import causes, explanation
 
 LOGS = Path(__file__).parents[2] / "analysis" / "explain" / "logs"
 
@@ -31,7 +31,7 @@ def test_a_failover_of_a_real_cluster_is_seen_and_explained() -> None:
     assert after["cluster"]["quorum"]
     account = causes.explain(logs.reel.facts, logs.definition, "Billing")
     assert account is not None
-    told = causes.sentence(account, logs.definition)
+    told = explanation.summary(account, logs.definition)
     assert "went from HV-12 to HV-11 because HV-12 was removed from membership: group Billing moved" in told
 
 
@@ -68,7 +68,7 @@ def test_a_move_that_somebody_asked_for_is_no_failover() -> None:
     logs = Logs(incidents([read_lines("HV-1_cluster.log", lines)])[0])
     account = causes.explain(logs.reel.facts, logs.definition, "Mail")
     assert account is not None
-    assert "was moved from HV-1 to HV-2 as planned" in causes.sentence(account, logs.definition)
+    assert "was moved from HV-1 to HV-2 as planned" in explanation.summary(account, logs.definition)
 
 
 @pytest.mark.parametrize("log", sorted(LOGS.glob("*.log")), ids=lambda log: log.stem)

@@ -17,7 +17,7 @@ from frontends.api.metrics.product import of_cluster
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import LunId, NodeId
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 from orchestrator.observe.snapshot import Snapshot
 from tests.frontends.cli.test_cli import Hvc
 from tests.frontends.console.conftest import Console, address_of, ended, started
@@ -165,10 +165,10 @@ def test_a_version_has_its_own_properties_and_no_newer_ones(profile: str) -> Non
     assert told.keys().isdisjoint(NEWER) == (profile < "ws2016")
 
 
-def fact(at_ms: int, node: int, kind: str, **about: object) -> Recorded:
+def fact(at_ms: int, node: int, kind: str, **about: object) -> RecordedFact:
     """One recorded fact."""
     text = {name: str(what) for name, what in about.items()}
-    return Recorded(NodeId(node), at_ms, at_ms * 1000, at_ms * 1000, kind, "", "", about=text)
+    return RecordedFact(NodeId(node), at_ms, at_ms * 1000, at_ms * 1000, kind, "", "", about=text)
 
 
 def test_only_unwanted_changes_of_owner_are_failovers() -> None:

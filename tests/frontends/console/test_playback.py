@@ -11,7 +11,7 @@ from frontends.api.feed.playback import Reel
 from frontends.api.feed.scene import Scene
 from frontends.console.feed.recordings import recorded
 from model.cluster.vocabulary import US_PER_S
-from orchestrator.observe.inventory import word
+from orchestrator.observe.inventory import state_name
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan, random_plan
 from sim.faults.run_seed import Play
@@ -55,7 +55,7 @@ def test_facts_alone_tell_where_everything_is(seed: int) -> None:
         group.name: (
             lab.definition.node_name(group.owner) if group.owner else "",
             group.generation,
-            word(group.state.name),
+            state_name(group.state.name),
         )
         for group in database.groups.values()
     }

@@ -17,7 +17,7 @@ from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
 from orchestrator.errors import Failure
 from orchestrator.observe.observer import Observer
-from orchestrator.observe.records import Recorded
+from orchestrator.observe.records import RecordedFact
 from tests.frontends.console.conftest import Console
 
 
@@ -54,6 +54,6 @@ async def test_a_follower_gets_the_facts_that_come_before_its_stream_begins(cons
     async with Observer(driver) as observer, asyncio.timeout(20):
         watch.lab = Lab(observer)
         answer = await route.endpoint(follow=True)
-        watch.lab.reel.extend([Recorded(NodeId(1), 1, 1, 1, "SNAPSHOT_TAKEN", "in between", "")])
+        watch.lab.reel.extend([RecordedFact(NodeId(1), 1, 1, 1, "SNAPSHOT_TAKEN", "in between", "")])
         assert "in between" in await anext(answer.body_iterator)
         await answer.body_iterator.aclose()

@@ -15,7 +15,7 @@ from orchestrator.disks import vhd_copy, vhd_file
 from orchestrator.driver.driver import Address
 from orchestrator.driver.initiator import Session
 from orchestrator.errors import Exit, Failure
-from orchestrator.operate.vm import VmDisk
+from orchestrator.operate.vm_disk import VmDisk
 from tests.san.san_process import BLOCKS, LUN, array, host
 
 

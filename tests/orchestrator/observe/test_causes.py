@@ -12,8 +12,9 @@ from model.cluster.vocabulary import NodeId
 from model.history.facts import Fact, FactKind
 from orchestrator.lab import lab_file
 from orchestrator.lab.lab_file import render
-from orchestrator.observe.causes import Account, Phase, Trigger, explain, sentence, told
-from orchestrator.observe.records import Recorded, named
+from orchestrator.observe.causes import Account, Phase, Trigger, explain
+from orchestrator.observe.explanation import format_lines, summary
+from orchestrator.observe.records import RecordedFact, with_node_names
 from tests.scenarios.test_in_simulator import SCENARIOS, played, read
 
 DEFINITION = lab_file.parse(render("HVCLUSTER", "x")).definition("c0ffee")
@@ -21,15 +22,15 @@ S = 1_000_000
 FILES = {path.stem: path for path in SCENARIOS}
 
 
-def recorded(facts: Iterable[Fact]) -> list[Recorded]:
+def recorded(facts: Iterable[Fact]) -> list[RecordedFact]:
     """Facts of a simulated history as nodes would have kept them; the order of the history is that of time."""
-    found: list[Recorded] = []
+    found: list[RecordedFact] = []
     wall_us = 0
     for number, fact in enumerate(facts, 1):
         wall_us = max(wall_us, int(fact.at))
         about = {key: str(value) for key, value in fact.about}
         found.append(
-            Recorded(
+            RecordedFact(
                 fact.node,
                 number,
                 wall_us,
@@ -45,20 +46,20 @@ def recorded(facts: Iterable[Fact]) -> list[Recorded]:
     return found
 
 
-def fact(at_s: float, node: int, kind: FactKind, reason: str = "because", **about: int | str) -> Recorded:
+def fact(at_s: float, node: int, kind: FactKind, reason: str = "because", **about: int | str) -> RecordedFact:
     """One fact made by hand."""
     at = int(at_s * S)
     particulars = {key: str(value) for key, value in about.items()}
-    return Recorded(NodeId(node), at, at, at, kind.name, reason, reason, kind.event_id, 7, particulars)
+    return RecordedFact(NodeId(node), at, at, at, kind.name, reason, reason, kind.event_id, 7, particulars)
 
 
-def assigned(at_s: float, owner: int, generation: int, reason: str = "because; the rule") -> Recorded:
+def assigned(at_s: float, owner: int, generation: int, reason: str = "because; the rule") -> RecordedFact:
     """An assignment of D1, decided by node 3."""
     about: dict[str, int | str] = {"group": "D1", "owner": owner, "generation": generation, "candidates": "2,3"}
     return fact(at_s, 3, FactKind.GROUP_ASSIGNED, reason, **about)
 
 
-def account(*facts: Recorded, generation: int = 0, unread: tuple[NodeId, ...] = ()) -> Account:
+def account(*facts: RecordedFact, generation: int = 0, unread: tuple[NodeId, ...] = ()) -> Account:
     """The account of D1."""
     found = explain(facts, DEFINITION, "D1", generation, unread)
     assert found is not None
@@ -111,7 +112,7 @@ def test_the_chain_of_a_story_is_complete(story: str, trigger: Trigger, wanted: 
     assert order == sorted(order)
 
 
-def lost(*more: Recorded) -> list[Recorded]:
+def lost(*more: RecordedFact) -> list[RecordedFact]:
     """Node 1 had D1 and is removed; node 2 gets it."""
     facts = [
         assigned(10, 1, 1),
@@ -161,7 +162,7 @@ def test_what_cannot_be_read_is_named() -> None:
     assert alone.previous == 0
     assert len(alone.unknown) == 2
     assert any("generation 1" in text for text in alone.unknown)
-    assert any("Not known" in line for line in told(alone, DEFINITION, list(alone.unknown)))
+    assert any("Not known" in line for line in format_lines(alone, DEFINITION, list(alone.unknown)))
     assert explain(lost(), DEFINITION, "D1", 9) is None
     assert explain([], DEFINITION, "D1") is None
 
@@ -179,10 +180,10 @@ def test_an_earlier_account_ends_where_the_next_begins() -> None:
 
 def test_sentences_name_nodes_and_reasons() -> None:
     """People read names, not numbers."""
-    assert named("all routes to node 1 are down", DEFINITION) == "all routes to HyperV-1 are down"
-    text = sentence(account(*lost()), DEFINITION)
+    assert with_node_names("all routes to node 1 are down", DEFINITION) == "all routes to HyperV-1 are down"
+    text = summary(account(*lost()), DEFINITION)
     assert text.startswith("D1 (generation 2) went from HyperV-1 to HyperV-2 because HyperV-1 was removed")
-    lines = told(account(*lost()), DEFINITION, [])
+    lines = format_lines(account(*lost()), DEFINITION, [])
     assert "HyperV-2, HyperV-3" in lines[1]
     assert "fewest groups (0)" in lines[1]
     assert any("+0.200 s" in line for line in lines)
@@ -198,7 +199,7 @@ def test_a_disk_that_was_lost_is_a_failure() -> None:
     ]
     found = account(*facts)
     assert found.trigger is Trigger.FAILURE
-    assert "another key holds it" in sentence(found, DEFINITION)
+    assert "another key holds it" in summary(found, DEFINITION)
     assert kinds(found)[0] == ("DISK_LOST", Phase.CAUSE)
     assert found.online_us is None
 
@@ -216,7 +217,7 @@ def test_a_group_that_was_taken_offline_and_wanted_again_says_so() -> None:
     shut_down = fact(20, 1, FactKind.VM_STOPPED, "it is to be offline", group="D1", generation=1, cause="shutdown")
     found = account(assigned(10, 1, 1), shut_down, assigned(30, 2, 2, "taken offline as planned; its last owner is up"))
     assert (found.trigger, found.zero_us) == (Trigger.ONLINE, 20 * S)
-    assert "brought online again on HyperV-2" in sentence(found, DEFINITION)
+    assert "brought online again on HyperV-2" in summary(found, DEFINITION)
     assert kinds(found)[0] == ("VM_STOPPED", Phase.CAUSE)
 
 
@@ -225,13 +226,13 @@ def test_a_group_that_gave_way_to_a_more_important_one_says_so() -> None:
     gave_way = fact(20, 3, FactKind.GROUP_PREEMPTED, "D9 needs its room", group="D1", generation=1)
     found = account(assigned(10, 1, 1), gave_way, assigned(30, 2, 2))
     assert found.trigger is Trigger.PREEMPTED
-    assert "D9 needs its room" in sentence(found, DEFINITION)
+    assert "D9 needs its room" in summary(found, DEFINITION)
 
 
 def test_a_definition_is_needed_for_names_alone() -> None:
     """Nodes that a definition does not know have numbers."""
     empty = ClusterDefinition("X", "x", ())
-    assert named("node 9 leads", empty) == "node 9 leads"
+    assert with_node_names("node 9 leads", empty) == "node 9 leads"
 
 
 def test_times_count_from_the_cause_that_still_holds() -> None:

@@ -15,7 +15,7 @@ from model.cluster.vocabulary import NodeId
 from orchestrator.lab import lab_file
 from orchestrator.lab.lab_file import render
 from orchestrator.observe import logs
-from orchestrator.observe.records import Recorded, from_folder, merged
+from orchestrator.observe.records import RecordedFact, from_folder, merged
 
 BEGAN_US = 1_402_386_874_099_000
 """2014/06/10-07:54:34.099 GMT."""
@@ -30,9 +30,9 @@ def definition(profile: str = "ws2012r2") -> ClusterDefinition:
     return replace(lab_file.parse(render("HVCLUSTER", "x")).definition("c0ffee"), properties=defaults(profile))
 
 
-def fact(kind: str, line: str, node: int = 1, event_id: int = 0, after_us: int = 0, **about: str) -> Recorded:
+def fact(kind: str, line: str, node: int = 1, event_id: int = 0, after_us: int = 0, **about: str) -> RecordedFact:
     """One recorded fact."""
-    return Recorded(
+    return RecordedFact(
         NodeId(node), after_us + 1, BEGAN_US + after_us, after_us, kind, "because", line, event_id, 0xAB34, about
     )
 

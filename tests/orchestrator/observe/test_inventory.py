@@ -14,7 +14,7 @@ from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver.driver import Address, Addresses, Member
 from orchestrator.driver.state import Life, Role
-from orchestrator.observe.inventory import NOUNS, Row, network_state, word
+from orchestrator.observe.inventory import NOUNS, Row, network_state, state_name
 from orchestrator.observe.snapshot import Snapshot
 from tests.frontends.cli.test_tables import answer, snapshot
 
@@ -76,7 +76,7 @@ def test_a_wide_table_of_nodes_tells_what_carries_their_paths() -> None:
 
 def test_states_are_spelled_as_the_product_does() -> None:
     """`ONLINE_PENDING` is OnlinePending; a node nobody knows is Unknown."""
-    assert [word(state) for state in ("UP", "ONLINE_PENDING", "PARTIAL_ONLINE")] == [
+    assert [state_name(state) for state in ("UP", "ONLINE_PENDING", "PARTIAL_ONLINE")] == [
         "Up",
         "OnlinePending",
         "PartialOnline",
@@ -136,7 +136,7 @@ def test_an_interface_that_hears_nobody_is_unreachable() -> None:
 def test_a_node_that_was_evicted_is_in_no_list() -> None:
     """The product lists members; its machine is for `hvc status` to show."""
     seen = look(("A", "B"), ("A", "B"), ())
-    for said in seen.answers.values():
+    for said in seen.replies.values():
         said.nodes[2].outside, said.nodes[2].state = True, "DOWN"
     for noun in ("node", "networkinterface", "faultdomain"):
         assert not [row for row in rows(noun, seen) if "HyperV-3" in (row["Name"], row.get("Node"))], noun

@@ -29,21 +29,21 @@ class Cluster:
         self._answer = answer
         self.driver = SimpleNamespace(definition=SimpleNamespace(node_name=lambda node: f"HyperV-{node}"))
 
-    async def look(self) -> Snapshot:
+    async def snapshot(self) -> Snapshot:
         status, drains = self._shown.pop(0) if len(self._shown) > 1 else self._shown[0]
         row = node_pb2.NodeRow(id=1, drain=status, drains=drains)
         left = node_pb2.GroupRow(name="D1", owner=1, state="ONLINE")
         reply = node_pb2.StatusReply(node=1, leader=1, quorum=True, nodes=[row], groups=[left])
         return Snapshot(self.driver.definition, (), {ONE: reply})
 
-    async def insist(self, _: node_pb2.OperatorRequest) -> node_pb2.OperatorReply:
+    async def request_with_retry(self, _: node_pb2.OperatorRequest) -> node_pb2.OperatorReply:
         await asyncio.sleep(LATE_S if self._answer is not None else 60)
         if isinstance(self._answer, Failure):
             raise self._answer
         return node_pb2.OperatorReply(ok=True, text=self._answer or "")
 
     async def until(self, wanted: Callable[[Snapshot], bool], _: str, __: float) -> Snapshot:
-        while not wanted(snapshot := await self.look()):
+        while not wanted(snapshot := await self.snapshot()):
             pass
         return snapshot
 

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from model.cluster.policy import AffinityRule, Policy, Priority, RuleKind
 from model.cluster.vocabulary import NodeId
 from orchestrator.errors import Failure
-from orchestrator.operate import settings as backups
-from orchestrator.operate.settings import Backup, GroupSettings
+from orchestrator.operate import backups
+from orchestrator.operate.backups import Backup, GroupSettings
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 APART = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))

@@ -9,7 +9,7 @@ from model.cluster.vocabulary import NodeId
 from orchestrator.driver.compose import definition_of
 from orchestrator.lab import lab_file
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.guest_lab import enough_without
+from orchestrator.operate.guest_quorum import has_quorum_without
 
 LAB = """[cluster]
 name = "GUESTS"
@@ -53,10 +53,10 @@ def test_the_others_need_a_majority(
     """G1's disk is to be put back: with it goes all that G1 agreed to, its vote included."""
     answers = {NodeId(node): _answer(votes, witness, service, True) for node, service in services.items()}
     snapshot = Snapshot(definition_of(lab_file.parse(LAB)), (), answers)
-    assert enough_without(snapshot, "G1") is enough
+    assert has_quorum_without(snapshot, "G1") is enough
 
 
 def test_nodes_that_have_lost_quorum_are_not_enough() -> None:
     """They may have voted for what they have not heard of yet."""
     answers = {NodeId(2): _answer((0, 1, 0), 0, "UP", False)}
-    assert not enough_without(Snapshot(definition_of(lab_file.parse(LAB)), (), answers), "G1")
+    assert not has_quorum_without(Snapshot(definition_of(lab_file.parse(LAB)), (), answers), "G1")

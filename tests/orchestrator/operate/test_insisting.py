@@ -72,7 +72,7 @@ async def _insisting(codes: list[str]) -> tuple[Node, node_pb2.OperatorReply | F
         )
         async with Observer(cast("Driver", driver)) as observer:
             try:
-                return node, await observer.insist(PAUSE)
+                return node, await observer.request_with_retry(PAUSE)
             except Failure as failure:
                 return node, failure
     finally:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from orchestrator.operate.nodes import order
+from orchestrator.operate.rolling_update import order
 from tests.frontends.cli.test_tables import answer, snapshot
 
 
