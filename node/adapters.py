@@ -11,12 +11,12 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition, initiator_name
-from model.cluster.properties import Timing, patience
+from model.cluster.properties import Timing, timeout_factor
 from model.cluster.vocabulary import US_PER_S, Generation, Incarnation, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact, FactKind
 from model.storage.damage import CAUGHT
 from model.storage.scsi import UNKNOWN, Command, Result
-from model.storage.witness_file import ShareAnswer, ShareRequest
+from model.storage.witness_file import ShareReply, ShareRequest
 from runtime.process.logs import Logger, OncePerSender
 
 from .array.disk_export import DiskRelay
@@ -91,7 +91,7 @@ class Adapters:
             self._bus(name, address, timing, log) for name, address in sorted(addresses.buses.items())
         )
         self._announcer = Announcer(definition, node, self.buses)
-        call_s = timing.delay * patience(len(addresses.peers)) / US_PER_S
+        call_s = timing.delay * timeout_factor(len(addresses.peers)) / US_PER_S
         self.peers = Peers(addresses.peers, self.membership, self.cuts, self.ignored, log, call_s, self._tell)
         self._parts = peers.Fragmenter(node), peers.Reassembler()
         self.memory = MemoryStreams(addresses.peers, self.membership, self.cuts)
@@ -213,7 +213,7 @@ class Adapters:
             if is_redirected(path):
                 self.end_redirection(path)
 
-    def ask_witness(self, request: ShareRequest, answer: Callable[[ShareAnswer], None]) -> None:
+    def ask_witness(self, request: ShareRequest, answer: Callable[[ShareReply], None]) -> None:
         """Read or write the witness's file."""
         self._share.ask(request, answer)
 

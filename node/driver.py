@@ -23,7 +23,7 @@ from typing import Final, Protocol, TypeAlias
 from model.cluster.vocabulary import Generation, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
 from model.storage.scsi import Command, Result
-from model.storage.witness_file import ShareAnswer, ShareRequest
+from model.storage.witness_file import ShareReply, ShareRequest
 from runtime.process.logs import Logger
 
 from .core.interface import effects as fx
@@ -152,7 +152,7 @@ class Outside(Protocol):
 
     def end_redirections(self) -> None: ...
 
-    def ask_witness(self, request: ShareRequest, answer: Callable[[ShareAnswer], None]) -> None: ...
+    def ask_witness(self, request: ShareRequest, answer: Callable[[ShareReply], None]) -> None: ...
 
     def start_vm(self, effect: fx.StartVm) -> None: ...
 
@@ -394,8 +394,8 @@ class Service:
 
         return answer
 
-    def _witness_answer(self, life: int, token: int) -> Callable[[ShareAnswer], None]:
-        def answer(said: ShareAnswer) -> None:
+    def _witness_answer(self, life: int, token: int) -> Callable[[ShareReply], None]:
+        def answer(said: ShareReply) -> None:
             if life == self._life:
                 self._put(ev.WitnessReplied(token, said))
 

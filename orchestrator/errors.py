@@ -44,13 +44,13 @@ class Failure(Exception):
 
 def find(what: str, name: str, known: Iterable[str]) -> str:
     """The known name that is meant, whatever its case. Raises Failure NOT_FOUND, with near names."""
-    from model.formats.diagnostics import near  # every command imports this module, and few of them fail
+    from model.formats.suggestions import suggest
 
     names = list(known)
     for candidate in names:
         if candidate.lower() == name.lower():
             return candidate
-    remedy = near(name, names) or (f"there are {', '.join(names[:10])}" if names else "")
+    remedy = suggest(name, names) or (f"there are {', '.join(names[:10])}" if names else "")
     raise Failure(Exit.NOT_FOUND, f"there is no {what} {name!r}", remedy)
 
 

@@ -70,7 +70,7 @@ def scenario(incident: Incident) -> str:
         parts.append(f"[[step]]\n{step.fault}")
         before = step.at
     parts.append(f'[[step]]\nexpect = {{ within_s = {ONLINE_WITHIN_S}, online = "all" }}')
-    parts.append(f'[[step]]\nwait_s = {REPAIR_AFTER_S}\n\n[[step]]\ndo = "mend"')
+    parts.append(f'[[step]]\nwait_s = {REPAIR_AFTER_S}\n\n[[step]]\ndo = "repair"')
     return "\n\n".join(parts) + "\n"
 
 

@@ -227,9 +227,9 @@ class Service:
         if fault in DISK_FAULTS and self.nested is None:
             self.host_faults.inject(Fault(FaultKind.RESTORE_VM, vm))
         elif fault not in DISK_FAULTS:
-            self.host_faults.inject(Fault(FaultKind.MEND))
+            self.host_faults.inject(Fault(FaultKind.REPAIR))
             if self.nested is not None:
-                self.service_faults.inject(Fault(FaultKind.MEND))
+                self.service_faults.inject(Fault(FaultKind.REPAIR))
             self.wait(SETTLE_S)
             self.host_faults.inject(Fault(FaultKind.ONLINE, vm))
 

@@ -1,6 +1,6 @@
 """A model of quorum as hosts fail and return, built on the vote rules in `model/cluster/votes.py`.
 
-Vote changes come from `next_step`, and `Configuration.is_quorum` decides quorum. The model has no clock and no
+Vote changes come from `next_vote_change`, and `Configuration.is_quorum` decides quorum. The model has no clock and no
 randomness: the caller decides when the leader detects a failure. A partition is treated as the failure of the losing
 side (see `cut`).
 """
@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Hashable
 
 from model.cluster.properties import Properties
 from model.cluster.vocabulary import NO_NODE, NodeId, StoreId
-from model.cluster.votes import Configuration, Electorate, Voter, keeps_vote, next_step
+from model.cluster.votes import Configuration, Electorate, Voter, keeps_vote, next_vote_change
 
 MAX_STEPS = 200  # each vote changes at most a few times; more steps mean an endless loop
 
@@ -181,7 +181,7 @@ class Membership:
 
     def _settle(self) -> None:
         for _ in range(MAX_STEPS):
-            step = next_step(self.configuration, self._electorate())
+            step = next_vote_change(self.configuration, self._electorate())
             # A leader commits a new configuration only after a quorum of it has replied (decision 0009).
             if step is None or not self._is_quorum(step.configuration):
                 return
@@ -206,7 +206,7 @@ class Membership:
             witness_configured=self._witness,
             witness_usable=usable,
             witness_ready=usable,
-            witness_coming=False,
+            witness_pending=False,
             dynamic_quorum=self._properties.dynamic_quorum,
             dynamic_witness=self._properties.dynamic_witness,
             lower_priority=lower_priority,

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import DEFAULT_PROFILE, PROFILES, Properties, defaults, problems, with_values
 from model.cluster.vocabulary import LunId, NodeId, PathName
-from model.formats.diagnostics import Complaints, NotToml, shown, toml
+from model.formats.diagnostics import Complaints, TomlSyntaxError, parse_toml, shown
 
 R = TypeVar("R")
 
@@ -152,8 +152,8 @@ def read_rates(file: str, data: bytes, names: Sequence[str]) -> RatesFile:
 
 def _read(file: str, data: bytes, parse: Callable[[_Reader], R]) -> R:
     try:
-        text, document = toml(data)
-    except NotToml as error:
+        text, document = parse_toml(data)
+    except TomlSyntaxError as error:
         raise StudyError(file, [str(error)]) from None
     errors = Complaints(text)
     found = parse(_Reader(errors, document))

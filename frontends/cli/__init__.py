@@ -127,9 +127,9 @@ class Lazy(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
         if name not in COMMANDS and not name.startswith("-"):
-            from orchestrator.lab.toml_reader import near
+            from model.formats.suggestions import suggest
 
-            hint = near(name, COMMANDS) or "see `hvc --help`"
+            hint = suggest(name, COMMANDS) or "see `hvc --help`"
             raise click.UsageError(f"there is no command {name!r}; {hint}", ctx)
         return super().resolve_command(ctx, args)
 

@@ -74,7 +74,7 @@ class Extent:
         """The first block behind it."""
         return self.first + self.blocks
 
-    def meets(self, other: Extent) -> bool:
+    def overlaps(self, other: Extent) -> bool:
         """Whether two extents of one volume have a block in common."""
         return self.first < other.end and other.first < self.end
 
@@ -121,11 +121,11 @@ class GroupDefinition:
         """Whether a node is among the possible owners."""
         return not self.possible or node in self.possible
 
-    def meets(self, other: GroupDefinition) -> bool:
+    def overlaps(self, other: GroupDefinition) -> bool:
         """Whether two VMs would share a block."""
         if self.lun != other.lun:
             return False
-        return self.extent is None or other.extent is None or self.extent.meets(other.extent)
+        return self.extent is None or other.extent is None or self.extent.overlaps(other.extent)
 
 
 class FileWitnessKind(Enum):
@@ -173,7 +173,7 @@ class ClusterDefinition:
         return next((n.name for n in self.nodes if n.id == node), f"node {node}")
 
 
-def volumes_of(count: int, first: LunId) -> tuple[VolumeDefinition, ...]:
+def make_volumes(count: int, first: LunId) -> tuple[VolumeDefinition, ...]:
     """`count` volumes, on LUNs from `first` on."""
     return tuple(VolumeDefinition(f"Volume{n}", LunId(first + n - 1)) for n in range(1, count + 1))
 
@@ -188,7 +188,7 @@ def on_volume(group: GroupDefinition, at: int, volumes: tuple[VolumeDefinition, 
     return replace(group, lun=volumes[volume].lun, extent=Extent(1 + turn * EXTENT_BLOCKS, EXTENT_BLOCKS))
 
 
-def first_store(cluster_id: str, node: NodeId) -> StoreId:
+def initial_store_id(cluster_id: str, node: NodeId) -> StoreId:
     """The identity of the saved state that cluster creation writes for a node: known to all without asking."""
     digest = hashlib.sha256(f"{cluster_id}/{node}".encode()).digest()
     return StoreId(int.from_bytes(digest[:8], "big") >> 1)

@@ -55,22 +55,22 @@ def epoch_of_generation(generation: int) -> int:
     return generation >> GENERATION_BITS
 
 
-def epoch_text(epoch: int) -> str:
+def format_epoch(epoch: int) -> str:
     """For people: "0", or round and node, as in "1.2"."""
     return f"{round_of(epoch)}.{forced_node(epoch)}" if epoch else "0"
 
 
-def tag_text(term: int, index: int) -> str:
+def format_tag(term: int, index: int) -> str:
     """For people, in place of a Paxos tag: epoch:term:index, as in "1.2:3:276"."""
     return f"{term_tag(term)}:{index}"
 
 
 def term_tag(term: int) -> str:
     """The first two parts of a tag: epoch:term."""
-    return f"{epoch_text(epoch_of(term))}:{term & (1 << TERM_BITS) - 1}"
+    return f"{format_epoch(epoch_of(term))}:{term & (1 << TERM_BITS) - 1}"
 
 
-def term_text(term: int) -> str:
+def format_term(term: int) -> str:
     """For people: a term as "3", or "3 of epoch 1.2"."""
     count, epoch = term & (1 << TERM_BITS) - 1, epoch_of(term)
-    return f"{count} of epoch {epoch_text(epoch)}" if epoch else f"{count}"
+    return f"{count} of epoch {format_epoch(epoch)}" if epoch else f"{count}"

@@ -128,7 +128,7 @@ class GroupSet:
     trigger_delay: bool = True
 
 
-def complaints(rules: Collection[AffinityRule], sets: Collection[GroupSet]) -> list[tuple[str, str]]:
+def placement_problems(rules: Collection[AffinityRule], sets: Collection[GroupSet]) -> list[tuple[str, str]]:
     """What does not fit together: ("affinity" or "set", a sentence with a remedy)."""
     found: list[tuple[str, str]] = []
     for key, names in (("affinity", [rule.name for rule in rules]), ("set", [each.name for each in sets])):

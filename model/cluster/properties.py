@@ -138,7 +138,7 @@ Changes: TypeAlias = tuple[tuple[str, int], ...]
 """What operators have changed: name and value, in order of names; false and true are 0 and 1, as in the product."""
 
 
-def changed(made: Properties, changes: Changes) -> Properties:
+def with_changes(made: Properties, changes: Changes) -> Properties:
     """The properties with some changed. Raises KeyError with the first unknown name."""
     values: dict[str, int | float | bool | str] = dict(changes)
     for name, value in changes:
@@ -147,22 +147,22 @@ def changed(made: Properties, changes: Changes) -> Properties:
     return with_values(made, values) if values else made
 
 
-def knows_sites(profile: str) -> bool:
+def supports_sites(profile: str) -> bool:
     """Whether this version knows sites and the other fault domains of nodes (ws2016 and later)."""
     return PROFILES.index(profile) >= PROFILES.index("ws2016")
 
 
-def watches_applications(profile: str) -> bool:
+def supports_vm_monitoring(profile: str) -> bool:
     """Whether the cluster acts on a critical application inside a VM (ws2012 and later)."""
     return profile != "ws2008r2"
 
 
-def protects_networks(profile: str) -> bool:
+def supports_protected_networks(profile: str) -> bool:
     """Whether a VM leaves a host whose cable to its network is out (ws2012r2 and later)."""
     return PROFILES.index(profile) >= PROFILES.index("ws2012r2")
 
 
-def knows_priorities(profile: str) -> bool:
+def supports_priorities(profile: str) -> bool:
     """Whether a group of high priority takes the place of a lesser one (ws2012 and later)."""
     return profile != "ws2008r2"
 
@@ -183,7 +183,7 @@ def defaults(profile: str) -> Properties:
         same_subnet_threshold=5 if old else 10,
         dynamic_quorum=profile != "ws2008r2",
         dynamic_witness=not old,
-        auto_balancer_mode=2 if knows_sites(profile) else 0,
+        auto_balancer_mode=2 if supports_sites(profile) else 0,
         resiliency_level=2 if resilient else 0,
         resiliency_default_period_ms=240_000 if resilient else 0,
         quarantine_threshold=3 if resilient else 0,
@@ -214,7 +214,7 @@ def problems(properties: Properties) -> list[tuple[str, str]]:
         found.append(("virtual_machine_migration_performance_option", text))
     if p.profile in ("ws2008r2", "ws2012") and p.drain_on_shutdown:
         found.append(("drain_on_shutdown", f"{p.profile} has no drain on shutdown; set it to false or take ws2012r2"))
-    if p.workgroup and not knows_sites(p.profile):
+    if p.workgroup and not supports_sites(p.profile):
         found.append(("workgroup", f"{p.profile} needs a domain; set workgroup to false or take ws2016"))
     if p.dynamic_witness and not p.dynamic_quorum:
         found.append(("dynamic_witness", "a dynamic witness needs dynamic_quorum = true"))
@@ -327,7 +327,7 @@ def with_values(properties: Properties, values: Mapping[str, int | float | bool 
     return replace(properties, **values)  # type: ignore[arg-type]
 
 
-def patience(peers: int) -> int:
+def timeout_factor(peers: int) -> int:
     """How many times longer a node with so many peers waits for an answer before it asks again: 1 up to 15, 4 for 63.
 
     A leader or a candidate serves them one after the other. Whoever asked again too soon would add to its work.

@@ -32,7 +32,7 @@ PathName = NewType("PathName", str)
 """One initiator port of a node, e.g. "A": one path is one I_T nexus with the array."""
 
 NO_NODE: Final = NodeId(0)
-NO_LIFE: Final = Incarnation(0)
+NO_INCARNATION: Final = Incarnation(0)
 """The incarnation of a node that has never started."""
 MAX_NODES: Final = 64  # Windows Server 2012 and later; 16 in 2008 R2
 MAX_LUNS: Final = 256  # single-level LUN addressing stops at 255

@@ -1,6 +1,6 @@
 """Quorum arithmetic: who votes, how many votes are enough, and which single change of votes comes next.
 
-Pure functions on small values, of which `Voter` and `Configuration` are written to disk. `next_step` changes one voter
+Pure functions on small values, of which `Voter` and `Configuration` are written to disk. `next_vote_change` changes one voter
 at a time, so any majority before the change and any majority after it share a voter (Raft section 6; Ongaro's
 dissertation, 4.1).
 
@@ -118,7 +118,7 @@ __all__ = [
     "keeps_vote",
     "majority",
     "needs_witness",
-    "next_step",
+    "next_vote_change",
     "tie_breaker",
 ]
 
@@ -149,23 +149,23 @@ class Electorate:
     witness_configured: bool
     witness_usable: bool
     witness_ready: bool
-    witness_coming: bool
+    witness_pending: bool
     dynamic_quorum: bool
     dynamic_witness: bool
     lower_priority: NodeId
     configured: tuple[Voter, ...] = ()
     weightless: tuple[NodeId, ...] = ()
     outside: tuple[NodeId, ...] = ()
-    silent: tuple[NodeId, ...] = ()
+    unreachable: tuple[NodeId, ...] = ()
     disk_only: bool = False
 
-    def barred(self, node: NodeId) -> str | None:
+    def exclusion_reason(self, node: NodeId) -> str | None:
         """Why a node may not vote, whether it is there or not; None if nothing bars it."""
         if node in self.outside:
             return f"node {node} does not belong to the cluster"
         return f"NodeWeight of node {node} is 0" if node in self.weightless else None
 
-    def replaced(self, voter: Voter) -> bool:
+    def was_wiped(self, voter: Voter) -> bool:
         """Whether a node came back with an empty disk: nobody casts its old vote any more, also if it leads."""
         return any(other.node == voter.node and other.store != voter.store for other in self.entitled)
 
@@ -173,13 +173,13 @@ class Electorate:
         """Voters in the order in which they get votes."""
         return sorted(voters, key=lambda voter: voter.node != self.leader)
 
-    def silent_first(self, voters: tuple[Voter, ...]) -> list[Voter]:
+    def unreachable_first(self, voters: tuple[Voter, ...]) -> list[Voter]:
         """Voters in the order in which their votes end."""
-        return sorted(voters, key=lambda voter: voter.node not in self.silent)
+        return sorted(voters, key=lambda voter: voter.node not in self.unreachable)
 
 
 @value
-class Step:
+class VoteChange:
     """One change of votes and why."""
 
     configuration: Configuration
@@ -217,46 +217,46 @@ def tie_breaker(configuration: Configuration, electorate: Electorate) -> Voter |
     return (without or others)[-1]
 
 
-def next_step(configuration: Configuration, electorate: Electorate) -> Step | None:
+def next_vote_change(configuration: Configuration, electorate: Electorate) -> VoteChange | None:
     """The next single change that brings the votes to where they belong, or None when they are there.
 
     Order: drop what is lost, drop a witness that cannot vote, add nodes, adjust the witness, break the tie.
     """
     if electorate.disk_only and electorate.witness_ready:
         return _towards_the_disk(configuration, electorate)
-    lags = configuration.witness and (electorate.witness_usable or electorate.witness_coming)
+    lags = configuration.witness and (electorate.witness_usable or electorate.witness_pending)
     if electorate.disk_only and (lags or not configuration.voters):
         return None  # the disk is about to catch up; and where it has the only vote, no node's can replace it
     if electorate.dynamic_quorum:
         return _dynamic_step(configuration, electorate)
-    for voter in electorate.silent_first(configuration.voters):
-        if electorate.replaced(voter) and len(configuration.voters) > 1:
-            return Step(configuration.without(voter), _old_vote_ends(voter))
-        why = electorate.barred(voter.node)
+    for voter in electorate.unreachable_first(configuration.voters):
+        if electorate.was_wiped(voter) and len(configuration.voters) > 1:
+            return VoteChange(configuration.without(voter), _old_vote_ends(voter))
+        why = electorate.exclusion_reason(voter.node)
         if why is not None and voter.node != electorate.leader and len(configuration.voters) > 1:
-            return Step(configuration.without(voter), why)
+            return VoteChange(configuration.without(voter), why)
     voting = {v.node for v in configuration.voters}
     for voter in electorate.leader_first(electorate.ready):
         if voter.node not in voting:
-            return Step(configuration.with_voter(voter), f"node {voter.node} votes")
+            return VoteChange(configuration.with_voter(voter), f"node {voter.node} votes")
     if configuration.witness and not electorate.witness_configured and configuration.voters:
-        return Step(configuration.with_witness(False), "the witness does not belong to the quorum any more")
+        return VoteChange(configuration.with_witness(False), "the witness does not belong to the quorum any more")
     if electorate.witness_ready and not configuration.witness:
-        return Step(configuration.with_witness(True), "the witness votes")
+        return VoteChange(configuration.with_witness(True), "the witness votes")
     here = {v.node for v in electorate.entitled}
     for voter in electorate.configured:
         if voter.node not in voting and voter.node not in here:
-            return Step(configuration.with_voter(voter), f"node {voter.node} has a vote, wherever it is")
+            return VoteChange(configuration.with_voter(voter), f"node {voter.node} has a vote, wherever it is")
     return None
 
 
-def _towards_the_disk(configuration: Configuration, electorate: Electorate) -> Step | None:
+def _towards_the_disk(configuration: Configuration, electorate: Electorate) -> VoteChange | None:
     """Disk Only: the witness votes first, then the votes of nodes end, the leader's own last."""
     if not configuration.witness:
-        return Step(configuration.with_witness(True), "the witness votes; its vote is to be the only one")
-    others = [v for v in electorate.silent_first(configuration.voters) if v.node != electorate.leader]
+        return VoteChange(configuration.with_witness(True), "the witness votes; its vote is to be the only one")
+    others = [v for v in electorate.unreachable_first(configuration.voters) if v.node != electorate.leader]
     for voter in others or configuration.voters:
-        return Step(
+        return VoteChange(
             configuration.without(voter), f"the disk's vote is to be the only one; that of node {voter.node} ends"
         )
     return None
@@ -266,44 +266,50 @@ def _old_vote_ends(voter: Voter) -> str:
     return f"node {voter.node} came back with an empty disk; its old vote ends"
 
 
-def _dynamic_step(configuration: Configuration, electorate: Electorate) -> Step | None:
+def _dynamic_step(configuration: Configuration, electorate: Electorate) -> VoteChange | None:
     entitled = electorate.entitled
     all_vote = entitled == configuration.voters  # as nearly always
-    helped = electorate.witness_usable or electorate.witness_coming
+    helped = electorate.witness_usable or electorate.witness_pending
     if configuration.witness and electorate.witness_configured and not helped and len(configuration.voters) == 2:
-        return Step(configuration.with_witness(False), WITNESS_FAILED)  # one node and a failed witness are no quorum
-    for voter in [] if all_vote else electorate.silent_first(configuration.voters):
+        return VoteChange(
+            configuration.with_witness(False), WITNESS_FAILED
+        )  # one node and a failed witness are no quorum
+    for voter in [] if all_vote else electorate.unreachable_first(configuration.voters):
         if len(configuration.voters) == 1 or voter in entitled:
             continue
-        if electorate.replaced(voter):
-            return Step(configuration.without(voter), _old_vote_ends(voter))
+        if electorate.was_wiped(voter):
+            return VoteChange(configuration.without(voter), _old_vote_ends(voter))
         if voter.node != electorate.leader:
-            why = electorate.barred(voter.node) or f"node {voter.node} left"
-            return Step(configuration.without(voter), f"{why}; its vote no longer counts")
+            why = electorate.exclusion_reason(voter.node) or f"node {voter.node} left"
+            return VoteChange(configuration.without(voter), f"{why}; its vote no longer counts")
     missing = (
         [] if all_vote else [v for v in electorate.leader_first(electorate.ready) if v not in configuration.voters]
     )
     if configuration.witness and not configuration.voters:
-        return Step(configuration.with_voter(missing[0]), f"node {missing[0].node} votes again") if missing else None
+        return (
+            VoteChange(configuration.with_voter(missing[0]), f"node {missing[0].node} votes again") if missing else None
+        )
     if configuration.witness and not electorate.witness_configured:
         if missing and len(configuration.voters) == 1:
-            return Step(configuration.with_voter(missing[0]), f"node {missing[0].node} votes again")
-        return Step(configuration.with_witness(False), "the witness does not belong to the quorum any more")
+            return VoteChange(configuration.with_voter(missing[0]), f"node {missing[0].node} votes again")
+        return VoteChange(configuration.with_witness(False), "the witness does not belong to the quorum any more")
     if configuration.witness and not helped:
-        return Step(configuration.with_witness(False), WITNESS_FAILED)
+        return VoteChange(configuration.with_witness(False), WITNESS_FAILED)
     spare: Voter | None = None
     tie = is_tie(len(entitled), dynamic_witness=electorate.dynamic_witness, witness=electorate.witness_configured)
     if tie and not helped and not electorate.leader_leaves:
         spare = tie_breaker(configuration, electorate)
     for voter in missing:
         if voter != spare:
-            return Step(configuration.with_voter(voter), f"node {voter.node} is up; its vote counts")
+            return VoteChange(configuration.with_voter(voter), f"node {voter.node} is up; its vote counts")
     even = len(configuration.voters) % 2 == 0
     witness = electorate.witness_usable and (even or not electorate.dynamic_witness)
-    settled = electorate.witness_ready if witness else not electorate.witness_coming or not even
+    settled = electorate.witness_ready if witness else not electorate.witness_pending or not even
     if witness != configuration.witness and settled:
         number = "even" if even else "odd"
-        return Step(configuration.with_witness(witness), f"the number of voting nodes is {number}")
+        return VoteChange(configuration.with_witness(witness), f"the number of voting nodes is {number}")
     if spare is not None and spare in configuration.voters and even:
-        return Step(configuration.without(spare), f"votes are even without a witness; node {spare.node} breaks the tie")
+        return VoteChange(
+            configuration.without(spare), f"votes are even without a witness; node {spare.node} breaks the tie"
+        )
     return None

@@ -6,10 +6,9 @@ such as `scenario.read_file`.
 
 from __future__ import annotations
 
-import difflib
 import re
 import tomllib
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, Final, TypeAlias
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -194,7 +193,7 @@ _SYNTAX: Final = re.compile(r"^(.*?) \(at line (\d+), column (\d+)\)$")
 _LONG_NUMBER: Final = re.compile(r"[0-9_]{4000,}")
 
 
-class NotToml(Exception):
+class TomlSyntaxError(Exception):
     """A file that cannot be read as TOML at all: where, why, and what to do."""
 
     def __init__(self, line: int, text: str, remedy: str) -> None:
@@ -204,34 +203,26 @@ class NotToml(Exception):
         super().__init__(f"{line}: {text}; {remedy}")
 
 
-def toml(data: str | bytes) -> tuple[str, dict[str, Any]]:
-    """The text of a file, without the mark that editors of Windows put first, and what it says. Raises NotToml."""
+def parse_toml(data: str | bytes) -> tuple[str, dict[str, Any]]:
+    """The text of a file, without the mark that editors of Windows put first, and what it says. Raises TomlSyntaxError."""
     try:
         text = (data if isinstance(data, str) else data.decode()).removeprefix("\ufeff")
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
-        raise NotToml(line, "the file is not UTF-8", "save it as UTF-8") from None
+        raise TomlSyntaxError(line, "the file is not UTF-8", "save it as UTF-8") from None
     try:
         return text, tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
         match = _SYNTAX.match(str(error))
         if match is None:
-            raise NotToml(text.count("\n") + 1, f"not TOML: {error}", "complete the last statement") from None
-        raise NotToml(int(match[2]), f"not TOML: {match[1]}", f"see column {match[3]}") from None
+            raise TomlSyntaxError(text.count("\n") + 1, f"not TOML: {error}", "complete the last statement") from None
+        raise TomlSyntaxError(int(match[2]), f"not TOML: {match[1]}", f"see column {match[3]}") from None
     except RecursionError:
-        raise NotToml(1, "lists or tables are nested too deeply", "two levels are enough") from None
+        raise TomlSyntaxError(1, "lists or tables are nested too deeply", "two levels are enough") from None
     except ValueError:  # Python reads no number of so many digits
         found = _LONG_NUMBER.search(text)
         line = text.count("\n", 0, found.start()) + 1 if found else 1
-        raise NotToml(line, "a number has thousands of digits", "write a smaller one") from None
-
-
-def near(name: str, known: Iterable[str]) -> str:
-    """ "did you mean 'x'?" or an empty string: for unknown names everywhere in the product."""
-    names = list(known)
-    lowered = {candidate.lower(): candidate for candidate in reversed(names)}
-    found = difflib.get_close_matches(name.lower(), lowered, n=2, cutoff=0.6)
-    return f"did you mean {' or '.join(repr(lowered[match]) for match in found)}?" if found else ""
+        raise TomlSyntaxError(line, "a number has thousands of digits", "write a smaller one") from None
 
 
 def shown(value: object) -> str:
@@ -302,9 +293,3 @@ class Complaints:
         said = f"is {shown(value)}" if key in table else "is missing"
         self.add(path, f"`{key}` {said}; {remedy}", key)
         return None
-
-
-def listed(names: Collection[str]) -> str:
-    """Names for people: all of a few, the first and the last of many."""
-    several = tuple(names)
-    return ", ".join(several) if len(several) <= 6 else f"{several[0]} to {several[-1]}"

@@ -6,7 +6,14 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
 from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, Priority, RestartAction, RuleKind
-from model.cluster.resources import SERVICES, VIRTUAL_MACHINE, ResourceDefinition, ResourcePolicy, complaints, disk_name
+from model.cluster.resources import (
+    SERVICES,
+    VIRTUAL_MACHINE,
+    ResourceDefinition,
+    ResourcePolicy,
+    disk_name,
+    resource_problems,
+)
 from model.cluster.vocabulary import LunId, MoveKind, OfflineAction
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -303,4 +310,4 @@ def together(lun: LunId, resources: Sequence[ResourceDefinition]) -> list[tuple[
         seen.setdefault(each.name, at)
     if len(resources) > MAX_RESOURCES:
         found.append((MAX_RESOURCES, "name", f"{len(resources)} resources; {MAX_RESOURCES} are the most"))
-    return found + complaints(lun, resources)
+    return found + resource_problems(lun, resources)

@@ -49,88 +49,90 @@ LOG_LEVEL: Final = 3
 
 
 @value
-class Event:
+class WindowsEvent:
     """One kind of event. `gist` is what it says, without the particulars."""
 
     id: int
     level: Level
-    gist: str
+    summary: str
     channel: Channel = Channel.SYSTEM
     provider: str = PROVIDER
 
 
 _ROWS: Final = (
-    Event(1006, Level.CRITICAL, "the cluster service halted: it could not reach all other nodes"),
-    Event(1011, Level.WARNING, "a node was evicted from the cluster"),
-    Event(1034, Level.ERROR, "a cluster disk could not be found"),
-    Event(1035, Level.ERROR, "a volume of a cluster disk could not be mounted"),
-    Event(1037, Level.ERROR, "a file system on a cluster disk may be corrupt"),
-    Event(1038, Level.ERROR, "this node has unexpectedly lost ownership of a cluster disk"),
-    Event(1069, Level.ERROR, "a resource of a role failed"),
-    Event(1070, Level.CRITICAL, "a node failed to join the cluster"),
-    Event(1073, Level.CRITICAL, "the cluster service halted to prevent an inconsistency"),
-    Event(1125, Level.WARNING, "a network interface is unreachable for another node"),
-    Event(1127, Level.ERROR, "a network interface failed"),
-    Event(1129, Level.ERROR, "a cluster network is partitioned"),
-    Event(1130, Level.ERROR, "a cluster network is down"),
-    Event(1135, Level.CRITICAL, "a node was removed from the active cluster membership"),
-    Event(1137, Level.ERROR, "a role could not be moved off a node that is drained"),
-    Event(1146, Level.CRITICAL, "the resource hosting subsystem ended and is restarted"),
-    Event(1155, Level.WARNING, "a pending move of a role did not complete"),
-    Event(1177, Level.CRITICAL, "the cluster service stops because quorum was lost"),
-    Event(1205, Level.ERROR, "a role could not be brought completely online or offline"),
-    Event(1230, Level.ERROR, "a resource exceeded its time-out"),
-    Event(1250, Level.ERROR, "an application in a VM is critical"),
-    Event(1251, Level.WARNING, "a role was taken offline for one of higher priority"),
-    Event(1254, Level.ERROR, "a role has exceeded its failover threshold and stays failed"),
-    Event(1255, Level.ERROR, "the network of a VM is critical"),
-    Event(1553, Level.CRITICAL, "this node has no network connectivity"),
-    Event(1554, Level.CRITICAL, "this node has lost all network connectivity"),
-    Event(1557, Level.ERROR, "the cluster database on the witness could not be updated"),
-    Event(1558, Level.WARNING, "there is a problem with the witness; it is tried on another node"),
-    Event(1561, Level.CRITICAL, "this node does not form a cluster: its database is not the newest"),
-    Event(1562, Level.WARNING, "the file share witness failed a health check"),
-    Event(1563, Level.ERROR, "the file share witness failed to come online"),
-    Event(1564, Level.CRITICAL, "arbitration for the file share witness failed"),
-    Event(1568, Level.ERROR, "the cloud witness cannot be reached"),
-    Event(1569, Level.ERROR, "the cloud witness refuses the account or its key"),
-    Event(1573, Level.ERROR, "this node failed to form a cluster: the witness cannot be reached"),
-    Event(1592, Level.INFORMATION, "communication with a node was lost and has come back"),
-    Event(1594, Level.INFORMATION, "the functional level of the cluster was raised"),
-    Event(1635, Level.INFORMATION, "a resource of a role failed", Channel.OPERATIONAL),
-    Event(1637, Level.INFORMATION, "a resource changed its state", Channel.OPERATIONAL),
-    Event(1638, Level.INFORMATION, "a resource has used up its restarts", Channel.OPERATIONAL),
-    Event(1639, Level.INFORMATION, "a role stays offline because of anti-affinity", Channel.OPERATIONAL),
-    Event(1640, Level.INFORMATION, "roles of low priority wait for others", Channel.OPERATIONAL),
-    Event(1641, Level.INFORMATION, "a role is moving to a node", Channel.OPERATIONAL),
-    Event(1648, Level.INFORMATION, "the cluster service waits for the witness", Channel.OPERATIONAL),
-    Event(1649, Level.INFORMATION, "a control code takes long", Channel.OPERATIONAL),
-    Event(1650, Level.INFORMATION, "the heartbeats of a route have changed", Channel.OPERATIONAL),
-    Event(1651, Level.INFORMATION, "the link of a network adapter has changed", Channel.OPERATIONAL),
-    Event(1652, Level.ERROR, "a node failed to join: no connection could be made"),
-    Event(1653, Level.ERROR, "a node failed to join: it reached no other node"),
-    Event(1672, Level.CRITICAL, "a node was quarantined"),
-    Event(1673, Level.WARNING, "a node has entered the isolated state"),
-    Event(1675, Level.WARNING, "a quarantined node is not let in"),
-    Event(1676, Level.CRITICAL, "this node is quarantined"),
-    Event(1677, Level.ERROR, "a node could not be drained"),
-    Event(1680, Level.INFORMATION, "a node has left the isolated state"),
-    Event(1681, Level.WARNING, "the VMs of a node are no longer monitored"),
-    Event(1682, Level.INFORMATION, "VMs are no longer unmonitored"),
-    Event(4869, Level.ERROR, "the cluster service does not respond"),
-    Event(4870, Level.ERROR, "the cluster service did not respond and was ended"),
-    Event(5120, Level.WARNING, "a Cluster Shared Volume is paused; its I/O is queued"),
-    Event(5121, Level.INFORMATION, "a Cluster Shared Volume is no longer directly accessible from this node"),
-    Event(5136, Level.INFORMATION, "access to a Cluster Shared Volume was redirected on request"),
-    Event(5142, Level.ERROR, "a Cluster Shared Volume is no longer accessible from this node"),
-    Event(5150, Level.ERROR, "the disk of a Cluster Shared Volume was put into the failed state"),
-    Event(5157, Level.INFORMATION, "a Cluster Shared Volume is paused, as was expected"),
-    Event(5377, Level.ERROR, "an operation took too long; the cluster service ends to recover"),
-    Event(5396, Level.ERROR, "other nodes have quorum; the cluster service on this node stops"),
-    Event(5398, Level.ERROR, "the cluster failed to start: the newest database is not among the nodes that are there"),
-    Event(21502, Level.ERROR, "a VM failed to start or to migrate", provider=HYPER_V_PROVIDER),
+    WindowsEvent(1006, Level.CRITICAL, "the cluster service halted: it could not reach all other nodes"),
+    WindowsEvent(1011, Level.WARNING, "a node was evicted from the cluster"),
+    WindowsEvent(1034, Level.ERROR, "a cluster disk could not be found"),
+    WindowsEvent(1035, Level.ERROR, "a volume of a cluster disk could not be mounted"),
+    WindowsEvent(1037, Level.ERROR, "a file system on a cluster disk may be corrupt"),
+    WindowsEvent(1038, Level.ERROR, "this node has unexpectedly lost ownership of a cluster disk"),
+    WindowsEvent(1069, Level.ERROR, "a resource of a role failed"),
+    WindowsEvent(1070, Level.CRITICAL, "a node failed to join the cluster"),
+    WindowsEvent(1073, Level.CRITICAL, "the cluster service halted to prevent an inconsistency"),
+    WindowsEvent(1125, Level.WARNING, "a network interface is unreachable for another node"),
+    WindowsEvent(1127, Level.ERROR, "a network interface failed"),
+    WindowsEvent(1129, Level.ERROR, "a cluster network is partitioned"),
+    WindowsEvent(1130, Level.ERROR, "a cluster network is down"),
+    WindowsEvent(1135, Level.CRITICAL, "a node was removed from the active cluster membership"),
+    WindowsEvent(1137, Level.ERROR, "a role could not be moved off a node that is drained"),
+    WindowsEvent(1146, Level.CRITICAL, "the resource hosting subsystem ended and is restarted"),
+    WindowsEvent(1155, Level.WARNING, "a pending move of a role did not complete"),
+    WindowsEvent(1177, Level.CRITICAL, "the cluster service stops because quorum was lost"),
+    WindowsEvent(1205, Level.ERROR, "a role could not be brought completely online or offline"),
+    WindowsEvent(1230, Level.ERROR, "a resource exceeded its time-out"),
+    WindowsEvent(1250, Level.ERROR, "an application in a VM is critical"),
+    WindowsEvent(1251, Level.WARNING, "a role was taken offline for one of higher priority"),
+    WindowsEvent(1254, Level.ERROR, "a role has exceeded its failover threshold and stays failed"),
+    WindowsEvent(1255, Level.ERROR, "the network of a VM is critical"),
+    WindowsEvent(1553, Level.CRITICAL, "this node has no network connectivity"),
+    WindowsEvent(1554, Level.CRITICAL, "this node has lost all network connectivity"),
+    WindowsEvent(1557, Level.ERROR, "the cluster database on the witness could not be updated"),
+    WindowsEvent(1558, Level.WARNING, "there is a problem with the witness; it is tried on another node"),
+    WindowsEvent(1561, Level.CRITICAL, "this node does not form a cluster: its database is not the newest"),
+    WindowsEvent(1562, Level.WARNING, "the file share witness failed a health check"),
+    WindowsEvent(1563, Level.ERROR, "the file share witness failed to come online"),
+    WindowsEvent(1564, Level.CRITICAL, "arbitration for the file share witness failed"),
+    WindowsEvent(1568, Level.ERROR, "the cloud witness cannot be reached"),
+    WindowsEvent(1569, Level.ERROR, "the cloud witness refuses the account or its key"),
+    WindowsEvent(1573, Level.ERROR, "this node failed to form a cluster: the witness cannot be reached"),
+    WindowsEvent(1592, Level.INFORMATION, "communication with a node was lost and has come back"),
+    WindowsEvent(1594, Level.INFORMATION, "the functional level of the cluster was raised"),
+    WindowsEvent(1635, Level.INFORMATION, "a resource of a role failed", Channel.OPERATIONAL),
+    WindowsEvent(1637, Level.INFORMATION, "a resource changed its state", Channel.OPERATIONAL),
+    WindowsEvent(1638, Level.INFORMATION, "a resource has used up its restarts", Channel.OPERATIONAL),
+    WindowsEvent(1639, Level.INFORMATION, "a role stays offline because of anti-affinity", Channel.OPERATIONAL),
+    WindowsEvent(1640, Level.INFORMATION, "roles of low priority wait for others", Channel.OPERATIONAL),
+    WindowsEvent(1641, Level.INFORMATION, "a role is moving to a node", Channel.OPERATIONAL),
+    WindowsEvent(1648, Level.INFORMATION, "the cluster service waits for the witness", Channel.OPERATIONAL),
+    WindowsEvent(1649, Level.INFORMATION, "a control code takes long", Channel.OPERATIONAL),
+    WindowsEvent(1650, Level.INFORMATION, "the heartbeats of a route have changed", Channel.OPERATIONAL),
+    WindowsEvent(1651, Level.INFORMATION, "the link of a network adapter has changed", Channel.OPERATIONAL),
+    WindowsEvent(1652, Level.ERROR, "a node failed to join: no connection could be made"),
+    WindowsEvent(1653, Level.ERROR, "a node failed to join: it reached no other node"),
+    WindowsEvent(1672, Level.CRITICAL, "a node was quarantined"),
+    WindowsEvent(1673, Level.WARNING, "a node has entered the isolated state"),
+    WindowsEvent(1675, Level.WARNING, "a quarantined node is not let in"),
+    WindowsEvent(1676, Level.CRITICAL, "this node is quarantined"),
+    WindowsEvent(1677, Level.ERROR, "a node could not be drained"),
+    WindowsEvent(1680, Level.INFORMATION, "a node has left the isolated state"),
+    WindowsEvent(1681, Level.WARNING, "the VMs of a node are no longer monitored"),
+    WindowsEvent(1682, Level.INFORMATION, "VMs are no longer unmonitored"),
+    WindowsEvent(4869, Level.ERROR, "the cluster service does not respond"),
+    WindowsEvent(4870, Level.ERROR, "the cluster service did not respond and was ended"),
+    WindowsEvent(5120, Level.WARNING, "a Cluster Shared Volume is paused; its I/O is queued"),
+    WindowsEvent(5121, Level.INFORMATION, "a Cluster Shared Volume is no longer directly accessible from this node"),
+    WindowsEvent(5136, Level.INFORMATION, "access to a Cluster Shared Volume was redirected on request"),
+    WindowsEvent(5142, Level.ERROR, "a Cluster Shared Volume is no longer accessible from this node"),
+    WindowsEvent(5150, Level.ERROR, "the disk of a Cluster Shared Volume was put into the failed state"),
+    WindowsEvent(5157, Level.INFORMATION, "a Cluster Shared Volume is paused, as was expected"),
+    WindowsEvent(5377, Level.ERROR, "an operation took too long; the cluster service ends to recover"),
+    WindowsEvent(5396, Level.ERROR, "other nodes have quorum; the cluster service on this node stops"),
+    WindowsEvent(
+        5398, Level.ERROR, "the cluster failed to start: the newest database is not among the nodes that are there"
+    ),
+    WindowsEvent(21502, Level.ERROR, "a VM failed to start or to migrate", provider=HYPER_V_PROVIDER),
 )
-EVENTS: Final[dict[int, Event]] = {row.id: row for row in _ROWS}
+EVENTS: Final[dict[int, WindowsEvent]] = {row.id: row for row in _ROWS}
 assert len(EVENTS) == len(_ROWS), "one row for an id"
 """Every event of the product that is about what a cluster of VMs can go through, by its id."""
 
@@ -153,9 +155,9 @@ _WITHOUT_EVENT: Final[dict[FactKind, Level]] = {
 }
 
 
-def event_of(event_id: int) -> Event:
+def event_of(event_id: int) -> WindowsEvent:
     """The event of an id; one that is not in the table is a warning that says so."""
-    return EVENTS.get(event_id) or Event(event_id, Level.WARNING, "an event that has no description here")
+    return EVENTS.get(event_id) or WindowsEvent(event_id, Level.WARNING, "an event that has no description here")
 
 
 def level_of(kind: str, event_id: int = 0) -> Level:

@@ -20,7 +20,7 @@ TAKES = ("PERSISTENT RESERVE OUT RESERVE", "PERSISTENT RESERVE OUT PREEMPT", "PE
 
 
 @dataclass(frozen=True, slots=True)
-class Executed:
+class ExecutedCommand:
     """One command that the array executed, in the array's order. `key` was registered for the nexus (None: no key)."""
 
     lun: LunId
@@ -31,7 +31,7 @@ class Executed:
 
 
 @dataclass(frozen=True, slots=True)
-class Recorded:
+class RecordedFact:
     """One fact that a node recorded, its particulars as text."""
 
     kind: str
@@ -40,7 +40,7 @@ class Recorded:
     about: Mapping[str, str]
 
 
-def one_writer(executed: Iterable[Executed], luns: Mapping[LunId, str]) -> list[str]:
+def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -> list[str]:
     """No write is accepted from an older generation once a newer one has taken the LUN, none without a registration.
 
     `luns`: the LUNs of groups, by name. Only the order in which the array executed commands counts, no clock.
@@ -67,8 +67,8 @@ def one_writer(executed: Iterable[Executed], luns: Mapping[LunId, str]) -> list[
     return found
 
 
-def one_writer_an_extent(
-    executed: Iterable[Executed], extents: Mapping[str, tuple[LunId, Extent]], volumes: Mapping[LunId, str]
+def one_writer_per_extent(
+    executed: Iterable[ExecutedCommand], extents: Mapping[str, tuple[LunId, Extent]], volumes: Mapping[LunId, str]
 ) -> list[str]:
     """On a volume nobody writes to a VM's extent before it is claimed; once the node that claimed it has written there,
     no other node does.
@@ -100,7 +100,7 @@ def one_writer_an_extent(
     return found
 
 
-def one_leader_a_term(facts: Iterable[Recorded]) -> list[str]:
+def one_leader_per_term(facts: Iterable[RecordedFact]) -> list[str]:
     """Election safety (Raft 5.2): at most one leader is elected in a term."""
     leaders: dict[str, NodeId] = {}
     found: list[str] = []
@@ -112,7 +112,7 @@ def one_leader_a_term(facts: Iterable[Recorded]) -> list[str]:
     return found
 
 
-def one_owner_a_generation(facts: Iterable[Recorded]) -> list[str]:
+def one_owner_per_generation(facts: Iterable[RecordedFact]) -> list[str]:
     """State machine safety, as far as facts show it: a generation of a group has one owner, and a reason."""
     owners: dict[tuple[str, str], str] = {}
     found: list[str] = []

@@ -49,21 +49,21 @@ class FaultKind(Enum):
     CRASH_MONITOR = "SIGKILL of a node's resource monitor"
     HANG_MONITOR = "let no call to the resources of a node return"
     CANCEL_MOVE = "end the live migration of a group, as an operator does"
-    WEIGH = "give a node a vote, or take it away: `amount` is NodeWeight"
+    SET_WEIGHT = "give a node a vote, or take it away: `amount` is NodeWeight"
     EVICT = "evict a node, as an operator does who does not mind that its VMs are turned off"
     ADD_NODE = "add a node that was evicted, as an operator does"
     SET_PROPERTY = "give a property of the cluster another value, as an operator does"
     USE_WITNESS = "let the witness belong to the quorum (`amount` 1) or not (0), or have the only vote (2)"
-    CUT_BUSES = "cut a node from every bus, or from `wire` alone"
+    CUT_BUSES = "cut a node from every bus, or from `link` alone"
     CUT_PEERS = "cut a node from direct calls with its peers, or with those of `side` alone"
-    CUT_ARRAY = "cut a node from the array, or its path `wire` alone"
+    CUT_ARRAY = "cut a node from the array, or its path `link` alone"
     HOLD_PATH = "hold what a node has sent to the array for `amount` seconds; it arrives late, and in order"
     SLOW_OFF = "let turning a VM off take a node `amount` seconds"
     PARTITION = "cut the nodes of `side` from all others, on every wire but the array"
     HEAL = "mend every cut, or those of one node"
     LOSS = "lose that share of all messages between nodes"
-    DOUBLING = "deliver that share of all calls between nodes a second time, late"
-    SLOWNESS = "let messages between nodes take that many times as long"
+    DUPLICATION = "deliver that share of all calls between nodes a second time, late"
+    SLOWDOWN = "let messages between nodes take that many times as long"
     DRIFT = "let a node's clock run faster by that share, or slower"
     BUS_KILL = "SIGKILL of a bus"
     BUS_START = "start a bus"
@@ -75,11 +75,11 @@ class FaultKind(Enum):
     WITNESS_KILL = "SIGKILL of the process that keeps a file share or cloud witness"
     WITNESS_START = "start it"
     WITNESS_SLOW = "let every question to it take `amount` ms longer on its way"
-    CUT_NETWORK = "pull a node's cable to the networks of VMs, or to `wire` alone"
+    CUT_NETWORK = "pull a node's cable to the networks of VMs, or to `link` alone"
     CUT_WITNESS = "cut a node from a file share or cloud witness"
     KILL_ALL = "SIGKILL of all nodes at once"
     START_ALL = "start all nodes"
-    MEND = "mend everything: wires, array and buses, and start, thaw and resume every node"
+    REPAIR = "mend everything: wires, array and buses, and start, thaw and resume every node"
     ORCHESTRATOR_KILL = "SIGKILL of whatever started the lab"
 
 
@@ -115,7 +115,7 @@ TARGETS: Final[dict[FaultKind, Target]] = {
     FaultKind.PAUSE: Target.NODE,
     FaultKind.RESUME: Target.NAMED_NODE,
     FaultKind.DRAIN: Target.NODE,
-    FaultKind.WEIGH: Target.NODE,
+    FaultKind.SET_WEIGHT: Target.NODE,
     FaultKind.EVICT: Target.NODE,
     FaultKind.ADD_NODE: Target.NAMED_NODE,
     FaultKind.MOVE: Target.VM,
@@ -158,15 +158,15 @@ class Amount:
     """How much of a fault: its unit, and what makes sense. One that is `optional` is 0 when nothing is said."""
 
     unit: str
-    least: float
-    most: float
+    minimum: float
+    maximum: float
     optional: bool = False
 
 
 AMOUNTS: Final[dict[FaultKind, Amount]] = {
     FaultKind.CRASH: Amount("effects", 1, 1000),
     FaultKind.FREEZE: Amount("effects", 0, 1000, optional=True),
-    FaultKind.WEIGH: Amount("NodeWeight", 0, 1),
+    FaultKind.SET_WEIGHT: Amount("NodeWeight", 0, 1),
     FaultKind.USE_WITNESS: Amount("used", 0, 2),
     FaultKind.SET_PROPERTY: Amount("value", -1, 3001),
     FaultKind.HOLD_PATH: Amount("seconds", 0.001, 600),
@@ -175,8 +175,8 @@ AMOUNTS: Final[dict[FaultKind, Amount]] = {
     FaultKind.SAN_SLOW: Amount("ms", 0, 60_000),
     FaultKind.WITNESS_SLOW: Amount("ms", 0, 60_000),
     FaultKind.LOSS: Amount("share", 0.0, 0.9),
-    FaultKind.DOUBLING: Amount("share", 0.0, 0.9),
-    FaultKind.SLOWNESS: Amount("factor", 1.0, 1000.0),
+    FaultKind.DUPLICATION: Amount("share", 0.0, 0.9),
+    FaultKind.SLOWDOWN: Amount("factor", 1.0, 1000.0),
     FaultKind.DRIFT: Amount("share", -MAX_CLOCK_DRIFT / 2, MAX_CLOCK_DRIFT / 2),
 }
 """Faults of which there is more or less; the others have no amount."""
@@ -190,22 +190,22 @@ WITH_SIDE: Final = (FaultKind.PARTITION, FaultKind.CUT_PEERS)
 REQUESTS: Final = (
     FaultKind.MOVE, FaultKind.CANCEL_MOVE, FaultKind.OFFLINE, FaultKind.ONLINE, FaultKind.STOP, FaultKind.PAUSE,
     FaultKind.DRAIN, FaultKind.RESUME, FaultKind.FAIL_RESOURCE, FaultKind.OFFLINE_RESOURCE, FaultKind.ONLINE_RESOURCE,
-    FaultKind.WEIGH, FaultKind.USE_WITNESS, FaultKind.EVICT, FaultKind.ADD_NODE, FaultKind.SET_PROPERTY,
+    FaultKind.SET_WEIGHT, FaultKind.USE_WITNESS, FaultKind.EVICT, FaultKind.ADD_NODE, FaultKind.SET_PROPERTY,
 )  # fmt: skip
 """What an operator asks of the cluster; `via` may name the node that is asked."""
-ONE_WIRE: Final = (FaultKind.CUT_BUSES, FaultKind.CUT_ARRAY, FaultKind.HOLD_PATH, FaultKind.CUT_NETWORK)
+WITH_LINK: Final = (FaultKind.CUT_BUSES, FaultKind.CUT_ARRAY, FaultKind.HOLD_PATH, FaultKind.CUT_NETWORK)
 """Faults that may hit one wire of several."""
-ON_THE_FILE: Final = (
+FILE_WITNESS_FAULTS: Final = (
     FaultKind.WITNESS_KILL, FaultKind.WITNESS_START, FaultKind.WITNESS_SLOW, FaultKind.CUT_WITNESS,
 )  # fmt: skip
 """Faults of a lab whose witness is a file share or in the cloud."""
-OF_RESOURCES: Final = (
+RESOURCE_FAULTS: Final = (
     FaultKind.FAIL_RESOURCE, FaultKind.OFFLINE_RESOURCE, FaultKind.ONLINE_RESOURCE, FaultKind.CRASH_RESOURCE,
 )  # fmt: skip
 """Faults of a role of resources."""
-OF_CHECKPOINTS: Final = (FaultKind.CHECKPOINT_VM, FaultKind.RESTORE_VM)
+CHECKPOINT_FAULTS: Final = (FaultKind.CHECKPOINT_VM, FaultKind.RESTORE_VM)
 """Not for guest nodes: one with an older disk would not know any more what it has voted for."""
-ON_GUESTS: Final = frozenset(
+GUEST_FAULTS: Final = frozenset(
     {
         FaultKind.KILL, FaultKind.FREEZE, FaultKind.THAW, FaultKind.PAUSE, FaultKind.DRAIN, FaultKind.RESUME,
         FaultKind.CUT_BUSES, FaultKind.CUT_PEERS, FaultKind.CUT_ARRAY, FaultKind.PARTITION, FaultKind.HEAL,
@@ -213,11 +213,11 @@ ON_GUESTS: Final = frozenset(
     }
 )  # fmt: skip
 """What may befall a guest node as a node, and its roles. What else befalls it, befalls its VM."""
-ON_BOTH: Final = frozenset(
-    {FaultKind.HEAL, FaultKind.MEND, FaultKind.LOSS, FaultKind.DOUBLING, FaultKind.SLOWNESS, FaultKind.SAN_SLOW}
+LAB_WIDE_FAULTS: Final = frozenset(
+    {FaultKind.HEAL, FaultKind.REPAIR, FaultKind.LOSS, FaultKind.DUPLICATION, FaultKind.SLOWDOWN, FaultKind.SAN_SLOW}
 )
 """Without a target they concern every wire, those of guest nodes as well."""
-BREAKS: Final = {
+VM_FAULTS: Final = {
     FaultKind.CRASH_VM: "crash",
     FaultKind.HANG_VM: "hang",
     FaultKind.CRASH_APP: "application",
@@ -243,7 +243,7 @@ A_FOLLOWER: Final = "a follower"
 HOLDER: Final = "holder of the witness"
 OWNER_OF: Final = "owner of "
 """Followed by the name of a VM."""
-BY_DUTY: Final = (LEADER, A_FOLLOWER, HOLDER)
+ROLE_TARGETS: Final = (LEADER, A_FOLLOWER, HOLDER)
 OTHER_SIDE: Final = "the other side"
 """In an expectation: the nodes that the last partition did not name."""
 
@@ -260,7 +260,7 @@ class Direction(Enum):
 class Fault:
     """One fault to make. `target`: what TARGETS says, "" where the word has none; `amount`: in the unit of AMOUNTS.
 
-    `wire`: one bus, path or network instead of all. `via`: the node that an operator asks, "" for the leader. `type`:
+    `link`: one bus, path or network instead of all. `via`: the node that an operator asks, "" for the leader. `type`:
     how a group is moved, one of MOVE_TYPES, "" for the usual way.
     """
 
@@ -269,6 +269,6 @@ class Fault:
     direction: Direction = Direction.BOTH
     side: tuple[str, ...] = ()
     amount: float = 0.0
-    wire: str = ""
+    link: str = ""
     via: str = ""
     type: str = ""

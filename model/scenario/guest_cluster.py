@@ -12,7 +12,8 @@ from typing import Any, Final
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import LunId, NodeId
-from model.formats.diagnostics import Complaints, listed, shown
+from model.formats.diagnostics import Complaints, shown
+from model.formats.suggestions import format_names
 
 from .faults import OWNER_OF, TARGETS, Fault, FaultKind, Target
 from .read_groups import NAME
@@ -46,7 +47,7 @@ def read_roles(lab: Mapping[str, Any], taken: Collection[str], wrong: Complaints
         if roles and not lab.get("guests"):
             wrong.add(("lab",), "`guest_roles` needs nodes that run them; write guests = 2", "guest_roles")
         return tuple(roles)
-    text = f'`guest_roles` is {shown(roles)}; write a list such as ["Orders"], without {listed(sorted(taken))}'
+    text = f'`guest_roles` is {shown(roles)}; write a list such as ["Orders"], without {format_names(sorted(taken))}'
     wrong.add(("lab",), text, "guest_roles")
     return ()
 
@@ -76,7 +77,7 @@ def guest_cluster(hosts: ClusterDefinition, nodes: tuple[str, ...], roles: tuple
     )
 
 
-def among_guests(word: FaultKind, target: object, side: object, nodes: Collection[str], roles: Collection[str]) -> bool:
+def names_guest(word: FaultKind, target: object, side: object, nodes: Collection[str], roles: Collection[str]) -> bool:
     """Whether a step means nodes or roles of the guest cluster by their names; values as they stand in a file."""
     if not isinstance(target, str):
         return False
@@ -92,13 +93,13 @@ def among_guests(word: FaultKind, target: object, side: object, nodes: Collectio
     return wanted in (Target.NODE, Target.NAMED_NODE, Target.NODE_OR_ALL) and is_node(target)
 
 
-def for_guests(fault: Fault, guests: ClusterDefinition) -> bool:
+def targets_guests(fault: Fault, guests: ClusterDefinition) -> bool:
     """Whether a fault hits the guest cluster."""
     nodes, roles = [node.name for node in guests.nodes], [group.name for group in guests.groups]
-    return among_guests(fault.kind, fault.target, fault.side, nodes, roles)
+    return names_guest(fault.kind, fault.target, fault.side, nodes, roles)
 
 
-def together(hosts: Observation, guests: Observation) -> Observation:
+def merge_observations(hosts: Observation, guests: Observation) -> Observation:
     """One look at both clusters. No name is in both, except that a node of one is a VM of the other."""
     return Observation(
         {**hosts.groups, **guests.groups},

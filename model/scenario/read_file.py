@@ -16,13 +16,22 @@ from model.cluster.definition import (
     FileWitnessKind,
     GroupDefinition,
     NodeDefinition,
+    make_volumes,
     on_volume,
-    volumes_of,
 )
-from model.cluster.policy import AffinityRule, GroupSet, complaints
-from model.cluster.properties import DEFAULT_PROFILE, PROFILES, Properties, defaults, knows_sites, problems, with_values
+from model.cluster.policy import AffinityRule, GroupSet, placement_problems
+from model.cluster.properties import (
+    DEFAULT_PROFILE,
+    PROFILES,
+    Properties,
+    defaults,
+    problems,
+    supports_sites,
+    with_values,
+)
 from model.cluster.vocabulary import MAX_NODES, LunId, NodeId, PathName
-from model.formats.diagnostics import WHOLE_LIMIT, Complaints, NotToml, Path, listed, shown, toml
+from model.formats.diagnostics import WHOLE_LIMIT, Complaints, Path, TomlSyntaxError, parse_toml, shown
+from model.formats.suggestions import format_names
 from model.formats.toml_groups import POLICY_KEYS, RULE_KEYS, SET_KEYS, read_policy, read_rule, read_set
 
 from .guest_cluster import BOOT_MS, MAX_GUESTS, as_guest, guest_cluster, guest_names, read_roles
@@ -55,8 +64,8 @@ _PROPERTIES: Final = ("lab", "properties")
 def parse(file: str, data: str | bytes) -> Scenario:
     """The scenario in the text of `file`, which names it as well. Raises ScenarioError."""
     try:
-        text, document = toml(data)
-    except NotToml as error:
+        text, document = parse_toml(data)
+    except TomlSyntaxError as error:
         raise ScenarioError(file, [str(error)]) from None
     complaints = Complaints(text)
     reader = _Reader(file.replace("\\", "/").rpartition("/")[2].removesuffix(".toml"), complaints)
@@ -122,7 +131,7 @@ class _Reader:
         luns = 2 + len(self._vms)
         disk, tag = self._witness(lab)
         owners = self._owners(lab)
-        volumes = volumes_of(self._count(lab, "volumes", 0, 0, MAX_VOLUMES), LunId(luns))
+        volumes = make_volumes(self._count(lab, "volumes", 0, 0, MAX_VOLUMES), LunId(luns))
         roles = read_groups(lab.get("group", []), self._vms, self._nodes, luns + len(volumes), self._wrong)
         rules, sets = self._rules_and_sets(lab)
         properties = self._properties(lab)
@@ -189,7 +198,7 @@ class _Reader:
         for kind in FileWitnessKind:
             if value == kind.value:
                 return False, kind
-        words = listed([kind.value for kind in FileWitnessKind])
+        words = format_names([kind.value for kind in FileWitnessKind])
         self._wrong.add(_LAB, f"`witness` is {shown(value)}; write true (a disk), false, {words}", "witness")
         return True, None
 
@@ -253,7 +262,7 @@ class _Reader:
             text = f'`{key}` is no list of one name per node; write one such as ["Paris", "Rome"]'
             self._wrong.add(_LAB, text, key)
             return none
-        if names and not knows_sites(profile):
+        if names and not supports_sites(profile):
             self._wrong.add(_LAB, f"{profile} knows no sites; take profile ws2016 or later", key)
         return names or none
 
@@ -299,7 +308,7 @@ class _Reader:
                     sets.append(each)
                 for name, text in wrong:
                     self._wrong.add(path, text, name)
-        for key, text in complaints(rules, sets):
+        for key, text in placement_problems(rules, sets):
             self._wrong.add(_LAB, text, key)
         return tuple(rules), tuple(sets)
 

@@ -13,7 +13,8 @@ from model.cluster.definition import GroupDefinition
 from model.cluster.policy import Policy
 from model.cluster.resources import ResourceDefinition, ResourcePolicy
 from model.cluster.vocabulary import LunId, NodeId
-from model.formats.diagnostics import Complaints, Path, listed, shown
+from model.formats.diagnostics import Complaints, Path, shown
+from model.formats.suggestions import format_names
 from model.formats.toml_groups import RESOURCE_KEYS, RESOURCE_LIMITS, read_resource, together
 
 MAX_GROUPS: Final = 16
@@ -37,7 +38,9 @@ def read_groups(
         name = table.get("name")
         if not isinstance(name, str) or not NAME.fullmatch(name) or name in taken:
             wrong.add(
-                path, f"`name` is {shown(name)}; write letters and digits, other than {listed(sorted(taken))}", "name"
+                path,
+                f"`name` is {shown(name)}; write letters and digits, other than {format_names(sorted(taken))}",
+                "name",
             )
         taken.add(str(name))
         owner = table.get("owner")

@@ -11,37 +11,38 @@ from typing import Any, Final
 
 from model.cluster.properties import CHANGEABLE
 from model.cluster.vocabulary import US_PER_S, NodeState
-from model.formats.diagnostics import Complaints, Path, listed
+from model.formats.diagnostics import Complaints, Path
+from model.formats.suggestions import format_names
 
 from .faults import (
     A_FOLLOWER,
     AMOUNTS,
-    BY_DUTY,
+    CHECKPOINT_FAULTS,
+    FILE_WITNESS_FAULTS,
+    GUEST_FAULTS,
     HOLDER,
     MOVE_TYPES,
-    OF_CHECKPOINTS,
-    ON_GUESTS,
-    ON_THE_FILE,
-    ONE_WIRE,
     OTHER_SIDE,
     OWNER_OF,
     REQUESTS,
+    ROLE_TARGETS,
     TARGETS,
     WITH_DIRECTION,
+    WITH_LINK,
     WITH_SIDE,
     Direction,
     Fault,
     FaultKind,
     Target,
 )
-from .guest_cluster import among_guests
-from .scenario import Expectation, Step
+from .guest_cluster import names_guest
+from .scenario import Expectation, ScenarioStep
 
 MAX_STEPS: Final = 200
 MAX_S: Final = 1e7
 BUSES: Final = ("A", "B")
 
-_FAULT_KEYS: Final = ("amount", "direction", "side", "target", "type", "via", "wire")
+_FAULT_KEYS: Final = ("amount", "direction", "side", "target", "type", "via", "link")
 _STEP_KEYS: Final = (*_FAULT_KEYS, "at_s", "do", "expect", "remember", "wait_s")
 _VM_LISTS: Final = ("online", "stayed", "moved", "restarted", "down", "served", "unserved")
 _NODE_LISTS: Final = ("not_on", "off", "refused")
@@ -67,17 +68,19 @@ class Cast:
         if target == HOLDER:
             return self.witness
         owner = target.removeprefix(OWNER_OF)
-        return target in self.nodes or target in BY_DUTY or (owner != target and owner in self.vms)
+        return target in self.nodes or target in ROLE_TARGETS or (owner != target and owner in self.vms)
 
     @property
     def somebody(self) -> str:
         """What may be written where a node is expected, for complaints."""
-        return f"{listed(self.nodes)}, {listed(BY_DUTY)} or {OWNER_OF}{self.vms[0] if self.vms else 'D1'}"
+        return (
+            f"{format_names(self.nodes)}, {format_names(ROLE_TARGETS)} or {OWNER_OF}{self.vms[0] if self.vms else 'D1'}"
+        )
 
 
 def read_steps(
     steps: object, cast: Cast, paths: tuple[str, ...], wrong: Complaints, guests: Cast | None = None
-) -> tuple[Step, ...]:
+) -> tuple[ScenarioStep, ...]:
     """All steps of a file, in their order. `guests`: what steps may name in the guest cluster, if there is one."""
     if not isinstance(steps, list) or not 1 <= len(steps) <= MAX_STEPS:
         wrong.add((), f"there is no list of steps; write 1 to {MAX_STEPS} [[step]] tables", "step")
@@ -88,7 +91,7 @@ def read_steps(
     return read
 
 
-def _judge_times(steps: tuple[Step, ...], wrong: Complaints) -> None:
+def _judge_times(steps: tuple[ScenarioStep, ...], wrong: Complaints) -> None:
     """Times are told for the steps of the whole story or for none, and never run backwards."""
     timed = bool(steps) and steps[0].at_us is not None
     last = 0
@@ -113,12 +116,12 @@ class _Steps:
         self._wrong = wrong
         self._guests = guests
 
-    def step(self, path: Path, step: object) -> Step:
+    def step(self, path: Path, step: object) -> ScenarioStep:
         """One [[step]]."""
         wrong = self._wrong
         if not isinstance(step, dict):
             wrong.add(path, "this is no table; write [[step]]")
-            return Step()
+            return ScenarioStep()
         wrong.known(path, step, _STEP_KEYS)
         fault = self._fault(path, step) if "do" in step else None
         if "do" not in step and step.keys() & set(_FAULT_KEYS):
@@ -130,7 +133,7 @@ class _Steps:
                 seconds[key] = wrong.number(path, step, key, 0.0, MAX_S, "write a number of seconds, 0 to 10000000")
         at_s = seconds["at_s"]
         at_us = None if at_s is None else round(at_s * US_PER_S)
-        return Step(fault, at_us, seconds["wait_s"] or 0.0, expect, wrong.truth(path, step, "remember", False))
+        return ScenarioStep(fault, at_us, seconds["wait_s"] or 0.0, expect, wrong.truth(path, step, "remember", False))
 
     def _fault(self, path: Path, step: Mapping[str, Any]) -> Fault | None:
         wrong = self._wrong
@@ -145,7 +148,7 @@ class _Steps:
 
     def _read_fault(self, path: Path, step: Mapping[str, Any], word: FaultKind) -> Fault:
         wrong = self._wrong
-        if word in ON_THE_FILE and not self._cast.file:
+        if word in FILE_WITNESS_FAULTS and not self._cast.file:
             remedy = 'write witness = "file-share" in [lab]'
             wrong.add(path, f"`{step['do']}` hits a file share or cloud witness, and there is none; {remedy}", "do")
         if word is FaultKind.CUT_NETWORK and not self._cast.networks:
@@ -175,7 +178,7 @@ class _Steps:
         if word is not FaultKind.MOVE and "type" in step:
             self._wrong.add(path, f"`{step['do']}` has no type; leave it out", "type")
         elif how not in ("", *MOVE_TYPES):
-            self._wrong.add(path, f"`type` is {how!r}; write {listed(MOVE_TYPES)}", "type")
+            self._wrong.add(path, f"`type` is {how!r}; write {format_names(MOVE_TYPES)}", "type")
         return str(how)
 
     def _amount(self, path: Path, word: FaultKind, step: Mapping[str, Any]) -> float:
@@ -183,21 +186,21 @@ class _Steps:
         if amount is not None and amount.optional and "amount" not in step:
             return 0.0
         if amount is not None:
-            remedy = f"write {amount.least:g} to {amount.most:g} ({amount.unit})"
-            return self._wrong.number(path, step, "amount", amount.least, amount.most, remedy) or 0.0
+            remedy = f"write {amount.minimum:g} to {amount.maximum:g} ({amount.unit})"
+            return self._wrong.number(path, step, "amount", amount.minimum, amount.maximum, remedy) or 0.0
         if "amount" in step:
             self._wrong.add(path, f"`{step['do']}` has no amount; leave it out", "amount")
         return 0.0
 
     def _wire(self, path: Path, word: FaultKind, step: Mapping[str, Any]) -> str:
-        wire = step.get("wire", "")
+        wire = step.get("link", "")
         if wire == "":
             return ""
         known = {FaultKind.CUT_BUSES: BUSES, FaultKind.CUT_NETWORK: self._cast.networks}.get(word, self._paths)
-        if word not in ONE_WIRE:
-            self._wrong.add(path, f"`{step['do']}` has no wire; leave it out", "wire")
+        if word not in WITH_LINK:
+            self._wrong.add(path, f"`{step['do']}` has no link; leave it out", "link")
         elif wire not in known:
-            self._wrong.add(path, f"`wire` is {wire!r}; write {listed(known)}, or leave it out for all", "wire")
+            self._wrong.add(path, f"`link` is {wire!r}; write {format_names(known)}, or leave it out for all", "link")
         return str(wire)
 
     def _target(self, path: Path, word: FaultKind, target: Any) -> str:
@@ -209,15 +212,18 @@ class _Steps:
         if wanted is Target.BUS:
             good, known = target in BUSES, "A or B"
         elif wanted is Target.PROPERTY:
-            good, known = target in CHANGEABLE, listed(CHANGEABLE)
+            good, known = target in CHANGEABLE, format_names(CHANGEABLE)
         elif wanted is Target.VM:
-            guests = self._guests.names if self._guests is not None and word in OF_CHECKPOINTS else ()
+            guests = self._guests.names if self._guests is not None and word in CHECKPOINT_FAULTS else ()
             vms = tuple(name for name in cast.vms if name not in guests)
-            good, known = target in vms, listed(vms)
+            good, known = target in vms, format_names(vms)
         elif wanted is Target.RESOURCE:
-            good, known = target in cast.resources, listed(cast.resources) if cast.resources else "[[lab.group]] first"
+            good, known = (
+                target in cast.resources,
+                format_names(cast.resources) if cast.resources else "[[lab.group]] first",
+            )
         elif wanted is Target.NAMED_NODE:
-            good, known = target in cast.nodes, listed(cast.nodes)
+            good, known = target in cast.nodes, format_names(cast.nodes)
         else:
             whole = wanted is Target.NODE_OR_ALL and target == ""
             good, known = whole or cast.is_node(target), cast.somebody
@@ -263,9 +269,9 @@ class _Steps:
         if ("node" in table) != ("state" in table):
             wrong.add(path, "`node` and `state` belong together; write both or none")
         if "node" in table and node not in cast.nodes:
-            wrong.add(path, f"`node` names no node: {node!r}; write {listed(cast.nodes)}", "node")
+            wrong.add(path, f"`node` names no node: {node!r}; write {format_names(cast.nodes)}", "node")
         if "state" in table and state not in states:
-            wrong.add(path, f"there is no state {state!r}; write {listed(states)}", "state")
+            wrong.add(path, f"there is no state {state!r}; write {format_names(states)}", "state")
         hold, healthy = (wrong.truth(path, table, key, False) for key in ("hold", "healthy"))
         return Expectation(within_s or 0.0, hold, node=str(node), state=str(state), healthy=healthy, **lists)
 
@@ -281,7 +287,7 @@ class _Steps:
             if not isinstance(name, str):
                 self._wrong.add(path, f"`{key}` has {name!r}; write names in quotes", key)
             elif name not in known:
-                self._wrong.add(path, f"`{key}` names nothing of this lab: {name!r}; write {listed(known)}", key)
+                self._wrong.add(path, f"`{key}` names nothing of this lab: {name!r}; write {format_names(known)}", key)
         return tuple(name for name in names if isinstance(name, str))
 
 
@@ -295,7 +301,7 @@ class _InGuests(_Steps):
 
     def meant(self, word: FaultKind, step: Mapping[str, Any]) -> bool:
         """Whether a step names somebody of this cluster."""
-        return among_guests(word, step.get("target", ""), step.get("side"), self._cast.nodes, self._cast.vms)
+        return names_guest(word, step.get("target", ""), step.get("side"), self._cast.nodes, self._cast.vms)
 
     def beside(self, hosts: Cast) -> Cast:
         """Everybody of both clusters."""
@@ -303,8 +309,8 @@ class _InGuests(_Steps):
 
     def fault(self, path: Path, step: Mapping[str, Any], word: FaultKind) -> Fault:
         """The fault of one [[step]]."""
-        if word not in ON_GUESTS:
-            words = listed(sorted(each.name.lower() for each in ON_GUESTS))
+        if word not in GUEST_FAULTS:
+            words = format_names(sorted(each.name.lower() for each in GUEST_FAULTS))
             text = f"`{step['do']}` does not hit a guest cluster; write {words}, or hit the VM"
             self._wrong.add(path, text, "do")
         return self._read_fault(path, step, word)

@@ -56,7 +56,7 @@ class Expectation:
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class ScenarioStep:
     """One step: a fault, a pause, a look, or a note of how things stand (`remember`).
 
     `at_us`: microseconds after the lab was switched on; None: when the step before it is done.
@@ -81,7 +81,7 @@ class Scenario:
     name: str
     why: str
     definition: ClusterDefinition
-    steps: tuple[Step, ...]
+    steps: tuple[ScenarioStep, ...]
     seed: int | None = None
     requests_every_s: float = 1.0
     guests: ClusterDefinition | None = None
@@ -93,7 +93,7 @@ class Scenario:
 
 
 @dataclass(frozen=True, slots=True)
-class GroupSeen:
+class GroupObservation:
     """How a group stands: its state's name, its owner's name, its generation."""
 
     state: str
@@ -108,7 +108,7 @@ class GroupSeen:
 class Observation:
     """One look at a lab. `running`: for each VM the names of the nodes on which it is running now."""
 
-    groups: Mapping[str, GroupSeen] = field(default_factory=dict)
+    groups: Mapping[str, GroupObservation] = field(default_factory=dict)
     nodes: Mapping[str, str] = field(default_factory=dict)
     running: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     refused: frozenset[str] = frozenset()

@@ -16,10 +16,10 @@ from model.formats.toml_groups import policy_values, rule_values, set_values
 
 from .faults import AMOUNTS, TARGETS, Direction, Fault
 from .read_groups import group_values, resource_values
-from .scenario import Expectation, Scenario, Step
+from .scenario import Expectation, Scenario, ScenarioStep
 
 
-def text_of(scenario: Scenario) -> str:
+def format_scenario(scenario: Scenario) -> str:
     """The file. Reading it under the same name gives an equal scenario, if a file can describe its lab."""
     return "\n".join(_lines(scenario)) + "\n"
 
@@ -127,7 +127,7 @@ def _policies(definition: ClusterDefinition) -> Iterator[str]:
         yield from ("", "[[lab.set]]", *(f"{key} = {_value(item)}" for key, item in set_values(each).items()))
 
 
-def _step(step: Step) -> Iterator[str]:
+def _step(step: ScenarioStep) -> Iterator[str]:
     if step.at_us is not None:
         yield f"at_s = {step.at_us / US_PER_S!r}"
     if step.remember:
@@ -151,8 +151,8 @@ def _fault(fault: Fault) -> Iterator[str]:
     amount = AMOUNTS.get(fault.kind)
     if amount is not None and not (amount.optional and fault.amount == 0.0):
         yield f"amount = {_value(fault.amount)}"
-    if fault.wire:
-        yield f"wire = {_value(fault.wire)}"
+    if fault.link:
+        yield f"link = {_value(fault.link)}"
     if fault.via:
         yield f"via = {_value(fault.via)}"
     if fault.type:

@@ -32,7 +32,7 @@ DAMAGES: Final = {
 }
 """What can be broken, by the word with which a person asks for it."""
 
-SENTENCES: Final = {
+DESCRIPTIONS: Final = {
     Damage.SYSTEM: "its operating system is corrupted, and no longer boots",
     Damage.APPLICATION: "its application is corrupted, and fails again after every start",
     Damage.VIRUS: "it is infected, and answers its clients wrongly",
@@ -45,7 +45,7 @@ CAUGHT: Final = "caught"
 REMEDY: Final = "that is on its disk, and goes with it to every node; restoring the disk mends it"
 
 
-def contact(vm: str, number: int, groups: Iterable[GroupDefinition]) -> str | None:
+def infection_target(vm: str, number: int, groups: Iterable[GroupDefinition]) -> str | None:
     """The VM that an infected one tries to infect the `number`-th time, from 0: one of the others on its network, which
     take turns in order of their names. None where it is alone there.
     """
@@ -59,6 +59,6 @@ def names(damage: int) -> str:
     return " ".join(word for word, each in DAMAGES.items() if damage & each)
 
 
-def sentence(damage: int) -> str:
+def describe_damage(damage: int) -> str:
     """What is broken, for people; `damage` is not 0."""
-    return "; ".join(text for each, text in SENTENCES.items() if damage & each) + f": {REMEDY}"
+    return "; ".join(text for each, text in DESCRIPTIONS.items() if damage & each) + f": {REMEDY}"

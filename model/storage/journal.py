@@ -42,7 +42,7 @@ BOOT_RESERVE: Final = 1024
 
 MAGIC: Final = b"HVCJRNL1"
 
-ANEW: Final = 0x80
+AFTER_RESTORE: Final = 0x80
 """Bit of the flags: the first record on a restored disk. What came before may be of another cluster, with generations
 that say nothing here."""
 
@@ -58,7 +58,7 @@ assert _CHECKED + _CHECKSUM.size == BLOCK_BYTES
 assert _HEADER.size + MAX_PAYLOAD_BYTES <= _CHECKED
 
 
-class Kind(IntEnum):
+class RecordKind(IntEnum):
     """What a record says."""
 
     BOOT = 1  # a VM booted; first record of its generation
@@ -69,7 +69,7 @@ class Kind(IntEnum):
     DAMAGE = 6  # something in the VM broke, for good
 
 
-_KINDS: Final = {kind.value: kind for kind in Kind}
+_KINDS: Final = {kind.value: kind for kind in RecordKind}
 
 
 @value
@@ -77,7 +77,7 @@ class Record:
     """One record as it lies on the disk. `vm` is digest(name), `previous` the checksum of the record before."""
 
     vm: bytes
-    kind: Kind
+    kind: RecordKind
     generation: Generation
     sequence: int
     node: NodeId
@@ -86,7 +86,7 @@ class Record:
     payload: bytes
     checksum: int
     damage: int = 0
-    anew: bool = False
+    after_restore: bool = False
 
 
 @value
@@ -111,7 +111,7 @@ class Chain:
     """A checked journal: its records, how many remains of a torn write lie behind them, and the first break if any."""
 
     records: tuple[Record, ...]
-    remains: int
+    leftovers: int
     broken: str | None
 
 
@@ -135,7 +135,7 @@ def genesis(vm: str) -> Tail:
 
 def tail_after(record: Record) -> Tail:
     """The chain that ends with a record."""
-    saved = record.kind is Kind.SAVED
+    saved = record.kind is RecordKind.SAVED
     return Tail(
         record.vm, record.sequence, record.generation, record.node, record.boots, record.checksum, saved, record.damage
     )  # fmt: skip
@@ -168,12 +168,12 @@ def size_problem(lun_blocks: int) -> str | None:
 
 def encode(
     tail: Tail,
-    kind: Kind,
+    kind: RecordKind,
     generation: Generation,
     node: NodeId,
     payload: bytes = b"",
     damage: int = 0,
-    anew: bool = False,
+    after_restore: bool = False,
 ) -> tuple[bytes, Tail]:
     """The block of the next record after `tail`, and the tail after it. `payload` has at most MAX_PAYLOAD_BYTES.
 
@@ -182,13 +182,13 @@ def encode(
     length = len(payload)
     assert length <= MAX_PAYLOAD_BYTES
     sequence = tail.sequence + 1
-    boots = tail.boots + 1 if kind is Kind.BOOT else tail.boots
+    boots = tail.boots + 1 if kind is RecordKind.BOOT else tail.boots
     vm, damage = tail.vm, int(tail.damage | damage)
-    flags = damage | ANEW if anew else damage
+    flags = damage | AFTER_RESTORE if after_restore else damage
     body = _BODY.pack(MAGIC, vm, kind, flags, node, length, generation, sequence, boots, tail.checksum, payload)
     mark = _mark(body)
     number = int.from_bytes(mark, "big")
-    return body + mark, Tail(vm, sequence, generation, node, boots, number, kind is Kind.SAVED, damage)
+    return body + mark, Tail(vm, sequence, generation, node, boots, number, kind is RecordKind.SAVED, damage)
 
 
 @lru_cache(maxsize=4096)  # a VM reads the end of its journal again with every boot
@@ -202,13 +202,13 @@ def decode(block: bytes) -> Record | None:
     _, vm, kind, flags, node, length, generation, sequence, boots, previous = _HEADER.unpack_from(block)
     end = _HEADER.size + length
     known = _KINDS.get(kind)
-    odd = flags & ~(damages.ALL | ANEW)
+    odd = flags & ~(damages.ALL | AFTER_RESTORE)
     if known is None or length > MAX_PAYLOAD_BYTES or odd or block[end:_CHECKED] != _ZERO[end:_CHECKED]:
         return None
     return Record(
         vm, known, generation, sequence, node, boots, previous,
         block[_HEADER.size : end], int.from_bytes(block[_CHECKED:], "big"),
-        flags & damages.ALL, bool(flags & ANEW),
+        flags & damages.ALL, bool(flags & AFTER_RESTORE),
     )  # fmt: skip
 
 
@@ -226,23 +226,23 @@ def follow_problem(tail: Tail, record: Record) -> str | None:
         return f"{where} says it is record {record.sequence}"
     if record.previous != tail.checksum:
         return f"{where} does not follow record {tail.sequence}: it names another predecessor"
-    if record.damage != tail.damage and (record.kind is not Kind.DAMAGE or tail.damage & ~record.damage):
+    if record.damage != tail.damage and (record.kind is not RecordKind.DAMAGE or tail.damage & ~record.damage):
         return f"{where} says that other things are broken in the VM than record {tail.sequence} does"
-    if record.anew:
-        begins = record.kind is Kind.BOOT or (record.kind is Kind.RESTORED and tail.saved)
+    if record.after_restore:
+        begins = record.kind is RecordKind.BOOT or (record.kind is RecordKind.RESTORED and tail.saved)
         return None if begins else f"{where} begins a restored disk without a start of the VM"
     if record.generation < tail.generation:
         return f"{where} falls back from generation {tail.generation} to {record.generation}"
     same_life = (record.generation, record.node, record.boots) == (tail.generation, tail.node, tail.boots)
-    if record.kind in (Kind.DATA, Kind.SAVED, Kind.DAMAGE) and not same_life:
+    if record.kind in (RecordKind.DATA, RecordKind.SAVED, RecordKind.DAMAGE) and not same_life:
         return f"{where} was written by a life of the VM (generation {record.generation}) that has no boot record"
-    if record.kind in (Kind.DATA, Kind.SAVED, Kind.DAMAGE, Kind.RESUME) and tail.saved:
+    if record.kind in (RecordKind.DATA, RecordKind.SAVED, RecordKind.DAMAGE, RecordKind.RESUME) and tail.saved:
         return f"{where} was written by a VM whose memory was saved before it"
-    if record.kind is Kind.BOOT and record.boots != tail.boots + 1:
+    if record.kind is RecordKind.BOOT and record.boots != tail.boots + 1:
         return f"{where} counts boot {record.boots} after boot {tail.boots}"
-    if record.kind is Kind.RESTORED and not tail.saved:
+    if record.kind is RecordKind.RESTORED and not tail.saved:
         return f"{where} goes on from a saved state, and record {tail.sequence} is none"
-    goes_on = record.kind in (Kind.RESUME, Kind.RESTORED)
+    goes_on = record.kind in (RecordKind.RESUME, RecordKind.RESTORED)
     if goes_on and (record.boots != tail.boots or record.generation == tail.generation):
         return f"{where} goes on with boot {record.boots} under generation {record.generation} after boot {tail.boots}"
     if record.generation == tail.generation and record.node != tail.node:
@@ -293,14 +293,14 @@ assert CHUNK_BLOCKS >= 2 * MAX_GROUP
 
 
 @value
-class Found:
+class TailFound:
     """The end of the journal."""
 
     tail: Tail
 
 
 @value
-class Broken:
+class JournalBroken:
     """The journal cannot be continued; the sentence says why."""
 
     reason: str
@@ -324,22 +324,22 @@ class TailSearch:
         """What to read next: (lba, blocks), never more than CHUNK_BLOCKS."""
         return lba_of(self._from), self._count
 
-    def feed(self, data: bytes) -> Found | Broken | None:
+    def feed(self, data: bytes) -> TailFound | JournalBroken | None:
         """Take in what was read; None means: ask for the next read."""
         if self._count == 1 and self._blocks > 1:
             self._probed(self._is_record(data))
             return None
         if self._from == FIRST_SEQUENCE and data.startswith(_ZERO) and is_blank(data):
-            return Found(self._empty)
+            return TailFound(self._empty)
         blocks = [data[at : at + BLOCK_BYTES] for at in range(0, len(data), BLOCK_BYTES)]
         if self._from > FIRST_SEQUENCE:
             return self._last_chunk(blocks)
         chain = check(self._empty, blocks)
         if chain.broken is not None:
-            return Broken(f"the journal of the VM is broken: {chain.broken}")
+            return JournalBroken(f"the journal of the VM is broken: {chain.broken}")
         tail = tail_after(chain.records[-1]) if chain.records else self._empty
         if len(chain.records) < len(blocks) or len(blocks) == self._blocks:
-            return Found(tail)
+            return TailFound(tail)
         self._low = len(blocks)
         self._probe(self._low * 2)
         return None
@@ -366,19 +366,19 @@ class TailSearch:
         else:
             self._probe(self._low * 2)
 
-    def _last_chunk(self, blocks: list[bytes]) -> Found | Broken:
+    def _last_chunk(self, blocks: list[bytes]) -> TailFound | JournalBroken:
         first = decode(blocks[0])
         if first is None or first.vm != self._empty.vm or first.sequence != self._from:
             where = f"block {lba_of(self._from)} holds no record {self._from}, yet blocks behind it hold later ones"
-            return Broken(f"the journal of the VM is broken: {where}")
+            return JournalBroken(f"the journal of the VM is broken: {where}")
         start = tail_after(first)
         chain = check(start, blocks[1:])
         if chain.broken is not None:
-            return Broken(f"the journal of the VM is broken: {chain.broken}")
-        return Found(tail_after(chain.records[-1]) if chain.records else start)
+            return JournalBroken(f"the journal of the VM is broken: {chain.broken}")
+        return TailFound(tail_after(chain.records[-1]) if chain.records else start)
 
 
-def may_follow(tail: Tail, generation: int, node: int) -> str | None:
+def superseded_reason(tail: Tail, generation: int, node: int) -> str | None:
     """Why a VM of this generation on this node must not write behind `tail`: a newer life did. None when it may."""
     if tail.generation > generation:
         return f"generation {tail.generation} on node {tail.node} has already written to the disk"

@@ -260,7 +260,7 @@ class Topic(Enum):
 
 
 @value
-class Ask:
+class Describe:
     """A command whose data describes the unit: the array's core says how the unit is (`Unit`), and `san/scsi` writes
     the data.
     """
@@ -293,7 +293,7 @@ DeviceCommand: TypeAlias = (
     | PreventRemoval
     | ReserveUnit
     | ReleaseUnit
-    | Ask
+    | Describe
 )
 """What initiators of any kind ask of a disk."""
 

@@ -137,7 +137,7 @@ def footer_problem(footer: bytes, lun_blocks: int) -> str | None:
     return None
 
 
-def restored(footer: bytes) -> bytes:
+def mark_restored(footer: bytes) -> bytes:
     """The footer with the mark of a disk that was restored from a file: its VM begins anew with it, whoever ran it
     before.
     """
@@ -149,7 +149,7 @@ def is_restored(footer: bytes) -> bool:
     return footer[_MARK_AT] == RESTORED
 
 
-def settled(footer: bytes) -> bytes:
+def clear_restored_mark(footer: bytes) -> bytes:
     """The footer without that mark, as it is once the VM has begun."""
     return _marked(footer, bytes(len(RESTORED)))
 

@@ -43,7 +43,7 @@ class ShareOutcome(Enum):
 
 
 @value
-class ShareAnswer:
+class ShareReply:
     """`data`: what stands in the file (not told after a write that was DONE); `version`: of the file now."""
 
     outcome: ShareOutcome
@@ -51,8 +51,8 @@ class ShareAnswer:
     version: str = NO_FILE
 
 
-UNANSWERED: Final = ShareAnswer(ShareOutcome.UNKNOWN)
-TURNED_AWAY: Final = ShareAnswer(ShareOutcome.BARRED)
+NO_REPLY: Final = ShareReply(ShareOutcome.UNKNOWN)
+ACCESS_DENIED: Final = ShareReply(ShareOutcome.BARRED)
 
 
 @value
@@ -68,13 +68,13 @@ class StoredFile:
         return str(self.version) if self.version else NO_FILE
 
 
-def carried_out(file: StoredFile, request: ShareRequest) -> tuple[StoredFile, ShareAnswer]:
+def execute_request(file: StoredFile, request: ShareRequest) -> tuple[StoredFile, ShareReply]:
     """The file after a request, and the answer to it. A file that is too long is refused as CHANGED."""
     match request:
         case ReadFile():
-            return file, ShareAnswer(ShareOutcome.DONE, file.data, file.tag)
+            return file, ShareReply(ShareOutcome.DONE, file.data, file.tag)
         case WriteFile(data, expected):
             if expected != file.tag or len(data) > MAX_FILE_BYTES:
-                return file, ShareAnswer(ShareOutcome.CHANGED, file.data, file.tag)
+                return file, ShareReply(ShareOutcome.CHANGED, file.data, file.tag)
             written = StoredFile(data, file.version + 1)
-            return written, ShareAnswer(ShareOutcome.DONE, b"", written.tag)
+            return written, ShareReply(ShareOutcome.DONE, b"", written.tag)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from model.cluster.force_epochs import epoch_of, epoch_text
+from model.cluster.force_epochs import epoch_of, format_epoch
 from model.cluster.vocabulary import Instant, NodeId
 from model.cluster.votes import Voter, needs_witness
 from model.history.facts import FactKind
@@ -267,7 +267,7 @@ class Leaving:
 
     def _yield(self) -> None:
         """A side with a higher force epoch exists: nothing that this life believes counts there."""
-        epoch = epoch_text(epoch_of(self._state.term))
+        epoch = format_epoch(epoch_of(self._state.term))
         kind = FactKind.QUORUM_YIELDED if self._replica.member else FactKind.TERM_SEEN
         reason = f"{self._state.superseded}; its quorum was forced, and it joins that side as a new incarnation"
         self._out.fact(kind, reason, epoch=epoch, runs=len(self._groups.runs))

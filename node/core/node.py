@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
-from model.cluster.force_epochs import epoch_of, epoch_text
-from model.cluster.properties import patience
+from model.cluster.force_epochs import epoch_of, format_epoch
+from model.cluster.properties import timeout_factor
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from model.storage.scsi import TestUnitReady
@@ -189,7 +189,7 @@ class NodeCore(Parts):
         bound = self.replica.member and self.start is not Start.PREVENTED
         if bound and not self.definition.properties.force_quorum_resiliency:
             return False
-        self.state.see_term(term, f"node {sender} is in force epoch {epoch_text(epoch_of(term))}")
+        self.state.see_term(term, f"node {sender} is in force epoch {format_epoch(epoch_of(term))}")
         return True
 
     def _leader_beat(self, now: Instant, beat: msg.Heartbeat) -> None:
@@ -370,7 +370,7 @@ class NodeCore(Parts):
                 state.resign(f"entries after {state.commit} were not taken over, although heartbeats arrive")
         if self.leaving.give_up(now):
             self.node_status.leaving = False
-        if self.beats.sequence % patience(len(self.beats.peers)) == 0:
+        if self.beats.sequence % timeout_factor(len(self.beats.peers)) == 0:
             self._resend_reports()
         self.groups.check_pending(now)
         self._redirect(now)

@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
 from model.cluster.definition import ClusterDefinition, Extent
 from model.cluster.vocabulary import Generation, LunId, NodeId, PathName
-from model.storage.damage import CAUGHT, contact
+from model.storage.damage import CAUGHT, infection_target
 from model.storage.scsi import Command, Result
 from node.core.guest.guest import Guest
 from node.core.guest.health import InjectedFaults
@@ -271,7 +271,7 @@ class Contagion:
 
     def infects(self, vm: str, number: int) -> None:
         """An infected VM tries the next one."""
-        other = contact(vm, number, self._groups)
+        other = infection_target(vm, number, self._groups)
         if other is None or self._here(other, CAUGHT):
             return
         task = asyncio.get_running_loop().create_task(self._reach(other), name=f"{vm} infects {other}")

@@ -26,7 +26,7 @@ from typing import Final, TypeAlias
 import aiohttp
 from aiohttp import web
 
-from model.storage.journal import FIRST_SEQUENCE, MAX_PAYLOAD_BYTES, Kind, Record
+from model.storage.journal import FIRST_SEQUENCE, MAX_PAYLOAD_BYTES, Record, RecordKind
 from node.core.guest.disk import MAX_FETCH
 from node.core.guest.interface import Acknowledge, Fetched, Refuse
 from runtime.process import origin
@@ -281,13 +281,13 @@ def record_json(record: Record) -> dict[str, int | str | bool]:
         "sequence": record.sequence,
         "generation": record.generation,
         "node": record.node,
-        "kind": Kind(record.kind).name.lower(),
+        "kind": RecordKind(record.kind).name.lower(),
         "boots": record.boots,
         "payload": payload,
         "encoding": encoding,
         "previous": f"{record.previous:016x}",
         "checksum": f"{record.checksum:016x}",
-        "anew": record.anew,
+        "anew": record.after_restore,
     }
 
 

@@ -17,13 +17,13 @@ from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout
 from hvcluster.v1 import share_pb2, share_pb2_grpc
 from model.cluster.definition import FileWitnessKind
 from model.storage.witness_file import (
+    ACCESS_DENIED,
     MAX_FILE_BYTES,
     NO_FILE,
-    TURNED_AWAY,
-    UNANSWERED,
+    NO_REPLY,
     ReadFile,
-    ShareAnswer,
     ShareOutcome,
+    ShareReply,
     ShareRequest,
     WriteFile,
 )
@@ -49,7 +49,7 @@ WitnessAddress: TypeAlias = BlobAccount | Path | tuple[str, int]
 class Place(Protocol):
     """Where the file lies."""
 
-    async def ask(self, request: ShareRequest, deadline_s: float) -> ShareAnswer:
+    async def ask(self, request: ShareRequest, deadline_s: float) -> ShareReply:
         """Raises nothing but CancelledError."""
         ...
 
@@ -70,7 +70,7 @@ class ShareWire:
         self._place: Place | None = None
         self._make = _place(kind, where, cluster_id)
 
-    def ask(self, request: ShareRequest, answer: Callable[[ShareAnswer], None]) -> None:
+    def ask(self, request: ShareRequest, answer: Callable[[ShareReply], None]) -> None:
         """Ask; `answer` is called exactly once, within the time that a question may take."""
         task = asyncio.create_task(self._ask(request, answer), name=f"witness {type(request).__name__}")
         self._tasks.add(task)
@@ -84,17 +84,17 @@ class ShareWire:
         if self._place is not None:
             await self._place.close()
 
-    async def _ask(self, request: ShareRequest, answer: Callable[[ShareAnswer], None]) -> None:
+    async def _ask(self, request: ShareRequest, answer: Callable[[ShareReply], None]) -> None:
         try:
             async with asyncio.timeout(self._call_s):
                 result = await self._answered(request)
         except TimeoutError:
-            result = UNANSWERED
+            result = NO_REPLY
         answer(result)
 
-    async def _answered(self, request: ShareRequest) -> ShareAnswer:
+    async def _answered(self, request: ShareRequest) -> ShareReply:
         if self._make is None:
-            return UNANSWERED
+            return NO_REPLY
         if self._place is None:
             self._place = self._make()
         await asyncio.sleep(self._cuts.quality.witness_delay_us / 1_000_000)
@@ -124,7 +124,7 @@ class FileSharePlace:
         self._caller: channels.Caller[share_pb2_grpc.FileShareAsyncStub]
         self._caller = channels.Caller(*address, share_pb2_grpc.FileShareStub)
 
-    async def ask(self, request: ShareRequest, deadline_s: float) -> ShareAnswer:
+    async def ask(self, request: ShareRequest, deadline_s: float) -> ShareReply:
         """One call."""
         answer: channels.CallResult[share_pb2.FileReply]
         match request:
@@ -136,8 +136,8 @@ class FileSharePlace:
                 answer = await self._caller.unary(lambda share: share.Replace, write, deadline_s)
         reply = answer.reply
         if answer.outcome is not CallOutcome.OK or reply is None or len(reply.data) > MAX_FILE_BYTES:
-            return UNANSWERED
-        return ShareAnswer(ShareOutcome.DONE if reply.done else ShareOutcome.CHANGED, reply.data, reply.version)
+            return NO_REPLY
+        return ShareReply(ShareOutcome.DONE if reply.done else ShareOutcome.CHANGED, reply.data, reply.version)
 
     async def close(self) -> None:
         """Hang up."""
@@ -153,26 +153,26 @@ class DirectoryPlace:
     def __init__(self, directory: Path, cluster_id: str) -> None:
         self._directory = directory
         self._cluster_id = cluster_id
-        self._under_way: asyncio.Future[ShareAnswer] | None = None
+        self._under_way: asyncio.Future[ShareReply] | None = None
 
-    async def ask(self, request: ShareRequest, deadline_s: float) -> ShareAnswer:
+    async def ask(self, request: ShareRequest, deadline_s: float) -> ShareReply:
         """One question; a share that is away, hangs, or holds something else is UNKNOWN or unreadable."""
         loop = asyncio.get_running_loop()
         end = loop.time() + deadline_s
         while self._under_way is not None and not self._under_way.done():
             if not (await asyncio.wait((self._under_way,), timeout=end - loop.time()))[0]:
-                return UNANSWERED
+                return NO_REPLY
         self._under_way = loop.run_in_executor(None, self._blocking, request, end - loop.time())
         done, _ = await asyncio.wait((self._under_way,), timeout=end - loop.time())
-        return self._under_way.result() if done else UNANSWERED
+        return self._under_way.result() if done else NO_REPLY
 
-    def _blocking(self, request: ShareRequest, deadline_s: float) -> ShareAnswer:
+    def _blocking(self, request: ShareRequest, deadline_s: float) -> ShareReply:
         try:
             return witness_file.execute(self._directory, self._cluster_id, request, deadline_s)
         except witness_file.NotAWitness:
-            return ShareAnswer(ShareOutcome.CHANGED, b"?", "?")
+            return ShareReply(ShareOutcome.CHANGED, b"?", "?")
         except (OSError, witness_file.Busy):
-            return UNANSWERED
+            return NO_REPLY
 
     async def close(self) -> None:
         """What is under way ends by itself."""
@@ -187,7 +187,7 @@ class BlobPlace:
         self._blob = f"{self._container}/{cluster_id}"
         self._session = ClientSession(timeout=ClientTimeout(total=None), trust_env=False)
 
-    async def ask(self, request: ShareRequest, deadline_s: float) -> ShareAnswer:
+    async def ask(self, request: ShareRequest, deadline_s: float) -> ShareReply:
         """One request; a write whose condition does not hold is followed by a read, which tells what stands there."""
         try:
             async with asyncio.timeout(deadline_s):
@@ -197,7 +197,7 @@ class BlobPlace:
                     case WriteFile(data, expected):
                         return await self._put(data, expected)
         except (TimeoutError, ClientError, OSError, ValueError):
-            return UNANSWERED
+            return NO_REPLY
 
     def _send(
         self, method: str, url: str, headers: dict[str, str], data: bytes = b""
@@ -209,34 +209,34 @@ class BlobPlace:
             sent = self._account.signed(method, url, sent, datetime.now(UTC))
         return self._session.request(method, url, data=data or None, headers=sent)
 
-    async def _get(self) -> ShareAnswer:
+    async def _get(self) -> ShareReply:
         async with self._send("GET", self._blob, {}) as response:
             if response.status == 404:
-                return ShareAnswer(ShareOutcome.DONE)
+                return ShareReply(ShareOutcome.DONE)
             if response.status in _BARRED:
-                return TURNED_AWAY
+                return ACCESS_DENIED
             tag = response.headers.get("ETag", "")
             if response.status != 200 or not tag:
-                return UNANSWERED
+                return NO_REPLY
             data = await response.content.read(MAX_FILE_BYTES + 1)
             while len(data) <= MAX_FILE_BYTES and (more := await response.content.read(MAX_FILE_BYTES)):
                 data += more
-        return ShareAnswer(ShareOutcome.DONE, data, tag) if len(data) <= MAX_FILE_BYTES else UNANSWERED
+        return ShareReply(ShareOutcome.DONE, data, tag) if len(data) <= MAX_FILE_BYTES else NO_REPLY
 
-    async def _put(self, data: bytes, expected: str) -> ShareAnswer:
+    async def _put(self, data: bytes, expected: str) -> ShareReply:
         condition = {"If-None-Match": "*"} if expected == NO_FILE else {"If-Match": expected}
         status, tag = await self._write(data, condition)
         if status == 404 and expected == NO_FILE and await self._made():
             status, tag = await self._write(data, condition)
         if status in (200, 201, 204) and tag:
-            return ShareAnswer(ShareOutcome.DONE, b"", tag)
+            return ShareReply(ShareOutcome.DONE, b"", tag)
         if status in _BARRED:
-            return TURNED_AWAY
+            return ACCESS_DENIED
         if status not in _CHANGED:
-            return UNANSWERED
+            return NO_REPLY
         found = await self._get()
         silent = found.outcome is not ShareOutcome.DONE
-        return found if silent else ShareAnswer(ShareOutcome.CHANGED, found.data, found.version)
+        return found if silent else ShareReply(ShareOutcome.CHANGED, found.data, found.version)
 
     async def _write(self, data: bytes, condition: dict[str, str]) -> tuple[int, str]:
         headers = condition | {"x-ms-blob-type": "BlockBlob"}

@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from importlib import import_module
 from typing import Final, cast
 
-from model.cluster.resources import Entry
+from model.cluster.resources import EntryPoint
 
 from .protocol import MAX_REASON, SERVES, Answer, Call
 from .types import Application, CannotRun, IpAddress, NetworkName, Resource, Script
@@ -62,7 +62,7 @@ class Hosted:
 
     def take(self, call: Call) -> None:
         """Carry out a call, later."""
-        if call.entry is Entry.TERMINATE:
+        if call.entry is EntryPoint.TERMINATE:
             with self._lock:
                 self._life += 1
             threading.Thread(target=self._terminate, args=(call,), name=f"end {self._name}", daemon=True).start()
@@ -84,8 +84,8 @@ class Hosted:
                 self._answer(call, "it was overtaken by its termination")
                 continue
             wrong = self._carry_out(call)
-            told = wrong or (self._told() if call.entry is Entry.ONLINE else "")
-            if life != self._life and call.entry is Entry.ONLINE:
+            told = wrong or (self._told() if call.entry is EntryPoint.ONLINE else "")
+            if life != self._life and call.entry is EntryPoint.ONLINE:
                 self.end()  # it came online after it had been terminated
                 wrong = told = "it was terminated meanwhile"
             self._say(Answer(call.token, not wrong, told[:MAX_REASON]))
@@ -97,7 +97,7 @@ class Hosted:
 
     def _carry_out(self, call: Call) -> str:
         """Call the entry point; what went wrong, "" for nothing."""
-        if call.entry is Entry.ONLINE:
+        if call.entry is EntryPoint.ONLINE:
             made = TYPES.get(call.type)
             if made is None:
                 return f"there is no resource type {call.type!r}"
@@ -108,13 +108,13 @@ class Hosted:
             return _tried(self._resource.online)
         resource = self._resource
         if resource is None:
-            return "" if call.entry is Entry.OFFLINE else "it was never brought online"
+            return "" if call.entry is EntryPoint.OFFLINE else "it was never brought online"
         match call.entry:
-            case Entry.OFFLINE:
+            case EntryPoint.OFFLINE:
                 return _tried(resource.offline)
-            case Entry.LOOKS_ALIVE:
+            case EntryPoint.LOOKS_ALIVE:
                 return _alive(resource.looks_alive, "it does not look alive")
-            case Entry.IS_ALIVE | Entry.TERMINATE:
+            case EntryPoint.IS_ALIVE | EntryPoint.TERMINATE:
                 return _alive(resource.is_alive, "it is not alive")
 
     def _answer(self, call: Call, wrong: str) -> None:

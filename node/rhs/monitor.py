@@ -14,7 +14,7 @@ import subprocess
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from model.cluster.resources import ON_DISK, Entry
+from model.cluster.resources import ON_DISK, EntryPoint
 from model.cluster.vocabulary import Generation, LunId
 from model.formats.canonical_json import Malformed
 from node.array.disk_export import DiskRelay
@@ -160,7 +160,7 @@ class Roles:
     def call(self, effect: CallResource, lun_of: Callable[[str], LunId]) -> None:
         """Pass a call on. A resource that keeps its data on the disk is told where the disk is."""
         more: tuple[tuple[str, str], ...] = ()
-        if effect.entry is Entry.ONLINE and effect.resource.type in ON_DISK:
+        if effect.entry is EntryPoint.ONLINE and effect.resource.type in ON_DISK:
             try:
                 disk = self._disks.lend(effect.group, effect.generation, lun_of(effect.group))
             except OSError as error:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from model.cluster.resources import Entry
+from model.cluster.resources import EntryPoint
 from model.formats import canonical_json
 
 MAX_LINE: Final = 256 * 1024
@@ -24,7 +24,7 @@ class Call:
     """Call an entry point of a resource."""
 
     token: int
-    entry: Entry
+    entry: EntryPoint
     group: str
     name: str
     type: str

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from model.storage import vhd
-from model.storage.damage import Damage, sentence
-from model.storage.journal import Broken, TailSearch, capacity, genesis
+from model.storage.damage import Damage, describe_damage
+from model.storage.journal import JournalBroken, TailSearch, capacity, genesis
 from orchestrator.clients.probe import Probe
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.observer import POLL_S, Observer
@@ -122,9 +122,9 @@ def _start_problem(image: Image, vm: str) -> str | None:
     search, found = TailSearch(genesis(vm), records), None
     while found is None:
         found = search.feed(image.read(*search.next_read()))
-    if isinstance(found, Broken):
+    if isinstance(found, JournalBroken):
         return found.reason
-    return sentence(found.tail.damage) if found.tail.damage & Damage.SYSTEM else None
+    return describe_damage(found.tail.damage) if found.tail.damage & Damage.SYSTEM else None
 
 
 @contextlib.asynccontextmanager

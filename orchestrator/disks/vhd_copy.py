@@ -215,7 +215,7 @@ async def write(session: Session, disk: VmDisk, image: Image, tell: Callable[[in
     progress.reached(disk.blocks)
     await _do(session, disk, SynchronizeCache())
     footer = vhd.make_footer(end, image.footer.unique_id, image.footer.created_s)
-    await _do(session, disk, Write(disk.first + end, vhd.restored(footer)))
+    await _do(session, disk, Write(disk.first + end, vhd.mark_restored(footer)))
 
 
 async def _do(session: Session, disk: VmDisk, command: GrpcCommand) -> None:

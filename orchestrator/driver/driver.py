@@ -184,6 +184,8 @@ async def member(driver: Driver, name: str, role: Role | None = None) -> Member:
             return found
     names = [m.name for m in members]
     what = "process" if role is None else role.name.lower()
-    from orchestrator.lab.toml_reader import near
+    from model.formats.suggestions import suggest
 
-    raise Failure(Exit.NOT_FOUND, f"there is no {what} {name!r}", near(name, names) or f"there are {', '.join(names)}")
+    raise Failure(
+        Exit.NOT_FOUND, f"there is no {what} {name!r}", suggest(name, names) or f"there are {', '.join(names)}"
+    )

@@ -20,7 +20,7 @@ from typing import Final, TypeVar
 from model.cluster.definition import ClusterDefinition
 from model.formats import canonical_json
 from orchestrator.errors import Exit, Failure
-from orchestrator.lab.lab import Lab, size_text
+from orchestrator.lab.lab import Lab, format_size
 from runtime.process import durable_files
 from runtime.witness import witness_file
 
@@ -70,7 +70,7 @@ def check(lab: Lab, directory: LabDir) -> None:
     _check_witness((lab.witness_directory or directory.data("witness")) / known.id / witness_file.FILE)
     # A VHD that fills its LUN has its footer in the last block, so a LUN cannot be resized.
     changes = [
-        f"LUN {lun.id} from {size_text(sizes[lun.id])} to {size_text(lun.size_bytes)}"
+        f"LUN {lun.id} from {format_size(sizes[lun.id])} to {format_size(lun.size_bytes)}"
         for lun in lab.luns
         if sizes.get(lun.id, lun.size_bytes) != lun.size_bytes
     ]

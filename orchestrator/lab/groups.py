@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from model.cluster.definition import GroupDefinition
-from model.cluster.policy import AffinityRule, GroupSet, Policy, complaints
+from model.cluster.policy import AffinityRule, GroupSet, Policy, placement_problems
 from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import MAX_LUNS, LunId, NodeId
 from model.formats import toml_groups
@@ -41,7 +41,7 @@ def rules_and_sets(top: Section, vms: list[str]) -> tuple[tuple[AffinityRule, ..
         _complain(section, wrong)
         section.finish()
         sets.append(each)
-    for key, sentence in complaints(rules, sets):
+    for key, sentence in placement_problems(rules, sets):
         text, _, remedy = sentence.partition("; ")
         top.complain(key, text, remedy)
     return tuple(rules), tuple(sets)

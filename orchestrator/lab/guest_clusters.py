@@ -18,7 +18,7 @@ from model.cluster.vocabulary import BLOCK_BYTES
 from model.formats.diagnostics import Path as TomlPath
 from model.storage.scsi import Transport
 
-from .lab import BUS_NAMES, Lab, LabVm, size_text
+from .lab import BUS_NAMES, Lab, LabVm, format_size
 from .toml_reader import Report, Section
 
 
@@ -65,7 +65,7 @@ class HostTop(Section):
             for node in cluster.sections("node"):
                 values = {name: value for name, value in node.values.items() if name not in _NODE_KEYS[1:]}
                 if "volume" in values:
-                    values.setdefault("size", size_text(MIN_DISK_BYTES))
+                    values.setdefault("size", format_size(MIN_DISK_BYTES))
                 self.report.places["vm", len(found)] = node.path
                 found.append(Section(self.report, node.path, values))
         return found
@@ -139,10 +139,10 @@ def lab(top: HostTop, read: Callable[[Section], Lab]) -> Lab:
     _check_names(tables, hosts, guests)
     _check_disks(tables, hosts, guests)
     _check_paths(top, hosts, guests)
-    return joined(hosts, guests)
+    return combine_labs(hosts, guests)
 
 
-def joined(hosts: Lab, guests: Sequence[Lab]) -> Lab:
+def combine_labs(hosts: Lab, guests: Sequence[Lab]) -> Lab:
     """Hosts and clusters of their VMs as one lab, where guest nodes are kept apart if that is possible."""
     cluster_of = {node.name: guest.name for guest in guests for node in guest.nodes}
     properties = hosts.properties
@@ -201,7 +201,7 @@ def _check_disks(tables: Sequence[GuestTop], hosts: Lab, guests: Sequence[Lab]) 
                 continue
             size = sizes.get(vm.lun, MIN_DISK_BYTES) if vm.extent is None else vm.extent.disk_blocks * BLOCK_BYTES
             if size < MIN_DISK_BYTES:
-                key, what = ("lun", f"LUN {vm.lun}") if vm.extent is None else ("size", size_text(size))
+                key, what = ("lun", f"LUN {vm.lun}") if vm.extent is None else ("size", format_size(size))
                 text = f"{what} is too small for the disk of guest node {node.name!r}"
                 remedy = "make it 16 MiB at least: the node's saved state lies there"
                 table.written("node", "name", node.name).complain(key, text, remedy)
@@ -224,7 +224,7 @@ def _check_paths(top: HostTop, hosts: Lab, guests: Sequence[Lab]) -> None:
             text = f"guest cluster {guest.name!r} has a {guest.file_witness.value} witness"
             remedy = "give it a disk witness, on a LUN of its own, or none"
             top.report.add((*section.path, "witness", "kind"), text, remedy)
-        if hosts.portal is not None and hosts.portal.chap is not None and guest.speaks_iscsi:
+        if hosts.portal is not None and hosts.portal.chap is not None and guest.uses_iscsi:
             text = f"the array asks everybody on iSCSI for a secret, and the nodes of {guest.name!r} have none"
             top.report.add(("iscsi", "chap"), text, "leave it out: guest nodes have no other path")
 

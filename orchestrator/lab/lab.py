@@ -171,7 +171,7 @@ class Lab:
         return tuple(role.name for role in self.roles if any(each.type in SERVICES for each in role.resources))
 
     @property
-    def speaks_iscsi(self) -> bool:
+    def uses_iscsi(self) -> bool:
         """Whether any path needs a portal of the array."""
         return any(Transport.ISCSI in node.transports for lab in (self, *self.guests) for node in lab.nodes)
 
@@ -228,7 +228,7 @@ def parse_size(text: str) -> int | None:
     return int(match.group(1)) << _UNITS[match.group(2).lower()]
 
 
-def size_text(size: int) -> str:
+def format_size(size: int) -> str:
     """The shortest exact form of a size, as a lab file would say it."""
     for unit, shift in (("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)):
         if size >= 1 << shift and size % (1 << shift) == 0:

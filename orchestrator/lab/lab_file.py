@@ -15,7 +15,8 @@ from model.cluster import properties as cluster_properties
 from model.cluster.definition import NETWORK_NAME
 from model.cluster.properties import DEFAULT_PROFILE, PROFILES, Properties
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUNS, MAX_NODES, LunId, NodeId
-from model.formats.diagnostics import WHOLE_LIMIT, Lines, NotToml, toml
+from model.formats.diagnostics import WHOLE_LIMIT, Lines, TomlSyntaxError, parse_toml
+from model.formats.suggestions import suggest
 
 from . import groups, guest_clusters, storage
 from .lab import (
@@ -33,10 +34,10 @@ from .lab import (
     LabLun,
     LabNode,
     LabVm,
+    format_size,
     parse_size,
-    size_text,
 )
-from .toml_reader import Problem, Report, Section, kind_name, near
+from .toml_reader import Problem, Report, Section, kind_name
 
 DEFAULT_FILE: Final = "lab.toml"
 MAX_FILE_BYTES: Final = 1 << 20
@@ -69,8 +70,8 @@ def load(path: Path) -> Lab:
 def parse(data: str | bytes, file: str = DEFAULT_FILE) -> Lab:
     """Read the text of a lab file. Raises LabInvalid."""
     try:
-        text, document = toml(data)
-    except NotToml as error:
+        text, document = parse_toml(data)
+    except TomlSyntaxError as error:
         raise LabInvalid([Problem(error.line, error.text, error.remedy, file)]) from None
     report = Report(file, Lines(text))
     lab = guest_clusters.lab(guest_clusters.HostTop(report, (), document), _lab)
@@ -151,7 +152,7 @@ def _properties(cluster: Section, overrides: Section) -> Properties:
     for key in overrides.names():
         value = overrides.raw(key)
         if key not in known:
-            hint = near(key, known) or f"known: {', '.join(known)}"
+            hint = suggest(key, known) or f"known: {', '.join(known)}"
             overrides.complain(key, f"unknown property {key!r}", hint)
         elif type(value) is not type(known[key]):
             wanted = kind_name(known[key])
@@ -213,11 +214,11 @@ def _nodes(top: Section) -> list[LabNode]:
 def _check_sites(cluster: Section, properties: Properties, nodes: list[LabNode], preferred: str) -> None:
     sites = {node.site for node in nodes if node.site}
     placed = any(node.site or node.rack or node.chassis for node in nodes)
-    if placed and not cluster_properties.knows_sites(properties.profile):
+    if placed and not cluster_properties.supports_sites(properties.profile):
         remedy = "take profile ws2016 or later, or leave `site`, `rack` and `chassis` out"
         cluster.complain("profile", f"{properties.profile} knows no sites and no other fault domains", remedy)
     if preferred and preferred not in sites:
-        remedy = near(preferred, sites) or "name the site of a [[node]]"
+        remedy = suggest(preferred, sites) or "name the site of a [[node]]"
         cluster.complain("preferred_site", f"no node is in site {preferred!r}", remedy)
 
 
@@ -252,7 +253,7 @@ def _size(section: Section) -> int:
         section.complain("size", f"{text!r} is no size", 'write a whole number and a unit, such as "64 MiB"')
         return MIN_LUN_BYTES
     if not MIN_LUN_BYTES <= size <= MAX_LUN_BYTES:
-        limits = f"{size_text(MIN_LUN_BYTES)} to {size_text(MAX_LUN_BYTES)}"
+        limits = f"{format_size(MIN_LUN_BYTES)} to {format_size(MAX_LUN_BYTES)}"
         section.complain("size", f"a LUN of {text.strip()} is out of range", f"choose a size from {limits}")
     elif size % BLOCK_BYTES:
         section.complain("size", f"{text.strip()} is not whole blocks", f"choose a multiple of {BLOCK_BYTES} bytes")
@@ -351,7 +352,7 @@ def _node_id(name: str, nodes: list[LabNode]) -> NodeId | None:
 def _node_remedy(name: str, nodes: list[LabNode]) -> str:
     names = [node.name for node in nodes if node.name]
     there = f"there are {', '.join(names[:10])}" if names else "there is none"
-    return near(name, names) or f"name a node of this cluster; {there}"
+    return suggest(name, names) or f"name a node of this cluster; {there}"
 
 
 def _check_tie_breaker(top: Section, properties: Properties, nodes: list[LabNode]) -> None:
@@ -388,76 +389,3 @@ def _san(top: Section) -> tuple[tuple[int, ...], int, bool]:
     if ports is not None and paths is not None and paths != len(ports):
         section.complain("ports", f"{len(ports)} ports for {paths} paths", "write one port per path, 0 for a free one")
     return ports or (0,) * (paths or 1), metrics_port, aptpl
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# The lab file that `hvc new lab` writes: three nodes, a witness and VM D1, with a comment for every choice.
-#
-# A test reads it back, so that it always fits the reader.
-
-TEMPLATE: Final = """\
-# A lab of hvcluster: start it with `hvc up {file}`, end it with `hvc down`.
-#
-# The scene: VM D1 lives in D1.vhd on LUN 2 of a SAN array and runs on HyperV-1. HyperV-2 and HyperV-3 are
-# configured identically and see the same storage. When HyperV-1 dies, another node takes the LUN and D1 goes on,
-# at the same address.
-
-[cluster]
-name = "{name}"           # 15 characters at most; labs of different names run side by side
-profile = "ws2012r2"       # ws2008r2 ws2012 ws2012r2 ws2016 ws2019 ws2022 ws2025: semantics and defaults
-timing = "lab"             # "windows": faithful; "lab": ten times faster, and a refused connection counts
-# time_scale = 0.1         # multiplies every Windows timing, 0.01 to 10; 1.0 is faithful
-
-# Any cluster property, by its Windows name in snake case with its unit.
-[properties]
-# same_subnet_delay_ms = 1000        # one heartbeat per bus
-# same_subnet_threshold = 10         # this many missed: the route is down
-# connection_loss_detection = true   # last will and refused probe together: down at once
-# dynamic_quorum = true
-# lower_quorum_priority_node_id = 0  # the node that loses its vote first in a tie
-
-[[node]]
-name = "HyperV-1"          # id = 1 and weight = 1 go without saying
-
-[[node]]
-name = "HyperV-2"
-
-[[node]]
-name = "HyperV-3"
-
-[[lun]]
-id = 1                     # the disk witness
-size = "64 MiB"
-
-[[lun]]
-id = 2                     # holds D1.vhd
-size = "16 GiB"            # sparse: only written blocks take space; `hvc probe` fills it in 7.7 days
-
-[witness]
-lun = 1                    # leave [witness] out for Node Majority
-
-[[vm]]
-name = "D1"
-lun = 2                    # one VM, one LUN: the reservation is per LUN
-owner = "HyperV-1"         # where it starts the first time
-# preferred = ["HyperV-1", "HyperV-2"]   # in this order
-# possible = ["HyperV-1", "HyperV-2"]    # nowhere else; leave out for every node
-boot_delay_ms = 2000       # how long its guest takes to boot; scaled by time_scale like every duration
-# port = 8081              # its client port on the virtual switch; leave out for a free one
-
-[buses]
-kind = "auto"              # "mosquitto", "embedded", or whichever is installed
-# ports = [1883, 1884]
-
-[san]
-# paths = 2                # ports of the array: every node has one path to each
-# ports = [3260]
-
-[network]
-# bind = "127.0.0.1"       # everything stays on loopback unless told otherwise
-"""
-
-
-def render(name: str, file: str) -> str:
-    """The commented lab file for a cluster of this name."""
-    return TEMPLATE.format(name=name, file=file)

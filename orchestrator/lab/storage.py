@@ -18,11 +18,12 @@ from model.cluster.properties import PROFILES
 from model.cluster.resources import ON_DISK
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUNS, LunId
 from model.formats.diagnostics import Path as TomlPath
+from model.formats.suggestions import suggest
 from model.storage.scsi import MAX_INITIATOR_NAME, Transport
 from runtime.witness import blob_account
 
-from .lab import LabLun, LabNode, LabPortal, LabVm, parse_size, size_text
-from .toml_reader import Section, near
+from .lab import LabLun, LabNode, LabPortal, LabVm, format_size, parse_size
+from .toml_reader import Section
 
 EVERYBODY: Final = "*"
 
@@ -53,18 +54,18 @@ def portal(top: Section, luns: list[LabLun], nodes: list[LabNode]) -> LabPortal 
     return LabPortal(port or 0, shown, names or (EVERYBODY,), chap)
 
 
-def arguments(portal: LabPortal | None, ports: tuple[int, ...]) -> Iterator[str]:
+def portal_arguments(portal: LabPortal | None, ports: tuple[int, ...]) -> Iterator[str]:
     """The options for the portal on the array's command line. `ports`: the port that was chosen for it."""
     if portal is None:
         return
     for port in ports:
         yield f"--iscsi-port={port}"
-    yield from unmasked(portal.luns, portal.initiators)
+    yield from unmask_arguments(portal.luns, portal.initiators)
     if portal.chap is not None:
         yield f"--chap={portal.chap}"
 
 
-def unmasked(luns: Iterable[LunId], initiators: Iterable[str]) -> Iterator[str]:
+def unmask_arguments(luns: Iterable[LunId], initiators: Iterable[str]) -> Iterator[str]:
     """The options that let these initiators see these LUNs. One for each pair would be too many for a command line."""
     runs: list[list[int]] = []
     for lun in sorted(luns):
@@ -98,7 +99,7 @@ def transports(section: Section) -> tuple[Transport, ...]:
     words = section.texts("transport") if isinstance(raw, list) else (str(section.text("transport", "fc")),)
     for word in words:
         if word not in _WORDS:
-            hint = near(word, _WORDS) or f"write one of {', '.join(_WORDS)}"
+            hint = suggest(word, _WORDS) or f"write one of {', '.join(_WORDS)}"
             section.complain("transport", f"transport {word!r} does not exist: {_RULE}", hint)
     return tuple(_WORDS[word] for word in words if word in _WORDS)
 
@@ -160,7 +161,7 @@ def place_of(section: Section) -> tuple[str | None, int]:
     if volume is None:
         section.complain("size", "a VM on a LUN of its own is as large as that", "leave size out, or name a volume")
     elif size is None or size % BLOCK_BYTES or not LEAST_BYTES <= size <= MOST_BYTES:
-        limits = f"{size_text(LEAST_BYTES)} to {size_text(MOST_BYTES)}, in whole blocks of {BLOCK_BYTES} bytes"
+        limits = f"{format_size(LEAST_BYTES)} to {format_size(MOST_BYTES)}, in whole blocks of {BLOCK_BYTES} bytes"
         section.complain("size", f"{text!r} is no size of a VHD", f"write a size from {limits}")
     else:
         return volume, size // BLOCK_BYTES
@@ -183,7 +184,7 @@ def placed(
         volume = known.get(name)
         if volume is None:
             elsewhere = "leave it out and write lun: shared volumes are for the VMs of hosts"
-            remedy = near(name, known) or (elsewhere if top.path else "name a [[volume]] of this lab")
+            remedy = suggest(name, known) or (elsewhere if top.path else "name a [[volume]] of this lab")
             top.report.add((*top.path, "vm", at, "volume"), f"there is no volume {name!r}", remedy)
             done.append(vm)
             continue
@@ -192,7 +193,7 @@ def placed(
         if extent.end > sizes.get(volume.lun, extent.end):
             top.report.add(
                 (*top.path, "vm", at, "volume"), f"VM {vm.name!r} does not fit on volume {name!r} any more",
-                f"make LUN {volume.lun} larger: it has to have {size_text(extent.end * BLOCK_BYTES)} at least",
+                f"make LUN {volume.lun} larger: it has to have {format_size(extent.end * BLOCK_BYTES)} at least",
             )  # fmt: skip
         done.append(replace(vm, lun=volume.lun, extent=extent))
     return done

@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 from model.formats.diagnostics import WHOLE_LIMIT, Lines, Path
-from model.formats.diagnostics import near as near
 
 T = TypeVar("T")
 
@@ -135,7 +134,7 @@ class Section:
         value = self.text(key, default)
         if value is None or value in choices:
             return value or default
-        hint = near(value, choices) or "choose one"
+        hint = suggest(value, choices) or "choose one"
         self.complain(key, f"{key} = {value!r} does not exist", f"{hint} ({', '.join(choices)})")
         return default
 
@@ -241,5 +240,5 @@ class Section:
             if key not in self._known:
                 table = ".".join(part for part in self.path if isinstance(part, str))
                 where = f"in [{table}]" if table else "at the top"
-                hint = near(key, self._known) or f"known here: {', '.join(self._known)}"
+                hint = suggest(key, self._known) or f"known here: {', '.join(self._known)}"
                 self.complain(key, f"unknown key {key!r} {where}", hint)

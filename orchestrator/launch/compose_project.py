@@ -146,10 +146,10 @@ def _array(lab: Lab) -> list[str]:
     return [
         *("hvc", "--module", "san", "--data=/data", "--bind=0.0.0.0", KERNEL_SAVES),
         *(f"--port={compose.SAN_PORT + at}" for at in range(len(lab.san_ports))),
-        *(f"--iscsi-port={compose.ISCSI_PORT + at}" for at in range(len(lab.paths)) if lab.speaks_iscsi),
+        *(f"--iscsi-port={compose.ISCSI_PORT + at}" for at in range(len(lab.paths)) if lab.uses_iscsi),
         *(f"--lun={lun.id}:{lun.blocks}" for lun in lab.luns),
         "--keep-sizes",
-        *storage.unmasked([lun.id for lun in lab.luns], lab.initiators()),
+        *storage.unmask_arguments([lun.id for lun in lab.luns], lab.initiators()),
         *((f"--metrics-port={lab.metrics_port}",) if lab.metrics_port else ()),
         *(("--write-cache=on",) if lab.write_cache else ()),
         *(() if lab.aptpl else ("--no-aptpl",)),

@@ -190,7 +190,7 @@ def ports_of_other_labs(directory: LabDir) -> set[int]:
 
 
 def _choose_ports(lab: Lab, avoid: set[int]) -> Where:
-    portals = len(lab.san_ports) if lab.speaks_iscsi else 0
+    portals = len(lab.san_ports) if lab.uses_iscsi else 0
     wanted = [
         *((f"bus {BUS_NAMES[at]}", port) for at, port in enumerate(lab.bus_ports)),
         *((f"array port {at}", port) for at, port in enumerate(lab.san_ports)),
@@ -259,8 +259,12 @@ def _san(lab: Lab, directory: LabDir, where: Where, chaos: bool) -> ProcessSpec:
         *pairs("--port", [str(port) for port in where.san]),
         *pairs("--iscsi-port", [str(port) for port in where.iscsi]),
         *pairs("--lun", [f"{lun.id}:{lun.blocks}" for level in levels for lun in level.luns]),
-        *(each for level in levels for each in storage.unmasked([lun.id for lun in level.luns], level.initiators())),
-        *storage.arguments(lab.portal, where.portal),
+        *(
+            each
+            for level in levels
+            for each in storage.unmask_arguments([lun.id for lun in level.luns], level.initiators())
+        ),
+        *storage.portal_arguments(lab.portal, where.portal),
         *(("--metrics-port", str(lab.metrics_port)) if lab.metrics_port else ()),
         *(("--write-cache", "on") if lab.write_cache else ()),
         *(() if lab.aptpl else ("--no-aptpl",)),

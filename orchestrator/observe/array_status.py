@@ -12,7 +12,7 @@ from typing import Final
 
 from hvcluster.v1 import san_pb2
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
-from model.history.invariants import Executed
+from model.history.invariants import ExecutedCommand
 from model.storage.scsi import ReservationType
 from orchestrator.errors import Exit, Failure
 from runtime.rpc import channels
@@ -61,10 +61,12 @@ def refused(rows: Iterable[san_pb2.SanJournalRow]) -> list[san_pb2.SanJournalRow
     return [row for row in rows if row.status != san_pb2.SCSI_STATUS_GOOD]
 
 
-def executed(rows: Iterable[san_pb2.SanJournalRow]) -> list[Executed]:
+def executed(rows: Iterable[san_pb2.SanJournalRow]) -> list[ExecutedCommand]:
     """What was executed, as the judge of histories reads it."""
     return [
-        Executed(LunId(row.lun), row.command, row.nexus.initiator, row.key if row.HasField("key") else None, row.lba)
+        ExecutedCommand(
+            LunId(row.lun), row.command, row.nexus.initiator, row.key if row.HasField("key") else None, row.lba
+        )
         for row in accepted(rows)
     ]
 

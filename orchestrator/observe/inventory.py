@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from model.cluster.definition import FileWitnessKind
 from model.cluster.policy import FaultDomain, Policy
-from model.cluster.properties import CHANGEABLE, Properties, changed
+from model.cluster.properties import CHANGEABLE, Properties, with_changes
 from model.cluster.resources import SERVICES
 from model.cluster.vocabulary import NodeId
 from model.formats import canonical_json
@@ -280,7 +280,7 @@ def properties_of(snapshot: Snapshot) -> Properties:
     """The cluster's properties with what operators have changed since."""
     made, best = snapshot.definition.properties, snapshot.best
     known = {name: value for name, value in (best.changes if best is not None else {}).items() if name in CHANGEABLE}
-    return changed(made, tuple(sorted(known.items())))
+    return with_changes(made, tuple(sorted(known.items())))
 
 
 def _cluster(snapshot: Snapshot, _: Addresses) -> list[Row]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from model.cluster.definition import NodeDefinition, initiator_name
-from model.cluster.force_epochs import tag_text
+from model.cluster.force_epochs import format_tag
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver.driver import Addresses
 
@@ -35,7 +35,7 @@ def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
         "quorum": _quorum(snapshot),
         "leader": None if best is None or not best.leader else snapshot.node_name(best.leader),
         "term": None if best is None else best.term,
-        "paxos_tag": None if best is None else tag_text(best.term, best.commit),
+        "paxos_tag": None if best is None else format_tag(best.term, best.commit),
         "nodes": _nodes(snapshot),
         "groups": _groups(snapshot, addresses),
         "luns": None if snapshot.luns is None else [_lun(snapshot, row) for row in snapshot.luns],

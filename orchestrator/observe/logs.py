@@ -19,7 +19,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.properties import PROFILES
 from model.cluster.resources import disk_name
 from model.cluster.vocabulary import NodeId
-from model.history.event_ids import LOG_LEVEL, Event, Level, event_of, level_of
+from model.history.event_ids import LOG_LEVEL, Level, WindowsEvent, event_of, level_of
 from orchestrator.lab.lab import BUS_NAMES
 
 from . import json_models
@@ -103,7 +103,7 @@ def _sections(facts: Iterable[RecordedFact], definition: ClusterDefinition, node
     for fact in facts:
         if fact.event_id:
             event = event_of(fact.event_id)
-            yield f"{stamp(fact.wall_us, local)} {event.level.column:<5} {event.id} {event.gist}: {fact.reason}"
+            yield f"{stamp(fact.wall_us, local)} {event.level.column:<5} {event.id} {event.summary}: {fact.reason}"
     yield from ("", "[=== Cluster Logs ===]")
 
 
@@ -116,7 +116,7 @@ _FORMS: Final = ("%Y/%m/%d-%H:%M:%S", "%Y-%m-%dT%H:%M:%S", "%Y-%m-%d %H:%M:%S", 
 class Entry:
     """One event of one node."""
 
-    event: Event
+    event: WindowsEvent
     fact: RecordedFact
     computer: str
     message: str
@@ -130,7 +130,7 @@ def entries(facts: Iterable[RecordedFact], definition: ClusterDefinition) -> Ite
             yield Entry(event, fact, definition.node_name(fact.node), _message(event, fact, definition))
 
 
-def _message(event: Event, fact: RecordedFact, definition: ClusterDefinition) -> str:
+def _message(event: WindowsEvent, fact: RecordedFact, definition: ClusterDefinition) -> str:
     """The gist, whom it is about, and the reason that was recorded."""
     about = []
     if fact.number("peer"):
@@ -145,7 +145,7 @@ def _message(event: Event, fact: RecordedFact, definition: ClusterDefinition) ->
     if "lun" in fact.about:
         about.append(f"disk 'Cluster Disk {fact.about['lun']}'")
     whom = f" ({', '.join(about)})" if about else ""
-    return f"{event.gist}{whom}: {with_node_names(fact.reason, definition)}"
+    return f"{event.summary}{whom}: {with_node_names(fact.reason, definition)}"
 
 
 def row(entry: Entry) -> json_models.Event:

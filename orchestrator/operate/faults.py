@@ -10,12 +10,12 @@ import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
+from model.formats.suggestions import suggest
 from orchestrator.driver import chaos
 from orchestrator.driver.driver import Cut, Driver, How, Member, Way, Wire, member
 from orchestrator.driver.state import Life, Role
 from orchestrator.errors import Exit, Failure, find
 from orchestrator.lab.lab import BUS_NAMES
-from orchestrator.lab.toml_reader import near
 
 from .done import Done, Node, Vm
 
@@ -213,7 +213,7 @@ async def parse_link(driver: Driver, text: str, way: Way = Way.BOTH) -> Cut:
     wire = words.get(word.lower())
     if wire is None:
         remedy = (
-            near(word, words) or "bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness"
+            suggest(word, words) or "bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness"
         )
         raise Failure(Exit.USAGE, f"{text!r} is no wire", remedy)
     if wire is Wire.BUS and name:
@@ -231,4 +231,6 @@ def _one_of(what: str, name: str, known: tuple[str, ...]) -> str:
     for candidate in known:
         if candidate.lower() == name.lower():
             return candidate
-    raise Failure(Exit.NOT_FOUND, f"there is no {what} {name!r}", near(name, known) or f"there are {', '.join(known)}")
+    raise Failure(
+        Exit.NOT_FOUND, f"there is no {what} {name!r}", suggest(name, known) or f"there are {', '.join(known)}"
+    )

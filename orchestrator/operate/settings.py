@@ -17,11 +17,11 @@ from model.cluster.properties import CHANGEABLE
 from model.cluster.resources import disk_name
 from model.cluster.vocabulary import MAX_LUNS, LunId, NodeId
 from model.formats import canonical_json
+from model.formats.suggestions import suggest
 from model.formats.toml_groups import POLICY_KEYS, policy_values, read_policy
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import Role
 from orchestrator.errors import Exit, Failure, find
-from orchestrator.lab.toml_reader import near
 from orchestrator.observe.observer import Observer
 
 from .done import Done, Group
@@ -57,7 +57,7 @@ async def set_group(
             owners[key] = [(await member(observer.driver, str(each), Role.NODE)).node for each in names]
         elif key not in POLICY_KEYS:
             known = (*POLICY_KEYS, *OWNERS)
-            raise Failure(Exit.USAGE, f"{key!r} is no setting", near(key, known) or f"one of {', '.join(known)}")
+            raise Failure(Exit.USAGE, f"{key!r} is no setting", suggest(key, known) or f"one of {', '.join(known)}")
         elif value == DEFAULT:
             values.pop(key, None)
         else:
@@ -77,7 +77,7 @@ def properties(settings: Mapping[str, int | bool]) -> dict[str, int]:
     for key, value in settings.items():
         name = known.get(key.lower().replace("_", ""))
         if name is None:
-            remedy = near(key, CHANGEABLE) or f"these change while it runs: {', '.join(CHANGEABLE)}"
+            remedy = suggest(key, CHANGEABLE) or f"these change while it runs: {', '.join(CHANGEABLE)}"
             raise Failure(Exit.USAGE, f"{key!r} does not change while the cluster runs", remedy)
         if abs(value) > MOST:
             raise Failure(Exit.USAGE, f"{value} is no value of {name}", "write a smaller number")

@@ -19,7 +19,17 @@ from typing import Final, Protocol
 from hvcluster.v1 import node_pb2
 from hvcluster.v1 import node_pb2 as pb
 from model.cluster.vocabulary import US_PER_MS, NodeId
-from model.scenario.faults import A_FOLLOWER, BREAKS, HOLDER, LEADER, ONE_WIRE, OWNER_OF, Direction, Fault, FaultKind
+from model.scenario.faults import (
+    A_FOLLOWER,
+    HOLDER,
+    LEADER,
+    OWNER_OF,
+    VM_FAULTS,
+    WITH_LINK,
+    Direction,
+    Fault,
+    FaultKind,
+)
 from orchestrator.clients.probe import Probe
 from orchestrator.clients.stale_clients import StaleClients
 from orchestrator.disks import checkpoint
@@ -103,7 +113,7 @@ def request_of(fault: Fault, node: int = 0) -> pb.OperatorRequest | None:
             pauses, drains = word is not FaultKind.RESUME, word is FaultKind.DRAIN
             pause = pb.SetNodePausedRequest(node=node, paused=pauses, drain=drains)
             return pb.OperatorRequest(set_node_paused=pause)
-        case FaultKind.WEIGH:
+        case FaultKind.SET_WEIGHT:
             vote = pb.SetNodeWeightRequest(node=node, weight=int(fault.amount))
             return pb.OperatorRequest(set_node_weight=vote)
         case FaultKind.EVICT:
@@ -303,9 +313,9 @@ class FaultInjector:
             await self._ask(fault, asked)
             return
         match word:
-            case _ if word in BREAKS:
+            case _ if word in VM_FAULTS:
                 owner = await self.named(f"{OWNER_OF}{fault.target}")
-                await faults.break_on(self._driver, owner, fault.target, BREAKS[word])
+                await faults.break_on(self._driver, owner, fault.target, VM_FAULTS[word])
             case FaultKind.CHECKPOINT_VM:
                 await self.checkpoints.take(fault.target)
             case FaultKind.RESTORE_VM:
@@ -316,9 +326,9 @@ class FaultInjector:
                 await self._wires.heal(await self.named(fault.target) if fault.target else "")
             case FaultKind.LOSS:
                 await self._wires.degrade(replace(self._wires.quality, loss=fault.amount))
-            case FaultKind.DOUBLING:
+            case FaultKind.DUPLICATION:
                 await self._wires.degrade(replace(self._wires.quality, doubling=fault.amount))
-            case FaultKind.SLOWNESS:
+            case FaultKind.SLOWDOWN:
                 late_us = int((fault.amount - 1.0) * MESSAGE_US * self._scale)
                 await self._wires.degrade(replace(self._wires.quality, message_delay_us=late_us))
             case FaultKind.SAN_SLOW:
@@ -343,7 +353,7 @@ class FaultInjector:
                 await asyncio.gather(*(self._kill(node.name) for node in self._driver.definition.nodes))
             case FaultKind.START_ALL:
                 await asyncio.gather(*(self._start(node.name) for node in self._driver.definition.nodes))
-            case FaultKind.MEND:
+            case FaultKind.REPAIR:
                 await self.mend()
             case FaultKind.ORCHESTRATOR_KILL:
                 assert self._orchestrator is not None, "a lab of such a scenario has an orchestrator of its own"
@@ -405,7 +415,7 @@ class FaultInjector:
 
     async def _cut(self, name: str, fault: Fault) -> None:
         wire, way = _CUTS[fault.kind], _WAYS[fault.direction]
-        names = [fault.wire if fault.kind in ONE_WIRE else ""]
+        names = [fault.link if fault.kind in WITH_LINK else ""]
         if fault.side:
             side = [await self.named(target) for target in fault.side]
             names = [str(self._id(other)) for other in side if other != name]
@@ -504,7 +514,7 @@ _ON_A_NODE: Final = frozenset(
         FaultKind.FREEZE, FaultKind.THAW, FaultKind.WIPE, FaultKind.STOP, FaultKind.SHUTDOWN,
         FaultKind.PAUSE, FaultKind.DRAIN,
         FaultKind.RESUME, FaultKind.CUT_BUSES, FaultKind.CUT_PEERS, FaultKind.CUT_ARRAY,
-        FaultKind.CUT_WITNESS, FaultKind.CUT_NETWORK, FaultKind.CRASH_MONITOR, FaultKind.HANG_MONITOR, FaultKind.WEIGH,
+        FaultKind.CUT_WITNESS, FaultKind.CUT_NETWORK, FaultKind.CRASH_MONITOR, FaultKind.HANG_MONITOR, FaultKind.SET_WEIGHT,
         FaultKind.EVICT, FaultKind.ADD_NODE,
     }
 )  # fmt: skip
@@ -516,7 +526,7 @@ def _let_in(node: int) -> node_pb2.OperatorRequest:
 
 def _sentence(fault: Fault, whom: str) -> str:
     """What is done, in the words of the file."""
-    told = [fault.kind.name.lower(), whom, *fault.side, fault.wire, fault.type]
+    told = [fault.kind.name.lower(), whom, *fault.side, fault.link, fault.type]
     told += [f"{fault.amount:g}"] if fault.amount else []
     told += [fault.direction.name.lower()] if fault.direction is not Direction.BOTH else []
     return " ".join(word for word in told if word)

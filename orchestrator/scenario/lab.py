@@ -80,7 +80,9 @@ def lab_for(scenario: Scenario, transports: Sequence[Transport] = ()) -> Lab:
     luns = tuple(
         replace(lun, size_bytes=max(lun.size_bytes, SYSTEM_BYTES)) if lun.id in disks else lun for lun in hosts.luns
     )
-    return guest_clusters.joined(replace(hosts, luns=luns), [lab_of(scenario.guests, transports=(Transport.ISCSI,))])
+    return guest_clusters.combine_labs(
+        replace(hosts, luns=luns), [lab_of(scenario.guests, transports=(Transport.ISCSI,))]
+    )
 
 
 def _lun_bytes(definition: ClusterDefinition, lun: LunId) -> int:

@@ -18,15 +18,15 @@ from model.cluster import health
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import US_PER_S
 from model.history.invariants import (
-    Recorded,
-    one_leader_a_term,
-    one_owner_a_generation,
+    RecordedFact,
+    one_leader_per_term,
+    one_owner_per_generation,
     one_writer,
-    one_writer_an_extent,
+    one_writer_per_extent,
 )
-from model.scenario.faults import ON_BOTH, OTHER_SIDE, Fault, FaultKind
-from model.scenario.guest_cluster import for_guests, together
-from model.scenario.scenario import Expectation, GroupSeen, Observation, Scenario, Step, unmet
+from model.scenario.faults import LAB_WIDE_FAULTS, OTHER_SIDE, Fault, FaultKind
+from model.scenario.guest_cluster import merge_observations, targets_guests
+from model.scenario.scenario import Expectation, GroupObservation, Observation, Scenario, ScenarioStep, unmet
 from model.storage.scsi import Transport
 from orchestrator.clients.probe import INTERVAL_S, Probe, unserved
 from orchestrator.driver.driver import Address, Driver
@@ -75,7 +75,7 @@ class Level:
             for name in sorted(snapshot.running(number)):
                 running.setdefault(name, []).append(snapshot.node_name(number))
         return Observation(
-            groups={g.name: GroupSeen(g.state, snapshot.node_name(g.owner), g.generation) for g in rows},
+            groups={g.name: GroupObservation(g.state, snapshot.node_name(g.owner), g.generation) for g in rows},
             nodes={n.name: n.state for n in best.nodes} if best is not None and best.quorum else {},
             running={vm: tuple(names) for vm, names in running.items()},
             refused=await self._refused(snapshot) if expect is not None and expect.refused else frozenset(),
@@ -98,15 +98,15 @@ class Level:
         volumes = {volume.lun: volume.name for volume in definition.volumes}
         rows = executed(await self.observer.journal())
         facts = [
-            Recorded(told.line.kind, told.node, told.line.reason, dict(told.line.about))
+            RecordedFact(told.line.kind, told.node, told.line.reason, dict(told.line.about))
             for told in await self.observer.all_facts()
         ]
         return iter(
             [
                 *one_writer(rows, groups),
-                *one_writer_an_extent(rows, extents, volumes),
-                *one_leader_a_term(facts),
-                *one_owner_a_generation(facts),
+                *one_writer_per_extent(rows, extents, volumes),
+                *one_leader_per_term(facts),
+                *one_owner_per_generation(facts),
             ]
         )
 
@@ -327,7 +327,7 @@ class ScenarioRunner:
         if not [missing for level in self._levels for missing in self._missing(await level.observer.snapshot())]:
             return ""
         self._progress("the story is over: mend everything, and read what the disks say")
-        await self._inject(Fault(FaultKind.MEND))
+        await self._inject(Fault(FaultKind.REPAIR))
         for level in self._levels:
             try:
                 await level.observer.until(lambda now: not self._missing(now), "a healthy lab", HEALTHY_S, clients=True)
@@ -357,18 +357,18 @@ class ScenarioRunner:
         if guests is None:
             await hosts.injector.inject(fault)
             return
-        level = self._levels[for_guests(fault, guests)]
+        level = self._levels[targets_guests(fault, guests)]
         if fault.kind is FaultKind.PARTITION:
             self._partitioned = level
         if fault.kind in ON_DISK and fault.target in [node.name for node in guests.nodes]:
             self._spoiled.add(fault.target)
         await level.injector.inject(fault)
-        if fault.kind is FaultKind.MEND:
+        if fault.kind is FaultKind.REPAIR:
             await self._levels[1].injector.mend(start=False)  # a guest node is started by its VM
-        elif fault.kind in ON_BOTH and not fault.target:
+        elif fault.kind in LAB_WIDE_FAULTS and not fault.target:
             await self._levels[1].injector.inject(fault)
 
-    async def step(self, step: Step) -> str:
+    async def step(self, step: ScenarioStep) -> str:
         """Perform one step. Return why its expectation was not met, or "". Raises Failure if its fault fails."""
         if step.remember:
             self._remembered = await self._see()
@@ -397,7 +397,7 @@ class ScenarioRunner:
     async def _see(self, expect: Expectation | None = None) -> Observation:
         """One look at all clusters of the lab."""
         seen = [await level.see(expect) for level in self._levels]
-        return seen[0] if len(seen) == 1 else together(*seen)
+        return seen[0] if len(seen) == 1 else merge_observations(*seen)
 
 
 async def _until(instant: float) -> None:

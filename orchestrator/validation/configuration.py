@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from model.cluster import properties
 from model.cluster.definition import initiator_name
-from model.cluster.policy import complaints
+from model.cluster.policy import placement_problems
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver.state import Life, Role
-from orchestrator.lab.lab import BUS_NAMES, size_text
+from orchestrator.lab.lab import BUS_NAMES, format_size
 from orchestrator.observe.inventory import NETWORK_PREFIX, network_state
 from orchestrator.observe.json_views import lun_for, lun_use, members, witness_holder
 from orchestrator.observe.snapshot import Snapshot
@@ -57,7 +57,9 @@ def disks(snapshot: Snapshot) -> list[Line]:
     """Every LUN of the array."""
     if snapshot.luns is None:
         return [failed("the array does not answer")]
-    return [ok(f"LUN {row.lun}: {size_text(row.blocks * 512)}, for {lun_for(snapshot, row)}") for row in snapshot.luns]
+    return [
+        ok(f"LUN {row.lun}: {format_size(row.blocks * 512)}, for {lun_for(snapshot, row)}") for row in snapshot.luns
+    ]
 
 
 def roles(snapshot: Snapshot) -> list[Line]:
@@ -232,7 +234,7 @@ def same_database(snapshot: Snapshot) -> list[Line]:
 def settings(snapshot: Snapshot) -> list[Line]:
     """The cluster's properties fit together, and nobody sent what could not be read."""
     values = snapshot.definition.properties
-    broken = [*properties.problems(values), *complaints(snapshot.definition.rules, snapshot.definition.sets)]
+    broken = [*properties.problems(values), *placement_problems(snapshot.definition.rules, snapshot.definition.sets)]
     lines = [failed(f"{name}: {sentence}") for name, sentence in broken]
     if not lines:
         lines.append(ok(f"the properties fit together; profile {values.profile}, time scale {values.time_scale:g}"))

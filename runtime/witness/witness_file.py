@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from model.storage.witness_file import MAX_FILE_BYTES, ShareAnswer, ShareRequest, StoredFile, carried_out
+from model.storage.witness_file import MAX_FILE_BYTES, ShareReply, ShareRequest, StoredFile, execute_request
 from runtime.process import durable_files
 
 FILE: Final = "witness.log"
@@ -50,7 +50,7 @@ def store(path: Path, file: StoredFile, power_loss_safe: bool = True) -> None:
     durable_files.write(path, b"%d\n" % file.version + file.data, power_loss_safe=power_loss_safe)
 
 
-def execute(directory: Path, cluster_id: str, request: ShareRequest, deadline_s: float) -> ShareAnswer:
+def execute(directory: Path, cluster_id: str, request: ShareRequest, deadline_s: float) -> ShareReply:
     """Execute one request in a directory on a share that several machines have mounted.
 
     Waits up to `deadline_s` for the lock. The cluster's folder must already exist (see `prepare`); otherwise each
@@ -60,7 +60,7 @@ def execute(directory: Path, cluster_id: str, request: ShareRequest, deadline_s:
     folder = directory / cluster_id
     with _locked(folder / LOCK, deadline_s):
         before = load(folder / FILE)
-        after, reply = carried_out(before, request)
+        after, reply = execute_request(before, request)
         if after is not before:
             store(folder / FILE, after)
         return reply

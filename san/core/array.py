@@ -15,9 +15,9 @@ from model.cluster.vocabulary import Instant, LunId
 from model.storage.scsi import (
     CONFLICT,
     GOOD,
-    Ask,
     Capacity,
     CompareAndWrite,
+    Describe,
     GetLbaStatus,
     Nexus,
     OrWrite,
@@ -205,7 +205,7 @@ class Array:
         if session is None:
             return ()
         nexus, lun, command = session.nexus, self._luns.get(event.lun), event.command
-        if type(command) is Ask and command.topic in _ALWAYS_ANSWERED:
+        if type(command) is Describe and command.topic in _ALWAYS_ANSWERED:
             return good(event, describe(session, self._luns.values(), lun, command))
         if lun is None or not lun.is_visible_to(nexus.initiator):
             return refuse(now, session, event, None, sense.NOT_SUPPORTED)
@@ -252,7 +252,7 @@ class Array:
             case StartStop() | PreventRemoval() | ReserveUnit() | ReleaseUnit():
                 result = operate(session, lun, command)
                 return journal(now, session, event, key, result), Respond(event.session, event.tag, result)
-            case Ask():
+            case Describe():
                 return good(event, describe(session, self._luns.values(), lun, command))
             case _:
                 assert_never(command)

@@ -7,8 +7,8 @@ from typing import Final
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.storage.scsi import (
     MAX_TRANSFER_BLOCKS,
-    Ask,
     CompareAndWrite,
+    Describe,
     DeviceCommand,
     GetLbaStatus,
     OrWrite,
@@ -85,7 +85,7 @@ def name_of(command: DeviceCommand) -> str:
     """Return the command's SCSI name, including the service action for PERSISTENT RESERVE OUT."""
     if type(command) is PersistentReserveOut:
         return _ACTION_NAMES[command.action]
-    if type(command) is Ask:
+    if type(command) is Describe:
         return command.topic.value
     return _NAMES[type(command)]
 

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from model.storage.scsi import (
-    Ask,
     CompareAndWrite,
+    Describe,
     GetLbaStatus,
     Nexus,
     OrWrite,
@@ -33,7 +33,7 @@ from .responses import Session
 
 PERMIT_PRESERVING: Final = frozenset(
     {
-        Ask,
+        Describe,
         CompareAndWrite,
         GetLbaStatus,
         OrWrite,

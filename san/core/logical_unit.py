@@ -11,7 +11,7 @@ from model.cluster.vocabulary import LunId
 from model.storage.scsi import (
     CONFLICT,
     GOOD,
-    Ask,
+    Describe,
     DeviceCommand,
     Nexus,
     PreventRemoval,
@@ -34,7 +34,7 @@ from .responses import Session
 from .unit_attentions import take
 
 
-def describe(session: Session, units: Iterable[LogicalUnit], lun: LogicalUnit | None, command: Ask) -> Result:
+def describe(session: Session, units: Iterable[LogicalUnit], lun: LogicalUnit | None, command: Describe) -> Result:
     """Answer a query about a unit. REQUEST SENSE clears the unit attention that it reports (SPC-4 6.39)."""
     initiator = session.nexus.initiator
     visible = lun if lun is not None and lun.is_visible_to(initiator) else None

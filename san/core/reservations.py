@@ -17,9 +17,9 @@ from typing import Final
 from model.storage.scsi import (
     CONFLICT,
     GOOD,
-    Ask,
     Capabilities,
     CompareAndWrite,
+    Describe,
     DeviceCommand,
     FullStatus,
     GetLbaStatus,
@@ -158,7 +158,7 @@ def access_of(command: DeviceCommand) -> Access:
     match command:
         case PersistentReserveOut():
             return ACTION_ACCESS[command.action]
-        case Ask():
+        case Describe():
             return ASKING[command.topic]
         case StartStop():
             return Access.ALWAYS if command.start and not command.load else Access.WRITES

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from typing import Final, cast
 
 from model.cluster.vocabulary import LunId
-from model.storage.scsi import Ask, DeviceCommand, Nexus, Result, Topic, Unit
+from model.storage.scsi import Describe, DeviceCommand, Nexus, Result, Topic, Unit
 from runtime.iscsi.chap import Secrets
 from runtime.process import ports
 from runtime.process.connections import ConnectionLimit, enable_keepalive, raise_open_file_limit
@@ -119,7 +119,7 @@ class Session:
 
     def reset(self, lun: LunId | None) -> None:
         """Reset one LUN, or all LUNs visible to this session, and abort other sessions' tasks on them."""
-        seen = self._perform(LunId(0), Ask(Topic.REPORT_LUNS)).payload
+        seen = self._perform(LunId(0), Describe(Topic.REPORT_LUNS)).payload
         assert isinstance(seen, Unit), "REPORT LUNS always succeeds"
         wanted = self._iscsi_target.luns if lun is None else {self._iscsi_target.lun(lun)}
         for number in seen.luns if wanted is None else sorted(wanted.intersection(seen.luns)):

@@ -11,9 +11,9 @@ from typing import Final, NamedTuple, TypeAlias
 
 from model.cluster.vocabulary import LunId
 from model.storage.scsi import (
-    Ask,
     Capabilities,
     Capacity,
+    Describe,
     DeviceCommand,
     FullStatus,
     Keys,
@@ -113,13 +113,13 @@ class DeviceServer:
                 return ScsiResponse(0, b"", result.payload)  # type: ignore[arg-type]
             if kind is Write:
                 return _GOOD
-        elif kind is not Ask:
+        elif kind is not Describe:
             return _failed(result)
         return self._encode_response(found, cdb, bytes(data), lun, command, result)  # type: ignore[arg-type]
 
     def _refused(self, lun: LunId | None, why: Result) -> ScsiResponse:
         """Reject an invalid CDB. LOGICAL UNIT NOT SUPPORTED takes precedence if the unit does not exist."""
-        unit = self._perform(NO_LUN if lun is None else lun, Ask(Topic.REPORT_LUNS))
+        unit = self._perform(NO_LUN if lun is None else lun, Describe(Topic.REPORT_LUNS))
         return _failed(why if unit.status is Status.GOOD else sense.NOT_SUPPORTED)
 
     def _encode_response(
@@ -156,7 +156,7 @@ class DeviceServer:
     def _query_data(
         self, cdb: bytes, data: bytes, lun: LunId | None, command: DeviceCommand, result: Result, unit: Unit
     ) -> bytes | Result:
-        assert isinstance(command, Ask), "only queries return a Unit"
+        assert isinstance(command, Describe), "only queries return a Unit"
         present = result.status is Status.GOOD
         match command.topic:
             case Topic.INQUIRY:

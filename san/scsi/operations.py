@@ -14,8 +14,8 @@ from typing import Final, TypeAlias
 from model.cluster.vocabulary import BLOCK_BYTES, PathName
 from model.storage.scsi import (
     MAX_INITIATOR_NAME,
-    Ask,
     CompareAndWrite,
+    Describe,
     DeviceCommand,
     GetLbaStatus,
     Nexus,
@@ -395,14 +395,14 @@ def _bits(text: str) -> bytes:
 
 _TABLE: Final = (
     Operation(0x00, None, "TEST UNIT READY", _bits("00 00 00 00 00 00"), _fixed(TestUnitReady())),
-    Operation(0x03, None, "REQUEST SENSE", _bits("03 01 00 00 ff 00"), _fixed(Ask(Topic.REQUEST_SENSE)), (4, 1)),
+    Operation(0x03, None, "REQUEST SENSE", _bits("03 01 00 00 ff 00"), _fixed(Describe(Topic.REQUEST_SENSE)), (4, 1)),
     Operation(0x08, None, "READ (6)", _bits("08 1f ff ff ff 00"), _read6),
     Operation(0x0A, None, "WRITE (6)", _bits("0a 1f ff ff ff 00"), _write6),
-    Operation(0x12, None, "INQUIRY", _bits("12 01 ff ff ff 00"), _fixed(Ask(Topic.INQUIRY)), (3, 2)),
-    Operation(0x15, None, "MODE SELECT (6)", _bits("15 11 00 00 ff 00"), _fixed(Ask(Topic.MODE_SELECT))),
+    Operation(0x12, None, "INQUIRY", _bits("12 01 ff ff ff 00"), _fixed(Describe(Topic.INQUIRY)), (3, 2)),
+    Operation(0x15, None, "MODE SELECT (6)", _bits("15 11 00 00 ff 00"), _fixed(Describe(Topic.MODE_SELECT))),
     Operation(0x16, None, "RESERVE (6)", _bits("16 00 00 00 00 00"), _fixed(ReserveUnit())),
     Operation(0x17, None, "RELEASE (6)", _bits("17 00 00 00 00 00"), _fixed(ReleaseUnit())),
-    Operation(0x1A, None, "MODE SENSE (6)", _bits("1a 08 ff ff ff 00"), _fixed(Ask(Topic.MODE_SENSE)), (4, 1)),
+    Operation(0x1A, None, "MODE SENSE (6)", _bits("1a 08 ff ff ff 00"), _fixed(Describe(Topic.MODE_SENSE)), (4, 1)),
     Operation(0x1B, None, "START STOP UNIT", _bits("1b 01 00 0f f7 00"), _start_stop),
     Operation(0x1E, None, "PREVENT ALLOW MEDIUM REMOVAL", _bits("1e 00 00 00 03 00"), _prevent),
     Operation(0x25, None, "READ CAPACITY (10)", _bits("25 00 ff ff ff ff 00 00 01 00"), _capacity10),
@@ -413,13 +413,25 @@ _TABLE: Final = (
     Operation(0x34, None, "PRE-FETCH (10)", _bits("34 02 ff ff ff ff 1f ff ff 00"), _prefetch(_LBA32_16)),
     Operation(0x35, None, "SYNCHRONIZE CACHE (10)", _bits("35 06 ff ff ff ff 1f ff ff 00"), _fixed(SynchronizeCache())),
     Operation(
-        0x37, None, "READ DEFECT DATA (10)", _bits("37 00 1f 00 00 00 00 ff ff 00"), _fixed(Ask(Topic.DEFECTS)), (7, 2)
+        0x37,
+        None,
+        "READ DEFECT DATA (10)",
+        _bits("37 00 1f 00 00 00 00 ff ff 00"),
+        _fixed(Describe(Topic.DEFECTS)),
+        (7, 2),
     ),
     Operation(0x41, None, "WRITE SAME (10)", _bits("41 18 ff ff ff ff 1f ff ff 00"), _write_same10),
     Operation(0x42, None, "UNMAP", _bits("42 00 00 00 00 00 1f ff ff 00"), _unmap),
-    Operation(0x55, None, "MODE SELECT (10)", _bits("55 11 00 00 00 00 00 ff ff 00"), _fixed(Ask(Topic.MODE_SELECT))),
     Operation(
-        0x5A, None, "MODE SENSE (10)", _bits("5a 18 ff ff 00 00 00 ff ff 00"), _fixed(Ask(Topic.MODE_SENSE)), (7, 2)
+        0x55, None, "MODE SELECT (10)", _bits("55 11 00 00 00 00 00 ff ff 00"), _fixed(Describe(Topic.MODE_SELECT))
+    ),
+    Operation(
+        0x5A,
+        None,
+        "MODE SENSE (10)",
+        _bits("5a 18 ff ff 00 00 00 ff ff 00"),
+        _fixed(Describe(Topic.MODE_SENSE)),
+        (7, 2),
     ),
     *(
         Operation(
@@ -453,14 +465,16 @@ _TABLE: Final = (
             )
         )
     ),
-    Operation(0x83, 0, "EXTENDED COPY", _bits("83 00" + " 00" * 8 + " ff ff ff ff 00 00"), _fixed(Ask(Topic.COPY))),
+    Operation(
+        0x83, 0, "EXTENDED COPY", _bits("83 00" + " 00" * 8 + " ff ff ff ff 00 00"), _fixed(Describe(Topic.COPY))
+    ),
     *(
         Operation(
             0x84,
             action,
             f"RECEIVE COPY {name}",
             _bits(f"84 {action:02x} ff{' 00' * 7} ff ff ff ff 00 00"),
-            _fixed(Ask(Topic.COPY_RESULTS)),
+            _fixed(Describe(Topic.COPY_RESULTS)),
             (10, 4),
         )
         for action, name in ((0, "STATUS"), (3, "OPERATING PARAMETERS"))
@@ -485,14 +499,19 @@ _TABLE: Final = (
     ),
     Operation(0x9E, 0x12, "GET LBA STATUS", _bits("9e 12" + " ff" * 12 + " 00 00"), _lba_status, (10, 4)),
     Operation(
-        0xA0, None, "REPORT LUNS", _bits("a0 00 ff 00 00 00 ff ff ff ff 00 00"), _fixed(Ask(Topic.REPORT_LUNS)), (6, 4)
+        0xA0,
+        None,
+        "REPORT LUNS",
+        _bits("a0 00 ff 00 00 00 ff ff ff ff 00 00"),
+        _fixed(Describe(Topic.REPORT_LUNS)),
+        (6, 4),
     ),
     Operation(
         0xA3,
         0x0C,
         "REPORT SUPPORTED OPERATION CODES",
         _bits("a3 0c 87 ff ff ff ff ff ff ff 00 00"),
-        _fixed(Ask(Topic.OPERATION_CODES)),
+        _fixed(Describe(Topic.OPERATION_CODES)),
         (6, 4),
     ),
     Operation(0xA8, None, "READ (12)", _bits("a8 18 ff ff ff ff ff ff ff ff 1f 00"), _read12),
@@ -506,7 +525,7 @@ _TABLE: Final = (
         None,
         "READ DEFECT DATA (12)",
         _bits("b7 1f 00 00 00 00 ff ff ff ff 00 00"),
-        _fixed(Ask(Topic.DEFECTS)),
+        _fixed(Describe(Topic.DEFECTS)),
         (6, 4),
     ),
 )

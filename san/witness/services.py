@@ -19,8 +19,8 @@ from model.storage.witness_file import (
     MAX_FILE_BYTES,
     NO_FILE,
     ReadFile,
-    ShareAnswer,
     ShareOutcome,
+    ShareReply,
     ShareRequest,
     WriteFile,
 )
@@ -73,7 +73,7 @@ class FileShare(share_pb2_grpc.FileShareServicer):
             await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
 
 
-def _reply(reply: ShareAnswer) -> share_pb2.FileReply:
+def _reply(reply: ShareReply) -> share_pb2.FileReply:
     return share_pb2.FileReply(done=reply.outcome is ShareOutcome.DONE, data=reply.data, version=reply.version)
 
 
@@ -93,7 +93,7 @@ def blobs(share: Share, failed: Failed, account: BlobAccount | None = None) -> w
             raise web.HTTPForbidden(text="invalid signature for this account", headers=_AUTHENTICATION_FAILED)
         return await handler(request)
 
-    def execute(request: web.Request, share_request: ShareRequest) -> ShareAnswer:
+    def execute(request: web.Request, share_request: ShareRequest) -> ShareReply:
         try:
             return share.execute(request.match_info["cluster"], share_request)
         except ShareError as error:

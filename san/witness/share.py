@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Final
 
 from model.storage.witness_file import (
-    ShareAnswer,
+    ShareReply,
     ShareRequest,
     StoredFile,
-    carried_out,
+    execute_request,
 )
 from runtime.witness import witness_file
 from runtime.witness.witness_file import FILE, LOCK
@@ -51,10 +51,10 @@ class Share:
         with contextlib.suppress(OSError):
             os.close(self._lock)
 
-    def execute(self, cluster_id: str, request: ShareRequest) -> ShareAnswer:
+    def execute(self, cluster_id: str, request: ShareRequest) -> ShareReply:
         """Execute one request durably. Raises ShareError or OSError."""
         before = self._read(cluster_id)
-        after, reply = carried_out(before, request)
+        after, reply = execute_request(before, request)
         if after is not before:
             witness_file.store(self._path(cluster_id), after, self._safe)
             self._files[cluster_id] = after

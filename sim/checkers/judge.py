@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from model.cluster.force_epochs import epoch_of
 from model.cluster.policy import AffinityRule
-from model.cluster.properties import knows_priorities, resiliency_us
+from model.cluster.properties import resiliency_us, supports_priorities
 from model.cluster.vocabulary import US_PER_S, Generation, GroupState, LunId, NodeId, PathName
 from model.cluster.votes import Configuration, Quorums
 from model.history.facts import Fact, FactKind
@@ -249,7 +249,7 @@ class Judge(Watcher):
         """Whether a node has memory for a group, those of lower priority not counted: they give up their places."""
         memory = next(n.memory_mb for n in self._world.definition.nodes if n.id == node)
         mine = group.definition.policy.priority
-        preempts = knows_priorities(self._world.definition.properties.profile)
+        preempts = supports_priorities(self._world.definition.properties.profile)
         used = sum(
             other.definition.memory_mb
             for other in others

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from model.cluster.force_epochs import epoch_of, epoch_text, first_term, forced_node
+from model.cluster.force_epochs import epoch_of, first_term, forced_node, format_epoch
 from model.cluster.vocabulary import NO_NODE, GroupState, Instant, NodeId
 from model.history.facts import Fact
 from node.core.database.database import Database
@@ -114,7 +114,7 @@ class Consensus:
     def _forced(self, machine: NodeProcess, term: int) -> None:
         """A force epoch begins, on the disk of the node that an administrator forced, and nowhere else."""
         if self._histories.begun(term):
-            raise self._broken(f"node {machine.node} begins epoch {epoch_text(epoch_of(term))}, which has begun")
+            raise self._broken(f"node {machine.node} begins epoch {format_epoch(epoch_of(term))}, which has begun")
         self._histories.begin(term, machine.saved)
         self._counts["forced"] = self._counts.get("forced", 0) + 1
 
@@ -187,8 +187,8 @@ class Consensus:
         """A node speaks in a term: its force epoch is on the disk by then."""
         if epoch_of(term) > epoch_of(machine.saved.term):
             raise self._broken(
-                f"node {machine.node} speaks of epoch {epoch_text(epoch_of(term))}, "
-                f"but its disk says {epoch_text(epoch_of(machine.saved.term))}"
+                f"node {machine.node} speaks of epoch {format_epoch(epoch_of(term))}, "
+                f"but its disk says {format_epoch(epoch_of(machine.saved.term))}"
             )
 
     def _prevented(self, machine: NodeProcess, message: Message) -> None:

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from model.cluster.resources import Entry, ResourceDefinition, disk_name, holds
+from model.cluster.dependencies import is_satisfied
+from model.cluster.resources import EntryPoint, ResourceDefinition, disk_name
 from model.cluster.vocabulary import Generation, GroupState, NodeId, ResourceState
 from model.history.facts import Fact
 
@@ -47,11 +48,11 @@ class RoleJudge:
         """A node calls an entry point of a resource. `others`: what of its group is online there."""
         self._counts[f"calls {call.entry.name}"] = self._counts.get(f"calls {call.entry.name}", 0) + 1
         match call.entry:
-            case Entry.ONLINE:
+            case EntryPoint.ONLINE:
                 self._goes_online(machine, call, others)
-            case Entry.OFFLINE:
+            case EntryPoint.OFFLINE:
                 self._goes_offline(machine, call, others)
-            case Entry.TERMINATE | Entry.LOOKS_ALIVE | Entry.IS_ALIVE:
+            case EntryPoint.TERMINATE | EntryPoint.LOOKS_ALIVE | EntryPoint.IS_ALIVE:
                 pass
 
     def _who(self, machine: NodeProcess, call: CallResource) -> str:
@@ -64,7 +65,7 @@ class RoleJudge:
         old = [name for name, generation in others.items() if generation != call.generation]
         if old:
             raise self._broken(f"{who} goes online while {old[0]} of another generation is online")
-        if not holds(call.resource.needs(), {disk_name(self._roles[call.group].lun), *others}):
+        if not is_satisfied(call.resource.needs(), {disk_name(self._roles[call.group].lun), *others}):
             raise self._broken(f"{who} goes online, but not all of {call.resource.depends} is")
 
     def _goes_offline(self, machine: NodeProcess, call: CallResource, others: dict[str, Generation]) -> None:
@@ -72,7 +73,7 @@ class RoleJudge:
         left = online - {call.resource.name}
         for other in self._roles[call.group].resources:
             needs = other.needs()
-            if other.name in left and holds(needs, online) and not holds(needs, left):
+            if other.name in left and is_satisfied(needs, online) and not is_satisfied(needs, left):
                 raise self._broken(f"{self._who(machine, call)} goes offline before {other.name}, which needs it")
 
     # what the database knows of a role
@@ -123,6 +124,6 @@ class RoleJudge:
         if (state is ResourceState.ONLINE) is not online:
             return [text + ("online" if online else "offline")]
         online_now = {disk_name(group.definition.lun), *here}
-        if state is ResourceState.OFFLINE and wanted and holds(definition.needs(), online_now):
+        if state is ResourceState.OFFLINE and wanted and is_satisfied(definition.needs(), online_now):
             return [f"{group.name}: {name} stays offline, although all it needs is online"]
         return []

@@ -45,10 +45,10 @@ REPAIRS: Final = frozenset(
         FaultKind.START, FaultKind.START_PREVENTED, FaultKind.START_IGNORING,
         FaultKind.THAW, FaultKind.HEAL, FaultKind.RESUME, FaultKind.ONLINE,
         FaultKind.BUS_START, FaultKind.SAN_START,
-        FaultKind.START_ALL, FaultKind.MEND, FaultKind.DRIFT,
+        FaultKind.START_ALL, FaultKind.REPAIR, FaultKind.DRIFT,
     }
 )  # fmt: skip
-NOT_DRAWN: Final = frozenset({FaultKind.ORCHESTRATOR_KILL, FaultKind.KILL_ALL, FaultKind.START_ALL, FaultKind.MEND})
+NOT_DRAWN: Final = frozenset({FaultKind.ORCHESTRATOR_KILL, FaultKind.KILL_ALL, FaultKind.START_ALL, FaultKind.REPAIR})
 """Words that no schedule draws: the same is said by others, or there is nothing of the kind in the simulator."""
 PAIRED: Final = tuple(word.name for word in FaultKind if word not in REPAIRS and word not in NOT_DRAWN)
 """The faults that pairs are made of."""

@@ -15,8 +15,8 @@ from dataclasses import dataclass, replace
 from math import ceil
 
 from model.cluster.vocabulary import US_PER_S
-from model.scenario.faults import OF_RESOURCES, OWNER_OF, Fault, FaultKind
-from model.scenario.scenario import Expectation, Scenario, Step
+from model.scenario.faults import OWNER_OF, RESOURCE_FAULTS, Fault, FaultKind
+from model.scenario.scenario import Expectation, Scenario, ScenarioStep
 from sim.faults.labs import Plan
 from sim.faults.run_seed import HEAL_LIMIT_S, Verdict, run_history
 from sim.faults.schedule import ScheduledFault
@@ -158,7 +158,7 @@ class Shrinker:
         kept: list[ScheduledFault] = []
         for scheduled in self.best.schedule:
             fault = _within(scheduled.fault, nodes, vms, paths, networks)
-            if fault is not None and fault.kind in OF_RESOURCES and int(fault.target[1:].split()[0]) > plan.roles:
+            if fault is not None and fault.kind in RESOURCE_FAULTS and int(fault.target[1:].split()[0]) > plan.roles:
                 continue
             if fault is not None:
                 kept.append(replace(scheduled, fault=fault))
@@ -188,9 +188,9 @@ def _within(fault: Fault, nodes: set[str], vms: set[str], paths: set[str], netwo
         target.startswith(("D", "R")) and " " not in target and target not in vms
     ):
         return None
-    if fault.kind is FaultKind.CUT_ARRAY and fault.wire and fault.wire not in paths:
+    if fault.kind is FaultKind.CUT_ARRAY and fault.link and fault.link not in paths:
         return None
-    if fault.kind is FaultKind.CUT_NETWORK and fault.wire not in networks:
+    if fault.kind is FaultKind.CUT_NETWORK and fault.link not in networks:
         return None
     side = tuple(name for name in fault.side if name in nodes)
     if fault.side and (not side or len(side) == len(nodes)):
@@ -201,12 +201,12 @@ def _within(fault: Fault, nodes: set[str], vms: set[str], paths: set[str], netwo
 
 def as_scenario(history: History, name: str, why: str) -> Scenario:
     """The history as a scenario: every fault at its moment, then everything mended and the lab healthy again."""
-    steps = [Step(scheduled.fault, scheduled.at_us) for scheduled in history.schedule]
+    steps = [ScenarioStep(scheduled.fault, scheduled.at_us) for scheduled in history.schedule]
     end = int(history.plan.minutes * 60 * US_PER_S)
-    steps.append(Step(Fault(FaultKind.MEND), end))
+    steps.append(ScenarioStep(Fault(FaultKind.REPAIR), end))
     definition = replace(history.plan.definition(), name=name[:15], id=name)
     witness_retry_s = definition.properties.witness_restart_interval_ms / 1000 if definition.file_witness else 0.0
-    steps.append(Step(at_us=end, expect=Expectation(HEAL_LIMIT_S + witness_retry_s, healthy=True)))
+    steps.append(ScenarioStep(at_us=end, expect=Expectation(HEAL_LIMIT_S + witness_retry_s, healthy=True)))
     return Scenario(name, why, definition, tuple(steps), history.seed, history.plan.requests_every_s)
 
 

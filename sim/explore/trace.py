@@ -61,8 +61,8 @@ def sentence(fault: Fault) -> str:
     words = [fault.kind.name.lower().replace("_", " ")]
     if fault.target:
         words.append(fault.target)
-    if fault.wire:
-        words.append(f"wire {fault.wire}")
+    if fault.link:
+        words.append(f"wire {fault.link}")
     if fault.direction is not Direction.BOTH:
         words.append(f"({fault.direction.value})")
     if fault.side:

@@ -29,18 +29,18 @@ from model.cluster.votes import Voter
 from model.formats.toml_groups import MOVE_KINDS
 from model.scenario.faults import (
     A_FOLLOWER,
-    BREAKS,
     HOLDER,
     LEADER,
     OWNER_OF,
     TARGETS,
+    VM_FAULTS,
     Direction,
     Fault,
     FaultKind,
     Target,
 )  # fmt: skip
 from model.storage.scsi import PersistentReserveOut, ReserveOut
-from model.storage.vhd import restored
+from model.storage.vhd import mark_restored
 from node.core.interface import events as ev
 from node.core.quorum.force_quorum import Start, refusal
 from node.core.quorum.witness import HoldState
@@ -70,7 +70,7 @@ def request_of(fault: Fault, node: NodeId = NO_NODE) -> ev.Request | None:
             return ev.SetClusterProperty(target, int(fault.amount))
         case FaultKind.PAUSE | FaultKind.DRAIN | FaultKind.RESUME:
             return ev.SetNodePaused(node, word is not FaultKind.RESUME, drain=word is FaultKind.DRAIN)
-        case FaultKind.WEIGH:
+        case FaultKind.SET_WEIGHT:
             return ev.SetNodeWeight(node, int(fault.amount))
         case FaultKind.EVICT:
             return ev.EvictNode(node, force=True)
@@ -172,7 +172,7 @@ class Checkpoints:
             self._world.after(ASK_EVERY_US, self.restore, vm)
             return
         kept = self._kept[vm]
-        disk = kept.disk[:-BLOCK_BYTES] + restored(kept.disk[-BLOCK_BYTES:])
+        disk = kept.disk[:-BLOCK_BYTES] + mark_restored(kept.disk[-BLOCK_BYTES:])
         self._world.array.put(lun, where, disk)
         self._world.judge.restored(vm, kept.records)
         self._ask(vm, True, self.unfinished.discard, MOST)
@@ -220,7 +220,7 @@ class FaultInjector:
             return ""
         if fault.kind is FaultKind.STOP and self.leader() is None and self.quorum():
             return "a leader"
-        everyone = fault.kind in (FaultKind.START_ALL, FaultKind.MEND)
+        everyone = fault.kind in (FaultKind.START_ALL, FaultKind.REPAIR)
         started = (
             m for m in self._world.machines.values() if everyone or (fault.kind in _HOW and m.name == fault.target)
         )
@@ -272,8 +272,8 @@ class FaultInjector:
             self.ask(self._asked(fault), asked)
             return
         match word:
-            case _ if word in BREAKS:
-                self._break_vm(fault.target, BREAKS[word])
+            case _ if word in VM_FAULTS:
+                self._break_vm(fault.target, VM_FAULTS[word])
             case FaultKind.CHECKPOINT_VM:
                 self._checkpoints.take(fault.target)
             case FaultKind.RESTORE_VM:
@@ -289,9 +289,9 @@ class FaultInjector:
                 self._heal(fault.target)
             case FaultKind.LOSS:
                 world.network.loss = fault.amount
-            case FaultKind.DOUBLING:
+            case FaultKind.DUPLICATION:
                 world.network.doubling = fault.amount
-            case FaultKind.SLOWNESS:
+            case FaultKind.SLOWDOWN:
                 world.network.slowness = fault.amount
             case FaultKind.BUS_KILL | FaultKind.BUS_START:
                 world.network.buses[fault.target] = word is FaultKind.BUS_START
@@ -318,7 +318,7 @@ class FaultInjector:
             case FaultKind.START_ALL:
                 for machine in world.machines.values():
                     self._start(machine, Start.NORMAL)
-            case FaultKind.MEND:
+            case FaultKind.REPAIR:
                 self._mend()
             case FaultKind.ORCHESTRATOR_KILL:
                 pass  # the simulator has no orchestrator that could take part in anything
@@ -354,14 +354,14 @@ class FaultInjector:
             case FaultKind.DRIFT:
                 machine.drift(fault.amount)
             case FaultKind.CUT_BUSES:
-                for bus in network.buses if not fault.wire else (fault.wire,):
+                for bus in network.buses if not fault.link else (fault.link,):
                     network.cut_bus(machine.node, bus, way)
             case FaultKind.CUT_PEERS:
                 others = [self.machine(name).node for name in fault.side] or list(self._world.machines)
                 network.cut_peers(machine.node, tuple(node for node in others if node != machine.node), way)
             case FaultKind.HOLD_PATH:
                 for path, link in machine.links.items():
-                    if fault.wire in ("", path):
+                    if fault.link in ("", path):
                         link.hold(int(fault.amount * US_PER_S), logins=fault.direction is Direction.BOTH)
             case FaultKind.CRASH_MONITOR | FaultKind.HANG_MONITOR if not machine.alive:
                 raise NoSuchTarget(f"{machine.name} is dead, so it has no resource monitor")
@@ -377,10 +377,10 @@ class FaultInjector:
                 if fault.direction is not Direction.OUT:
                     self._world.share.cut_in.add(machine.node)
             case FaultKind.CUT_NETWORK:
-                machine.cables.pull((fault.wire,) if fault.wire else self._world.definition.networks)
+                machine.cables.pull((fault.link,) if fault.link else self._world.definition.networks)
             case FaultKind.CUT_ARRAY:
                 for path, link in machine.links.items():
-                    if fault.wire in ("", path) and not link.redirected:
+                    if fault.link in ("", path) and not link.redirected:
                         link.cut_out = link.cut_out or fault.direction is not Direction.IN
                         link.cut_in = link.cut_in or fault.direction is not Direction.OUT
             case _:
@@ -563,7 +563,7 @@ _HARMLESS = frozenset(
         FaultKind.HANG_VM, FaultKind.CRASH_APP, FaultKind.FAIL_RESOURCE, FaultKind.CRASH_RESOURCE,
         FaultKind.OFFLINE_RESOURCE, FaultKind.ONLINE_RESOURCE, FaultKind.CRASH_MONITOR, FaultKind.HANG_MONITOR,
         FaultKind.PAUSE, FaultKind.DRAIN, FaultKind.RESUME, FaultKind.CANCEL_MOVE,
-        FaultKind.WEIGH, FaultKind.USE_WITNESS, FaultKind.EVICT, FaultKind.ADD_NODE,
+        FaultKind.SET_WEIGHT, FaultKind.USE_WITNESS, FaultKind.EVICT, FaultKind.ADD_NODE,
         FaultKind.SET_PROPERTY,
     }
 )  # fmt: skip
@@ -574,7 +574,7 @@ _ON_A_MACHINE = frozenset(
         FaultKind.START_IGNORING, FaultKind.FREEZE,
         FaultKind.THAW, FaultKind.CRASH, FaultKind.WIPE,
         FaultKind.STOP, FaultKind.SHUTDOWN, FaultKind.PAUSE, FaultKind.DRAIN, FaultKind.RESUME,
-        FaultKind.WEIGH, FaultKind.EVICT, FaultKind.ADD_NODE, FaultKind.DRIFT,
+        FaultKind.SET_WEIGHT, FaultKind.EVICT, FaultKind.ADD_NODE, FaultKind.DRIFT,
         FaultKind.CUT_BUSES, FaultKind.CUT_PEERS, FaultKind.CUT_ARRAY, FaultKind.CUT_WITNESS,
         FaultKind.CUT_NETWORK, FaultKind.HOLD_PATH, FaultKind.SLOW_OFF, FaultKind.CRASH_MONITOR, FaultKind.HANG_MONITOR,
     }

@@ -15,11 +15,11 @@ from model.cluster.definition import (
     FileWitnessKind,
     GroupDefinition,
     NodeDefinition,
+    make_volumes,
     on_volume,
-    volumes_of,
 )
 from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, Priority, RestartAction, RuleKind
-from model.cluster.properties import DEFAULT_PROFILE, PROFILES, defaults, knows_sites, with_values
+from model.cluster.properties import DEFAULT_PROFILE, PROFILES, defaults, supports_sites, with_values
 from model.cluster.resources import ResourceDefinition, ResourcePolicy, disk_name
 from model.cluster.vocabulary import LunId, MoveKind, NodeId, OfflineAction, PathName
 from model.scenario.read_groups import role as role_of
@@ -119,7 +119,7 @@ class Plan:
 
     def definition(self) -> ClusterDefinition:
         """The lab as nodes are given it."""
-        split = self.nodes > 1 and self.policies % 3 == 1 and knows_sites(self.profile)
+        split = self.nodes > 1 and self.policies % 3 == 1 and supports_sites(self.profile)
         memory_mb = 1024 * (2 + 2 * self.vms // self.nodes) if self.policies % 5 == 1 else 0
         processors = 4 if self.policies % 7 == 1 else 0
         sites = ("Paris", "Rome") if split else ("",)
@@ -130,7 +130,7 @@ class Plan:
             for n in range(1, self.nodes + 1)
         )
         groups = tuple(GroupDefinition(f"D{n}", LunId(n + 1)) for n in range(1, self.vms + 1))
-        volumes = volumes_of(self.volumes, LunId(self.vms + 2))
+        volumes = make_volumes(self.volumes, LunId(self.vms + 2))
         groups = tuple(on_volume(g, at, volumes) if at < self.on_volumes else g for at, g in enumerate(groups))
         rules: tuple[AffinityRule, ...] = ()
         sets: tuple[GroupSet, ...] = ()
@@ -220,7 +220,7 @@ def random_plan(seed: int, wanted: Plan) -> Plan:
         properties.append(("move_type_threshold", (2000, 3000, 3001)[threshold]))
     if moves.random() < 0.3:
         properties.append(("drain_on_shutdown", False))
-    if knows_sites(plan.profile) and random.Random(f"{seed}/workgroup").random() < 0.1:
+    if supports_sites(plan.profile) and random.Random(f"{seed}/workgroup").random() < 0.1:
         properties.append(("workgroup", True))
     if random.Random(f"{seed}/last").random() < 0.25:
         properties.append(("last_node_keeps_disk_witness", False))

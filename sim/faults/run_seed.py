@@ -76,7 +76,7 @@ class Play:
     def mend(self) -> None:
         """The disasters are over."""
         self._due = []
-        self._injector.inject(Fault(FaultKind.MEND))
+        self._injector.inject(Fault(FaultKind.REPAIR))
 
     def _inject(self, at: int, scheduled: ScheduledFault) -> None:
         try:

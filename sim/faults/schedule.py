@@ -67,7 +67,7 @@ def _votes(
             yield at, Fault(FaultKind.USE_WITNESS, amount=2.0 if only else used, via=asked)
         else:
             whom = LEADER if chance.random() < 0.3 else nodes[chance.randrange(len(nodes))]
-            yield at, Fault(FaultKind.WEIGH, whom, amount=used, via=asked)
+            yield at, Fault(FaultKind.SET_WEIGHT, whom, amount=used, via=asked)
 
 
 def _evictions(seed: int, nodes: Sequence[str], moments: Sequence[int], end: int) -> Iterator[tuple[int, Fault]]:
@@ -131,7 +131,7 @@ MEND_LOW_S, MEND_HIGH_S = 2, 60
 FOLLOWED: Final = 0.3
 """Share of faults that are followed by another one before the first is dealt with, or even noticed."""
 FOLLOW_LOW_US, FOLLOW_DECADES = 1_000, 4.0  # 1 ms to 10 s, every decade alike: a takeover lasts some 10 ms
-BY_DUTY: Final = 0.25
+ROLE_TARGETS: Final = 0.25
 """Share of faults that hit whoever leads, owns a VM or holds the witness at that moment, instead of any node."""
 NEVER_MENDED: Final = 0.03
 FORCING: Final = 0.2
@@ -175,8 +175,8 @@ _MENDING: Final = {
 }
 _CALM: Final = {
     FaultKind.LOSS: 0.0,
-    FaultKind.DOUBLING: 0.0,
-    FaultKind.SLOWNESS: 1.0,
+    FaultKind.DUPLICATION: 0.0,
+    FaultKind.SLOWDOWN: 1.0,
     FaultKind.SAN_SLOW: 0.0,
     FaultKind.WITNESS_SLOW: 0.0,
     FaultKind.SLOW_OFF: 0.0,
@@ -345,9 +345,9 @@ class _Draw:
         for _ in range(chance.randrange(4) if networks else 0):
             network = networks[chance.randrange(len(networks))]
             whom = self._nodes[chance.randrange(len(self._nodes))]
-            if chance.random() < BY_DUTY:
+            if chance.random() < ROLE_TARGETS:
                 whom = OWNER_OF + self._vms[chance.randrange(len(self._vms))]
-            cut = Fault(FaultKind.CUT_NETWORK, whom, wire=network)
+            cut = Fault(FaultKind.CUT_NETWORK, whom, link=network)
             mended = None if chance.random() < NEVER_MENDED else chance.randrange(2, 60) * US_PER_S
             self._schedule.append(ScheduledFault(chance.randrange(end), cut, mended))
 
@@ -406,7 +406,7 @@ class _Draw:
 
     def _somebody(self) -> str:
         """A node by name, or now and then by what it does at that moment."""
-        if self._random.random() >= BY_DUTY:
+        if self._random.random() >= ROLE_TARGETS:
             return self._name()
         duties = [LEADER]
         if self._plan.witness:
@@ -426,7 +426,7 @@ class _Draw:
     def _cut(self, at: int, word: FaultKind, wires: tuple[str, ...]) -> None:
         direction = tuple(Direction)[self._random.randrange(len(Direction))]
         wire = wires[self._random.randrange(len(wires))] if wires and self._random.random() < 0.4 else ""
-        self._add(at, Fault(word, self._somebody(), direction, wire=wire))
+        self._add(at, Fault(word, self._somebody(), direction, link=wire))
 
     def _cut_peers(self, at: int) -> None:
         direction = tuple(Direction)[self._random.randrange(len(Direction))]
@@ -439,7 +439,7 @@ class _Draw:
         wire = self._paths[self._random.randrange(len(self._paths))] if self._paths else ""
         amount = float(self._random.randrange(1, 40))
         scheduled = ScheduledFault(
-            at, Fault(FaultKind.HOLD_PATH, self._somebody(), direction, amount=amount, wire=wire)
+            at, Fault(FaultKind.HOLD_PATH, self._somebody(), direction, amount=amount, link=wire)
         )
         self._schedule.append(scheduled)
 
@@ -457,8 +457,8 @@ class _Draw:
     def _bad_network(self, at: int) -> None:
         draw = self._random.random
         self._add(at, Fault(FaultKind.LOSS, amount=round(draw() * 0.3, 3)))
-        self._add(at, Fault(FaultKind.DOUBLING, amount=round(draw() * 0.3, 3)))
-        self._add(at, Fault(FaultKind.SLOWNESS, amount=round(1 + draw() * 100, 1)))
+        self._add(at, Fault(FaultKind.DUPLICATION, amount=round(draw() * 0.3, 3)))
+        self._add(at, Fault(FaultKind.SLOWDOWN, amount=round(1 + draw() * 100, 1)))
 
     def _slow_witness(self, at: int) -> None:
         self._add(at, Fault(FaultKind.WITNESS_SLOW, amount=float(self._random.randrange(10, 9000))))

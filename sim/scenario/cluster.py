@@ -11,9 +11,9 @@ from model.cluster import health
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
-from model.scenario.faults import ON_BOTH, Fault, FaultKind
-from model.scenario.guest_cluster import for_guests, together
-from model.scenario.scenario import GroupSeen, Observation, Scenario
+from model.scenario.faults import LAB_WIDE_FAULTS, Fault, FaultKind
+from model.scenario.guest_cluster import merge_observations, targets_guests
+from model.scenario.scenario import GroupObservation, Observation, Scenario
 from node.core.status import shown_node_state, shown_state
 from sim.checkers.lab import Lab, Sides
 from sim.checkers.liveness import Joining, Keeping, Majority
@@ -57,7 +57,7 @@ class Level:
             return Observation(running=where, refused=seen)
         database = leader.core.replica.database
         groups = {
-            g.name: GroupSeen(shown_state(g).name, world.definition.node_name(g.owner), g.generation)
+            g.name: GroupObservation(shown_state(g).name, world.definition.node_name(g.owner), g.generation)
             for g in database.groups.values()
         }
         nodes = {member.name: shown_node_state(member).name for member in database.members.values()}
@@ -123,7 +123,7 @@ class OneCluster:
 #
 # A fault of a wire or of the array that both clusters use hits both.
 
-SHARED: Final = ON_BOTH | OF_THE_ARRAY | {FaultKind.BUS_KILL, FaultKind.BUS_START}
+SHARED: Final = LAB_WIDE_FAULTS | OF_THE_ARRAY | {FaultKind.BUS_KILL, FaultKind.BUS_START}
 
 
 class TwoClusters:
@@ -159,19 +159,19 @@ class TwoClusters:
 
     def waits_for(self, fault: Fault | None) -> str:
         """Return what must finish before `fault` is made; see `FaultInjector.waits_for`."""
-        level = self._guests if fault is not None and for_guests(fault, self._definition) else self._hosts
+        level = self._guests if fault is not None and targets_guests(fault, self._definition) else self._hosts
         return level.injector.waits_for(fault) or self._guests.injector.waits_for(None)
 
     def inject(self, asked: Fault) -> Fault:
         """Make one fault; returns it as it was asked for. Raises NoSuchTarget."""
         fault = asked
-        if fault.kind is FaultKind.KILL and for_guests(fault, self._definition):
+        if fault.kind is FaultKind.KILL and targets_guests(fault, self._definition):
             # The process of a guest node is what runs in its VM, and the VM ends with it.
             node = self._guests.injector.machine(fault.target)
             if not node.alive:
                 return asked
             fault = Fault(FaultKind.CRASH_VM, node.name)
-        level = self._guests if for_guests(fault, self._definition) else self._hosts
+        level = self._guests if targets_guests(fault, self._definition) else self._hosts
         if fault.kind is FaultKind.PARTITION:
             self._partitioned = level
         level.injector.inject(fault)
@@ -188,7 +188,7 @@ class TwoClusters:
 
     def look(self) -> Observation:
         """What is seen now."""
-        return together(self._hosts.look(), self._guests.look())
+        return merge_observations(self._hosts.look(), self._guests.look())
 
     def facts(self) -> tuple[Fact, ...]:
         """What has been decided in both, in its order."""

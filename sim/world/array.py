@@ -21,7 +21,7 @@ from .simulation import Simulation
 
 LINK_LOW_US, LINK_HIGH_US = 100, 800
 LOGIN_EVERY_US = 100_000
-NO_LIFE = -1
+NO_INCARNATION = -1
 OPERATOR = Nexus("iqn.2026-01.lab.hvcluster:operator", PathName("A"))
 
 Batch = list[tuple[int, LunId, Command]]
@@ -375,7 +375,7 @@ class Link:
         outstanding, self._outstanding = self._outstanding, {}
         life = self._life
         self.close()
-        self._life = NO_LIFE
+        self._life = NO_INCARNATION
         for tag in sorted(outstanding):
             _, owner, token = outstanding[tag]
             self._world.after(1, self._machine.scsi_answered, life, owner, token, UNKNOWN)

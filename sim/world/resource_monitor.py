@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from model.cluster.resources import Entry
+from model.cluster.resources import EntryPoint
 from model.cluster.vocabulary import US_PER_MS, Generation
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
@@ -75,7 +75,7 @@ class SimMonitor:
         self._world.watcher.resource_called(self._machine, effect, self.online(effect.group))
         key = (effect.group, effect.resource.name)
         hosted = self.hosted.setdefault(key, Hosted(effect.generation))
-        if effect.entry in (Entry.ONLINE, Entry.OFFLINE, Entry.TERMINATE):
+        if effect.entry in (EntryPoint.ONLINE, EntryPoint.OFFLINE, EntryPoint.TERMINATE):
             hosted.call = effect.token
         delay = 1 + int(self._world.random.random() * SLOWEST_US)
         self._world.after(delay, self._done, self.life, effect, hosted)
@@ -106,13 +106,13 @@ class SimMonitor:
             return
         entry, name = effect.entry, effect.resource.name
         ok, reason = True, ""
-        changes = entry in (Entry.ONLINE, Entry.OFFLINE, Entry.TERMINATE)
+        changes = entry in (EntryPoint.ONLINE, EntryPoint.OFFLINE, EntryPoint.TERMINATE)
         if changes and hosted.call != effect.token:
             ok, reason = False, "it was overtaken"
-        elif entry is Entry.ONLINE and name in self.refuses:
+        elif entry is EntryPoint.ONLINE and name in self.refuses:
             ok, reason = False, "it refuses"
         elif changes:
-            hosted.online, hosted.dead = entry is Entry.ONLINE, False
+            hosted.online, hosted.dead = entry is EntryPoint.ONLINE, False
             hosted.generation = effect.generation
         else:
             ok = hosted.online and not hosted.dead

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from model.cluster.vocabulary import Generation, NodeId, PathName
-from model.storage.damage import contact
+from model.storage.damage import infection_target
 from node.core.guest import interface as gio
 from node.core.guest.guest import Guest
 from node.core.guest.health import InjectedFaults
@@ -174,7 +174,7 @@ class SimGuest(Vm):
         self._machine.deliver(ev.VmDamaged(self.group, self.generation, effect.damage))
 
     def _infects(self, effect: gio.Infects) -> None:
-        other = contact(self.group, effect.number, self._world.definition.groups)
+        other = infection_target(self.group, effect.number, self._world.definition.groups)
         if other is not None and self._machine.cables.carries(self.group):
             for machine in self._world.hosts.values():
                 if machine.cables.carries(other):

@@ -1,6 +1,6 @@
 """The simulated process that keeps a file share or cloud witness, and the wires to it.
 
-The process can die, be slow or out of reach. The file changes only as `carried_out` of `model.storage.witness_file`
+The process can die, be slow or out of reach. The file changes only as `execute_request` of `model.storage.witness_file`
 says, and survives a crash. A question has one answer. It is UNKNOWN when none came in time: what was asked may have
 been carried out, or may still be.
 """
@@ -8,7 +8,7 @@ been carried out, or may still be.
 from __future__ import annotations
 
 from model.cluster.vocabulary import NodeId
-from model.storage.witness_file import TURNED_AWAY, UNANSWERED, ShareAnswer, ShareRequest, StoredFile, carried_out
+from model.storage.witness_file import ACCESS_DENIED, NO_REPLY, ShareReply, ShareRequest, StoredFile, execute_request
 from node.core.interface import events as ev
 
 from .interface import NodeProcess
@@ -56,7 +56,7 @@ class SimShare:
     def ask(self, machine: NodeProcess, token: int, request: ShareRequest) -> None:
         """A node asks for something."""
         question = _Question(self._world, machine, token)
-        self._world.after(machine.timing.witness_call, question.answer, UNANSWERED)
+        self._world.after(machine.timing.witness_call, question.answer, NO_REPLY)
         self._world.after(self._wire() + self.slow_us, self._arrives, machine, question, request)
 
     def _wire(self) -> int:
@@ -66,18 +66,18 @@ class SimShare:
         if machine.node in self.cut_out:
             return
         if not self.alive:
-            self._world.after(self._wire(), question.answer, UNANSWERED)  # nobody listens there
+            self._world.after(self._wire(), question.answer, NO_REPLY)  # nobody listens there
             return
         if self.barred:
-            self._world.after(self._wire(), self._returns, machine.node, self.life, question, TURNED_AWAY)
+            self._world.after(self._wire(), self._returns, machine.node, self.life, question, ACCESS_DENIED)
             return
         before = self.file
-        self.file, answer = carried_out(before, request)
+        self.file, answer = execute_request(before, request)
         if self.file is not before:
             self._world.watcher.tag_written(self.file.data)
         self._world.after(self._wire(), self._returns, machine.node, self.life, question, answer)
 
-    def _returns(self, node: NodeId, life: int, question: _Question, answer: ShareAnswer) -> None:
+    def _returns(self, node: NodeId, life: int, question: _Question, answer: ShareReply) -> None:
         if life == self.life and node not in self.cut_in:
             question.answer(answer)
 
@@ -92,7 +92,7 @@ class _Question:
         self._token = token
         self._open = True
 
-    def answer(self, answer: ShareAnswer) -> None:
+    def answer(self, answer: ShareReply) -> None:
         """The answer, or the end of the time for it."""
         if self._open and self._machine.life == self._life:
             self._open = False

@@ -11,20 +11,19 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from model.cluster.resources import (
+from model.cluster.dependencies import (
     All,
     Any,
-    BadExpression,
     Expression,
+    ExpressionError,
     Needs,
-    ResourceDefinition,
-    circle,
-    complaints,
-    holds,
-    names,
+    find_cycle,
+    format_expression,
+    is_satisfied,
     parse,
-    written,
+    resource_names,
 )
+from model.cluster.resources import ResourceDefinition, resource_problems
 from model.cluster.vocabulary import LunId
 
 CALM = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -43,30 +42,30 @@ trees: st.SearchStrategy[Expression] = st.recursive(
 @given(trees, st.sets(st.sampled_from(LETTERS)))
 def test_what_is_written_says_the_same_when_it_is_read(tree: Expression, online: set[str]) -> None:
     """Set-ClusterResourceDependency takes what Get-ClusterResourceDependency printed."""
-    again = parse(written(tree))
-    assert holds(again, online) == holds(tree, online)
-    assert names(again) == names(tree)
+    again = parse(format_expression(tree))
+    assert is_satisfied(again, online) == is_satisfied(tree, online)
+    assert resource_names(again) == resource_names(tree)
 
 
 @CALM
 @given(trees, st.sets(st.sampled_from(LETTERS)))
 def test_an_expression_holds_when_python_says_so(tree: Expression, online: set[str]) -> None:
     """AND needs all providers online, OR one of them."""
-    text = written(tree).replace("AND", "and").replace("OR", "or")
+    text = format_expression(tree).replace("AND", "and").replace("OR", "or")
     for letter in LETTERS:
         text = text.replace(f"[{letter}]", str(letter in online))
-    assert holds(tree, online) == eval(text)
+    assert is_satisfied(tree, online) == eval(text)
 
 
 @CALM
 @given(st.text(alphabet="[]() ABandor", max_size=30))
 def test_any_text_is_read_or_refused(text: str) -> None:
-    """Nothing but BadExpression comes out of a text that a person may write."""
+    """Nothing but ExpressionError comes out of a text that a person may write."""
     try:
         tree = parse(text)
-    except BadExpression:
+    except ExpressionError:
         return
-    assert set(names(tree)) <= {name.strip() for name in re.findall(r"\[([^\[\]]*)\]", text)}
+    assert set(resource_names(tree)) <= {name.strip() for name in re.findall(r"\[([^\[\]]*)\]", text)}
 
 
 def test_and_binds_more_closely_than_or() -> None:
@@ -91,22 +90,22 @@ def test_and_binds_more_closely_than_or() -> None:
 )
 def test_a_bad_expression_is_refused_with_the_place(text: str, where: str) -> None:
     """An administrator is told where the expression is wrong."""
-    with pytest.raises(BadExpression) as caught:
+    with pytest.raises(ExpressionError) as caught:
         parse(text)
     assert where in str(caught.value)
 
 
 def test_a_circle_is_found_and_named() -> None:
     """Resources that need each other never come online."""
-    assert circle({"A": ["B"], "B": ["C"], "C": ["A"], "D": ["A"]}) == ("A", "B", "C", "A")
-    assert circle({"A": ["B", "C"], "B": ["C"], "C": []}) == ()
-    assert circle({"A": ["A"]}) == ("A", "A")
+    assert find_cycle({"A": ["B"], "B": ["C"], "C": ["A"], "D": ["A"]}) == ("A", "B", "C", "A")
+    assert find_cycle({"A": ["B", "C"], "B": ["C"], "C": []}) == ()
+    assert find_cycle({"A": ["A"]}) == ("A", "A")
 
 
 @pytest.mark.conforms("dependencies")
 def test_dependencies_stay_inside_a_group_and_make_no_circle() -> None:
     """Unknown names, circles and bad expressions are refused, each on its resource and all at once."""
-    wrong = complaints(
+    wrong = resource_problems(
         LunId(3),
         (
             ResourceDefinition("Name", "Network Name", depends="[Address] AND [Elsewhere]"),

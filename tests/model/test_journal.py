@@ -6,7 +6,17 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId
-from model.storage.journal import MAX_GROUP, MAX_PAYLOAD_BYTES, Kind, Tail, check, decode, encode, genesis, tail_after
+from model.storage.journal import (
+    MAX_GROUP,
+    MAX_PAYLOAD_BYTES,
+    RecordKind,
+    Tail,
+    check,
+    decode,
+    encode,
+    genesis,
+    tail_after,
+)
 
 BLANK = bytes(BLOCK_BYTES)
 PAYLOADS = st.binary(min_size=1, max_size=MAX_PAYLOAD_BYTES)
@@ -17,10 +27,10 @@ def chain(*lives: tuple[int, int, int], vm: str = "D1") -> list[bytes]:
     tail = genesis(vm)
     blocks = []
     for generation, node, records in lives:
-        block, tail = encode(tail, Kind.BOOT, Generation(generation), NodeId(node))
+        block, tail = encode(tail, RecordKind.BOOT, Generation(generation), NodeId(node))
         blocks.append(block)
         for number in range(records):
-            block, tail = encode(tail, Kind.DATA, Generation(generation), NodeId(node), f"r{number}".encode())
+            block, tail = encode(tail, RecordKind.DATA, Generation(generation), NodeId(node), f"r{number}".encode())
             blocks.append(block)
     return blocks
 
@@ -30,11 +40,11 @@ def chain(*lives: tuple[int, int, int], vm: str = "D1") -> list[bytes]:
     generation=st.integers(1, (1 << 32) - 1),
     node=st.integers(1, 64),
     boots=st.integers(0, 1 << 20),
-    kind=st.sampled_from(Kind),
+    kind=st.sampled_from(RecordKind),
     payload=PAYLOADS,
 )
 def test_a_record_comes_back_as_it_was_written(
-    sequence: int, generation: int, node: int, boots: int, kind: Kind, payload: bytes
+    sequence: int, generation: int, node: int, boots: int, kind: RecordKind, payload: bytes
 ) -> None:
     """Owner of a VM: a record holds VM, generation, sequence, node and the checksum of the previous record."""
     before = Tail(genesis("D1").vm, sequence, Generation(generation), NodeId(node), boots, 77)
@@ -49,7 +59,7 @@ def test_a_record_comes_back_as_it_was_written(
 @given(payload=PAYLOADS, at=st.integers(0, BLOCK_BYTES - 1), change=st.integers(1, 255))
 def test_any_changed_byte_is_noticed(payload: bytes, at: int, change: int) -> None:
     """Invariants, one chain: a damaged record must never pass for a record."""
-    block, _ = encode(genesis("D1"), Kind.DATA, Generation(1), NodeId(1), payload)
+    block, _ = encode(genesis("D1"), RecordKind.DATA, Generation(1), NodeId(1), payload)
     damaged = bytearray(block)
     damaged[at] ^= change
     assert decode(bytes(damaged)) is None
@@ -58,7 +68,7 @@ def test_any_changed_byte_is_noticed(payload: bytes, at: int, change: int) -> No
 @given(payload=PAYLOADS, kept=st.integers(0, BLOCK_BYTES - 1), padded=st.booleans())
 def test_any_truncation_is_noticed(payload: bytes, kept: int, padded: bool) -> None:
     """Invariants, one chain: half a record is no record, whether it ends early or in zeros."""
-    block, _ = encode(genesis("D1"), Kind.DATA, Generation(1), NodeId(1), payload)
+    block, _ = encode(genesis("D1"), RecordKind.DATA, Generation(1), NodeId(1), payload)
     short = block[:kept].ljust(BLOCK_BYTES if padded else 0, b"\0")
     assert decode(short) is None
 
@@ -110,11 +120,11 @@ def test_what_is_left_of_a_torn_write_is_no_break() -> None:
     blocks = chain((1, 1, 9))
     blocks[7] = BLANK
     found = check(genesis("D1"), [*blocks, BLANK])
-    assert (found.broken, len(found.records), found.remains) == (None, 7, 2)
-    follower, _ = encode(tail_after(found.records[-1]), Kind.BOOT, Generation(2), NodeId(2))
+    assert (found.broken, len(found.records), found.leftovers) == (None, 7, 2)
+    follower, _ = encode(tail_after(found.records[-1]), RecordKind.BOOT, Generation(2), NodeId(2))
     blocks[7] = follower
     found = check(genesis("D1"), [*blocks, BLANK])
-    assert (found.broken, len(found.records), found.remains) == (None, 8, 2)
+    assert (found.broken, len(found.records), found.leftovers) == (None, 8, 2)
 
 
 def test_a_record_of_another_vm_is_a_break() -> None:
@@ -126,8 +136,8 @@ def test_a_record_of_another_vm_is_a_break() -> None:
 
 def test_a_generation_never_falls() -> None:
     """Invariants, one chain: generations never fall."""
-    first, tail = encode(genesis("D1"), Kind.BOOT, Generation(5), NodeId(1))
-    second, _ = encode(tail, Kind.BOOT, Generation(4), NodeId(2))
+    first, tail = encode(genesis("D1"), RecordKind.BOOT, Generation(5), NodeId(1))
+    second, _ = encode(tail, RecordKind.BOOT, Generation(4), NodeId(2))
     third = chain((5, 1, MAX_GROUP + 3))[2:]
     found = check(genesis("D1"), [first, second, *third])
     assert found.broken is not None
@@ -146,7 +156,7 @@ def test_two_histories_cannot_be_spliced_into_one() -> None:
     """VM: a record holds the checksum of the previous one, so a record that was replaced by another shows."""
     one = chain((1, 1, MAX_GROUP + 5))
     before = check(genesis("D1"), one[:3]).records[-1]
-    other, _ = encode(tail_after(before), Kind.DATA, Generation(1), NodeId(1), b"another history")
+    other, _ = encode(tail_after(before), RecordKind.DATA, Generation(1), NodeId(1), b"another history")
     found = check(genesis("D1"), [*one[:3], other, *one[4:]])
     assert len(found.records) == 4
     assert found.broken is not None

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from model.cluster.definition import GroupDefinition
-from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, Priority, RuleKind, complaints
+from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, Priority, RuleKind, placement_problems
 from model.cluster.vocabulary import LunId, NodeId
 from model.formats.toml_groups import policy_values, read_policy, read_rule, read_set, rule_values, set_values
 from node.core.placement.placement import Candidates, Why, blocked, bonds_of, choose, conflict
@@ -79,13 +79,13 @@ def test_a_rule_that_makes_no_sense_is_refused(values: dict[str, Any], key: str)
 def test_sets_that_wait_for_each_other_and_rules_that_contradict_are_refused() -> None:
     """Impossible cycles, unknown sets, names that stand twice, apart and together."""
     first, second = GroupSet("a", ("D1",), ("b",)), GroupSet("b", ("D2",), ("a",))
-    assert {key for key, _ in complaints((), (first, second))} == {"set"}
-    assert "does not exist" in complaints((), (first,))[0][1]
-    assert "twice" in complaints((), (GroupSet("a", ("D1",)), GroupSet("a", ("D2",))))[0][1]
+    assert {key for key, _ in placement_problems((), (first, second))} == {"set"}
+    assert "does not exist" in placement_problems((), (first,))[0][1]
+    assert "twice" in placement_problems((), (GroupSet("a", ("D1",)), GroupSet("a", ("D2",))))[0][1]
     apart = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
     together = AffinityRule("together", RuleKind.SAME_NODE, ("D1", "D2", "D3"))
-    assert "keeps together" in complaints((apart, together), ())[0][1]
-    assert complaints((apart,), (GroupSet("b", ("D2",), ("c",)), GroupSet("c", ("D1",)))) == []
+    assert "keeps together" in placement_problems((apart, together), ())[0][1]
+    assert placement_problems((apart,), (GroupSet("b", ("D2",), ("c",)), GroupSet("c", ("D1",)))) == []
 
 
 def group(name: str, *classes: str) -> GroupDefinition:

@@ -9,7 +9,7 @@ from itertools import chain, combinations, permutations, product
 import pytest
 
 from model.cluster.vocabulary import NO_NODE, NodeId, StoreId
-from model.cluster.votes import Configuration, Electorate, Voter, needs_witness, next_step
+from model.cluster.votes import Configuration, Electorate, Voter, needs_witness, next_vote_change
 
 LEADER = NodeId(1)
 MODES = ((False, False), (True, False), (True, True))
@@ -39,7 +39,7 @@ def electorate(entitled: tuple[Voter, ...], ready: tuple[Voter, ...], **more: ob
         "configured": (),
         "weightless": (),
         "outside": (),
-        "silent": (),
+        "unreachable": (),
     }
     plain = Electorate(**{**nothing, **known, "dynamic_quorum": True, "dynamic_witness": True})  # type: ignore[arg-type]
     return replace(plain, **more)  # type: ignore[arg-type]
@@ -84,7 +84,7 @@ def test_every_step_changes_one_voter_and_keeps_majorities_together() -> None:
     """Raft 6, single-server changes: any majority before a step and any majority after it have a voter in common."""
     seen: set[tuple[Configuration, Configuration]] = set()
     for before, knows in everything(4):
-        step = next_step(before, knows)
+        step = next_vote_change(before, knows)
         if step is None or (before, step.configuration) in seen:
             continue
         after = step.configuration
@@ -108,11 +108,11 @@ def test_what_an_operator_takes_away_goes_one_vote_at_a_time() -> None:
         for weightless in subsets(range(1, 5)):
             has_weight = {"entitled": knows.entitled, "ready": knows.ready}
             left = {k: tuple(v for v in voters if v.node not in weightless) for k, voters in has_weight.items()}
-            given_up = {f"witness_{word}": False for word in ("configured", "usable", "ready", "coming")}
+            given_up = {f"witness_{word}": False for word in ("configured", "usable", "ready", "pending")}
             nodes = tuple(map(NodeId, weightless))
             wishes = replace(knows, **left, **given_up, weightless=nodes)  # type: ignore[arg-type]
             here = start
-            while (step := next_step(here, wishes)) is not None:
+            while (step := next_vote_change(here, wishes)) is not None:
                 after = step.configuration
                 changed = set(here.voters) ^ set(after.voters)
                 assert len(changed) + (here.witness != after.witness) == 1, step
@@ -127,7 +127,7 @@ def test_what_an_operator_takes_away_goes_one_vote_at_a_time() -> None:
 def test_the_leader_never_takes_its_own_vote() -> None:
     """Who proposes the change must be able to commit it."""
     for before, knows in everything(4):
-        step = next_step(before, knows)
+        step = next_vote_change(before, knows)
         assert step is None or voter(1) in step.configuration.voters
 
 
@@ -137,10 +137,10 @@ def test_a_leader_with_a_new_disk_ends_the_vote_of_its_old_one(dynamic: bool) ->
     old, new = voter(1), voter(1, disk=1)
     here = Configuration((old, voter(2), voter(3)), False)
     knows = electorate((new, voter(2), voter(3)), (new, voter(2), voter(3)), dynamic_quorum=dynamic)
-    first = next_step(here, knows)
+    first = next_vote_change(here, knows)
     assert first is not None
     assert first.configuration == Configuration((voter(2), voter(3)), False)
-    second = next_step(first.configuration, knows)
+    second = next_vote_change(first.configuration, knows)
     assert second is not None
     assert second.configuration == Configuration((new, voter(2), voter(3)), False)
 
@@ -148,7 +148,7 @@ def test_a_leader_with_a_new_disk_ends_the_vote_of_its_old_one(dynamic: bool) ->
 def test_a_vote_is_given_only_to_a_node_whose_log_has_caught_up() -> None:
     """Ongaro's dissertation 4.2.1: a new server gets its vote when it holds the log, or it would stall commits."""
     for before, knows in everything(4):
-        step = next_step(before, knows)
+        step = next_vote_change(before, knows)
         if step is not None:
             assert set(step.configuration.voters) - set(before.voters) <= set(knows.ready)
 
@@ -159,11 +159,11 @@ def test_steps_come_to_an_end_and_where_they_end_is_right() -> None:
     for start, knows in everything(4):
         here = start
         for _ in range(12):
-            step = next_step(here, knows)
+            step = next_vote_change(here, knows)
             if step is None:
                 break
             here = step.configuration
-        assert next_step(here, knows) is None, f"no end from {start} with {knows}"
+        assert next_vote_change(here, knows) is None, f"no end from {start} with {knows}"
         if not knows.dynamic_quorum:
             assert set(start.voters) <= set(here.voters), "static quorum takes no votes away"
             continue
@@ -178,20 +178,20 @@ def test_static_quorum_replaces_only_the_vote_of_a_lost_disk() -> None:
     """ws2008r2 never changes votes; but a wiped disk's old vote must not stay for ever, nor be cast again."""
     before = Configuration((voter(1), voter(2), voter(3)), False)
     knows = electorate((voter(1), voter(2), voter(3, 1)), (voter(1), voter(2), voter(3, 1)), dynamic_quorum=False)
-    first = next_step(before, knows)
+    first = next_vote_change(before, knows)
     assert first is not None
     assert first.configuration == Configuration((voter(1), voter(2)), False)
-    second = next_step(first.configuration, knows)
+    second = next_vote_change(first.configuration, knows)
     assert second is not None
     assert second.configuration == Configuration((voter(1), voter(2), voter(3, 1)), False)
-    assert next_step(second.configuration, knows) is None
+    assert next_vote_change(second.configuration, knows) is None
 
 
 def test_a_node_on_a_new_disk_never_has_two_votes() -> None:
     """Failure table: the old disk's vote goes before the new disk's comes."""
     here = Configuration((voter(1), voter(2), voter(3)), False)
     knows = electorate((voter(1), voter(2), voter(3, 1)), (voter(1), voter(2), voter(3, 1)))
-    while (step := next_step(here, knows)) is not None:
+    while (step := next_vote_change(here, knows)) is not None:
         here = step.configuration
         assert len({v.node for v in here.voters}) == len(here.voters)
     assert voter(3, 1) in here.voters
@@ -202,7 +202,7 @@ def test_the_tie_breaker_is_the_node_the_operator_named() -> None:
     """wsfc.md 3.3 (5): LowerQuorumPriorityNodeID goes without a vote first, but never the leader."""
     four = tuple(voter(n) for n in (1, 2, 3, 4))
     for named, loser in ((3, 3), (2, 2), (1, 4), (0, 4)):
-        step = next_step(Configuration(four, False), electorate(four, four, lower_priority=NodeId(named)))
+        step = next_vote_change(Configuration(four, False), electorate(four, four, lower_priority=NodeId(named)))
         assert step is not None
         assert set(four) - set(step.configuration.voters) == {voter(loser)}
 
@@ -211,7 +211,7 @@ def test_votes_do_not_wander() -> None:
     """A node that already goes without a vote stays the tie breaker when another joins or leaves."""
     four = tuple(voter(n) for n in (1, 2, 3, 4))
     without_2 = Configuration(tuple(v for v in four if v.node != 2), False)
-    assert next_step(without_2, electorate(four, four)) is None
+    assert next_vote_change(without_2, electorate(four, four)) is None
 
 
 # the survival table: a cluster is a configuration and the nodes that are up
@@ -228,7 +228,7 @@ def settled(configuration: Configuration, up: tuple[int, ...], leader: int, witn
         witness_usable=witness,
         witness_ready=witness,
     )
-    while (step := next_step(configuration, knows)) is not None:
+    while (step := next_vote_change(configuration, knows)) is not None:
         configuration = step.configuration
     return configuration
 
@@ -292,15 +292,15 @@ def test_the_vote_of_who_is_silent_ends_first(dynamic: bool) -> None:
     """Two votes are to end, and one of the two is dead: the one that is there is needed to end that of the other."""
     votes = Configuration((voter(1), voter(2), voter(3)), False)
     known = electorate(
-        (voter(1),), (voter(1),), dynamic_quorum=dynamic, outside=(NodeId(2), NodeId(3)), silent=(NodeId(3),)
+        (voter(1),), (voter(1),), dynamic_quorum=dynamic, outside=(NodeId(2), NodeId(3)), unreachable=(NodeId(3),)
     )
     for left in ({1, 2}, {1}):
-        step = next_step(votes, known)
+        step = next_vote_change(votes, known)
         assert step is not None
         votes = step.configuration
         assert {int(v.node) for v in votes.voters} == left
         assert "does not belong to the cluster" in step.reason
-    assert next_step(votes, known) is None
+    assert next_vote_change(votes, known) is None
 
 
 def test_quorum_counts_voters_by_store_and_only_an_available_witness() -> None:

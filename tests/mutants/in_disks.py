@@ -293,7 +293,7 @@ def acknowledged_before_it_is_written(patch: Patch) -> None:
 @breaks("a journal is one chain through all lives of its VM")
 def a_vm_begins_its_journal_anew(patch: Patch) -> None:
     """A guest does not look for the end of its journal."""
-    patch.set(journal.TailSearch, "feed", lambda self, data: journal.Found(self._empty))
+    patch.set(journal.TailSearch, "feed", lambda self, data: journal.TailFound(self._empty))
 
 
 # the array

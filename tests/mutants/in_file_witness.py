@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from model.cluster.vocabulary import Instant
 from model.storage import witness_file as model_share
-from model.storage.witness_file import ReadFile, ShareAnswer, ShareOutcome, ShareRequest, StoredFile, WriteFile
+from model.storage.witness_file import ReadFile, ShareOutcome, ShareReply, ShareRequest, StoredFile, WriteFile
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import ShareCall, ShareSteps
 from node.core.quorum import file_witness
@@ -74,16 +74,16 @@ def a_challenger_of_the_file_does_not_wait(patch: Patch) -> None:
 @breaks("the file is written only over the version that was read")
 def the_file_is_written_over_any_version(patch: Patch) -> None:
     """The share carries out every write."""
-    real = model_share.carried_out
+    real = model_share.execute_request
 
-    def carried_out(file: StoredFile, request: ShareRequest) -> tuple[StoredFile, ShareAnswer]:
+    def execute_request(file: StoredFile, request: ShareRequest) -> tuple[StoredFile, ShareReply]:
         match request:
             case ReadFile():
                 return real(file, request)
             case WriteFile(data, _):
                 return real(file, WriteFile(data, file.tag))
 
-    patch.set(sim_share, "carried_out", carried_out)
+    patch.set(sim_share, "execute_request", carried_out)
 
 
 @breaks("the witness gives one vote in a term, and its term never falls")

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
-from model.cluster.votes import Configuration, Electorate, Step, Voter, next_step
+from model.cluster.votes import Configuration, Electorate, VoteChange, Voter, next_vote_change
 from node.core.interface.commands import Command, Noop
 from node.core.interface.effects import Effect, Save
 from node.core.interface.messages import AppendEntries, Entry, VoteReply
@@ -316,13 +316,13 @@ def the_lease_outlives_the_handover(patch: Patch) -> None:
 def one_voter_goes_and_another_comes(patch: Patch) -> None:
     """One entry removes a voter and adds another."""
 
-    def both(configuration: Configuration, electorate: Electorate) -> Step | None:
-        first = next_step(configuration, electorate)
+    def both(configuration: Configuration, electorate: Electorate) -> VoteChange | None:
+        first = next_vote_change(configuration, electorate)
         if first is None or len(first.configuration.voters) >= len(configuration.voters):
             return first
-        return next_step(first.configuration, electorate) or first
+        return next_vote_change(first.configuration, electorate) or first
 
-    patch.set(planner, "next_step", both)
+    patch.set(planner, "next_vote_change", both)
 
 
 @breaks("a change of votes waits for the one before it")

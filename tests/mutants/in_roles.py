@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from model.cluster.resources import Expression, names
+from model.cluster.dependencies import Expression, resource_names
 from model.cluster.vocabulary import GroupState, Instant
 from node.core.database.records import Group
 from node.core.fencing.disk_online import DiskOutcome
@@ -41,10 +41,10 @@ def one_provider_is_enough(patch: Patch) -> None:
     """AND is read as OR."""
 
     def holds(expression: Expression, online: Collection[str]) -> bool:
-        wanted = names(expression)
+        wanted = resource_names(expression)
         return not wanted or any(name in online for name in wanted)
 
-    patch.set(resource_control, "holds", holds)
+    patch.set(resource_control, "is_satisfied", holds)
 
 
 @breaks("what depends on a resource goes offline before it")

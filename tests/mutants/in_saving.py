@@ -6,7 +6,7 @@ Each is one mistake that a person could make, chosen without regard to how it wi
 from __future__ import annotations
 
 from model.cluster.vocabulary import Instant
-from model.storage.journal import Found, Kind, Tail, TailSearch, decode
+from model.storage.journal import RecordKind, Tail, TailFound, TailSearch, decode
 from model.storage.scsi import Payload
 from node.core.guest.guest import Guest, GuestState
 from node.core.guest.interface import GuestEffect
@@ -21,10 +21,10 @@ def a_saved_state_is_resumed_twice(patch: Patch) -> None:
 
     def feed(self: TailSearch, data: bytes) -> object:
         found = real(self, data)
-        if isinstance(found, Found):
+        if isinstance(found, TailFound):
             blocks = (decode(data[at : at + 512]) for at in range(0, len(data), 512))
             ends[found.tail] = any(
-                r is not None and r.kind is Kind.RESTORED and r.sequence == found.tail.sequence for r in blocks
+                r is not None and r.kind is RecordKind.RESTORED and r.sequence == found.tail.sequence for r in blocks
             )
         return found
 

@@ -11,7 +11,7 @@ import pytest
 from model.cluster.vocabulary import NO_NODE, Generation, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
 from model.storage.scsi import GOOD, Command, Result, TestUnitReady
-from model.storage.witness_file import UNANSWERED, ShareAnswer, ShareRequest
+from model.storage.witness_file import NO_REPLY, ShareReply, ShareRequest
 from node.core.interface import effects as fx
 from node.core.interface import events as ev
 from node.core.interface.effects import Effect
@@ -106,8 +106,8 @@ class World:
     def announce(self, group: str, generation: Generation) -> None:
         self.log.append(f"announce {group}")
 
-    def ask_witness(self, request: ShareRequest, answer: Callable[[ShareAnswer], None]) -> None:
-        asyncio.get_running_loop().call_soon(answer, UNANSWERED)
+    def ask_witness(self, request: ShareRequest, answer: Callable[[ShareReply], None]) -> None:
+        asyncio.get_running_loop().call_soon(answer, NO_REPLY)
 
     def redirect(self, effect: fx.OpenRedirection) -> None:
         self.log.append(f"redirect {effect.path}")

@@ -17,6 +17,7 @@ from orchestrator.clients.probe import INTERVAL_S
 from orchestrator.disks import vhd_copy, vhd_file
 from orchestrator.errors import Exit
 from orchestrator.lab import lab_file
+from orchestrator.lab.template import render
 from orchestrator.observe.observer import Observer
 from orchestrator.operate import rolling_update, vm
 from tests.frontends.cli.test_cli import Hvc
@@ -57,7 +58,7 @@ def group(lab: Lab, name: str) -> Any:
 @pytest.mark.parametrize("file", ["", "compose/lab.toml", "compose/four-nodes.toml"])
 def test_default_vm_disks_hold_a_week_of_probe_writes(file: str) -> None:
     """The lab of `hvc new lab`, and those of the compose project."""
-    made = lab_file.load(ROOT / file) if file else lab_file.parse(lab_file.render("A", "lab.toml"))
+    made = lab_file.load(ROOT / file) if file else lab_file.parse(render("A", "lab.toml"))
     blocks = {lun.id: lun.blocks for lun in made.luns}
     assert min(client_capacity(blocks[each.lun]) for each in made.vms) > 7 * 86_400 / INTERVAL_S
 

@@ -20,7 +20,7 @@ from orchestrator.driver.initiator import Session
 from orchestrator.driver.state import Life
 from orchestrator.errors import Failure
 from orchestrator.lab import lab_file
-from orchestrator.lab.lab_file import render
+from orchestrator.lab.template import render
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.validation import configuration, html_report, run, storage
 from orchestrator.validation.report import (

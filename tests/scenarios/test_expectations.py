@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from model.scenario.scenario import Expectation, GroupSeen, Observation, unmet
+from model.scenario.scenario import Expectation, GroupObservation, Observation, unmet
 
 NOBODY_LEADS = Observation(running={"D1": (), "D2": ("HyperV-1",)})
 
@@ -19,7 +19,7 @@ def test_without_quorum_a_vm_is_down_once_it_runs_nowhere(names: tuple[str, ...]
 
 def test_with_quorum_a_vm_that_is_about_to_start_is_not_down() -> None:
     """It runs nowhere yet, but nobody has taken it offline, and it has not failed."""
-    seen = Observation({"D1": GroupSeen("PENDING", "HyperV-1", 2)}, {"HyperV-1": "UP"})
+    seen = Observation({"D1": GroupObservation("PENDING", "HyperV-1", 2)}, {"HyperV-1": "UP"})
     assert unmet(Expectation(1, down=("D1",)), seen, Observation())
 
 

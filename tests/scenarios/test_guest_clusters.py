@@ -6,7 +6,7 @@ import pytest
 
 from model.scenario.read_file import parse
 from model.scenario.scenario import ScenarioError
-from model.scenario.write_file import text_of
+from model.scenario.write_file import format_scenario
 from sim.scenario.run import run
 from tests.scenarios.test_in_simulator import SCENARIOS, read
 
@@ -23,7 +23,7 @@ def test_a_story_with_guests_can_be_written_and_read() -> None:
     """The file says everything that the story is, the guest cluster included."""
     nested = [scenario for scenario in map(read, SCENARIOS) if scenario.guests is not None]
     assert len(nested) >= 4, "four of the demos have a guest cluster"
-    assert all(parse(scenario.name, text_of(scenario)) == scenario for scenario in nested)
+    assert all(parse(scenario.name, format_scenario(scenario)) == scenario for scenario in nested)
 
 
 @pytest.mark.parametrize(

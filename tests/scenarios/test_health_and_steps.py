@@ -77,7 +77,7 @@ def test_a_guest_cluster_with_a_paused_node_is_not_healthy() -> None:
     assert play(f"{do('pause', 'G2')}, wait_s = 5", HEALTHY, lab=lab).problem.endswith(": G2 is paused")
 
 
-@pytest.mark.parametrize("start", [do("start", "HyperV-1"), do("start_all"), do("mend")])
+@pytest.mark.parametrize("start", [do("start", "HyperV-1"), do("start_all"), do("repair")])
 @pytest.mark.parametrize("stop", ["stop", "shutdown"])
 @pytest.mark.parametrize("timed", [False, True], ids=["untimed", "timed"])
 def test_a_start_waits_for_a_stop_that_has_not_finished(stop: str, start: str, timed: bool) -> None:

@@ -15,7 +15,7 @@ import pytest
 
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S, Instant, NodeId, PathName, StoreId
-from model.cluster.votes import Configuration, Electorate, Voter, next_step
+from model.cluster.votes import Configuration, Electorate, Voter, next_vote_change
 from model.history.facts import Fact, FactKind
 from model.scenario.faults import Fault, FaultKind
 from model.scenario.read_file import parse
@@ -273,13 +273,13 @@ def test_leader_has_no_evidence_of_quorum_from_its_lost_store() -> None:
     assert not desk.core.quorum.would_stand(desk.now, configuration)
 
 
-@fails_with(Electorate, "replaced", "return ", "return voter.node != self.leader and ")
+@fails_with(Electorate, "was_wiped", "return ", "return voter.node != self.leader and ")
 def test_leader_removes_the_vote_of_its_lost_store() -> None:
     """No node can cast that vote."""
     configuration = Configuration((voter(1), voter(2), voter(3)), witness=False)
     entitled = (voter(1, disk=1), voter(2), voter(3))
     for dynamic in (False, True):
-        step = next_step(configuration, electorate(entitled, entitled, dynamic_quorum=dynamic))
+        step = next_vote_change(configuration, electorate(entitled, entitled, dynamic_quorum=dynamic))
         assert step is not None
         assert step.configuration == configuration.without(voter(1))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition, on_volume, volumes_of
+from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition, make_volumes, on_volume
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import US_PER_MS, US_PER_S, LunId, NodeId
 from model.history.facts import FactKind
@@ -27,7 +27,7 @@ def definition_of(nodes: int, vms: int) -> ClusterDefinition:
     A snapshot holds all VMs, so the log may grow with their number before one is written.
     """
     properties = with_values(defaults("ws2012r2"), {"snapshot_entries": max(2000, 4 * vms)})
-    volumes = volumes_of(-(-vms // VMS_OF_A_VOLUME), LunId(2))
+    volumes = make_volumes(-(-vms // VMS_OF_A_VOLUME), LunId(2))
     hosts = tuple(NodeDefinition(NodeId(n), f"HyperV-{n}") for n in range(1, nodes + 1))
     groups = tuple(on_volume(GroupDefinition(f"D{at + 1}", LunId(0)), at, volumes) for at in range(vms))
     return ClusterDefinition("LARGE", "large", hosts, groups, LunId(1), properties=properties, volumes=volumes)

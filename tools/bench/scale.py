@@ -17,7 +17,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from model.cluster.definition import EXTENT_BLOCKS, Extent, volumes_of
+from model.cluster.definition import EXTENT_BLOCKS, Extent, make_volumes
 from model.cluster.properties import Timing, defaults, with_values
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, LunId, NodeId
 from orchestrator.driver.local import Local
@@ -38,7 +38,7 @@ VMS_OF_A_VOLUME = 125
 
 def make_lab(nodes: int, vms: int, time_scale: float) -> Lab:
     """VMs in turn on all hosts, on shared volumes (a target has 255 LUNs), and a disk witness."""
-    volumes = volumes_of(-(-vms // VMS_OF_A_VOLUME), LunId(2))
+    volumes = make_volumes(-(-vms // VMS_OF_A_VOLUME), LunId(2))
 
     def vm(at: int) -> LabVm:
         extent = Extent(1 + at % VMS_OF_A_VOLUME * EXTENT_BLOCKS, EXTENT_BLOCKS)

@@ -107,5 +107,5 @@ def down(history: History, gaps: Sequence[Span], end_s: float) -> Span | None:
 
 def histories(facts: Iterable[RecordedFact]) -> list[str]:
     """What facts say against consensus: one leader a term, one owner a generation."""
-    told = [invariants.Recorded(fact.kind, fact.node, fact.reason, fact.about) for fact in facts]
-    return [*invariants.one_leader_a_term(told), *invariants.one_owner_a_generation(told)]
+    told = [invariants.RecordedFact(fact.kind, fact.node, fact.reason, fact.about) for fact in facts]
+    return [*invariants.one_leader_per_term(told), *invariants.one_owner_per_generation(told)]

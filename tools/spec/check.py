@@ -45,7 +45,7 @@ P2: Final = ("NODES=2", "PATHS=2", "GENERATIONS=4")
 P3: Final = ("NODES=3", "PATHS=1", "GENERATIONS=3")
 V3: Final = ("START=7", "TERMS=2", "LOG=4")
 V4: Final = ("START=15", "TERMS=2", "LOG=4")
-LEADER, COMMITTED, OWNER = "one_leader_a_term", "committed_entries_survive", "one_owner_a_generation"
+LEADER, COMMITTED, OWNER = "one_leader_per_term", "committed_entries_survive", "one_owner_per_generation"
 WRITER, ALONE, REACHED, STRANDED = "one_writer", "one_owner", "not_reached", "nobody_is_stranded"
 
 # fmt: off

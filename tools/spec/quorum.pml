@@ -59,7 +59,7 @@ byte sent[TERMS + 1];
 bool begun;
 /* Ghost variables, used only by the assertions. */
 byte leader_of[TERMS + 1], committed, owner_of[LOG + 1];
-bool one_leader_a_term = true, committed_entries_survive = true, one_owner_a_generation = true, not_reached = true;
+bool one_leader_per_term = true, committed_entries_survive = true, one_owner_per_generation = true, not_reached = true;
 
 inline forget_witness(n) {
   at[n] = IDLE; saw[n] = 0;
@@ -72,8 +72,8 @@ inline act(l) {
   j = 1;
   do
   :: j <= LENGTH(l) ->
-    one_owner_a_generation = (owner_of[j] == 0 || owner_of[j] == leader_of[ENTRY(l, j)]);
-    assert(one_owner_a_generation);
+    one_owner_per_generation = (owner_of[j] == 0 || owner_of[j] == leader_of[ENTRY(l, j)]);
+    assert(one_owner_per_generation);
     owner_of[j] = leader_of[ENTRY(l, j)];
     j++
   :: else -> break
@@ -96,8 +96,8 @@ inline see_term(n, t) {
 
 /* The candidate receives a second vote, which with its own forms a quorum. */
 inline elect(n) {
-  one_leader_a_term = (leader_of[term[n]] == 0 || leader_of[term[n]] == n);
-  assert(one_leader_a_term);
+  one_leader_per_term = (leader_of[term[n]] == 0 || leader_of[term[n]] == n);
+  assert(one_leader_per_term);
   committed_entries_survive = (PREFIX(log[n], LENGTH(committed)) == committed);
   assert(committed_entries_survive);
 #ifdef REACH_LAST_TERM

@@ -42,7 +42,7 @@ byte term[VOTERS], from[VOTERS], length[VOTERS];
 bool voted[VOTERS];
 /* Known to nobody but the assertions: the newest committed entry. */
 byte committed_from, committed;
-bool one_leader_a_term = true, committed_entries_survive = true, nobody_is_stranded = true, not_reached = true;
+bool one_leader_per_term = true, committed_entries_survive = true, nobody_is_stranded = true, not_reached = true;
 /* What a step needs while it is made; 0 between steps. */
 byte as_new[VOTERS], i, k, v, holders, votes;
 
@@ -167,8 +167,8 @@ init {
           :: else
           fi
         }
-        one_leader_a_term = (leader_of[t] == 0);
-        assert(one_leader_a_term);
+        one_leader_per_term = (leader_of[t] == 0);
+        assert(one_leader_per_term);
         committed_entries_survive = HAS(from[n], length[n], committed_from, committed);
         assert(committed_entries_survive);
         leader_of[t] = n + 1;

@@ -13,7 +13,7 @@ from prometheus_client.core import GaugeMetricFamily
 
 from model.cluster.definition import ClusterDefinition, GroupDefinition
 from model.cluster.policy import Policy
-from model.cluster.properties import PROFILES, Properties, knows_sites
+from model.cluster.properties import PROFILES, Properties, supports_sites
 from model.cluster.resources import PHYSICAL_DISK, VIRTUAL_MACHINE, ResourcePolicy
 from model.cluster.vocabulary import DrainStatus, GroupState, NodeState, NodeStatus, ResourceState
 from orchestrator.lab.lab import BUS_NAMES
@@ -139,7 +139,7 @@ def _of_version(now: Properties) -> dict[str, float]:
         "block_cache_size": 1024 if PROFILES.index(now.profile) >= PROFILES.index("ws2019") else 0,
         "cluster_functional_level": _FUNCTIONAL_LEVELS.get(now.profile, 0),
         "cross_subnet_threshold": 5 if old else 20,
-        "hang_recovery_action": 6 if knows_sites(now.profile) else 3,
+        "hang_recovery_action": 6 if supports_sites(now.profile) else 3,
         "max_number_of_nodes": 16 if now.profile == "ws2008r2" else 64,
     }
 
@@ -244,7 +244,7 @@ def _nodes(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:
         if row is not None:
             shown = node_state(snapshot, row)
             values["state"] = NodeState[shown] if shown in NodeState.__members__ else NodeState.DOWN
-            if knows_sites(snapshot.definition.properties.profile):
+            if supports_sites(snapshot.definition.properties.profile):
                 values["status_information"] = NodeStatus[row.status]
             values["dynamic_weight"], values["node_weight"] = row.dynamic_weight, row.weight
             values["node_drain_status"] = DrainStatus[row.drain]
@@ -267,7 +267,7 @@ def _groups(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:
             "group_type": GROUP_TYPES.get(group_type([each.type for each in row.resources]), UNKNOWN_TYPE),
             "state": _group_number(shown),
         }
-        if knows_sites(now.profile):
+        if supports_sites(now.profile):
             values["cold_start_setting"] = 0
             values["resiliency_period"] = NONE if own_ms is None else own_ms / 1000
         policy = policy_of(row)

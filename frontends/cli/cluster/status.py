@@ -101,13 +101,13 @@ def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: b
     hvc log -f -k GROUP_ASSIGNED -k VM_ONLINE
     hvc log --node HyperV-2
     """
+    from model.formats.suggestions import suggest
     from model.history.facts import FactKind
     from orchestrator.errors import Failure
-    from orchestrator.lab.toml_reader import near
 
     for kind in kinds:
         if kind.upper() not in FactKind.__members__:
-            remedy = near(kind, FactKind.__members__) or "see docs/glossary.md"
+            remedy = suggest(kind, FactKind.__members__) or "see docs/glossary.md"
             raise Failure(Exit.NOT_FOUND, f"there is no fact {kind!r}", remedy)
     wanted = {kind.upper() for kind in kinds}
 

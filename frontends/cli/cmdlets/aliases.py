@@ -84,9 +84,9 @@ def heard(arguments: Sequence[str], options: Options) -> Call:
         return Call(((first, *arguments[1:]),))
     name = known.get(first.lower())
     if name is None:
-        from orchestrator.lab.toml_reader import near
+        from model.formats.suggestions import suggest
 
-        remedy = near(first, known.values()) or "see `hvc --help`"
+        remedy = suggest(first, known.values()) or "see `hvc --help`"
         raise Failure(Exit.NOT_FOUND, f"the product has no cmdlet {first!r} that is known here", remedy)
     if name in NOT_EMULATED:
         why = NOT_EMULATED[name]

@@ -45,7 +45,7 @@ def new_lab(file: Path, name: str, force: bool) -> None:
     hvc new lab big.toml --name BIG
     """
     from orchestrator.lab.lab import NAME
-    from orchestrator.lab.lab_file import render
+    from orchestrator.lab.template import render
 
     if not NAME.fullmatch(name):
         raise Failure(
@@ -92,15 +92,15 @@ def check(file: Path) -> None:
 
 def _read_scenario_lab(file: Path) -> Lab | None:
     """Return the lab of a scenario file, or None for any other file. Raises Failure for an invalid scenario."""
-    from model.formats.diagnostics import NotToml, toml
+    from model.formats.diagnostics import TomlSyntaxError, parse_toml
     from model.scenario.read_file import parse
     from orchestrator.scenario.lab import lab_for
 
     from .run import unreadable
 
     try:
-        text, document = toml(file.read_bytes())
-    except (OSError, NotToml):
+        text, document = parse_toml(file.read_bytes())
+    except (OSError, TomlSyntaxError):
         return None
     if "cluster" in document or not document.keys() & {"why", "step", "lab"}:
         return None

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Final, NoReturn
 
-from model.formats.diagnostics import near
+from model.formats.suggestions import suggest
 
 COMMANDS: Final = {
     "run": ("frontends.cli.sim.run", "scenario files, in virtual time"),
@@ -49,7 +49,7 @@ def main(arguments: list[str] | None = None, show: Callable[..., None] | None = 
         print(HELP.format(commands=commands))
         return 0 if asked else 2
     if asked[0] not in COMMANDS:
-        hint = near(asked[0], COMMANDS) or f"one of {', '.join(COMMANDS)}"
+        hint = suggest(asked[0], COMMANDS) or f"one of {', '.join(COMMANDS)}"
         print(f"hvc sim: there is no command {asked[0]!r}; {hint}", file=sys.stderr)
         return 2
     module = importlib.import_module(COMMANDS[asked[0]][0])

@@ -22,7 +22,7 @@ from analysis.study.plot import SUFFIXES, PlottingUnavailable, load_pyplot
 from analysis.study.report import format_problems, replace_section
 from analysis.study.study_file import MAX_YEARS, RatesFile, StudyError, read_rates
 from analysis.study.worker_pool import WorkersLost, parallel_map
-from model.formats.diagnostics import NotToml, toml
+from model.formats.diagnostics import TomlSyntaxError, parse_toml
 
 UNTIL_REPAIRED: Final = "until repaired"
 
@@ -66,8 +66,8 @@ def cell_of(part: tuple[FaultCase, ServiceTopology]) -> Cell:
 def expectations(path: Path) -> dict[tuple[FaultCase, ServiceTopology], float | None]:
     """What a file says: seconds, or None for a service that waits until somebody mends it. Raises ValueError."""
     try:
-        _, document = toml(path.read_bytes())
-    except (OSError, NotToml) as error:
+        _, document = parse_toml(path.read_bytes())
+    except (OSError, TomlSyntaxError) as error:
         raise ValueError(f"{path}: {error}") from None
     found: dict[tuple[FaultCase, ServiceTopology], float | None] = {}
     for trouble in FaultCase:

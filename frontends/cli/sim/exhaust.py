@@ -12,7 +12,7 @@ import time
 from dataclasses import fields, replace
 from typing import Any
 
-from model.formats.diagnostics import near
+from model.formats.suggestions import suggest
 from sim.exhaustive.search import BOUNDS, Bound, Limits, Report, Search, start
 from sim.exhaustive.steps import Faults
 
@@ -55,7 +55,7 @@ def _chosen(made: argparse.ArgumentParser, asked: argparse.Namespace) -> list[Bo
     """The bounds that were asked for, with what was asked to be different; all that is wrong is said at once."""
     known = {bound.name: bound for bound in BOUNDS}
     wrong = [
-        f"no bound is called {name}; {near(name, known) or '--list shows them all'}"
+        f"no bound is called {name}; {suggest(name, known) or '--list shows them all'}"
         for name in asked.bounds
         if name not in known
     ]

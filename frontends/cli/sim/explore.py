@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 from model.cluster.properties import DEFAULT_PROFILE, PROFILES
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
-from model.scenario.write_file import text_of
+from model.scenario.write_file import format_scenario
 from sim.explore.campaign import Assignment, Done, Journal, Pool, Report, Workers, explore, table, unusable
 from sim.explore.shrink import DoesNotFail, History, NestedShrinker, Shrinker, as_scenario
 from sim.explore.trace import DULL, sentence, story, trace
@@ -364,7 +364,7 @@ def _shrink(assignment: Assignment, done: Done, directory: Path, as_json: bool) 
     scenario = as_scenario(small, name, why)
     directory.mkdir(parents=True, exist_ok=True)
     file = directory / f"{name}.toml"
-    file.write_text(text_of(scenario))
+    file.write_text(format_scenario(scenario))
     outcome = run(scenario)
     trace_of(file).write_text("\n".join(trace(outcome.facts, outcome.problem)) + "\n")
     if as_json:

@@ -136,10 +136,10 @@ def _named(name: str, known: list[LabDir], stopped: bool) -> LabDir:
     """
     found = [each for each in known if name.lower() in (each.name.lower(), each.title.lower())]
     if not found:
-        from orchestrator.lab.toml_reader import near
+        from model.formats.suggestions import suggest
 
         there = f"there are: {', '.join(each.title for each in known)}" if known else "start one with `hvc up`"
-        remedy = near(name, [each.name for each in known]) or there
+        remedy = suggest(name, [each.name for each in known]) or there
         raise Failure(Exit.NOT_FOUND, f"there is no lab {name!r}", remedy)
     hosts = [each for each in found if each.hosts is None]
     if len(hosts) > 1:  # earlier versions allowed names that differ only by case

@@ -13,10 +13,10 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from model.cluster.force_epochs import term_text
+from model.cluster.force_epochs import format_term
 from orchestrator.driver.driver import Addresses
 from orchestrator.driver.state import Life, Role
-from orchestrator.lab.lab import size_text
+from orchestrator.lab.lab import format_size
 from orchestrator.observe.json_views import (
     group_state,
     is_shared,
@@ -103,7 +103,7 @@ def _head(snapshot: Snapshot) -> RenderableType:
     elif row.witness:
         holder = witness_holder(snapshot) or "nobody"
         text.append(f", {row.witness} witness (vote {row.witness_dynamic_weight}, held by {holder})", style="")
-    text.append(f", leader {snapshot.node_name(best.leader)} in term {term_text(best.term)}", style="")
+    text.append(f", leader {snapshot.node_name(best.leader)} in term {format_term(best.term)}", style="")
     if row.forced:
         text.append("\nQuorum is FORCED: votes are ignored until enough nodes have joined", style="yellow")
         waiting = [node.name for node in best.nodes if node.needs_prevent_quorum]
@@ -192,7 +192,7 @@ def luns(snapshot: Snapshot) -> RenderableType:
         table.add_row(
             str(row.lun),
             lun_for(snapshot, row),
-            size_text(row.blocks * 512),
+            format_size(row.blocks * 512),
             "-" if holder is None else machine(snapshot, holder.nexus.initiator),
             f"{row.type} Write Exclusive, Registrants Only" if row.type == 5 else str(row.type or "-"),
             "\n".join(keys) or "-",

@@ -116,7 +116,7 @@ def _lives(fault: Fault, nodes: list[str]) -> Iterator[tuple[str, str]]:
         yield f"bus-{fault.target}", "dead" if fault.kind is FaultKind.BUS_KILL else "running"
     elif fault.kind in (FaultKind.SAN_KILL, FaultKind.SAN_CRASH, FaultKind.SAN_POWER_LOSS, FaultKind.SAN_START):
         yield "san", "running" if fault.kind is FaultKind.SAN_START else "dead"
-    elif fault.kind is FaultKind.MEND:
+    elif fault.kind is FaultKind.REPAIR:
         yield from ((name, "running") for name in (*nodes, "san", *(f"bus-{bus}" for bus in BUS_NAMES)))
 
 

@@ -118,7 +118,7 @@ def deviations(scene: Scene) -> list[Fault]:
         found += [Fault(FaultKind.PAUSE, name)] if look["state"] == "Paused" else []
         for wire in look["cut"]:
             kind, _, one = wire.partition(":")
-            found.append(Fault(_CUTS[kind], name, wire=one))
+            found.append(Fault(_CUTS[kind], name, link=one))
     found += [
         Fault(FaultKind.BUS_KILL, bus[4:])
         for bus, life in scene["processes"].items()

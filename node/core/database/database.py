@@ -10,7 +10,7 @@ from collections.abc import Container
 from dataclasses import replace
 from functools import lru_cache
 
-from model.cluster.definition import ClusterDefinition, first_store
+from model.cluster.definition import ClusterDefinition, initial_store_id
 from model.cluster.force_epochs import first_generation
 from model.cluster.policy import AffinityRule, Priority
 from model.cluster.properties import CHANGEABLE, Changes
@@ -159,7 +159,7 @@ class Database:
         """A new cluster: nobody is up; groups are dealt out to their first preferred owner, or in turn."""
         members = tuple(
             Member(
-                n.id, n.name, n.weight, first_store(definition.id, n.id), Incarnation(0), False, False,
+                n.id, n.name, n.weight, initial_store_id(definition.id, n.id), Incarnation(0), False, False,
                 outside=n.outside,
             )
             for n in definition.nodes
@@ -514,7 +514,7 @@ def _first_snapshot(definition: ClusterDefinition) -> Snapshot:
 def founded(definition: ClusterDefinition, node: NodeId) -> SavedState:
     """What `New-Cluster` writes to the disk of `node`: the same database on every node, nobody a member yet."""
     snapshot = _first_snapshot(definition)
-    return SavedState(first_store(definition.id, node), Incarnation(0), FIRST_TERM, NO_NODE, snapshot, ())
+    return SavedState(initial_store_id(definition.id, node), Incarnation(0), FIRST_TERM, NO_NODE, snapshot, ())
 
 
 def wiped(store: StoreId, incarnation: Incarnation) -> SavedState:

@@ -9,11 +9,11 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from model.cluster.definition import GroupDefinition
+from model.cluster.dependencies import resource_names
 from model.cluster.policy import AffinityRule, Priority
 from model.cluster.properties import Changes
-from model.cluster.resources import names
 from model.cluster.vocabulary import (
-    NO_LIFE,
+    NO_INCARNATION,
     NO_NODE,
     DrainStatus,
     Failback,
@@ -167,7 +167,7 @@ class Group:
     moves: int = 0
     migration: MigrationState = MigrationState.NO_MIGRATION
     resumes: int = 0
-    holder: Incarnation = NO_LIFE
+    holder: Incarnation = NO_INCARNATION
     resources: tuple[ResourceStatus, ...] = ()
     revision: int = 0
 
@@ -274,7 +274,7 @@ class Group:
         )
 
     def _with_providers(self, name: str) -> set[str]:
-        needs = {each.name: names(each.needs()) for each in self.definition.resources}
+        needs = {each.name: resource_names(each.needs()) for each in self.definition.resources}
         found, ahead = {name}, [name]
         while ahead:
             further = [other for other in needs.get(ahead.pop(), ()) if other not in found]

@@ -8,7 +8,7 @@ others record only that a node was lost.
 
 from __future__ import annotations
 
-from model.cluster.force_epochs import epoch_of, epoch_text
+from model.cluster.force_epochs import epoch_of, format_epoch
 from model.cluster.policy import Priority
 from model.cluster.vocabulary import DrainStatus, GroupState, Incarnation, NodeId
 from model.formats.canonical_json import Malformed
@@ -228,9 +228,9 @@ class Replica:
             case FormCluster(reason):
                 fact(FactKind.CLUSTER_FORMED, reason, term=term)
             case ForceQuorum(epoch, reason):
-                fact(FactKind.QUORUM_FORCED, reason, epoch=epoch_text(epoch))
+                fact(FactKind.QUORUM_FORCED, reason, epoch=format_epoch(epoch))
             case EndForced(reason):
-                fact(FactKind.FORCED_ENDED, reason, epoch=epoch_text(epoch_of(term)))
+                fact(FactKind.FORCED_ENDED, reason, epoch=format_epoch(epoch_of(term)))
             case NodeUp(node, incarnation, _):
                 fact(FactKind.NODE_UP, "it has caught up and hears the leader", peer=node, incarnation=incarnation)
             case NodeDown(node, incarnation, reason):

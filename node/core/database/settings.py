@@ -6,7 +6,7 @@ or a vote under way rests on stays as it was made.
 
 from __future__ import annotations
 
-from model.cluster.properties import Changes, Properties, changed
+from model.cluster.properties import Changes, Properties, with_changes
 
 
 class Settings:
@@ -23,4 +23,4 @@ class Settings:
         """The database says what has been changed."""
         if changes != self._changes:
             self._changes = changes
-            self.now = changed(self._made, changes)
+            self.now = with_changes(self._made, changes)

@@ -13,13 +13,13 @@ from typing import Final, assert_never
 
 from model.cluster.definition import Extent
 from model.cluster.vocabulary import Generation, Instant, LunId, NodeId, PathName
-from model.storage.damage import Damage, names, sentence
+from model.storage.damage import Damage, describe_damage, names
 from model.storage.journal import (
     MAX_GROUP,
     MAX_PAYLOAD_BYTES,
-    Broken,
-    Found,
-    Kind,
+    JournalBroken,
+    RecordKind,
+    TailFound,
     TailSearch,
     capacity,
     client_capacity,
@@ -27,11 +27,11 @@ from model.storage.journal import (
     genesis,
     is_blank,
     lba_of,
-    may_follow,
     size_problem,
+    superseded_reason,
 )
 from model.storage.scsi import Capacity, Command, Payload, Read, ReadCapacity, Result, Write
-from model.storage.vhd import footer_problem, format_disk, is_restored, settled
+from model.storage.vhd import clear_restored_mark, footer_problem, format_disk, is_restored
 from node.core.interface.effects import SetTimer
 from node.core.interface.events import PathChanged, ScsiCompleted, TimerFired
 from node.core.interface.messages import GuestImage, matches_journal, tail_range
@@ -348,14 +348,14 @@ class Guest:
                 assert self._image is not None
                 if matches_journal(self._image, payload):
                     self._tail = self._image.tail
-                    self._write_first_record(now, Kind.RESUME, out)
+                    self._write_first_record(now, RecordKind.RESUME, out)
                 else:
                     self._image = None
                     self._power_on(now, out)
             case GuestState.BOOTING:
                 self._tail = self._next_tail
                 if self._restored_footer:
-                    footer, self._restored_footer = settled(self._restored_footer), b""
+                    footer, self._restored_footer = clear_restored_mark(self._restored_footer), b""
                     self._disk.begin(now, Write(self._lun_blocks - 1, footer, fua=True), self._paths, out)
                     return
                 self._state = GuestState.ONLINE
@@ -398,16 +398,16 @@ class Guest:
         match self._search.feed(data):
             case None:
                 self._disk.begin(now, Read(*self._search.next_read()), self._paths, out)
-            case Broken(reason):
+            case JournalBroken(reason):
                 self._stop("boot", reason, out)
-            case Found(tail):
+            case TailFound(tail):
                 self._search = None
-                newer = may_follow(tail, self._generation, self._node)
+                newer = superseded_reason(tail, self._generation, self._node)
                 if newer is not None and not self._restored_footer:
                     self._stop("fenced", newer, out)
                     return
                 if tail.damage & Damage.SYSTEM:
-                    self._stop("boot", sentence(tail.damage), out)
+                    self._stop("boot", describe_damage(tail.damage), out)
                     return
                 self._tail = tail
                 self._disk_ready(now, out)
@@ -435,15 +435,15 @@ class Guest:
         return self._tail.saved
 
     def _come_up(self, now: Instant, out: list[GuestEffect]) -> None:
-        self._write_first_record(now, Kind.RESTORED if self._restored else Kind.BOOT, out)
+        self._write_first_record(now, RecordKind.RESTORED if self._restored else RecordKind.BOOT, out)
 
-    def _write_first_record(self, now: Instant, kind: Kind, out: list[GuestEffect]) -> None:
+    def _write_first_record(self, now: Instant, kind: RecordKind, out: list[GuestEffect]) -> None:
         if self._tail.sequence >= capacity(self._lun_blocks):
             self._stop("boot", "the journal is full to its last block: no boot record fits", out)
             return
         self._state = GuestState.BOOTING
         anew = bool(self._restored_footer)
-        block, self._next_tail = encode(self._tail, kind, self._generation, self._node, anew=anew)
+        block, self._next_tail = encode(self._tail, kind, self._generation, self._node, after_restore=anew)
         self._disk.begin(now, Write(lba_of(self._next_tail.sequence), block, fua=True), self._paths, out)
 
     # -- appends -------------------------------------------------------------------------------------------
@@ -485,7 +485,7 @@ class Guest:
         blocks: list[bytes] = []
         while self._waiting and len(blocks) < MAX_GROUP:
             ticket, payload = self._waiting.popleft()
-            block, tail = encode(tail, Kind.DATA, self._generation, self._node, payload)
+            block, tail = encode(tail, RecordKind.DATA, self._generation, self._node, payload)
             blocks.append(block)
             self._flight.append(ticket)
         self._next_tail = tail
@@ -560,7 +560,7 @@ class Guest:
         if self._state is not GuestState.SAVING:
             return
         self._state = GuestState.SEALING
-        block, self._next_tail = encode(self._tail, Kind.SAVED, self._generation, self._node)
+        block, self._next_tail = encode(self._tail, RecordKind.SAVED, self._generation, self._node)
         self._disk.begin(now, Write(lba_of(self._next_tail.sequence), block, fua=True), self._paths, out)
 
     def _stop(self, cause: str, reason: str, out: list[GuestEffect]) -> None:
@@ -597,7 +597,7 @@ class Guest:
             return False
         damage, self._breaks = self._breaks, 0
         block, self._next_tail = encode(
-            self._tail, Kind.DAMAGE, self._generation, self._node, names(damage).encode(), damage
+            self._tail, RecordKind.DAMAGE, self._generation, self._node, names(damage).encode(), damage
         )  # fmt: skip
         self._disk.begin(now, Write(lba_of(self._next_tail.sequence), block, fua=True), self._paths, out)
         return True
@@ -615,7 +615,7 @@ class Guest:
                 out.append(SetTimer(VIRUS_TIMER, Instant(now + self._spread_us)))
             if damage & Damage.SYSTEM:
                 self._breaks = 0
-                self._stop("crashed", sentence(damage), out)
+                self._stop("crashed", describe_damage(damage), out)
 
     def _infect(self, now: Instant, out: list[GuestEffect]) -> None:
         """It is time to try another VM; one that is paused tries none."""

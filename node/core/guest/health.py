@@ -10,7 +10,7 @@ from typing import Final
 
 from model.cluster.policy import JOURNAL_SERVICE
 from model.cluster.vocabulary import VmHealth
-from model.storage.damage import CAUGHT, DAMAGES, Damage, sentence
+from model.storage.damage import CAUGHT, DAMAGES, Damage, describe_damage
 
 from .interface import Append, Break, Damaged, Fetch, GuestEvent, Infects, PowerOff, Refuse
 
@@ -100,13 +100,13 @@ class InjectedFaults:
     def _refused(self, event: Append | Fetch) -> tuple[str, str] | None:
         """How a client is answered in the guest's stead: (code, reason)."""
         if self.damage & Damage.APPLICATION:
-            return "application", sentence(Damage.APPLICATION)
+            return "application", describe_damage(Damage.APPLICATION)
         if JOURNAL_SERVICE in self._failed:
             return "application", "the application in the VM has crashed"
         if self.damage & Damage.VIRUS and not self._program:
-            return "virus", sentence(Damage.VIRUS)
+            return "virus", describe_damage(Damage.VIRUS)
         if self.damage & Damage.DISK_FULL and isinstance(event, Append):
-            return "full", sentence(Damage.DISK_FULL)
+            return "full", describe_damage(Damage.DISK_FULL)
         return None
 
     def _unheard_by(self, event: GuestEvent) -> tuple[GuestEvent | None, tuple[Refuse, ...]]:

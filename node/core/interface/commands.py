@@ -11,7 +11,7 @@ from typing import TypeAlias, get_args
 
 from model.cluster.policy import AffinityRule, Policy
 from model.cluster.vocabulary import (
-    NO_LIFE,
+    NO_INCARNATION,
     NO_NODE,
     DrainStatus,
     Failback,
@@ -138,7 +138,7 @@ class AssignGroup:
     restarts: int  # on the current node, within RestartPeriod
     failovers: int  # within FailoverPeriod
     resumes: int = 0  # the number of the live migration whose paused VM is resumed; 0 to boot
-    holder: Incarnation = NO_LIFE  # the owner's incarnation that received the VM's memory
+    holder: Incarnation = NO_INCARNATION  # the owner's incarnation that received the VM's memory
 
 
 @dataclass(frozen=True, slots=True)

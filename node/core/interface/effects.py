@@ -9,8 +9,7 @@ from __future__ import annotations
 from typing import TypeAlias
 
 from model.cluster.definition import Extent
-from model.cluster.resources import Entry as EntryPoint
-from model.cluster.resources import ResourceDefinition
+from model.cluster.resources import EntryPoint, ResourceDefinition
 from model.cluster.vocabulary import NO_NODE, Generation, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
 from model.storage.scsi import Command as ScsiCommand

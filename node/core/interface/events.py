@@ -10,7 +10,7 @@ from typing import TypeAlias
 
 from model.cluster.vocabulary import Generation, Incarnation, NodeId, PathName, StoreId, VmHealth
 from model.storage.scsi import Result
-from model.storage.witness_file import ShareAnswer
+from model.storage.witness_file import ShareReply
 from model.values import value
 
 from .messages import GuestImage, Heartbeat, Message
@@ -80,7 +80,7 @@ class WitnessReplied:
     """The result of CallWitness. After a timeout the outcome is UNKNOWN: the request may or may not have executed."""
 
     token: int
-    answer: ShareAnswer
+    answer: ShareReply
 
 
 @value

@@ -11,7 +11,7 @@ from typing import Any, TypeAlias, TypeVar
 
 from model.cluster.vocabulary import US_PER_MS, Instant, LunId, PathName
 from model.storage.scsi import Command, Result, SenseKey, Status
-from model.storage.witness_file import ShareAnswer, ShareRequest
+from model.storage.witness_file import ShareReply, ShareRequest
 from model.values import value
 
 from .effects import CallWitness, SubmitScsi
@@ -49,7 +49,7 @@ class Wait:
 
 ScsiResults: TypeAlias = tuple[Result, ...]
 Steps: TypeAlias = Generator[ScsiBatch | Wait, ScsiResults, T]
-ShareSteps: TypeAlias = Generator[ShareCall | Wait, ShareAnswer, T]
+ShareSteps: TypeAlias = Generator[ShareCall | Wait, ShareReply, T]
 Paths: TypeAlias = Callable[[], tuple[PathName, ...]]
 
 
@@ -145,7 +145,7 @@ class Procedures:
         if running.missing == 0:
             self._resume(now, running, tuple(each for each in running.results if each is not None))
 
-    def share_replied(self, now: Instant, token: int, answer: ShareAnswer) -> None:
+    def share_replied(self, now: Instant, token: int, answer: ShareReply) -> None:
         """Deliver a reply from the witness share. Replies for cancelled procedures are ignored."""
         running = self._share_calls.pop(token, None)
         if running is not None and self._running.get(running.name) is running:
@@ -163,7 +163,7 @@ class Procedures:
         self._next_token += 1
         self._out.add(SubmitScsi(self._next_token, path, lun, command))
 
-    def _resume(self, now: Instant, running: _Running, results: ScsiResults | ShareAnswer) -> None:
+    def _resume(self, now: Instant, running: _Running, results: ScsiResults | ShareReply) -> None:
         try:
             step = running.steps.send(results) if running.begun else next(running.steps)
         except StopIteration as stop:

@@ -13,7 +13,7 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.policy import Priority
-from model.cluster.properties import Timing, knows_priorities, protects_networks
+from model.cluster.properties import Timing, supports_priorities, supports_protected_networks
 from model.cluster.vocabulary import (
     NO_NODE,
     DrainStatus,
@@ -171,7 +171,9 @@ class GroupPlanner:
             where = {group.name: group.moving_to or group.owner for group in running}
         status = self._node_status
         able = status.eligible_nodes(database, without)
-        unlinked = status.unlinked_networks() if protects_networks(self._definition.properties.profile) else {}
+        unlinked = (
+            status.unlinked_networks() if supports_protected_networks(self._definition.properties.profile) else {}
+        )
         room = self._room(database, without)
         return Candidates(
             able, where, self._bonds, self._places, room, status.unavailable_nodes(database, able), unlinked
@@ -382,7 +384,7 @@ class GroupPlanner:
         """No node takes a group as things are: make room, or have others move for it; or say why it waits."""
         definition, nodes = group.definition, self._candidates
         allowed = eligible(definition, group.owner, nodes, leave, (Obstacle.MEMORY, *TO_START))
-        if allowed and knows_priorities(self._definition.properties.profile):
+        if allowed and supports_priorities(self._definition.properties.profile):
             groups = self._database().groups.values()
             made = make_room(group, allowed, groups, nodes, {p.group for p in self._preempted})
             if made is not None:

@@ -12,7 +12,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.force_epochs import epoch_of
 from model.cluster.properties import Timing, spreads_coordinators
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
-from model.cluster.votes import Configuration, Electorate, Voter, is_tie, keeps_vote, next_step
+from model.cluster.votes import Configuration, Electorate, Voter, is_tie, keeps_vote, next_vote_change
 from node.core.database.database import Database
 from node.core.database.records import Member
 from node.core.database.replica import EVICTED, STOPPED_POLITELY
@@ -292,7 +292,7 @@ class Planner:
             tuple(v.node for v in self._state.log.configuration.voters if not self._node_status.is_present(v)),
             database.disk_only,
         )
-        step = next_step(self._state.log.configuration, electorate)
+        step = next_vote_change(self._state.log.configuration, electorate)
         if step is None or not self._confirmed(now, step.configuration):
             return []
         if not self._quorum.would_stand(now, step.configuration):

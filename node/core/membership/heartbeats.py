@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from model.cluster.properties import Timing, patience
+from model.cluster.properties import Timing, timeout_factor
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from node.core.interface.effects import ProbePeer, Publish
@@ -401,7 +401,7 @@ class RelayedHeartbeats(Heartbeats):
             return [node for node in wanted if node == audience or node in asking]
         silent = [node for node in wanted if self.peers[node].unreachable]
         heard = [node for node in wanted if not self.peers[node].unreachable]
-        seldom = patience(len(self.peers))
+        seldom = timeout_factor(len(self.peers))
         if self.sequence >= seldom and all(now - peer.last_bus >= self._quiet for peer in self.peers.values()):
             return heard + self._in_turn(silent, FEW)
         # A bus works here, or may in a moment. Who has none calls us.

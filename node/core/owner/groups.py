@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from model.cluster.properties import Properties, Timing, watches_applications
+from model.cluster.properties import Properties, Timing, supports_vm_monitoring
 from model.cluster.vocabulary import NO_NODE, US_PER_MS, Generation, Incarnation, Instant, NodeId, PathName
 from model.history.facts import FactKind, Value
-from model.storage.damage import Damage, sentence
+from model.storage.damage import Damage, describe_damage
 from node.core.database.database import Database, Group
 from node.core.fencing.disk_online import DiskOutcome, bring_online, join_path, keep, told
 from node.core.fencing.reservation import Seen
@@ -157,7 +157,7 @@ class Groups:
         self._timing = timing
         self._time_scale = properties.time_scale
         self._starts = properties.concurrent_starts
-        self._watches = watches_applications(properties.profile)
+        self._watches = supports_vm_monitoring(properties.profile)
         self._out = out
         self._migrations = migrations
         self._incoming = incoming
@@ -361,7 +361,7 @@ class Groups:
         run = self.runs.get(event.group)
         if run is not None and run.generation == event.generation and event.damage:
             run.disk_full = bool(event.damage & Damage.DISK_FULL)
-            reason = sentence(event.damage)
+            reason = describe_damage(event.damage)
             self._out.fact(FactKind.VM_HARMED, reason, group=event.group, generation=event.generation)
 
     # ending a run

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from model.cluster.dependencies import is_satisfied, resource_names
 from model.cluster.policy import RestartAction
 from model.cluster.properties import Timing
-from model.cluster.resources import Entry, ResourceDefinition, disk_name, holds, names
+from model.cluster.resources import EntryPoint, ResourceDefinition, disk_name
 from model.cluster.vocabulary import Instant, ResourceState
 from model.history.facts import FactKind, Value
 from node.core.database.database import Group
@@ -18,7 +19,7 @@ from node.core.database.records import ResourceStatus
 from node.core.interface.outbox import Outbox
 
 _UP = (ResourceState.ONLINE, ResourceState.ONLINE_PENDING, ResourceState.OFFLINE_PENDING)
-_WORK = (Entry.ONLINE, Entry.OFFLINE, Entry.TERMINATE)
+_WORK = (EntryPoint.ONLINE, EntryPoint.OFFLINE, EntryPoint.TERMINATE)
 
 
 class HostedResource:
@@ -33,11 +34,11 @@ class HostedResource:
         self.definition = definition
         self.name = definition.name
         self.needs = definition.needs()
-        self.mentions = frozenset(names(self.needs))
+        self.mentions = frozenset(resource_names(self.needs))
         self.state = ResourceState.OFFLINE
         self.wanted = status.wanted
         self.tries, self.tests = status.tries, status.tests
-        self.call: Entry | None = None  # that has no answer yet
+        self.call: EntryPoint | None = None  # that has no answer yet
         self.token = 0
         self.since = Instant(0)  # when it was made
         self.looks_at = self.is_at = Instant(0)
@@ -56,7 +57,7 @@ class HostedResource:
     @property
     def up(self) -> bool:
         """Whether anything of it may still run."""
-        return self.state in _UP or self.call is Entry.TERMINATE
+        return self.state in _UP or self.call is EntryPoint.TERMINATE
 
 
 class ResourceControl:
@@ -129,7 +130,7 @@ class ResourceControl:
 
     def _patience(self, held: HostedResource) -> int:
         policy = held.definition.policy
-        pends = held.call in (Entry.ONLINE, Entry.OFFLINE)
+        pends = held.call in (EntryPoint.ONLINE, EntryPoint.OFFLINE)
         return self._timing.of_ms(policy.pending_timeout_ms if pends else policy.deadlock_timeout_ms)
 
     # what happens
@@ -157,23 +158,23 @@ class ResourceControl:
             return
         call, held.call = held.call, None
         match call:
-            case Entry.ONLINE if ok:
+            case EntryPoint.ONLINE if ok:
                 held.doubted = False
                 self._poll_from(now, held)
                 self._move(held, ResourceState.ONLINE, reason or "it has come online")
-            case Entry.ONLINE:
+            case EntryPoint.ONLINE:
                 self._fail(now, held, f"it did not come online: {reason}")
-            case Entry.OFFLINE if ok:
+            case EntryPoint.OFFLINE if ok:
                 self._move(held, ResourceState.OFFLINE, reason or "it was taken offline")
-            case Entry.OFFLINE:
-                self._ask(now, held, Entry.TERMINATE)
-            case Entry.TERMINATE if held.state is not ResourceState.FAILED:
+            case EntryPoint.OFFLINE:
+                self._ask(now, held, EntryPoint.TERMINATE)
+            case EntryPoint.TERMINATE if held.state is not ResourceState.FAILED:
                 self._move(held, ResourceState.OFFLINE, "it was ended")
-            case Entry.LOOKS_ALIVE if not ok:
-                self._ask(now, held, Entry.IS_ALIVE)
-            case Entry.IS_ALIVE if not ok:
+            case EntryPoint.LOOKS_ALIVE if not ok:
+                self._ask(now, held, EntryPoint.IS_ALIVE)
+            case EntryPoint.IS_ALIVE if not ok:
                 self._fail(now, held, f"IsAlive failed: {reason}")
-            case Entry.IS_ALIVE:
+            case EntryPoint.IS_ALIVE:
                 held.doubted = False
             case _:
                 pass
@@ -207,7 +208,7 @@ class ResourceControl:
         """Take everything offline in order, or end it all at once."""
         self.going = False
         for held in self._held.values() if not polite else ():
-            if held.up and held.call is not Entry.TERMINATE:
+            if held.up and held.call is not EntryPoint.TERMINATE:
                 self._end(now, held, "it is ended with its group")
         self.advance(now)
 
@@ -219,15 +220,15 @@ class ResourceControl:
             if at is None or at > now:
                 continue
             match held.call:
-                case Entry.ONLINE:
+                case EntryPoint.ONLINE:
                     self._fail(now, held, "it was coming online without news (PendingTimeout)")
-                case Entry.OFFLINE:
+                case EntryPoint.OFFLINE:
                     self._end(now, held, "it did not go offline in time (PendingTimeout)")
                 case None if held.state is ResourceState.ONLINE:
                     self._poll(now, held)
                 case None:
                     pass
-                case Entry.TERMINATE | Entry.LOOKS_ALIVE | Entry.IS_ALIVE:
+                case EntryPoint.TERMINATE | EntryPoint.LOOKS_ALIVE | EntryPoint.IS_ALIVE:
                     reason = f"{held.call.name} has not returned within DeadlockTimeout; the monitor is ended"
                     self._out.fact(FactKind.RESOURCE_DEADLOCK, reason, **self._me, resource=held.name)
                     held.since = now
@@ -254,7 +255,7 @@ class ResourceControl:
         kept = {held.name: held for held in self._held.values() if held.state in states and self._wanted(held)}
         while True:
             online = {self._disk, *(name for name, held in kept.items() if held.state is ResourceState.ONLINE)}
-            lost = [name for name, held in kept.items() if not holds(held.needs, online)]
+            lost = [name for name, held in kept.items() if not is_satisfied(held.needs, online)]
             if not lost:
                 return set(kept)
             for name in lost:
@@ -272,9 +273,9 @@ class ResourceControl:
     def _one(self, now: Instant, held: HostedResource) -> bool:
         match held.state:
             case ResourceState.OFFLINE if held.call is None:
-                if self._wanted(held) and holds(held.needs, self._lasting()):
+                if self._wanted(held) and is_satisfied(held.needs, self._lasting()):
                     self._move(held, ResourceState.ONLINE_PENDING, "what it depends on is online")
-                    self._ask(now, held, Entry.ONLINE)
+                    self._ask(now, held, EntryPoint.ONLINE)
                     return True
             case ResourceState.ONLINE | ResourceState.ONLINE_PENDING:
                 kept = self._kept()
@@ -292,7 +293,7 @@ class ResourceControl:
         why = "what it depends on is not online" if wanted else "it is to be offline"
         if held.state is ResourceState.ONLINE:
             self._move(held, ResourceState.OFFLINE_PENDING, why)
-            self._ask(now, held, Entry.OFFLINE)
+            self._ask(now, held, EntryPoint.OFFLINE)
         else:
             self._end(now, held, why)
 
@@ -320,14 +321,14 @@ class ResourceControl:
             FactKind.RESOURCE_CHANGED, f"{before.name} to {state.name}: {reason}", **self._me, resource=held.name
         )
 
-    def _ask(self, now: Instant, held: HostedResource, entry: Entry) -> None:
+    def _ask(self, now: Instant, held: HostedResource, entry: EntryPoint) -> None:
         held.call, held.since = entry, now
         held.token = self.ask(self, held)
 
     def _end(self, now: Instant, held: HostedResource, reason: str) -> None:
         if held.state not in (ResourceState.OFFLINE_PENDING, ResourceState.FAILED):
             self._move(held, ResourceState.OFFLINE_PENDING, reason)
-        self._ask(now, held, Entry.TERMINATE)
+        self._ask(now, held, EntryPoint.TERMINATE)
 
     def _poll_from(self, now: Instant, held: HostedResource) -> None:
         policy = held.definition.policy
@@ -339,7 +340,7 @@ class ResourceControl:
         held.looks_at = Instant(now + self._timing.of_ms(policy.looks_alive_poll_interval_ms))
         if thorough:
             held.is_at = Instant(now + self._timing.of_ms(policy.is_alive_poll_interval_ms))
-        self._ask(now, held, Entry.IS_ALIVE if thorough else Entry.LOOKS_ALIVE)
+        self._ask(now, held, EntryPoint.IS_ALIVE if thorough else EntryPoint.LOOKS_ALIVE)
 
     def _fail(self, now: Instant, held: HostedResource, reason: str, *, gone: bool = False) -> None:
         """A resource has failed; its policy says what comes next. `gone`: nothing of it is left to end."""
@@ -347,7 +348,7 @@ class ResourceControl:
         about: dict[str, Value] = {"resource": held.name, "type": held.definition.type}
         self._out.fact(FactKind.RESOURCE_FAILED, reason, **self._me, **about)
         if not gone:
-            self._ask(now, held, Entry.TERMINATE)
+            self._ask(now, held, EntryPoint.TERMINATE)
         policy = held.definition.policy
         held.failed_at, held.why = now, reason
         doubted, held.doubted = held.doubted, False

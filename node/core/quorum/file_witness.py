@@ -17,7 +17,7 @@ from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId
 from model.cluster.votes import Configuration, VoterTest, has_quorum
 from model.formats.canonical_json import Malformed, dump, load
 from model.history.facts import FactKind
-from model.storage.witness_file import NO_FILE, ReadFile, ShareAnswer, ShareOutcome, WriteFile
+from model.storage.witness_file import NO_FILE, ReadFile, ShareOutcome, ShareReply, WriteFile
 from model.values import value
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Procedures, ShareCall, ShareSteps, Wait
@@ -124,7 +124,7 @@ def look() -> ShareSteps[Seen | ArbitrationResult]:
     return _seen((yield ShareCall(ReadFile())))
 
 
-def _seen(answer: ShareAnswer) -> Seen | ArbitrationResult:
+def _seen(answer: ShareReply) -> Seen | ArbitrationResult:
     if answer.outcome is ShareOutcome.UNKNOWN:
         return ArbitrationResult.NO_PATH
     if answer.outcome is ShareOutcome.BARRED:

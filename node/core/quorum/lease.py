@@ -6,7 +6,7 @@ heartbeats, and its hold on the witness. A follower's is a leader that says its 
 
 from __future__ import annotations
 
-from model.cluster.force_epochs import term_text
+from model.cluster.force_epochs import format_term
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import Instant, NodeId
 from model.cluster.votes import Configuration, Quorums, Voter, has_quorum, needs_witness
@@ -234,7 +234,7 @@ class Quorum:
             if not self._held:
                 self._held = True
                 leader: NodeId = self._state.leader
-                reason = f"node {leader} leads term {term_text(self._state.term)}"
+                reason = f"node {leader} leads term {format_term(self._state.term)}"
                 self._out.fact(FactKind.QUORUM_HELD, reason, leader=leader, term=self._state.term)
                 self._out.timer(TIMER, due)
             return False

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from model.cluster.force_epochs import epoch_of, term_text
-from model.cluster.properties import Timing, patience
+from model.cluster.force_epochs import epoch_of, format_term
+from model.cluster.properties import Timing, timeout_factor
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.cluster.votes import Voter, has_quorum, needs_witness
 from model.history.facts import FactKind
@@ -233,7 +233,7 @@ class Election:
         Were all to ask all, none would be answered in time. The other voter has two detection times, for its questions
         may arrive and its requests for votes not.
         """
-        if patience(len(self._around.known())) == 1 or self.state.role is Role.CANDIDATE:
+        if timeout_factor(len(self._around.known())) == 1 or self.state.role is Role.CANDIDATE:
             return False
         if not self.needs_no_witness() and not self._needs_witness():
             self._holds_back_since = None
@@ -290,7 +290,7 @@ class Election:
         if first:
             self._asked_at = now
             self._out.fact(FactKind.PRE_VOTE_STARTED, reason, term=state.term + 1, last_index=log.last_index)
-        pause = 2 * self._timing.stagger * patience(len(self._around.known()))
+        pause = 2 * self._timing.stagger * timeout_factor(len(self._around.known()))
         self._out.timer(TIMER, now + pause + self._stagger())
         asked = self._takes_over == state.term
         for node in self._around.known():
@@ -388,7 +388,7 @@ class Election:
         abstains = not self._around.may_vote() or (now < self._quiet_until and not message.transfer)
         reason = self._refusal(now, sender, message.transfer)
         if reason is None and message.term <= state.term:
-            reason = f"term {term_text(state.term)} has begun"
+            reason = f"term {format_term(state.term)} has begun"
         if reason is None and not state.log.is_behind(message.last_term, message.last_index):
             reason = "this node's log is newer"
             self._newer_than = now
@@ -420,11 +420,11 @@ class Election:
         state = self.state
         reason, newer = self._refusal(now, sender, message.transfer, stands=True), False
         if reason is None and message.term < state.term:
-            reason = f"term {term_text(state.term)} has begun"
+            reason = f"term {format_term(state.term)} has begun"
         if reason is None:
             state.see_term(message.term, f"node {sender} stands for election")
             if state.voted_for not in (NO_NODE, sender):
-                reason = f"this node voted for node {state.voted_for} in term {term_text(state.term)}"
+                reason = f"this node voted for node {state.voted_for} in term {format_term(state.term)}"
             elif state.role is not Role.FOLLOWER:
                 reason = "this node stands itself"
             elif not state.log.is_behind(message.last_term, message.last_index):

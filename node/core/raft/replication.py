@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from model.cluster.force_epochs import epoch_of
-from model.cluster.properties import Timing, patience
+from model.cluster.properties import Timing, timeout_factor
 from model.cluster.vocabulary import Instant, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter, has_quorum
 from model.history.facts import FactKind
@@ -107,7 +107,7 @@ class Replication:
             self._probe += 1
             progress.probe = self._probe
             progress.in_flight_since = now
-        elif now - progress.sent_at < 2 * self._delay * patience(len(self.progress)):
+        elif now - progress.sent_at < 2 * self._delay * timeout_factor(len(self.progress)):
             return
         state = self.state
         progress.sent_at = now

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from model.cluster.force_epochs import epoch_of, term_text
+from model.cluster.force_epochs import epoch_of, format_term
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from node.core.interface.outbox import Outbox
@@ -107,7 +107,7 @@ class RaftState:
         if epoch_of(term) > epoch_of(self.term) and self.log.snapshot is not None:
             self.superseded = reason
         if self.role is not Role.FOLLOWER:
-            self.resign(f"term {term_text(term)} is newer than {term_text(self.term)}: {reason}")
+            self.resign(f"term {format_term(term)} is newer than {format_term(self.term)}: {reason}")
         self.term = term
         self.voted_for = NO_NODE
         self.leader = NO_NODE
@@ -149,7 +149,7 @@ class RaftState:
         """A leader of our term was heard."""
         assert self.role is not Role.LEADER or leader == self.me, "two leaders in one term"
         if self.role is not Role.FOLLOWER:
-            self.resign(f"node {leader} leads term {term_text(self.term)}")
+            self.resign(f"node {leader} leads term {format_term(self.term)}")
         self.leader = leader
         self.leader_heard = now
         self.followed = (leader, self.term)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from model.cluster.properties import CHANGEABLE, LIMITS, Properties, changed, problems
+from model.cluster.properties import CHANGEABLE, LIMITS, Properties, problems, with_changes
 from model.cluster.vocabulary import Instant, NodeId
 from model.cluster.votes import Configuration, Voter
 from node.core.database.database import Database
@@ -125,12 +125,12 @@ def set_property(database: Database, made: Properties, request: SetClusterProper
     if name == "lower_quorum_priority_node_id" and value and value not in database.members:
         return refused("unknown-node", f"there is no node {value}")
     after = database.with_property(name, value)
-    wrong = next((text for key, text in problems(changed(made, after)) if key == name), None)
+    wrong = next((text for key, text in problems(with_changes(made, after)) if key == name), None)
     if wrong is not None:
         return refused("refused", wrong)
 
     def watch(database: Database) -> Outcome | None:
-        if getattr(changed(made, database.changes), name) != value:
+        if getattr(with_changes(made, database.changes), name) != value:
             return None
         return Outcome(True, "ok", f"{name} is {value}")
 

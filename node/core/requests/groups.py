@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from model.cluster.definition import GroupDefinition
-from model.cluster.policy import complaints
+from model.cluster.policy import placement_problems
 from model.cluster.resources import disk_name
 from model.cluster.vocabulary import NO_NODE, GroupState, MigrationState, NodeId, ResourceState
 from node.core.database.database import Database, Group
@@ -155,7 +155,7 @@ def set_rule(database: Database, request: SetAffinityRule) -> Decision:
     others = tuple(each for each in database.rules if each.name != rule.name)
     if len(others) >= MAX_RULES:
         return refused("busy", f"there are {MAX_RULES} rules; remove one first")
-    wrong = complaints((*others, rule), ())
+    wrong = placement_problems((*others, rule), ())
     if wrong:
         return refused("refused", wrong[0][1])
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
-from model.cluster.properties import Properties, changed
+from model.cluster.properties import Properties, with_changes
 from model.cluster.vocabulary import NO_NODE, DrainStatus, Failback, GroupState, Instant, MoveKind, NodeId
 from node.core.database.database import Database, Group
 from node.core.interface.commands import (
@@ -149,7 +149,7 @@ def _drain(
                 return None
 
     begin = PauseNode(node, True, drain=True, force=request.force)
-    return Decision(None, (begin, *_towards(request, database, nodes, changed(made, database.changes))), watch)
+    return Decision(None, (begin, *_towards(request, database, nodes, with_changes(made, database.changes))), watch)
 
 
 def _towards(

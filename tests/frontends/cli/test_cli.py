@@ -15,7 +15,7 @@ import pytest
 
 from orchestrator.driver.state import RECORD, marked
 from orchestrator.errors import Exit
-from orchestrator.lab.lab_file import render
+from orchestrator.lab.template import render
 
 PATIENCE_S = 60.0
 """For what takes moments: the machine may be busy."""

@@ -10,7 +10,8 @@ from click.shell_completion import BashComplete
 from frontends.cli import cli
 from model.formats import canonical_json
 from orchestrator.driver import state
-from orchestrator.lab.lab_file import parse, render
+from orchestrator.lab.lab_file import parse
+from orchestrator.lab.template import render
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from model.cluster.vocabulary import Generation, NodeId, ReservationKey
 from orchestrator.driver.driver import Address, Addresses, Member
 from orchestrator.driver.state import Life, Role
 from orchestrator.lab import lab_file
-from orchestrator.lab.lab_file import render
+from orchestrator.lab.template import render
 from orchestrator.observe import array_status, json_views
 from orchestrator.observe.snapshot import Snapshot
 

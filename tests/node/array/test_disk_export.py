@@ -21,7 +21,7 @@ import structlog
 
 from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
-from model.cluster.resources import Entry, ResourceDefinition
+from model.cluster.resources import EntryPoint, ResourceDefinition
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, LunId, NodeId, ReservationKey
 from model.storage.scsi import (
     CONFLICT,
@@ -266,7 +266,7 @@ async def test_a_resource_whose_disk_cannot_be_lent_has_failed(owner: Owner) -> 
     )  # fmt: skip
     shop = ResourceDefinition("Shop", "Database")
     with no_file_more():
-        roles.call(CallResource(7, Entry.ONLINE, "Shop", Generation(1), shop), lambda _: LUN)
+        roles.call(CallResource(7, EntryPoint.ONLINE, "Shop", Generation(1), shop), lambda _: LUN)
         assert await answers.get() == (7, False, "its disk cannot be lent to it: Too many open files")
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TypeVar
 
-from model.cluster.definition import ClusterDefinition, first_store
+from model.cluster.definition import ClusterDefinition, initial_store_id
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
@@ -77,7 +77,7 @@ class Desk:
 
     def store(self, node: int) -> StoreId:
         """The saved state that cluster creation wrote for a node."""
-        return first_store(self.definition.id, NodeId(node))
+        return initial_store_id(self.definition.id, NodeId(node))
 
     def beat(self, node: int, *, leader: int = NO_NODE, term: int = 1, **more: object) -> Heartbeat:
         """The next heartbeat of a peer."""

@@ -16,7 +16,7 @@ import pytest
 import pytest_asyncio
 import structlog
 
-from model.cluster.resources import Entry, ResourceDefinition
+from model.cluster.resources import EntryPoint, ResourceDefinition
 from model.cluster.vocabulary import Generation
 from node.core.interface.effects import CallResource
 from node.rhs.monitor import Monitor
@@ -63,7 +63,7 @@ class Node:
     def _answered(self, token: int, ok: bool, reason: str) -> None:
         self.answers[token].set_result((ok, reason))
 
-    def ask(self, entry: Entry, resource: ResourceDefinition) -> asyncio.Future[tuple[bool, str]]:
+    def ask(self, entry: EntryPoint, resource: ResourceDefinition) -> asyncio.Future[tuple[bool, str]]:
         """Call an entry point."""
         self._token += 1
         answer = self.answers[self._token] = asyncio.get_running_loop().create_future()
@@ -127,15 +127,15 @@ async def test_a_script_of_ones_own_is_a_resource(node: Node, script: Callable[[
     """Generic Script: five functions in a Python file, given the private properties."""
     web = script(SCRIPT)
     mark = Path(dict(web.properties)["mark"])
-    assert await node.ask(Entry.ONLINE, web) == (True, "")
+    assert await node.ask(EntryPoint.ONLINE, web) == (True, "")
     assert mark.read_text() == "online"
-    assert await node.ask(Entry.LOOKS_ALIVE, web) == (True, "")
-    assert await node.ask(Entry.IS_ALIVE, web) == (True, "")
-    assert await node.ask(Entry.OFFLINE, web) == (True, "")
+    assert await node.ask(EntryPoint.LOOKS_ALIVE, web) == (True, "")
+    assert await node.ask(EntryPoint.IS_ALIVE, web) == (True, "")
+    assert await node.ask(EntryPoint.OFFLINE, web) == (True, "")
     assert mark.read_text() == "offline"
-    assert (await node.ask(Entry.LOOKS_ALIVE, web))[0] is False
-    assert await node.ask(Entry.IS_ALIVE, web) == (False, "RuntimeError: somebody has touched the mark")
-    assert await node.ask(Entry.TERMINATE, web) == (True, "")
+    assert (await node.ask(EntryPoint.LOOKS_ALIVE, web))[0] is False
+    assert await node.ask(EntryPoint.IS_ALIVE, web) == (False, "RuntimeError: somebody has touched the mark")
+    assert await node.ask(EntryPoint.TERMINATE, web) == (True, "")
     assert mark.read_text() == "terminated"
 
 
@@ -144,12 +144,14 @@ async def test_a_script_that_is_not_there_or_says_no_is_told_in_words(
 ) -> None:
     """A failure of an entry point is an answer with a reason, and costs the monitor nothing."""
     missing = ResourceDefinition("Other", "Generic Script", (("script_file", "/no/such.py"),))
-    assert await node.ask(Entry.ONLINE, missing) == (False, "there is no Python file /no/such.py")
-    ok, reason = await node.ask(Entry.ONLINE, script("def online(p):\n    return False\n"))
+    assert await node.ask(EntryPoint.ONLINE, missing) == (False, "there is no Python file /no/such.py")
+    ok, reason = await node.ask(EntryPoint.ONLINE, script("def online(p):\n    return False\n"))
     assert not ok
     assert reason == "online of shop.py returned False"
-    assert (await node.ask(Entry.ONLINE, ResourceDefinition("X", "Tape Drive")))[1].startswith("there is no resource")
-    assert (await node.ask(Entry.ONLINE, ResourceDefinition("Y", "IP Address")))[1].startswith("its properties")
+    assert (await node.ask(EntryPoint.ONLINE, ResourceDefinition("X", "Tape Drive")))[1].startswith(
+        "there is no resource"
+    )
+    assert (await node.ask(EntryPoint.ONLINE, ResourceDefinition("Y", "IP Address")))[1].startswith("its properties")
     assert not node.died.done()
 
 
@@ -158,14 +160,14 @@ async def test_an_address_listens_while_it_is_online(node: Node) -> None:
     port = ports.free(1)[0]
     address = ResourceDefinition("Address", "IP Address", (("address", "127.0.0.1"), ("port", str(port))))
     with socket.create_server(("127.0.0.1", port)):
-        ok, reason = await node.ask(Entry.ONLINE, address)
+        ok, reason = await node.ask(EntryPoint.ONLINE, address)
         assert not ok
         assert str(port) in reason
-    assert await node.ask(Entry.ONLINE, address) == (True, "")
+    assert await node.ask(EntryPoint.ONLINE, address) == (True, "")
     for _ in range(2 * BACKLOG):
         socket.create_connection(("127.0.0.1", port)).close()
-    assert await node.ask(Entry.IS_ALIVE, address) == (True, "")
-    assert await node.ask(Entry.OFFLINE, address) == (True, "")
+    assert await node.ask(EntryPoint.IS_ALIVE, address) == (True, "")
+    assert await node.ask(EntryPoint.OFFLINE, address) == (True, "")
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", port))
 
@@ -173,28 +175,28 @@ async def test_an_address_listens_while_it_is_online(node: Node) -> None:
 async def test_an_application_runs_while_it_is_online_and_its_end_is_seen(node: Node) -> None:
     """Generic Application: its process is the resource."""
     sleeper = ResourceDefinition("Sleeper", "Generic Application", (("command_line", "sleep 1000"),))
-    assert await node.ask(Entry.ONLINE, sleeper) == (True, "")
-    assert await node.ask(Entry.IS_ALIVE, sleeper) == (True, "")
+    assert await node.ask(EntryPoint.ONLINE, sleeper) == (True, "")
+    assert await node.ask(EntryPoint.IS_ALIVE, sleeper) == (True, "")
     (child,) = children(node.monitor.pid)
     os.kill(child, signal.SIGKILL)
     await gone(child)
-    assert (await node.ask(Entry.LOOKS_ALIVE, sleeper))[0] is False
-    assert await node.ask(Entry.ONLINE, sleeper) == (True, "")
+    assert (await node.ask(EntryPoint.LOOKS_ALIVE, sleeper))[0] is False
+    assert await node.ask(EntryPoint.ONLINE, sleeper) == (True, "")
     (again,) = children(node.monitor.pid)
-    assert await node.ask(Entry.OFFLINE, sleeper) == (True, "")
+    assert await node.ask(EntryPoint.OFFLINE, sleeper) == (True, "")
     assert not lives(again)
 
 
 async def test_a_monitor_that_dies_is_told_once_and_leaves_no_application_behind(node: Node) -> None:
     """Its death ends what it hosted before the node hears of it; the next call starts another."""
     sleeper = ResourceDefinition("Sleeper", "Generic Application", (("command_line", "sleep 1000"),))
-    await node.ask(Entry.ONLINE, sleeper)
+    await node.ask(EntryPoint.ONLINE, sleeper)
     first = node.monitor.pid
     (child,) = children(first)
     os.kill(first, signal.SIGKILL)
     assert await node.died == "its process has ended"
     await gone(child)
-    assert await node.ask(Entry.ONLINE, sleeper) == (True, "")
+    assert await node.ask(EntryPoint.ONLINE, sleeper) == (True, "")
     assert node.monitor.pid not in (0, first)
 
 
@@ -203,12 +205,12 @@ async def test_a_call_that_hangs_holds_up_no_other_resource_and_termination_over
 ) -> None:
     """A worker each; TERMINATE waits for nobody; ending the monitor ends what hangs as well."""
     web = script(HANGS)
-    await node.ask(Entry.ONLINE, web)
-    stuck = node.ask(Entry.IS_ALIVE, web)
+    await node.ask(EntryPoint.ONLINE, web)
+    stuck = node.ask(EntryPoint.IS_ALIVE, web)
     await there(Path(dict(web.properties)["mark"]))
     name = ResourceDefinition("Name", "Network Name")
-    assert await node.ask(Entry.ONLINE, name) == (True, "")
-    assert await node.ask(Entry.TERMINATE, web) == (True, "")
+    assert await node.ask(EntryPoint.ONLINE, name) == (True, "")
+    assert await node.ask(EntryPoint.TERMINATE, web) == (True, "")
     assert not stuck.done()
     node.monitor.restart("a call has not returned")
     assert await node.died == "its process has ended"
@@ -222,7 +224,7 @@ def test_a_monitor_ends_with_its_node_and_takes_everything_along() -> None:
     )
     assert monitor.stdin is not None
     assert monitor.stdout is not None
-    call = Call(1, Entry.ONLINE, "Shop", "Sleeper", "Generic Application", (("command_line", "sleep 1000"),))
+    call = Call(1, EntryPoint.ONLINE, "Shop", "Sleeper", "Generic Application", (("command_line", "sleep 1000"),))
     monitor.stdin.write(line(call))
     monitor.stdin.flush()
     assert answer_in(monitor.stdout.readline()) == Answer(1, True, "")
@@ -235,7 +237,7 @@ def test_a_monitor_ends_with_its_node_and_takes_everything_along() -> None:
 
 def test_calls_and_answers_survive_their_wire() -> None:
     """One line each, whatever names and reasons contain."""
-    call = Call(7, Entry.IS_ALIVE, "Shop\n", "W e b", "Generic Script", (("a", "b\nc"),))
+    call = Call(7, EntryPoint.IS_ALIVE, "Shop\n", "W e b", "Generic Script", (("a", "b\nc"),))
     assert line(call).count(b"\n") == 1
     assert call_in(line(call)) == call
     answer = Answer(7, False, "no\nanswer")

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId
-from model.storage.journal import JOURNAL_LBA, Kind, encode, genesis
+from model.storage.journal import JOURNAL_LBA, RecordKind, encode, genesis
 from orchestrator.disks import vhd_file
 from orchestrator.driver.state import marked
 from orchestrator.errors import Exit
@@ -73,9 +73,9 @@ def test_a_disk_of_another_cluster_begins_anew(lab: Lab, tmp_path: Path) -> None
     """
     file, junk, other = tmp_path / "D1.vhd", tmp_path / "junk.vhd", tmp_path / "other.vhd"
     elsewhere = Generation(1 << 24), NodeId(40)
-    booted, tail = encode(genesis("D1"), Kind.BOOT, *elsewhere)
-    written, _ = encode(tail, Kind.DATA, *elsewhere, b"kept")
-    foreign, _ = encode(genesis("D9"), Kind.BOOT, *elsewhere)
+    booted, tail = encode(genesis("D1"), RecordKind.BOOT, *elsewhere)
+    written, _ = encode(tail, RecordKind.DATA, *elsewhere, b"kept")
+    foreign, _ = encode(genesis("D9"), RecordKind.BOOT, *elsewhere)
     disks = ((file, booted + written), (junk, b"no journal".ljust(BLOCK_BYTES) * 1024), (other, foreign))
     for each, journal in disks:
         vhd_file.create(each, 8 << 20)

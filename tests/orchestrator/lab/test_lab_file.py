@@ -17,8 +17,9 @@ from model.formats import canonical_json
 from model.formats.diagnostics import Lines
 from model.storage.scsi import Transport
 from orchestrator.lab import lab_file, storage
-from orchestrator.lab.lab import LabPortal, parse_size, size_text, votes_at_start
-from orchestrator.lab.lab_file import LabInvalid, render
+from orchestrator.lab.lab import LabPortal, format_size, parse_size, votes_at_start
+from orchestrator.lab.lab_file import LabInvalid
+from orchestrator.lab.template import render
 
 GOOD = """[cluster]
 name = "C1"
@@ -147,7 +148,7 @@ def test_the_array_may_have_a_portal_for_others(tmp_path: Path) -> None:
     text = GOOD + '[iscsi]\nport = 3260\nluns = [2]\ninitiators = ["iqn.2026-01.lab:x"]\nchap = "chap"\n'
     portal = lab_file.parse(text, str(tmp_path / "lab.toml")).portal
     assert portal == LabPortal(3260, (LunId(2),), ("iqn.2026-01.lab:x",), tmp_path / "chap")
-    assert list(storage.arguments(portal, (3260,))) == [
+    assert list(storage.portal_arguments(portal, (3260,))) == [
         "--iscsi-port=3260", "--unmask=2:iqn.2026-01.lab:x", f"--chap={tmp_path / 'chap'}"
     ]  # fmt: skip
     wrong = problems(GOOD + '[iscsi]\nport = 80\nluns = [3]\ninitiators = [" x"]\nchap = "no"\n[san]\nports = [80]\n')
@@ -166,10 +167,10 @@ def test_the_paths_of_a_node_are_of_any_kind() -> None:
     assert [[node.transport(path) for path in (0, 1)] for node in lab.nodes] == [
         [Transport.ISCSI, Transport.ISCSI], [Transport.SAS, Transport.ISCSI],
     ]  # fmt: skip
-    assert lab.speaks_iscsi
+    assert lab.uses_iscsi
     plain = lab_file.parse(GOOD)
     assert [node.transport(0) for node in plain.nodes] == [Transport.FC, Transport.FC]
-    assert not plain.speaks_iscsi
+    assert not plain.uses_iscsi
     assert plain.definition("c") == replace(lab, san_ports=(0,)).definition("c"), "the cluster is the same one"
 
 
@@ -322,13 +323,13 @@ def test_lines_are_found_through_every_kind_of_value() -> None:
 @given(st.integers(0, 1 << 30).map(lambda count: count * 512))
 def test_sizes_read_as_they_are_written(size: int) -> None:
     """size_text and parse_size are inverses."""
-    assert parse_size(size_text(size)) == size
+    assert parse_size(format_size(size)) == size
 
 
 def test_many_luns_for_many_initiators_fit_on_a_command_line() -> None:
     """64 hosts see 1,000 LUNs: one option for each host, with all numbers."""
-    assert list(storage.unmasked([LunId(n) for n in (7, 1, 2, 3, 9, 10)], ["a", "b"])) == [
+    assert list(storage.unmask_arguments([LunId(n) for n in (7, 1, 2, 3, 9, 10)], ["a", "b"])) == [
         "--unmask=1-3,7,9-10:a",
         "--unmask=1-3,7,9-10:b",
     ]
-    assert not list(storage.unmasked([], ["a"]))
+    assert not list(storage.unmask_arguments([], ["a"]))

@@ -11,7 +11,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.history.facts import Fact, FactKind
 from orchestrator.lab import lab_file
-from orchestrator.lab.lab_file import render
+from orchestrator.lab.template import render
 from orchestrator.observe.causes import Account, Phase, Trigger, explain
 from orchestrator.observe.explanation import format_lines, summary
 from orchestrator.observe.records import RecordedFact, with_node_names
@@ -94,7 +94,7 @@ def test_every_change_of_owner_of_every_story_is_explained(path: Path) -> None:
     ("story", "trigger", "wanted"),
     [
         ("node-killed", Trigger.NODE, {"NODE_UNREACHABLE", "NODE_DOWN", "DISK_PREEMPTED", "DISK_ONLINE", "VM_ONLINE"}),
-        ("node-stopped-politely", Trigger.MOVE, {"GROUP_MOVING", "NODE_LEAVING", "DISK_ONLINE", "VM_ONLINE"}),
+        ("node-stopped-gracefully", Trigger.MOVE, {"GROUP_MOVING", "NODE_LEAVING", "DISK_ONLINE", "VM_ONLINE"}),
     ],
 )
 def test_the_chain_of_a_story_is_complete(story: str, trigger: Trigger, wanted: set[str]) -> None:

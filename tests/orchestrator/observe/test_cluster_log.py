@@ -13,7 +13,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import NodeId
 from orchestrator.lab import lab_file
-from orchestrator.lab.lab_file import render
+from orchestrator.lab.template import render
 from orchestrator.observe import logs
 from orchestrator.observe.records import RecordedFact, from_folder, merged
 

@@ -134,8 +134,8 @@ async def test_a_crash_of_a_real_process_is_a_kill_wherever_it_is(lab: Still, wo
 async def test_a_cut_names_its_wire_its_way_and_its_side(lab: Still) -> None:
     """CUT_BUSES and CUT_ARRAY of one wire, CUT_PEERS of one side, each in one direction."""
     striking = injector(lab)
-    await striking.inject(Fault(FaultKind.CUT_BUSES, ONE, Direction.OUT, wire="A"))
-    await striking.inject(Fault(FaultKind.CUT_ARRAY, ONE, Direction.IN, wire="B"))
+    await striking.inject(Fault(FaultKind.CUT_BUSES, ONE, Direction.OUT, link="A"))
+    await striking.inject(Fault(FaultKind.CUT_ARRAY, ONE, Direction.IN, link="B"))
     await striking.inject(Fault(FaultKind.CUT_PEERS, ONE, side=(ONE, FOUR)))
     assert lab.cuts[ONE] == {
         Cut(Wire.BUS, "A", Way.OUT),
@@ -182,15 +182,15 @@ async def test_amounts_become_times_of_the_lab(lab: Still) -> None:
     striking = injector(lab)
     for word, amount in (
         (FaultKind.LOSS, 0.3),
-        (FaultKind.DOUBLING, 0.2),
-        (FaultKind.SLOWNESS, 101.0),
+        (FaultKind.DUPLICATION, 0.2),
+        (FaultKind.SLOWDOWN, 101.0),
         (FaultKind.SAN_SLOW, 500.0),
     ):
         await striking.inject(Fault(word, amount=amount))
     scale = lab.definition.properties.time_scale
     assert set(lab.quality) == {ONE, TWO, THREE, FOUR}
     assert lab.quality[FOUR] == Quality(0.3, 0.2, int(100 * MESSAGE_US * scale), int(500_000 * scale))
-    await striking.inject(Fault(FaultKind.SLOWNESS, amount=1.0))
+    await striking.inject(Fault(FaultKind.SLOWDOWN, amount=1.0))
     assert lab.quality[FOUR].message_delay_us == 0
 
 
@@ -199,14 +199,14 @@ async def test_mend_mends_everything(lab: Still) -> None:
     striking = injector(lab)
     for fault in (
         Fault(FaultKind.CUT_PEERS, FOUR),
-        Fault(FaultKind.DOUBLING, amount=0.5),
+        Fault(FaultKind.DUPLICATION, amount=0.5),
         Fault(FaultKind.KILL, ONE),
         Fault(FaultKind.FREEZE, THREE),
         Fault(FaultKind.SAN_KILL),
         Fault(FaultKind.BUS_KILL, "A"),
     ):
         await striking.inject(fault)
-    await striking.inject(Fault(FaultKind.MEND))
+    await striking.inject(Fault(FaultKind.REPAIR))
     assert set(lab.lives.values()) == {Life.RUNNING}
     assert not any(lab.cuts.values())
     assert lab.quality[FOUR] == Quality()

@@ -39,7 +39,7 @@ BAD = {
         "write a smaller number",
     ),
     "a profile that is not there, and a path that is": (
-        LAB + 'profile = "ws95"\n[[step]]\ndo = "cut_array"\ntarget = "leader"\nwire = "A"\n',
+        LAB + 'profile = "ws95"\n[[step]]\ndo = "cut_array"\ntarget = "leader"\nlink = "A"\n',
         "there is no profile 'ws95'",
     ),
     "too many paths": (LAB + "paths = 5\n" + STEP, "0 to 4"),
@@ -80,12 +80,12 @@ BAD = {
         "both, in or out",
     ),
     "no amount": (LAB + '[[step]]\ndo = "loss"\n', "`amount` is missing; write 0 to 0.9 (share)"),
-    "an amount out of range": (LAB + '[[step]]\ndo = "slowness"\namount = 0.5\n', "write 1 to 1000 (factor)"),
+    "an amount out of range": (LAB + '[[step]]\ndo = "slowdown"\namount = 0.5\n', "write 1 to 1000 (factor)"),
     "an amount of a kill": (LAB + '[[step]]\ndo = "kill"\ntarget = "leader"\namount = 1\n', "has no amount"),
-    "a wire of a kill": (LAB + '[[step]]\ndo = "kill"\ntarget = "leader"\nwire = "A"\n', "has no wire"),
+    "a wire of a kill": (LAB + '[[step]]\ndo = "kill"\ntarget = "leader"\nlink = "A"\n', "has no link"),
     "a path that is not there": (
-        LAB + '[[step]]\ndo = "cut_array"\ntarget = "leader"\nwire = "B"\n',
-        "`wire` is 'B'; write A, or leave it out",
+        LAB + '[[step]]\ndo = "cut_array"\ntarget = "leader"\nlink = "B"\n',
+        "`link` is 'B'; write A, or leave it out",
     ),
     "an operator nowhere": (LAB + '[[step]]\ndo = "move"\ntarget = "D1"\nvia = "HyperV-9"\n', "`via` names no node"),
     "an operator of a kill": (LAB + '[[step]]\ndo = "kill"\ntarget = "leader"\nvia = "leader"\n', "has no via"),
@@ -150,7 +150,7 @@ def test_every_fault_says_what_it_strikes() -> None:
     nodes = {word.name: word for word in FaultKind if TARGETS.get(word) is Target.NODE}
     for word in nodes.values():
         for target in ("HyperV-2", "leader", "a follower", "owner of D2", "holder of the witness"):
-            amount = f"amount = {AMOUNTS[word].most}\n" if word in AMOUNTS else ""
+            amount = f"amount = {AMOUNTS[word].maximum}\n" if word in AMOUNTS else ""
             step = f'[[step]]\ndo = "{word.name.lower()}"\ntarget = "{target}"\n{amount}'
             fault = (
                 parse("x", LAB + 'witness = "file-share"\n[lab.vm.D1]\nnetwork = "Production"\n' + step).steps[0].fault
@@ -158,7 +158,7 @@ def test_every_fault_says_what_it_strikes() -> None:
             assert fault is not None
             assert (fault.kind, fault.target) == (word, target)
     cuts = {"CUT_BUSES", "CUT_PEERS", "CUT_ARRAY", "CUT_WITNESS", "CUT_NETWORK"}
-    operators = {"STOP", "SHUTDOWN", "PAUSE", "DRAIN", "WEIGH", "EVICT"}
+    operators = {"STOP", "SHUTDOWN", "PAUSE", "DRAIN", "SET_WEIGHT", "EVICT"}
     monitors = {"CRASH_MONITOR", "HANG_MONITOR"}
     assert {"KILL", "FREEZE", "CRASH", "HOLD_PATH", "SLOW_OFF", *operators, *monitors, *cuts} == set(nodes)
 
@@ -172,7 +172,7 @@ _VALUES = st.one_of(
 
 _KEYS = (
     "nodes", "vms", "paths", "witness", "owners", "profile", "properties", "do", "target", "direction", "side",
-    "wait_s", "remember", "expect", "within_s", "hold", "online", "off", "node", "state", "refused", "amount", "wire",
+    "wait_s", "remember", "expect", "within_s", "hold", "online", "off", "node", "state", "refused", "amount", "link",
     "via", "at_s", "seed", "requests_every_s", "healthy",
 )  # fmt: skip
 

@@ -36,7 +36,7 @@ def _covers(story: Scenario) -> frozenset[str]:
     return frozenset(
         {
             f"witness {definition.file_witness or definition.witness_lun}",
-            *(str(part) for fault in faults for part in (fault.kind, fault.direction, bool(fault.wire))),
+            *(str(part) for fault in faults for part in (fault.kind, fault.direction, bool(fault.link))),
             *(f"expect {field.name}" for expect in expected for field in fields(expect) if getattr(expect, field.name)),
             *(name for name, there in parts.items() if there),
         }

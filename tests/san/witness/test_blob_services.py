@@ -18,7 +18,7 @@ import pytest
 from aiohttp import ClientError, ClientSession
 
 from model.cluster.definition import FileWitnessKind
-from model.storage.witness_file import NO_FILE, TURNED_AWAY, ReadFile, ShareAnswer, ShareOutcome, WriteFile
+from model.storage.witness_file import ACCESS_DENIED, NO_FILE, ReadFile, ShareOutcome, ShareReply, WriteFile
 from node.net.wire_faults import Cuts, Wire
 from node.net.witness_client import NAME, ShareWire
 from runtime.process import ports
@@ -82,18 +82,18 @@ async def connection(account: BlobAccount, cluster: str = "c1") -> AsyncIterator
 async def test_conditional_writes_make_the_blob_a_lock(kind: str, tmp_path: Path) -> None:
     """The container is created on first use, and only the first write over a version succeeds."""
     async with service(kind, tmp_path) as account, connection(account) as one, connection(account) as two:
-        assert await exchange(one, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
+        assert await exchange(one, ReadFile()) == ShareReply(ShareOutcome.DONE)
         replies = await asyncio.gather(exchange(one, WriteFile(b"a", NO_FILE)), exchange(two, WriteFile(b"b", NO_FILE)))
         assert sorted(answer.outcome.name for answer in replies) == ["CHANGED", "DONE"]
         first = next(answer for answer in replies if answer.outcome is ShareOutcome.DONE)
         second = await exchange(two, WriteFile(b"next", first.version))
         assert second.outcome is ShareOutcome.DONE
         late = await exchange(one, WriteFile(b"late", first.version))
-        assert late == ShareAnswer(ShareOutcome.CHANGED, b"next", second.version)
+        assert late == ShareReply(ShareOutcome.CHANGED, b"next", second.version)
         async with connection(account, "c2") as other:
-            assert await exchange(other, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
+            assert await exchange(other, ReadFile()) == ShareReply(ShareOutcome.DONE)
             none = await exchange(other, WriteFile(b"x", first.version))
-            assert none == ShareAnswer(ShareOutcome.CHANGED)
+            assert none == ShareReply(ShareOutcome.CHANGED)
 
 
 @pytest.mark.conforms("cloud-witness")
@@ -104,6 +104,6 @@ async def test_wrong_key_is_reported_as_a_refusal_not_a_timeout(kind: str, tmp_p
         written = await exchange(share, WriteFile(b"a", NO_FILE))
         wrong_key = BlobAccount(account.name, b"another key", account.endpoint)
         async with connection(wrong_key) as other:
-            assert await exchange(other, ReadFile()) == TURNED_AWAY
-            assert await exchange(other, WriteFile(b"b", written.version)) == TURNED_AWAY
+            assert await exchange(other, ReadFile()) == ACCESS_DENIED
+            assert await exchange(other, WriteFile(b"b", written.version)) == ACCESS_DENIED
         assert (await exchange(share, ReadFile())).data == b"a"

@@ -14,7 +14,7 @@ import pytest
 from aiohttp import ClientSession
 
 from model.cluster.definition import FileWitnessKind
-from model.storage.witness_file import UNANSWERED, ReadFile, ShareAnswer, ShareOutcome, ShareRequest, WriteFile
+from model.storage.witness_file import NO_REPLY, ReadFile, ShareOutcome, ShareReply, ShareRequest, WriteFile
 from node.core.quorum.file_witness import TagRecord
 from node.net.wire_faults import Cuts, Direction, Quality, Wire
 from node.net.witness_client import CONTAINER, NAME, ShareWire
@@ -62,12 +62,12 @@ async def connection(kind: FileWitnessKind, port: int, cluster: str = "c1") -> A
         await share.close()
 
 
-async def exchange(share: ShareWire, request: ShareRequest) -> ShareAnswer:
+async def exchange(share: ShareWire, request: ShareRequest) -> ShareReply:
     """Send one request and assert that it gets exactly one reply."""
-    answers: list[ShareAnswer] = []
+    answers: list[ShareReply] = []
     answered = asyncio.Event()
 
-    def answer(reply: ShareAnswer) -> None:
+    def answer(reply: ShareReply) -> None:
         answers.append(reply)
         answered.set()
 
@@ -84,19 +84,19 @@ async def test_acknowledged_write_survives_a_kill(kind: FileWitnessKind, tmp_pat
     data = tmp_path / "place"
     async with connection(kind, port) as (share, _):
         async with server(kind, data, port) as process:
-            assert await exchange(share, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
+            assert await exchange(share, ReadFile()) == ShareReply(ShareOutcome.DONE)
             first = await exchange(share, WriteFile(b"one", ""))
             second = await exchange(share, WriteFile(b"two", first.version))
             assert (first.outcome, second.outcome) == (ShareOutcome.DONE, ShareOutcome.DONE)
             process.send_signal(SIGKILL)
             await process.wait()
-            assert await exchange(share, ReadFile()) == UNANSWERED
+            assert await exchange(share, ReadFile()) == NO_REPLY
         async with server(kind, data, port):
             found = await exchange(share, ReadFile())
-            while found == UNANSWERED:  # the channel has not reconnected yet
+            while found == NO_REPLY:  # the channel has not reconnected yet
                 found = await exchange(share, ReadFile())
-            assert found == ShareAnswer(ShareOutcome.DONE, b"two", second.version)
-            assert (await exchange(share, WriteFile(b"late", first.version))) == ShareAnswer(
+            assert found == ShareReply(ShareOutcome.DONE, b"two", second.version)
+            assert (await exchange(share, WriteFile(b"late", first.version))) == ShareReply(
                 ShareOutcome.CHANGED, b"two", second.version
             )
 
@@ -124,7 +124,7 @@ async def test_each_cluster_has_its_own_file(kind: FileWitnessKind, tmp_path: Pa
         connection(kind, port, "c2") as (two, _),
     ):
         await exchange(one, WriteFile(b"of c1", ""))
-        assert await exchange(two, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
+        assert await exchange(two, ReadFile()) == ShareReply(ShareOutcome.DONE)
     assert (tmp_path / "place" / "c1" / FILE).read_bytes().endswith(b"of c1")
 
 
@@ -137,15 +137,15 @@ async def test_request_on_a_cut_link_is_unknown(direction: Direction, written: b
         cuts = Cuts({Wire.WITNESS: (NAME,)})
         share = ShareWire(kind, (ports.LOOPBACK, port), "c1", cuts, 1.0)
         cuts.cut(Wire.WITNESS, "", direction)
-        assert await exchange(share, WriteFile(b"once", "")) == UNANSWERED
+        assert await exchange(share, WriteFile(b"once", "")) == NO_REPLY
         async with asyncio.timeout(DEADLINE_S):
             while (
                 await exchange(other, ReadFile())
             ).data != written:  # the request may have timed out before it was sent
-                assert await exchange(share, WriteFile(b"once", "")) == UNANSWERED
+                assert await exchange(share, WriteFile(b"once", "")) == NO_REPLY
         cuts.heal(None, "")
         cuts.degrade(Quality(witness_delay_us=2_000_000))
-        assert await exchange(share, ReadFile()) == UNANSWERED
+        assert await exchange(share, ReadFile()) == NO_REPLY
         await share.close()
 
 
@@ -193,12 +193,12 @@ async def test_mounted_share_is_a_lock_for_all_its_users(tmp_path: Path) -> None
     """Only one write over a version succeeds, and a stale write is rejected."""
     witness_file.prepare(tmp_path, "c1")
     async with mounted(tmp_path) as one, mounted(tmp_path) as two:
-        assert await exchange(one, ReadFile()) == ShareAnswer(ShareOutcome.DONE)
+        assert await exchange(one, ReadFile()) == ShareReply(ShareOutcome.DONE)
         replies = await asyncio.gather(*(exchange(share, WriteFile(b"a", "")) for share in (one, two, one, two)))
         assert sorted(answer.outcome.name for answer in replies) == ["CHANGED"] * 3 + ["DONE"]
         first = next(answer for answer in replies if answer.outcome is ShareOutcome.DONE)
         second = await exchange(two, WriteFile(b"next", first.version))
-        assert await exchange(one, WriteFile(b"late", first.version)) == ShareAnswer(
+        assert await exchange(one, WriteFile(b"late", first.version)) == ShareReply(
             ShareOutcome.CHANGED, b"next", second.version
         )
     assert (tmp_path / "c1" / FILE).read_bytes().endswith(b"next")
@@ -208,8 +208,8 @@ async def test_mounted_share_is_a_lock_for_all_its_users(tmp_path: Path) -> None
 async def test_unmounted_share_is_not_used_as_a_witness(tmp_path: Path) -> None:
     """A node must not create a private witness in the empty mount point."""
     async with mounted(tmp_path) as share:
-        assert await exchange(share, WriteFile(b"mine", "")) == UNANSWERED
-        assert await exchange(share, ReadFile()) == UNANSWERED
+        assert await exchange(share, WriteFile(b"mine", "")) == NO_REPLY
+        assert await exchange(share, ReadFile()) == NO_REPLY
     assert list(tmp_path.iterdir()) == []
 
 

@@ -253,7 +253,7 @@ def test_labs_and_schedules_are_drawn_from_the_seed_alone() -> None:
     shared, roles = Plan(file_witness=FileWitnessKind.FILE_SHARE), Plan(roles=2, role_draw=1)
     plans = [Plan(), shared, roles, Plan(policies=1)]
     words = {scheduled.fault.kind for plan in plans for seed in range(60) for scheduled in draw(plan, seed)}
-    never = {FaultKind.ORCHESTRATOR_KILL, FaultKind.KILL_ALL, FaultKind.START_ALL, FaultKind.MEND}
+    never = {FaultKind.ORCHESTRATOR_KILL, FaultKind.KILL_ALL, FaultKind.START_ALL, FaultKind.REPAIR}
     mending = {
         FaultKind.START, FaultKind.THAW, FaultKind.HEAL, FaultKind.RESUME, FaultKind.BUS_START, FaultKind.SAN_START,
         FaultKind.ONLINE, FaultKind.WITNESS_START, FaultKind.ONLINE_RESOURCE,

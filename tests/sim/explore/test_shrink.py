@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from frontends.cli.sim.replay import main as replay
 from model.scenario.read_file import parse
-from model.scenario.write_file import text_of
+from model.scenario.write_file import format_scenario
 from node.core.raft.log import Log
 from sim.explore.shrink import History, Shrinker, as_scenario, kind_of
 from sim.explore.trace import story
@@ -44,7 +44,7 @@ def test_a_failing_seed_becomes_a_small_scenario_that_fails_alike(
             assert rest.ok or kind_of(rest.broken) != shrinker.kind or shrinker.runs >= 250, "one fault too many"
         scenario = as_scenario(small, "finding", "A deliberate fault.")
         file = tmp_path / "finding.toml"
-        file.write_text(text_of(scenario))
+        file.write_text(format_scenario(scenario))
         assert parse(str(file), file.read_bytes()) == scenario
         assert run(scenario).problem == shrinker.verdict.broken, "the same history, from a file"
         told = "\n".join(story(small.schedule, run(scenario).facts, "the end"))
@@ -70,4 +70,4 @@ def test_any_drawn_history_can_be_written_and_read(seed: int) -> None:
     plan = random_plan(seed, Plan(minutes=1))
     schedule = tuple(scheduled for scheduled in draw(plan, seed) if scheduled.at_us < 60_000_000)[:150]
     scenario = as_scenario(History(plan, seed, schedule), "drawn", 'Why? "Because" \\ of that.')
-    assert parse("drawn.toml", text_of(scenario)) == scenario
+    assert parse("drawn.toml", format_scenario(scenario)) == scenario

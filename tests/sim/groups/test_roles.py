@@ -11,7 +11,7 @@ import pytest
 
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import Policy, RestartAction
-from model.cluster.resources import Entry, ResourceDefinition, ResourcePolicy
+from model.cluster.resources import EntryPoint, ResourceDefinition, ResourcePolicy
 from model.cluster.vocabulary import GroupState, LunId, NodeId, ResourceState
 from model.history.facts import Fact, FactKind
 from model.scenario.faults import Fault, FaultKind
@@ -176,7 +176,7 @@ def test_a_resource_that_does_not_come_online_in_time_has_failed() -> None:
     real = machine.monitor.call
 
     def never_online(effect: ef.CallResource) -> None:
-        if effect.entry is not Entry.ONLINE or effect.resource.name != "Web":
+        if effect.entry is not EntryPoint.ONLINE or effect.resource.name != "Web":
             real(effect)
 
     machine._performs[ef.CallResource] = never_online
@@ -291,7 +291,7 @@ def test_resources_end_with_quorum_although_their_monitor_hangs_and_vms_go_on() 
     wait(world, 25)
     assert host.monitor.groups() == set()
     assert set(host.guests) == {"D1"}
-    FaultInjector(world).inject(Fault(FaultKind.MEND))
+    FaultInjector(world).inject(Fault(FaultKind.REPAIR))
     wait(world, 120)
     assert world.judge.problems() == []
 

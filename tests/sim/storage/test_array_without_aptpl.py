@@ -128,6 +128,6 @@ def test_vm_of_the_unforced_side_takes_the_disk_but_writes_nothing() -> None:
 def test_checker_reports_a_write_behind_the_forced_side(monkeypatch: pytest.MonkeyPatch) -> None:
     """Taking the forgotten disk is allowed; writing behind a newer generation is not."""
     world = forget_forced_owner(FactKind.VM_ONLINE)
-    monkeypatch.setattr(guest, "may_follow", lambda *_: None)
+    monkeypatch.setattr(guest, "superseded_reason", lambda *_: None)
     with pytest.raises(Broken, match="falls back from generation"):
         wait(world, 10)

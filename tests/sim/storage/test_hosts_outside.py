@@ -89,7 +89,7 @@ def struck(seed: int, *, volumes: int = 0) -> Lab:
         except NoSuchTarget:
             pass
         world.run_for(draw.choice((1, 20, 500, 2_000, 8_000)) * US_PER_MS)
-    injector.inject(Fault(FaultKind.MEND))
+    injector.inject(Fault(FaultKind.REPAIR))
     world.run_for(120 * US_PER_S)
     for lun in luns:
         injector.ask(injector.machine("leader"), ev.ClearDiskReservation(lun))

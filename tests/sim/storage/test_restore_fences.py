@@ -28,7 +28,7 @@ def test_a_frozen_owner_is_fenced_although_no_host_can_take_its_disk(volumes: in
         (FaultKind.FREEZE, "HyperV-1", 0),
         (FaultKind.RESTORE_VM, "D1", 30),
         (FaultKind.THAW, "HyperV-1", 5),
-        (FaultKind.MEND, "", 30),
+        (FaultKind.REPAIR, "", 30),
     ):
         injector.inject(Fault(word, target))
         wait(world, seconds)

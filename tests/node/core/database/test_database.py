@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from model.cluster.definition import GroupDefinition, volumes_of
+from model.cluster.definition import GroupDefinition, make_volumes
 from model.cluster.policy import Policy, Priority
 from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import (
@@ -219,7 +219,7 @@ def test_equal_logs_give_equal_databases_with_or_without_a_snapshot(log: list[Co
     """Raft's state machine safety rests on it: a snapshot in the middle makes no difference, to a byte."""
     made = cluster(3, vms=2)
     definition = replace(
-        made, groups=(*made.groups, GroupDefinition("D3", LunId(8), resources=ROLE)), volumes=volumes_of(1, LunId(9))
+        made, groups=(*made.groups, GroupDefinition("D3", LunId(8), resources=ROLE)), volumes=make_volumes(1, LunId(9))
     )
     straight = Database.created(definition)
     resumed = Database.created(definition)

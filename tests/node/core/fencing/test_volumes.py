@@ -267,8 +267,8 @@ def test_an_assignment_and_a_new_life_give_a_node_another_number() -> None:
 
 def test_extents_meet_where_they_share_a_block() -> None:
     """The lab file lays them one behind the other."""
-    assert not Extent(1, 4).meets(Extent(5, 4))
-    assert Extent(1, 5).meets(Extent(5, 4))
+    assert not Extent(1, 4).overlaps(Extent(5, 4))
+    assert Extent(1, 5).overlaps(Extent(5, 4))
     assert (Extent(1, 4).disk_first, Extent(1, 4).disk_blocks, Extent(1, 4).end) == (2, 3, 5)
 
 

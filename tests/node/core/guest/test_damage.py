@@ -8,17 +8,17 @@ import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId, VmHealth
 from model.formats import canonical_json
-from model.storage.damage import DAMAGES, SENTENCES, Damage, sentence
-from model.storage.journal import Kind, decode, encode, follow_problem, genesis
+from model.storage.damage import DAMAGES, DESCRIPTIONS, Damage, describe_damage
+from model.storage.journal import RecordKind, decode, encode, follow_problem, genesis
 from model.storage.scsi import Result, Status
-from model.storage.vhd import footer_problem, is_restored, restored
+from model.storage.vhd import footer_problem, is_restored, mark_restored
 from node.core.guest.health import InjectedFaults
 from node.core.guest.interface import Append, Break, Continue, Damaged, Fetch, Pause, Paused, Save, Stopped
 from node.core.interface.messages import GuestImage
 from tests.node.core.guest.guest_bench import Bench, Lun
 
 
-def kinds(lun: Lun) -> list[Kind]:
+def kinds(lun: Lun) -> list[RecordKind]:
     journal = lun.journal()
     assert journal.broken is None
     return [record.kind for record in journal.records]
@@ -43,7 +43,7 @@ def test_what_breaks_on_the_disk_is_broken_under_every_owner(damage: Damage) -> 
     assert harmed(bench) == [damage]
     second = later(bench.lun, 2)
     assert (second.online, harmed(second)) == (True, [damage])
-    assert kinds(bench.lun) == [Kind.BOOT, Kind.DATA, Kind.DAMAGE, Kind.DATA, Kind.BOOT]
+    assert kinds(bench.lun) == [RecordKind.BOOT, RecordKind.DATA, RecordKind.DAMAGE, RecordKind.DATA, RecordKind.BOOT]
     assert [record.damage for record in bench.lun.journal().records] == [0, 0, damage, damage, damage]
 
 
@@ -55,11 +55,11 @@ def test_a_vm_without_its_operating_system_crashes_and_boots_nowhere() -> None:
     bench.feed(Break(Damage.SYSTEM))
     bench.reply()
     bench.reply()
-    assert bench.stopped == Stopped("crashed", sentence(Damage.SYSTEM))
+    assert bench.stopped == Stopped("crashed", describe_damage(Damage.SYSTEM))
     assert (bench.acknowledged, bench.refused) == ({1: 2}, {2: "stopped"})
     second = later(bench.lun, 2)
-    assert second.stopped == Stopped("boot", sentence(Damage.SYSTEM))
-    assert "restoring the disk mends it" in sentence(Damage.SYSTEM)
+    assert second.stopped == Stopped("boot", describe_damage(Damage.SYSTEM))
+    assert "restoring the disk mends it" in describe_damage(Damage.SYSTEM)
 
 
 def test_a_vm_whose_disk_is_anothers_breaks_nothing_on_it() -> None:
@@ -68,7 +68,7 @@ def test_a_vm_whose_disk_is_anothers_breaks_nothing_on_it() -> None:
     bench.answer = lambda asked: Result(Status.RESERVATION_CONFLICT)
     bench.feed(Break(Damage.VIRUS))
     assert bench.stopped is not None
-    assert (bench.stopped.cause, harmed(bench), kinds(bench.lun)) == ("fenced", [], [Kind.BOOT])
+    assert (bench.stopped.cause, harmed(bench), kinds(bench.lun)) == ("fenced", [], [RecordKind.BOOT])
 
 
 def test_what_breaks_while_a_vm_migrates_waits_until_it_goes_on() -> None:
@@ -76,13 +76,16 @@ def test_what_breaks_while_a_vm_migrates_waits_until_it_goes_on() -> None:
     bench = Bench().power_on()
     bench.feed(Pause(7))
     bench.feed(Break(Damage.DISK_FULL))
-    assert kinds(bench.lun) == [Kind.BOOT]
+    assert kinds(bench.lun) == [RecordKind.BOOT]
     bench.feed(Continue())
     bench.feed(Pause(8))
     images = [effect.image for effect in bench.seen if isinstance(effect, Paused)]
     image = canonical_json.load(GuestImage, canonical_json.dump(images[-1]))  # as it travels
     target = Bench(lun=bench.lun, generation=2, node=2, image=image).power_on()
-    assert (kinds(bench.lun), harmed(target)) == ([Kind.BOOT, Kind.DAMAGE, Kind.RESUME], [Damage.DISK_FULL])
+    assert (kinds(bench.lun), harmed(target)) == (
+        [RecordKind.BOOT, RecordKind.DAMAGE, RecordKind.RESUME],
+        [Damage.DISK_FULL],
+    )
 
 
 def test_a_disk_without_room_for_it_stays_as_it_is() -> None:
@@ -91,7 +94,7 @@ def test_a_disk_without_room_for_it_stays_as_it_is() -> None:
     footer = bytes(bench.lun.data[-BLOCK_BYTES:])
     for damage in (Damage.VIRUS, Damage.DISK_FULL, Damage.APPLICATION):
         bench.feed(Break(damage))
-    assert kinds(bench.lun) == [Kind.BOOT, Kind.DAMAGE]
+    assert kinds(bench.lun) == [RecordKind.BOOT, RecordKind.DAMAGE]
     assert bytes(bench.lun.data[-BLOCK_BYTES:]) == footer
 
 
@@ -115,15 +118,15 @@ def test_clients_of_a_vm_that_is_broken_inside_are_not_served() -> None:
     node = InjectedFaults(program=True)
     node.damage = Damage.VIRUS
     assert node.serves, "a guest node still saves its state"
-    assert set(SENTENCES) == set(DAMAGES.values()) == set(Damage)
+    assert set(DESCRIPTIONS) == set(DAMAGES.values()) == set(Damage)
 
 
 def test_no_record_says_by_the_way_that_something_broke_or_was_mended() -> None:
     """The chain alone says what is broken; whoever changes that without saying so has damaged it."""
-    _, booted = encode(genesis("D1"), Kind.BOOT, Generation(1), NodeId(1))
-    _, broken = encode(booted, Kind.DAMAGE, Generation(1), NodeId(1), b"virus", Damage.VIRUS)
+    _, booted = encode(genesis("D1"), RecordKind.BOOT, Generation(1), NodeId(1))
+    _, broken = encode(booted, RecordKind.DAMAGE, Generation(1), NodeId(1), b"virus", Damage.VIRUS)
     for tail, damage in ((booted, Damage.VIRUS), (broken, 0)):
-        block, _ = encode(replace(tail, damage=damage), Kind.DATA, Generation(1), NodeId(1), b"x")
+        block, _ = encode(replace(tail, damage=damage), RecordKind.DATA, Generation(1), NodeId(1), b"x")
         record = decode(block)
         assert record is not None
         assert "other things are broken" in str(follow_problem(tail, record))
@@ -137,13 +140,13 @@ def test_a_restored_disk_begins_anew_whatever_generations_it_has_seen() -> None:
     assert refused.stopped is not None
     assert refused.stopped.cause == "fenced"
 
-    old.lun.data[-BLOCK_BYTES:] = restored(bytes(old.lun.data[-BLOCK_BYTES:]))
+    old.lun.data[-BLOCK_BYTES:] = mark_restored(bytes(old.lun.data[-BLOCK_BYTES:]))
     here = later(old.lun, 2)
     here.append("new")
     assert here.acknowledged == {1: 4}
     records = old.lun.journal().records
-    assert [(r.kind, r.generation, r.anew) for r in records] == [
-        (Kind.BOOT, 900, False), (Kind.DATA, 900, False), (Kind.BOOT, 2, True), (Kind.DATA, 2, False),
+    assert [(r.kind, r.generation, r.after_restore) for r in records] == [
+        (RecordKind.BOOT, 900, False), (RecordKind.DATA, 900, False), (RecordKind.BOOT, 2, True), (RecordKind.DATA, 2, False),
     ]  # fmt: skip
     footer = bytes(old.lun.data[-BLOCK_BYTES:])
     assert (is_restored(footer), footer_problem(footer, old.lun.blocks)) == (False, None)
@@ -157,15 +160,15 @@ def test_a_start_that_ends_between_record_and_footer_is_made_again() -> None:
     old = Bench(generation=900, node=7, format_blank=True).power_on()
     old.feed(Save("checkpoint", 0))
     old.next_timer()
-    old.lun.data[-BLOCK_BYTES:] = restored(bytes(old.lun.data[-BLOCK_BYTES:]))
+    old.lun.data[-BLOCK_BYTES:] = mark_restored(bytes(old.lun.data[-BLOCK_BYTES:]))
     first = Bench(lun=old.lun, generation=2, node=2)
     first.answer = lambda asked: None
     first.power_on()
-    while kinds(old.lun)[-1] is not Kind.RESTORED:
+    while kinds(old.lun)[-1] is not RecordKind.RESTORED:
         first.reply() if first.open else first.next_timer()
     second = later(old.lun, 3)
     while second.next_timer():
         pass
-    assert kinds(old.lun) == [Kind.BOOT, Kind.SAVED, Kind.RESTORED, Kind.BOOT]
-    assert [record.anew for record in old.lun.journal().records] == [False, False, True, True]
+    assert kinds(old.lun) == [RecordKind.BOOT, RecordKind.SAVED, RecordKind.RESTORED, RecordKind.BOOT]
+    assert [record.after_restore for record in old.lun.journal().records] == [False, False, True, True]
     assert not is_restored(bytes(old.lun.data[-BLOCK_BYTES:]))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES
-from model.storage.journal import JOURNAL_LBA, MAX_GROUP, Kind
+from model.storage.journal import JOURNAL_LBA, MAX_GROUP, RecordKind
 from model.storage.scsi import CONFLICT, GOOD, UNKNOWN, Capacity, Read, Result, Sense, SenseKey, Status, Write
 from node.core.guest import guest as limits
 from node.core.guest.interface import Append, Fetch, Fetched, PowerOff, ShutDown, Stopped
@@ -31,7 +31,7 @@ def test_the_first_generation_formats_a_blank_disk_and_leaves_a_boot_record() ->
     bench = Bench().power_on()
     assert bench.online
     ((kind, generation, payload),) = [(r.kind, r.generation, r.payload) for r in bench.lun.journal().records]
-    assert (kind, generation, payload) == (Kind.BOOT, 1, b"")
+    assert (kind, generation, payload) == (RecordKind.BOOT, 1, b"")
     again = Bench(bench.lun, generation=2, node=2).power_on()
     assert again.online
     assert again.guest.boots == 2

@@ -8,7 +8,7 @@ from model.cluster.definition import GroupDefinition
 from model.cluster.policy import Policy, Priority
 from model.cluster.properties import Properties, defaults
 from model.cluster.vocabulary import Generation, GroupState, LunId, MoveKind, NodeId, OfflineAction
-from model.storage.journal import Kind, decode, encode, follow_problem, genesis
+from model.storage.journal import RecordKind, decode, encode, follow_problem, genesis
 from node.core.database.records import Group
 from node.core.guest.interface import Fetch, Online, Pause, PowerOff, Save, ShutDown
 from node.core.interface.messages import GuestImage, is_sane
@@ -19,7 +19,7 @@ LASTS_US = 5_000_000
 SAVE = Save("it moves", LASTS_US)
 
 
-def kinds(lun: Lun) -> list[Kind]:
+def kinds(lun: Lun) -> list[RecordKind]:
     journal = lun.journal()
     assert journal.broken is None
     return [record.kind for record in journal.records]
@@ -54,7 +54,13 @@ def test_a_saved_vm_goes_on_without_a_boot() -> None:
         pass
     target.append("after")
     assert how(target) == [(False, True)]
-    assert kinds(target.lun) == [Kind.BOOT, Kind.DATA, Kind.SAVED, Kind.RESTORED, Kind.DATA]
+    assert kinds(target.lun) == [
+        RecordKind.BOOT,
+        RecordKind.DATA,
+        RecordKind.SAVED,
+        RecordKind.RESTORED,
+        RecordKind.DATA,
+    ]
     assert {record.boots for record in target.lun.journal().records} == {1}
 
 
@@ -67,7 +73,7 @@ def test_a_saved_state_is_used_up_by_the_vm_that_goes_on_from_it() -> None:
     first.feed(PowerOff("its worker process died", "crashed"))
     second = again(lun, 3)
     assert how(second) == [(False, False)]
-    assert kinds(lun) == [Kind.BOOT, Kind.DATA, Kind.SAVED, Kind.RESTORED, Kind.BOOT]
+    assert kinds(lun) == [RecordKind.BOOT, RecordKind.DATA, RecordKind.SAVED, RecordKind.RESTORED, RecordKind.BOOT]
 
 
 def test_a_host_that_dies_before_the_vm_goes_on_costs_no_saved_state() -> None:
@@ -75,7 +81,7 @@ def test_a_host_that_dies_before_the_vm_goes_on_costs_no_saved_state() -> None:
     lun = saved()
     first = again(lun, 2, restore_us=LASTS_US)
     assert not first.online
-    assert kinds(lun)[-1] is Kind.SAVED
+    assert kinds(lun)[-1] is RecordKind.SAVED
     second = again(lun, 3)
     while second.next_timer():
         pass
@@ -105,7 +111,7 @@ def test_saving_waits_for_the_write_under_way_and_takes_nothing_more() -> None:
     while bench.next_timer():
         pass
     assert bench.refused == {2: "stopped", 3: "stopping"}
-    assert kinds(bench.lun) == [Kind.BOOT, Kind.DATA, Kind.SAVED]
+    assert kinds(bench.lun) == [RecordKind.BOOT, RecordKind.DATA, RecordKind.SAVED]
 
 
 def test_reading_a_saved_state_takes_its_time_and_no_boot_delay() -> None:
@@ -126,7 +132,7 @@ def test_a_vm_that_is_paused_for_a_migration_can_be_saved() -> None:
     bench.feed(SAVE)
     bench.next_timer()
     assert bench.refused == {1: "stopped", 2: "stopped"}
-    assert kinds(bench.lun) == [Kind.BOOT, Kind.SAVED]
+    assert kinds(bench.lun) == [RecordKind.BOOT, RecordKind.SAVED]
 
 
 def test_a_disk_without_room_for_a_saved_state_is_shut_down() -> None:
@@ -135,7 +141,7 @@ def test_a_disk_without_room_for_a_saved_state_is_shut_down() -> None:
     bench.feed(SAVE)
     assert bench.stopped is not None
     assert bench.stopped.cause == "shutdown"
-    assert kinds(bench.lun) == [Kind.BOOT]
+    assert kinds(bench.lun) == [RecordKind.BOOT]
 
 
 def test_a_forced_shutdown_does_not_do_what_waits() -> None:
@@ -152,23 +158,23 @@ def test_a_forced_shutdown_does_not_do_what_waits() -> None:
 
 def test_a_chain_tells_who_may_follow_a_saved_state() -> None:
     """One chain: behind a saved state comes the VM that goes on from it, or one that boots, and nobody else."""
-    _, booted = encode(genesis("D1"), Kind.BOOT, Generation(1), NodeId(1))
-    _, end = encode(booted, Kind.SAVED, Generation(1), NodeId(1))
+    _, booted = encode(genesis("D1"), RecordKind.BOOT, Generation(1), NodeId(1))
+    _, end = encode(booted, RecordKind.SAVED, Generation(1), NodeId(1))
 
-    def fits(kind: Kind, generation: int, behind: bool) -> bool:
+    def fits(kind: RecordKind, generation: int, behind: bool) -> bool:
         tail = end if behind else booted
         block, _ = encode(tail, kind, Generation(generation), NodeId(generation))
         found = decode(block)
         assert found is not None
         return follow_problem(tail, found) is None
 
-    assert fits(Kind.RESTORED, 2, behind=True)
-    assert fits(Kind.BOOT, 2, behind=True)
-    assert not fits(Kind.RESTORED, 1, behind=True)
-    assert not fits(Kind.DATA, 1, behind=True)
-    assert not fits(Kind.SAVED, 1, behind=True)
-    assert not fits(Kind.RESUME, 2, behind=True)
-    assert not fits(Kind.RESTORED, 2, behind=False)
+    assert fits(RecordKind.RESTORED, 2, behind=True)
+    assert fits(RecordKind.BOOT, 2, behind=True)
+    assert not fits(RecordKind.RESTORED, 1, behind=True)
+    assert not fits(RecordKind.DATA, 1, behind=True)
+    assert not fits(RecordKind.SAVED, 1, behind=True)
+    assert not fits(RecordKind.RESUME, 2, behind=True)
+    assert not fits(RecordKind.RESTORED, 2, behind=False)
     assert not is_sane(GuestImage(end, 4096)), "a saved VM does not run, so nobody has its memory"
 
 

@@ -18,7 +18,7 @@ from model.cluster.vocabulary import (
     NodeId,
     StoreId,
 )
-from model.storage.journal import Kind
+from model.storage.journal import RecordKind
 from node.core.database.database import Database
 from node.core.guest.interface import Continue, Fetch, Online, Pause, Paused, PowerOff, Refuse
 from node.core.interface.commands import AssignGroup, BeginMove, CancelMove, NodeUp, ReportGroup, SetDesired
@@ -183,7 +183,7 @@ def test_a_guest_goes_on_from_its_memory_without_a_boot() -> None:
     target = moved(source.lun, image_of(source))
     target.append("after")
     records = source.lun.journal().records
-    assert [record.kind for record in records] == [Kind.BOOT, Kind.DATA, Kind.RESUME, Kind.DATA]
+    assert [record.kind for record in records] == [RecordKind.BOOT, RecordKind.DATA, RecordKind.RESUME, RecordKind.DATA]
     assert {record.boots for record in records} == {1}
     assert [e.resumed for e in target.seen if isinstance(e, Online)] == [True]
 
@@ -198,5 +198,5 @@ def test_memory_of_an_older_disk_is_thrown_away() -> None:
     target = moved(source.lun, image)
     assert [e.resumed for e in target.seen if isinstance(e, Online)] == [False]
     records = source.lun.journal().records
-    assert [record.kind for record in records] == [Kind.BOOT, Kind.DATA, Kind.BOOT]
+    assert [record.kind for record in records] == [RecordKind.BOOT, RecordKind.DATA, RecordKind.BOOT]
     assert source.lun.journal().broken is None

@@ -12,9 +12,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from model.cluster.definition import GroupDefinition
+from model.cluster.dependencies import is_satisfied
 from model.cluster.policy import RestartAction
 from model.cluster.properties import Timing, defaults
-from model.cluster.resources import Entry, ResourceDefinition, ResourcePolicy, disk_name, holds
+from model.cluster.resources import EntryPoint, ResourceDefinition, ResourcePolicy, disk_name
 from model.cluster.vocabulary import NO_NODE, US_PER_S, Generation, GroupState, Instant, LunId, NodeId, ResourceState
 from model.history.facts import FactKind
 from node.core.database.records import Group, fresh
@@ -67,7 +68,7 @@ class Bench:
                 case CallResource():
                     self.judge(effect)
                     self.calls.append(effect)
-                    if effect.entry is Entry.TERMINATE:
+                    if effect.entry is EntryPoint.TERMINATE:
                         self.terminated[effect.resource.name] = effect.token  # earlier calls take no effect any more
                 case RestartMonitor():
                     self.restarts += 1
@@ -79,24 +80,24 @@ class Bench:
     def judge(self, call: CallResource) -> None:
         """A resource goes online only when what it needs is, and offline only when none that stays online needs it."""
         online = {DISK, *self.up}
-        if call.entry is Entry.ONLINE:
-            assert holds(call.resource.needs(), online), call.resource.name
-        if call.entry is Entry.OFFLINE:
+        if call.entry is EntryPoint.ONLINE:
+            assert is_satisfied(call.resource.needs(), online), call.resource.name
+        if call.entry is EntryPoint.OFFLINE:
             left = online - {call.resource.name}
             for other in self.group.definition.resources:
-                if other.name in left and holds(other.needs(), online):
-                    assert holds(other.needs(), left), f"{call.resource.name} before {other.name}"
+                if other.name in left and is_satisfied(other.needs(), online):
+                    assert is_satisfied(other.needs(), left), f"{call.resource.name} before {other.name}"
 
     def answer(self, at: int, ok: bool) -> None:
         """The monitor answers one of the calls that wait."""
         call = self.calls.pop(at % len(self.calls))
         name = call.resource.name
         newest = call.token > self.terminated.get(name, 0)
-        if call.entry is Entry.TERMINATE or (call.entry is Entry.OFFLINE and ok):
+        if call.entry is EntryPoint.TERMINATE or (call.entry is EntryPoint.OFFLINE and ok):
             self.up.discard(name)
-        elif call.entry is Entry.ONLINE and ok and newest:
+        elif call.entry is EntryPoint.ONLINE and ok and newest:
             self.up.add(name)
-        elif call.entry is Entry.IS_ALIVE and not ok:
+        elif call.entry is EntryPoint.IS_ALIVE and not ok:
             self.up.discard(name)
         self.work.answered(self.now, ResourceReplied(call.token, ok and newest, "as the test says"))
         self.collect()
@@ -192,10 +193,10 @@ def test_order_holds_whatever_happens_and_a_stop_ends_everything(
         bench.calm()
     assert len(bench.ended) == 1
     assert not bench.up
-    late = [call for call in bench.calls if call.entry is Entry.ONLINE]  # that nobody waits for any more
+    late = [call for call in bench.calls if call.entry is EntryPoint.ONLINE]  # that nobody waits for any more
     assert all(call.token < bench.terminated.get(call.resource.name, 0) for call in late)
     bench.pass_time(600)
-    assert [call for call in bench.calls if call.entry is Entry.ONLINE] == late
+    assert [call for call in bench.calls if call.entry is EntryPoint.ONLINE] == late
 
 
 @settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -214,32 +215,32 @@ def test_looks_alive_is_followed_by_is_alive_before_a_resource_counts_as_failed(
     bench = Bench(role(*chain("Web")))
     bench.answer(0, True)
     bench.pass_time(5.0)
-    assert [call.entry for call in bench.calls] == [Entry.LOOKS_ALIVE]
+    assert [call.entry for call in bench.calls] == [EntryPoint.LOOKS_ALIVE]
     bench.answer(0, False)
-    assert [call.entry for call in bench.calls] == [Entry.IS_ALIVE]
+    assert [call.entry for call in bench.calls] == [EntryPoint.IS_ALIVE]
     bench.answer(0, True)
     assert bench.states() == {"Web": ResourceState.ONLINE}
     bench.pass_time(5.0)
     bench.answer(0, False)
     bench.answer(0, False)
     assert bench.states() == {"Web": ResourceState.FAILED}
-    assert [call.entry for call in bench.calls] == [Entry.TERMINATE]
+    assert [call.entry for call in bench.calls] == [EntryPoint.TERMINATE]
     bench.answer(0, True)
     assert not bench.calls, "RestartDelay is 500 ms"
     bench.pass_time(0.5)
-    assert [call.entry for call in bench.calls] == [Entry.ONLINE]
+    assert [call.entry for call in bench.calls] == [EntryPoint.ONLINE]
 
 
 def test_is_alive_is_asked_at_its_own_interval() -> None:
     """LooksAlive every 5 s, IsAlive every 60 s, as the product's resource types have it."""
     bench = Bench(role(*chain("Web")))
     bench.answer(0, True)
-    asked: list[Entry] = []
+    asked: list[EntryPoint] = []
     for _ in range(12):
         bench.pass_time(5.0)
         asked += [call.entry for call in bench.calls]
         bench.answer(0, True)
-    assert asked == [*[Entry.LOOKS_ALIVE] * 11, Entry.IS_ALIVE]
+    assert asked == [*[EntryPoint.LOOKS_ALIVE] * 11, EntryPoint.IS_ALIVE]
 
 
 def test_a_role_that_fails_ends_in_order_and_says_which_resource_it_was() -> None:
@@ -265,7 +266,7 @@ def test_an_array_that_was_away_costs_a_resource_no_restart() -> None:
         assert not bench.calls, "RestartDelay is 500 ms"
         bench.work.array_back(bench.now, gone)
         bench.collect()
-        assert [call.entry for call in bench.calls] == [Entry.ONLINE], "at once"
+        assert [call.entry for call in bench.calls] == [EntryPoint.ONLINE], "at once"
         bench.calm()
         bench.work.array_back(bench.now, bench.now)
         bench.wish(FailNow("Shop", "Web"))
@@ -296,9 +297,9 @@ def test_nothing_begins_on_what_is_about_to_leave() -> None:
     bench = Bench(role(address, web, replace(web, name="Shop")))
     bench.calm()
     bench.wish(SetResource("Shop", "Address", False))
-    assert [call.entry for call in bench.calls] == [Entry.OFFLINE] * 2
+    assert [call.entry for call in bench.calls] == [EntryPoint.OFFLINE] * 2
     bench.answer(0, True)
-    assert [call.entry for call in bench.calls] == [Entry.OFFLINE]
+    assert [call.entry for call in bench.calls] == [EntryPoint.OFFLINE]
     bench.calm()
     assert set(bench.states().values()) == {ResourceState.OFFLINE}
 

@@ -12,13 +12,13 @@ from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId
 from model.history.facts import FactKind
 from model.storage.witness_file import (
     MAX_FILE_BYTES,
-    UNANSWERED,
+    NO_REPLY,
     ReadFile,
-    ShareAnswer,
     ShareOutcome,
+    ShareReply,
     StoredFile,
     WriteFile,
-    carried_out,
+    execute_request,
 )
 from node.core.interface.effects import Record
 from node.core.interface.outbox import Outbox
@@ -39,13 +39,13 @@ class Share:
         self.file = StoredFile(record.encode(), 1) if record is not None else StoredFile()
         self.troubles: list[str] = []
 
-    def ask(self, step: ShareCall) -> ShareAnswer:
+    def ask(self, step: ShareCall) -> ShareReply:
         """One question, answered or not."""
         trouble = self.troubles.pop(0) if self.troubles else ""
         if trouble == "lost":
-            return UNANSWERED
-        self.file, answer = carried_out(self.file, step.request)
-        return UNANSWERED if trouble == "silent" else answer
+            return NO_REPLY
+        self.file, answer = execute_request(self.file, step.request)
+        return NO_REPLY if trouble == "silent" else answer
 
     @property
     def record(self) -> TagRecord:
@@ -150,7 +150,7 @@ def test_taking_ones_own_file_makes_late_writes_of_an_older_hold_void() -> None:
     share = Share(OWNED)
     late = WriteFile(TagRecord.blank().encode(), share.file.tag)
     assert Taker(share, ONE).held is ArbitrationResult.YES
-    share.file, answer = carried_out(share.file, late)
+    share.file, answer = execute_request(share.file, late)
     assert (answer.outcome, share.record.owner) == (ShareOutcome.CHANGED, ONE)
 
 
@@ -207,15 +207,15 @@ def test_a_change_is_reported_exactly_when_it_stands_there(troubles: list[str], 
 @pytest.mark.conforms("usb-witness")
 def test_the_file_is_small_and_only_replaced_over_the_version_that_was_read() -> None:
     """A file that can be locked and replaced is all the witness asks of a share."""
-    file, answer = carried_out(StoredFile(), ReadFile())
-    assert answer == ShareAnswer(ShareOutcome.DONE, b"", "")
-    file, first = carried_out(file, WriteFile(OWNED.encode(), ""))
-    same, refused = carried_out(file, WriteFile(b"over nothing", ""))
+    file, answer = execute_request(StoredFile(), ReadFile())
+    assert answer == ShareReply(ShareOutcome.DONE, b"", "")
+    file, first = execute_request(file, WriteFile(OWNED.encode(), ""))
+    same, refused = execute_request(file, WriteFile(b"over nothing", ""))
     assert (refused.outcome, refused.data, same) == (ShareOutcome.CHANGED, OWNED.encode(), file)
-    file, second = carried_out(file, WriteFile(b"newer", first.version))
+    file, second = execute_request(file, WriteFile(b"newer", first.version))
     assert file.data == b"newer"
     assert second.version not in ("", first.version)
-    assert carried_out(file, WriteFile(bytes(MAX_FILE_BYTES + 1), second.version))[0] == file
+    assert execute_request(file, WriteFile(bytes(MAX_FILE_BYTES + 1), second.version))[0] == file
     assert len(OWNED.encode()) < 512
 
 

@@ -13,14 +13,14 @@ from model.cluster.force_epochs import (
     MAX_ROUND,
     TERM_BITS,
     epoch_of,
-    epoch_text,
     first_generation,
     first_term,
     forced_node,
+    format_epoch,
+    format_tag,
+    format_term,
     next_epoch,
     round_of,
-    tag_text,
-    term_text,
 )
 from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import MAX_NODES, NO_NODE, Generation, GroupState, Incarnation, Instant, NodeId, StoreId
@@ -74,9 +74,9 @@ def test_generations_of_every_epoch_fit_into_a_reservation_key() -> None:
 
 def test_a_tag_is_shown_as_epoch_term_and_index() -> None:
     """What people see in place of a Paxos tag, and of a term."""
-    assert tag_text(7, 276) == "0:7:276"
-    assert tag_text(TERM + 1, 9) == "1.3:2:9"
-    assert (term_text(7), term_text(TERM), epoch_text(EPOCH)) == ("7", "1 of epoch 1.3", "1.3")
+    assert format_tag(7, 276) == "0:7:276"
+    assert format_tag(TERM + 1, 9) == "1.3:2:9"
+    assert (format_term(7), format_term(TERM), format_epoch(EPOCH)) == ("7", "1 of epoch 1.3", "1.3")
     line = Fact(FactKind.LEADER_ELECTED, Instant(0), NodeId(3), "forced", (("term", TERM),)).line()
     assert line.endswith("(term=1.3:1)")
 
