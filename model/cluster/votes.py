@@ -1,6 +1,6 @@
 """Quorum arithmetic: who votes, how many votes are enough, and which single change of votes comes next.
 
-Pure functions on small values, of which `Voter` and `Configuration` are written to disk. `next_vote_change` changes one voter
+Of these values, `Voter` and `Configuration` are written to disk. `next_vote_change` changes one voter
 at a time, so any majority before the change and any majority after it share a voter (Raft section 6; Ongaro's
 dissertation, 4.1).
 
@@ -110,7 +110,7 @@ __all__ = [
     "Configuration",
     "Electorate",
     "Quorums",
-    "Step",
+    "VoteChange",
     "Voter",
     "VoterTest",
     "has_quorum",

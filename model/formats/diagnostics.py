@@ -204,7 +204,7 @@ class TomlSyntaxError(Exception):
 
 
 def parse_toml(data: str | bytes) -> tuple[str, dict[str, Any]]:
-    """The text of a file, without the mark that editors of Windows put first, and what it says. Raises TomlSyntaxError."""
+    """Parse a file. Raises TomlSyntaxError."""
     try:
         text = (data if isinstance(data, str) else data.decode()).removeprefix("\ufeff")
     except UnicodeDecodeError as error:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 from model.formats.diagnostics import WHOLE_LIMIT, Lines, Path
+from model.formats.suggestions import suggest
 
 T = TypeVar("T")
 

@@ -514,7 +514,8 @@ _ON_A_NODE: Final = frozenset(
         FaultKind.FREEZE, FaultKind.THAW, FaultKind.WIPE, FaultKind.STOP, FaultKind.SHUTDOWN,
         FaultKind.PAUSE, FaultKind.DRAIN,
         FaultKind.RESUME, FaultKind.CUT_BUSES, FaultKind.CUT_PEERS, FaultKind.CUT_ARRAY,
-        FaultKind.CUT_WITNESS, FaultKind.CUT_NETWORK, FaultKind.CRASH_MONITOR, FaultKind.HANG_MONITOR, FaultKind.SET_WEIGHT,
+        FaultKind.CUT_WITNESS, FaultKind.CUT_NETWORK, FaultKind.CRASH_MONITOR, FaultKind.HANG_MONITOR,
+        FaultKind.SET_WEIGHT,
         FaultKind.EVICT, FaultKind.ADD_NODE,
     }
 )  # fmt: skip

@@ -83,7 +83,7 @@ def the_file_is_written_over_any_version(patch: Patch) -> None:
             case WriteFile(data, _):
                 return real(file, WriteFile(data, file.tag))
 
-    patch.set(sim_share, "execute_request", carried_out)
+    patch.set(sim_share, "execute_request", execute_request)
 
 
 @breaks("the witness gives one vote in a term, and its term never falls")

@@ -407,7 +407,7 @@ def test_path_lost_during_a_key_change_keeps_no_old_key() -> None:
         if volumes._mine() == old:
             world.run_until(world._heap[0].at)
     assert volumes._mine() != old
-    inject(world, FaultKind.CUT_ARRAY, machine, wire="B")
+    inject(world, FaultKind.CUT_ARRAY, machine, link="B")
     FaultInjector(world).inject(Fault(FaultKind.OFFLINE, "D1"))
     wait(world, 60)
     assert old not in {key for _, key in world.array.core.image_of(lun).registrations}

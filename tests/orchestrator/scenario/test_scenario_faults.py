@@ -178,7 +178,7 @@ async def test_who_could_not_be_told_is_told_when_it_runs(lab: Still) -> None:
 
 
 async def test_amounts_become_times_of_the_lab(lab: Still) -> None:
-    """LOSS, DOUBLING, SLOWNESS, SAN_SLOW: one after the other, each keeps the others, in the lab's own time."""
+    """LOSS, DUPLICATION, SLOWDOWN, SAN_SLOW: one after the other, each keeps the others, in the lab's own time."""
     striking = injector(lab)
     for word, amount in (
         (FaultKind.LOSS, 0.3),
@@ -195,7 +195,7 @@ async def test_amounts_become_times_of_the_lab(lab: Still) -> None:
 
 
 async def test_mend_mends_everything(lab: Still) -> None:
-    """MEND: wires, array and buses, and every node started, thawed and resumed."""
+    """REPAIR: wires, array and buses, and every node started, thawed and resumed."""
     striking = injector(lab)
     for fault in (
         Fault(FaultKind.CUT_PEERS, FOUR),

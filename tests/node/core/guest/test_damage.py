@@ -146,7 +146,8 @@ def test_a_restored_disk_begins_anew_whatever_generations_it_has_seen() -> None:
     assert here.acknowledged == {1: 4}
     records = old.lun.journal().records
     assert [(r.kind, r.generation, r.after_restore) for r in records] == [
-        (RecordKind.BOOT, 900, False), (RecordKind.DATA, 900, False), (RecordKind.BOOT, 2, True), (RecordKind.DATA, 2, False),
+        (RecordKind.BOOT, 900, False), (RecordKind.DATA, 900, False),
+        (RecordKind.BOOT, 2, True), (RecordKind.DATA, 2, False),
     ]  # fmt: skip
     footer = bytes(old.lun.data[-BLOCK_BYTES:])
     assert (is_restored(footer), footer_problem(footer, old.lun.blocks)) == (False, None)
