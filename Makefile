@@ -49,7 +49,7 @@ campaign: setup ## 20,000 seeds, another lab for each; goes on where it stopped
 
 .PHONY: study
 study: setup-dev ## Run the worked example of docs/studies.md again: its tables and its plot
-	@$(BIN)/python -m frontends.cli.sim.study examples/studies/two-three-four.toml --plot docs/studies.svg --into docs/studies.md $(ARGS)
+	@$(BIN)/hvc study run examples/studies/two-three-four.toml --plot docs/studies.svg --into docs/studies.md $(ARGS)
 
 .PHONY: comparison
 comparison: setup-dev ## Play the comparison of docs/guest-clusters.md again: its tables and its picture

@@ -48,7 +48,7 @@ groups:
           summary: Group {{ $labels.name }} has lost its disk
           description: |
             The reservation on it was gone (event 1038), or the disk was missing (event 1034), within the last five
-            minutes. `hvc journal` shows who took it.
+            minutes. `hvc get journal` shows who took it.
 
       - alert: ClusterWitnessUnavailable
         expr: |

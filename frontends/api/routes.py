@@ -214,7 +214,7 @@ def _reads(api: APIRouter, watch: Watch) -> None:
         """The array's LUNs: what each is for, who is registered, and who holds the reservation."""
         found = (await _look(watch.of()))["luns"]
         if found is None:
-            raise Failure(Exit.UNREACHABLE, "the array does not answer", "start it with `hvc san start`")
+            raise Failure(Exit.UNREACHABLE, "the array does not answer", "start it with `hvc start san`")
         return found
 
     @api.get("/quorum", tags=["read"])

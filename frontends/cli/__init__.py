@@ -1,12 +1,11 @@
-"""`hvc`: the command line.
+"""The `hvc` command line.
 
-Commands are found by name and imported only when called, so that each answers at once. Results go to standard output,
-progress and errors to standard error. Every failure has the exit status that `errors.Exit` gives it.
+Command modules import gRPC, the simulator and other heavy code inside the functions that need it, so startup stays
+fast. Results go to standard output; progress and errors go to standard error. `errors.Exit` defines the exit statuses.
 """
 
 from __future__ import annotations
 
-import importlib
 import os
 import sys
 from collections.abc import Sequence
@@ -18,101 +17,53 @@ from orchestrator import safe_output
 from orchestrator.errors import Exit, Failure
 from runtime.process import python_child
 
+from . import completion, sim
+from .cluster import checkpoints, get, groups, logs, nodes, probe, settings, status, vhd, why
+from .lab import compose, console, demo, explain, faults, lab_files, scenarios, serve, setup, validate
+from .terminal.groups import SuggestingGroup
+
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-COMMANDS: Final[dict[str, tuple[str, str, str]]] = {
-    "new": ("lab.setup", "new", "Write a commented lab file."),
-    "check": ("lab.setup", "check", "Check a lab or scenario file and start nothing."),
-    "up": ("lab.setup", "up", "Start a lab and wait until it is healthy."),
-    "down": ("lab.setup", "down", "End a lab, wherever it was started from."),
-    "labs": ("lab.setup", "labs", "List the labs of this machine."),
-    "status": ("cluster.status", "status", "Nodes, groups, resources, reservations, votes."),
-    "watch": ("cluster.status", "watch", "The same, live."),
-    "get": ("cluster.get", "get", "Nodes, groups, resources, quorum, networks, logs, events: one kind of thing."),
-    "why": ("cluster.logs", "why", "Why a group is where it is: the chain of facts behind it."),
-    "test": ("lab.validate", "test", "Validate a running lab (Test-Cluster)."),
-    "log": ("cluster.status", "log", "The cluster log of all nodes, merged by time."),
-    "journal": ("cluster.status", "journal", "What the array was told, from its own journal."),
-    "kill": ("lab.faults", "kill", "Kill a process (SIGKILL)."),
-    "start": ("lab.faults", "start", "Start a dead process again."),
-    "break": ("lab.faults", "break_", "Break a VM: crash, hang, or for good on its disk."),
-    "fail": ("cluster.groups", "fail", "Have a resource of a role fail, for its policies to act."),
-    "freeze": ("lab.faults", "freeze", "Freeze a process (SIGSTOP)."),
-    "thaw": ("lab.faults", "thaw", "Let a frozen process go on (SIGCONT)."),
-    "stop": ("lab.faults", "stop", "Stop a node politely: its VMs move first."),
-    "shutdown": ("lab.faults", "shutdown", "Shut a host down: its VMs move first, or are saved."),
-    "wipe": ("lab.faults", "wipe", "Empty a dead node's disk."),
-    "cut": ("lab.faults", "cut", "Cut a node from buses, peers or the array."),
-    "heal": ("lab.faults", "heal", "Heal what was cut."),
-    "bus": ("lab.faults", "bus", "Kill or start a heartbeat network."),
-    "san": ("lab.san", "san", "Look at the array: LUNs, sessions, reservations; kill or start it."),
-    "move-csv": ("cluster.groups", "move_csv", "Let another node coordinate a shared volume."),
-    "move": ("cluster.groups", "move", "Move a VM to another node: live, quick, or so that it boots there."),
-    "cancel-move": ("cluster.groups", "cancel_move", "End a live migration; the VM stays where it is."),
-    "add": ("cluster.nodes", "add", "Add a node to the cluster."),
-    "remove": ("cluster.nodes", "remove", "Evict a node, or remove an affinity rule."),
-    "clear": ("cluster.nodes", "clear", "Clear an evicted node of its cluster configuration."),
-    "set": ("cluster.settings", "set_", "Change a VM's policy, properties, votes or quorum."),
-    "online": ("cluster.groups", "online", "Bring a VM, group or resource online that was taken offline."),
-    "offline": ("cluster.groups", "offline", "Take a VM (saved, usually), group or resource offline, and keep it so."),
-    "pause": ("cluster.groups", "pause", "Let a node take no more VMs."),
-    "resume": ("cluster.groups", "resume", "Let a paused node take VMs again."),
-    "update": ("cluster.settings", "update", "Drain, restart and resume every node in turn."),
-    "backup": ("cluster.settings", "backup", "Write the settings of a running cluster to a file."),
-    "restore": ("cluster.settings", "restore", "Put the settings of a backup back, on every node."),
-    "checkpoint": ("cluster.disks", "checkpoint", "Write a VM to one file, from which any lab can restore it."),
-    "restore-vm": ("cluster.disks", "restore_vm", "Put a VM back to what a file has of it (restore vm)."),
-    "vhd": ("cluster.disks", "vhd", "Virtual disks of VMs: to files and from files, fixed VHDs."),
-    "probe": ("cluster.groups", "probe", "Measure a client's downtime and verify its records."),
-    "console": ("lab.console", "console", "See a lab in the browser, and break it there; HTTP API."),
-    "serve": ("lab.serve", "serve", "Run a lab for a program, with its HTTP API, until the program ends."),
-    "demo": ("lab.demo", "demo", "Failures of hosts, VMs and what is in them, told as they happen."),
-    "run": ("lab.run", "run", "Run scenario files on real processes, or in containers."),
-    "sim": ("lab.sim", "sim", "Run a cluster in the deterministic simulator."),
-    "study": ("lab.sim", "study", "Compare clusters: every fault, and virtual years."),
-    "compose": ("lab.compose", "compose", "Helpers for the compose project."),
-    "completion": ("completion", "completion", "Let a shell complete commands."),
-    "explain": ("lab.explain", "explain", "Tell what happened to a real Windows cluster, from its logs."),
-    "version": ("lab.setup", "version", "Show the version."),
-}
+SECTIONS: Final[dict[str, tuple[click.Command, ...]]] = {
+    "Lab": (demo.demo, lab_files.new, lab_files.check, setup.up, setup.down, setup.labs, console.console),
+    "Inspect": (status.status, get.get, logs.log, why.why, status.wait, probe.probe, validate.test),
+    "Break and repair": (
+        faults.kill, faults.start, faults.freeze, faults.thaw, faults.cut, faults.heal, faults.break_, faults.wipe,
+    ),
+    "Operate": (
+        groups.move, groups.online, groups.offline, nodes.drain, nodes.resume, nodes.stop, nodes.update,
+        settings.set_, nodes.add, nodes.remove, checkpoints.checkpoint, checkpoints.restore, vhd.vhd,
+    ),
+    "Analyse": (scenarios.run, sim.sim, sim.study, explain.explain),
+}  # fmt: skip
+"""The commands that `hvc --help` lists, by heading."""
 
 EPILOG: Final = """\b
 Examples:
-  hvc demo                      a failover, told as it happens
-  hvc new lab && hvc up         a lab of your own
-  hvc kill HyperV-1             and watch with: hvc watch
-  hvc status --json | jq .groups
-  hvc why D1                    and why it is there
+  hvc demo                 watch a VM fail over
+  hvc new lab && hvc up    start your own lab
+  hvc kill HyperV-1        kill a host
+  hvc why D1               explain where the VM went, and why
 
 \b
-Cmdlets of the product are commands as well, and so are verbs with a noun:
-  hvc Get-ClusterNode; hvc Move-ClusterGroup D1 -Node HyperV-2
-  hvc move group D1 --node HyperV-2; hvc suspend node HyperV-2; hvc stop group D1
+FailoverClusters cmdlets also work as commands:
+  hvc Move-ClusterGroup D1 -Node HyperV-2
 
 \b
-Exit status: 0 done; 1 something promised did not hold; 2 usage; 3 no such lab, node or VM; 4 refused;
-5 not done in time; 6 lab or scenario file invalid; 7 port busy; 8 nobody answers; 130 interrupted.
+More:
+  hvc help COMMAND         show the help of a command or cmdlet
+  hvc completion SHELL     print a shell completion script
+  hvc serve FILE           run a lab and its HTTP API for another program
+
+Exit status: 0 success; 1 a check failed; 2 usage error; 3 not found; 4 refused; 5 timed out; 6 invalid lab or scenario
+file; 7 port in use; 8 unreachable; 130 interrupted.
 """
 
 
-class Lazy(click.Group):
-    """A group whose commands are modules imported on demand."""
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(COMMANDS)
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        entry = COMMANDS.get(cmd_name)
-        if entry is None:
-            return None
-        module = importlib.import_module(f".{entry[0]}", __name__)
-        command = getattr(module, entry[1])
-        assert isinstance(command, click.Command)
-        return command
-
+class _RootGroup(SuggestingGroup):
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Commands, and cmdlets once a capital letter says that one is meant."""
+        """Complete commands, and also cmdlets if the word starts with a capital letter."""
         found = super().shell_complete(ctx, incomplete)
         if incomplete[:1].isupper():
             from click.shell_completion import CompletionItem
@@ -122,27 +73,33 @@ class Lazy(click.Group):
             found += [CompletionItem(name) for name in sorted(CMDLETS) if name.lower().startswith(incomplete.lower())]
         return found
 
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        name = args[0]
-        if name not in COMMANDS and not name.startswith("-"):
-            from model.formats.suggestions import suggest
-
-            hint = suggest(name, COMMANDS) or "see `hvc --help`"
-            raise click.UsageError(f"there is no command {name!r}; {hint}", ctx)
-        return super().resolve_command(ctx, args)
-
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, entry[2]) for name, entry in COMMANDS.items()])
+        for heading, commands in SECTIONS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(f"{each.name:<10}", each.get_short_help_str(limit=100)) for each in commands])
 
 
 @click.group(
-    cls=Lazy, epilog=EPILOG, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110}
+    cls=_RootGroup,
+    commands=[
+        *(each for section in SECTIONS.values() for each in section),
+        completion.completion,
+        serve.serve,
+        compose.compose,
+    ],
+    epilog=EPILOG,
+    context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
 )
+@click.version_option(package_name="hvcluster", message="hvc %(version)s")
 def cli() -> None:
-    """A Hyper-V failover cluster of real processes: run it, break it on purpose, and trust the verdict."""
+    """Run an emulated Hyper-V failover cluster, break it, and see how it recovers."""
+
+
+@cli.command("help")
+@click.argument("command", nargs=-1)
+def help_(command: tuple[str, ...]) -> int:
+    """Show the help of a command or cmdlet."""
+    return run([*command, "--help"])
 
 
 def main() -> None:
@@ -158,7 +115,7 @@ def run(arguments: list[str]) -> int:
     from click.exceptions import Exit as ClickExit
 
     try:
-        result = _run(arguments) if _is_plain(arguments) else _translated(arguments)
+        result = _dispatch(arguments)
         sys.stdout.flush()
     except NoArgsIsHelpError as error:
         error.show()
@@ -192,25 +149,15 @@ def interrupted() -> int:
     return 130
 
 
-def _is_plain(arguments: Sequence[str]) -> bool:
-    """Whether this is a command of ours and not more: then nothing has to be loaded that knows cmdlets.
+def _dispatch(arguments: Sequence[str]) -> int:
+    """Run a command or a cmdlet. The cmdlet table is imported only if the first argument may name one."""
+    if arguments and arguments[0] not in cli.commands and "-" in arguments[0].lstrip("-"):
+        from .cmdlets.execute import execute
+        from .cmdlets.parser import parse
 
-    A noun behind a verb is more, unless the verb has commands of that name.
-    """
-    if not arguments or arguments[0].startswith("-"):
-        return True
-    if arguments[0] not in COMMANDS:
-        return False
-    said_with_noun = len(arguments) > 1 and arguments[1].lower() in ("csv", "group", "node", "resource", "vm")
-    return not said_with_noun or isinstance(command_of(arguments[:1]), click.Group)
-
-
-def _translated(arguments: Sequence[str]) -> int:
-    """Carry out what is said in other words."""
-    from .cmdlets.aliases import heard
-    from .cmdlets.calls import carry_out
-
-    return carry_out(heard(arguments, options_of), _run, helps_of)
+        if invocation := parse(arguments, options_of):
+            return execute(invocation, _run, helps_of)
+    return _run(arguments)
 
 
 def _run(line: Sequence[str]) -> int:

@@ -112,7 +112,7 @@ async def _mapped(session: Session, disk: VmDisk, at: int, end: int, limit: int)
         result = await session.do(disk.lun, GetLbaStatus(disk.first + at))
         if not isinstance(result.payload, Mapping) or not result.payload.blocks:
             text = f"GET LBA STATUS failed on LUN {disk.lun}: {result.sense or result.status.value}"
-            raise Failure(Exit.REFUSED, text, "see `hvc san luns`; restart an array of an older version")
+            raise Failure(Exit.REFUSED, text, "see `hvc get luns`; restart an array of an older version")
         stop = min(end, at + result.payload.blocks)
         if result.payload.mapped:
             for first in range(at, stop, limit):
@@ -225,4 +225,4 @@ async def _do(session: Session, disk: VmDisk, command: GrpcCommand) -> None:
         raise Failure(Exit.REFUSED, text, f"`hvc offline {disk.vm}`, and import it again")
     if result.status is not Status.GOOD:
         text = f"LUN {disk.lun} takes no more: {result.sense or result.status.value}"
-        raise Failure(Exit.REFUSED, text, "see `hvc san luns`, and import it again")
+        raise Failure(Exit.REFUSED, text, "see `hvc get luns`, and import it again")

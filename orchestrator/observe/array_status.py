@@ -98,14 +98,14 @@ async def query(observer: Observer) -> ArrayStatus:
     """Ask the array. Raises Failure when it does not answer."""
     address = (await observer.driver.addresses()).san
     if address is None:
-        raise Failure(Exit.UNREACHABLE, "the array cannot be reached", "start it with `hvc san start`")
+        raise Failure(Exit.UNREACHABLE, "the array cannot be reached", "start it with `hvc start san`")
     admin = observer.san_stub(address)
     snapshot = await observer.snapshot()
     sessions = (await channels.unary(admin.ListSessions, san_pb2.SanSessionsRequest(), ASK_S)).reply
     counters = (await channels.unary(admin.Counters, san_pb2.SanCountersRequest(), ASK_S)).reply
     targets = (await channels.unary(admin.ListTargets, san_pb2.SanTargetsRequest(), ASK_S)).reply
     if snapshot.luns is None or sessions is None or counters is None or targets is None:
-        raise Failure(Exit.UNREACHABLE, "the array does not answer", "start it with `hvc san start`")
+        raise Failure(Exit.UNREACHABLE, "the array does not answer", "start it with `hvc start san`")
     return ArrayStatus(
         snapshot,
         snapshot.luns,

@@ -280,7 +280,7 @@ class Observer:
         """The array's own journal of commands that changed something or were refused. Raises Failure."""
         address = (await self.driver.addresses()).san
         if address is None:
-            raise Failure(Exit.UNREACHABLE, "the array cannot be reached", "start it with `hvc san start`")
+            raise Failure(Exit.UNREACHABLE, "the array cannot be reached", "start it with `hvc start san`")
         rows: list[san_pb2.SanJournalRow] = []
         try:
             request = san_pb2.SanJournalRequest(from_sequence=start)
@@ -288,7 +288,7 @@ class Observer:
                 rows.extend(chunk.rows)
         except grpc.aio.AioRpcError as error:
             text = f"the array does not show its journal: {error.details()}"
-            raise Failure(Exit.UNREACHABLE, text, "start it with `hvc san start`") from None
+            raise Failure(Exit.UNREACHABLE, text, "start it with `hvc start san`") from None
         return rows
 
 

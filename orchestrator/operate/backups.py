@@ -110,7 +110,9 @@ def load(path: Path) -> Backup:
     try:
         backup = canonical_json.load(Backup, data)
     except canonical_json.Malformed as error:
-        raise Failure(Exit.USAGE, f"{path} is no backup of a cluster: {error}", "make one with `hvc backup`") from None
+        raise Failure(
+            Exit.USAGE, f"{path} is no backup of a cluster: {error}", "make one with `hvc checkpoint settings`"
+        ) from None
     if backup.form != FORM:
         raise Failure(Exit.USAGE, f"{path} is a backup of form {backup.form}, and not {FORM}")
     return backup

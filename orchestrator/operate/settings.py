@@ -187,5 +187,5 @@ async def clear_disk_reservation(
 def _lun(disk: str) -> int:
     number = re.fullmatch(r"(?:cluster disk|lun)?\s*([0-9]{1,4})", disk.strip(), re.IGNORECASE)
     if number is None or int(number[1]) >= MAX_LUNS:
-        raise Failure(Exit.USAGE, f"{disk!r} is no disk", "give the number of its LUN; `hvc san luns` lists them")
+        raise Failure(Exit.USAGE, f"{disk!r} is no disk", "give the number of its LUN; `hvc get luns` lists them")
     return int(number[1])

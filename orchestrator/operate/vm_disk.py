@@ -66,7 +66,7 @@ async def offline_disk(observer: Observer, vm: str) -> VmDisk:
 async def locate_disk(observer: Observer, group: GroupDefinition) -> VmDisk:
     """Where the disk of a VM lies, running or not. Raises Failure: the array does not say."""
     if (await observer.driver.addresses()).san is None:
-        raise Failure(Exit.UNREACHABLE, "the array cannot be reached", "start it with `hvc san start`")
+        raise Failure(Exit.UNREACHABLE, "the array cannot be reached", "start it with `hvc start san`")
     lun = (await observer.snapshot()).lun(group.lun)
     if lun is None:
         raise Failure(Exit.UNREACHABLE, "the array does not say how large its LUNs are", "see `hvc status`")
@@ -80,7 +80,7 @@ async def session(observer: Observer, lun: LunId) -> AsyncIterator[Session]:
     """A session of a name that nobody else has, which sees this LUN alone. Raises Failure."""
     address = (await observer.driver.addresses()).san
     if address is None:
-        raise Failure(Exit.UNREACHABLE, "the array cannot be reached", "start it with `hvc san start`")
+        raise Failure(Exit.UNREACHABLE, "the array cannot be reached", "start it with `hvc start san`")
     admin = observer.san_stub(address)
     name = f"{PREFIX}{secrets.token_hex(4)}"
     mask = san_pb2.LunMaskRequest(lun=lun, initiator=name)

@@ -113,7 +113,7 @@ def is_left_over(row: san_pb2.LunRow) -> bool:
 async def _rows(admin: san_pb2_grpc.SanAdminAsyncStub) -> list[san_pb2.LunRow]:
     answer = await channels.unary(admin.ListLuns, san_pb2.LunListRequest(), ASK_S)
     if answer.reply is None:
-        raise Failure(Exit.UNREACHABLE, "the array does not answer", "start it with `hvc san start`")
+        raise Failure(Exit.UNREACHABLE, "the array does not answer", "start it with `hvc start san`")
     return list(answer.reply.luns)
 
 

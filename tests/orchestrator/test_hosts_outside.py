@@ -42,7 +42,7 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
 @contextmanager
 def host(lab: Lab, lun: int) -> Iterator[Initiator]:
     """A session of a host outside the cluster."""
-    (portal,) = [row for row in json.loads(lab.ok("san", "targets", "-o", "json")) if row["Transport"] == "iSCSI"]
+    (portal,) = [row for row in json.loads(lab.ok("get", "targets", "-o", "json")) if row["Transport"] == "iSCSI"]
     with initiator(int(portal["Portal"].rpartition(":")[2]), NAME, lun=lun) as session:
         yield session
 
@@ -62,13 +62,13 @@ def until(what: Callable[[], bool], why: str) -> None:
 
 @pytest.mark.parametrize("aptpl", [0, 1])
 def test_a_registration_outlives_the_power_of_the_array_only_if_asked_to(lab: Lab, aptpl: int) -> None:
-    """`hvc san kill` cuts the power: a script that forgets APTPL finds its keys gone here, not in production."""
+    """`hvc kill san` cuts the power: a script that forgets APTPL finds its keys gone here, not in production."""
     with host(lab, SPARE_LUN) as backup:
         assert out(backup, SPARE_LUN, REGISTER, 0, 0x77, flags=aptpl).status == GOOD
         assert out(backup, SPARE_LUN, RESERVE, 0x77, type=WE).status == GOOD
         assert keys(backup, SPARE_LUN) == [0x77]
-    lab.ok("san", "kill")
-    lab.ok("san", "start")
+    lab.ok("kill", "san")
+    lab.ok("start", "san")
     with host(lab, SPARE_LUN) as backup:
         assert keys(backup, SPARE_LUN) == [0x77] * aptpl
     assert lab.healthy()["state"] == "ONLINE", "the nodes ask for it"

@@ -241,7 +241,7 @@ def test_planned_work_moves_the_vm(lab: Lab) -> None:
 @pytest.mark.conforms("drain", "oracle-18")
 def test_a_paused_node_takes_no_vm_until_it_is_resumed(lab: Lab) -> None:
     """Oracle 18: it keeps what it has; when the owner dies, the VM goes elsewhere."""
-    assert lab.ok("pause", "hyperv-2").strip() == "HyperV-2 is paused"
+    assert lab.ok("drain", "hyperv-2", "--pause-only").strip() == "HyperV-2 is paused"
     refused = lab.run("move", "D1", "--to", "HyperV-2")
     assert refused.returncode == Exit.REFUSED
     assert "paused" in refused.stderr
@@ -264,7 +264,7 @@ def test_a_node_is_drained_and_gets_its_vm_back_by_its_policy(lab: Lab) -> None:
     assert (refused.returncode, "move it first" in refused.stderr) == (Exit.REFUSED, True)
     lab.ok("set", "group", "d1", "auto_failback=true", "anti_affinity_class_names=web,db")
     assert "already" in lab.ok("set", "group", "D1", "auto_failback=true")
-    assert lab.ok("pause", owner, "--drain").strip() == f"{owner} is drained and paused"
+    assert lab.ok("drain", owner).strip() == f"{owner} is drained and paused"
     assert lab.d1()["owner"] != owner
     assert lab.ok("resume", owner, "--failback", "policy").strip() == f"{owner} is resumed; failed back: D1"
     assert (lab.d1()["owner"], lab.d1()["state"]) == (owner, "ONLINE")
@@ -314,16 +314,16 @@ def test_a_vm_taken_offline_stays_so_until_it_is_brought_online(lab: Lab) -> Non
 def test_buses_and_array_come_back(lab: Lab) -> None:
     """Failure table: buses dead and back: no VM moves; array dead and back: VMs stall, and nothing is lost."""
     before = lab.d1()
-    lab.ok("bus", "kill", "A")
-    lab.ok("bus", "kill", "b")
+    lab.ok("kill", "bus-A")
+    lab.ok("kill", "bus-b")
     probe = lab.probe(2)
     assert json.loads(lab.ok("status", "--json"))["quorum"]["held"], "nodes call each other instead"
-    lab.ok("bus", "start", "A")
-    lab.ok("bus", "start", "B")
+    lab.ok("start", "bus-A")
+    lab.ok("start", "bus-B")
     stayed = lab.healthy() == before
     assert (stayed and (probe["longest_gap_ms"] or 0) < 1000) or lab.fell_silent(before)
-    lab.ok("san", "kill")
-    lab.ok("san", "start")
+    lab.ok("kill", "san")
+    lab.ok("start", "san")
     assert lab.healthy()["state"] == "ONLINE"
     assert lab.probe()["records"] > probe["records"]
 
@@ -355,8 +355,8 @@ def test_a_service_in_a_vm_counts_once_it_is_monitored(lab: Lab) -> None:
 def test_settings_of_a_backup_are_put_back_on_every_node(lab: Lab, tmp_path: Path) -> None:
     """An authoritative restore: what was set since is gone everywhere, and the VM has not been touched."""
     kept = str(tmp_path / "kept.json")
-    assert "1 groups" in lab.ok("backup", kept)
-    assert lab.run("backup", kept).returncode == Exit.REFUSED
+    assert "1 groups" in lab.ok("checkpoint", "settings", kept)
+    assert lab.run("checkpoint", "settings", kept).returncode == Exit.REFUSED
     before = lab.d1()
     lab.ok("set", "group", "D1", "priority=high", "preferred=HyperV-2")
     lab.ok("set", "node", "HyperV-3", "--weight", "0")
@@ -366,11 +366,11 @@ def test_settings_of_a_backup_are_put_back_on_every_node(lab: Lab, tmp_path: Pat
     assert lab.run("set", "cluster", "SameSubnetDelay=500").returncode == Exit.USAGE
     assert lab.run("set", "cluster", "LowerQuorumPriorityNodeID=9").returncode == Exit.NOT_FOUND
     lab.ok("set", "affinityrule", "pair", "--kind", "same-node", "--add", "D1")
-    assert len(lab.ok("restore", kept, "--dry-run").splitlines()) == 4
-    assert "4 settings restored" in lab.ok("restore", kept)
-    assert lab.ok("restore", kept).strip() == "nothing differs"
+    assert len(lab.ok("restore", "settings", kept, "--dry-run").splitlines()) == 4
+    assert "4 settings restored" in lab.ok("restore", "settings", kept)
+    assert lab.ok("restore", "settings", kept).strip() == "nothing differs"
     assert lab.d1() == before or lab.fell_silent(before)
-    assert lab.run("restore", str(lab.folder / "cluster.json")).returncode == Exit.USAGE
+    assert lab.run("restore", "settings", str(lab.folder / "cluster.json")).returncode == Exit.USAGE
 
 
 def test_the_disk_of_a_vm_is_a_file_that_other_tools_open(lab: Lab, tmp_path: Path) -> None:
@@ -419,7 +419,7 @@ def test_a_vm_goes_on_from_a_disk_that_was_imported(lab: Lab, tmp_path: Path) ->
     again = tmp_path / "again.vhd"
     lab.ok("vhd", "export", "D1", str(again))
     assert again.read_bytes() == file.read_bytes()
-    registered = json.loads(lab.ok("san", "reservations", "-o", "json"))
+    registered = json.loads(lab.ok("get", "reservations", "-o", "json"))
     assert [row for row in registered if "export" in row["Initiator"]] == []
     lab.ok("online", "D1")
     assert lab.healthy()["state"] == "ONLINE"
@@ -427,18 +427,18 @@ def test_a_vm_goes_on_from_a_disk_that_was_imported(lab: Lab, tmp_path: Path) ->
 
 def test_the_array_tells_of_its_luns_sessions_and_reservations(lab: Lab) -> None:
     """One session for each node, D1's disk held by its owner, and counters that have counted."""
-    luns = json.loads(lab.ok("san", "luns", "-o", "json"))
+    luns = json.loads(lab.ok("get", "luns", "-o", "json"))
     assert {row["LUN"]: row["Size"] for row in luns} == {1: "16 MiB", 2: "16 MiB"}
-    sessions = json.loads(lab.ok("san", "sessions", "-o", "json"))
+    sessions = json.loads(lab.ok("get", "sessions", "-o", "json"))
     assert len({row["Initiator"] for row in sessions}) == len(sessions) == 3
-    (disk,) = [row for row in json.loads(lab.ok("san", "reservations", "-o", "json")) if row["LUN"] == 2]
+    (disk,) = [row for row in json.loads(lab.ok("get", "reservations", "-o", "json")) if row["LUN"] == 2]
     assert disk["Initiator"].endswith(lab.d1()["owner"].lower())
     assert disk["Holds"].startswith("5 ")
-    counted = {row["Counter"]: row["Value"] for row in json.loads(lab.ok("san", "counters", "-o", "json"))}
+    counted = {row["Counter"]: row["Value"] for row in json.loads(lab.ok("get", "counters", "-o", "json"))}
     assert sum(counted.values()) > 0
-    lab.ok("san", "kill")
-    assert lab.run("san", "luns").returncode == Exit.UNREACHABLE
-    lab.ok("san", "start")
+    lab.ok("kill", "san")
+    assert lab.run("get", "luns").returncode == Exit.UNREACHABLE
+    lab.ok("start", "san")
     lab.healthy()
 
 
@@ -452,7 +452,7 @@ def test_a_stranger_reaches_the_disks_of_a_lab(tmp_path: Path) -> None:
         file.write("[iscsi]\nluns = [2]\n")
     lab.up()
     try:
-        (portal,) = [row for row in json.loads(lab.ok("san", "targets", "-o", "json")) if row["Transport"] == "iSCSI"]
+        (portal,) = [row for row in json.loads(lab.ok("get", "targets", "-o", "json")) if row["Transport"] == "iSCSI"]
         unit = f"iscsi://{portal['Portal']}/{portal['Target']}/2"
         read = [image, "-f", "vpc", "-r", "-c", "read 0 64k", "-c", "read 1M 64k", unit]
         assert subprocess.check_output(read, text=True, timeout=60).count("64 KiB") == 2
@@ -464,11 +464,11 @@ def test_a_stranger_reaches_the_disks_of_a_lab(tmp_path: Path) -> None:
         ) as stranger:
             try:
                 end = time.monotonic() + 30
-                while "iSCSI" not in (sessions := lab.ok("san", "sessions", "-o", "wide")):
+                while "iSCSI" not in (sessions := lab.ok("get", "sessions", "-o", "wide")):
                     assert time.monotonic() < end, sessions
             finally:
                 stranger.kill()
-        (lun,) = [row for row in json.loads(lab.ok("san", "luns", "-o", "json")) if row["LUN"] == 2]
+        (lun,) = [row for row in json.loads(lab.ok("get", "luns", "-o", "json")) if row["LUN"] == 2]
         assert lun["Conflicts"] > 0
         assert lun["ReadBytes"] >= 128 << 10
         assert lab.healthy()["state"] == "ONLINE"
@@ -483,7 +483,7 @@ def test_a_node_leaves_the_cluster_for_good_and_another_joins_it(lab: Lab) -> No
     refused = lab.run("remove", "node", "HyperV-1")
     assert refused.returncode == Exit.REFUSED
     assert "drain it first" in refused.stderr
-    assert lab.run("clear", "node", "HyperV-3").returncode == Exit.REFUSED, "it belongs to the cluster"
+    assert lab.run("remove", "config", "HyperV-3").returncode == Exit.REFUSED, "it belongs to the cluster"
     evicted = lab.run("Remove-ClusterNode", "HyperV-3", "-Force")
     assert (evicted.returncode, evicted.stdout) == (Exit.OK, "")
     assert "does not belong to the cluster any more" in evicted.stderr
@@ -493,7 +493,7 @@ def test_a_node_leaves_the_cluster_for_good_and_another_joins_it(lab: Lab) -> No
 
     assert listed() == ["HyperV-1", "HyperV-2"]
     assert lab.healthy() == before or lab.fell_silent(before)
-    assert "no cluster configuration any more" in lab.ok("clear", "node", "HyperV-3")
+    assert "no cluster configuration any more" in lab.ok("remove", "config", "HyperV-3")
     lab.healthy()
     assert "belongs to the cluster" in lab.ok("add", "node", "HyperV-3")
     assert lab.healthy() == before or lab.fell_silent(before)

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from frontends.cli.terminal.options import Choice
+from frontends.cli.terminal.options import LabSelector
 from model.storage.journal import client_capacity
 from orchestrator.clients.probe import INTERVAL_S
 from orchestrator.disks import vhd_copy, vhd_file
@@ -106,7 +106,7 @@ async def test_running_vms_do_not_fence_a_long_restore_on_their_volume(lab: Lab,
     """Their hosts remove stale keys at every LooksAlive poll, which is 0.5 s here."""
     file = tmp_path / "blank.vhd"
     vhd_file.create(file, 64 << 10)
-    async with Observer(Choice(lab.name, lab.folder.parent, False, "").driver()) as observer:
+    async with Observer(LabSelector(lab.name, lab.folder.parent, False, "").driver()) as observer:
         await vm.take_offline(observer, "Small")
         await vhd_copy.load(observer, "Small", file, lambda percent: time.sleep(0 if percent else 1.5))
         await vm.bring_online(observer, "Small")
@@ -124,7 +124,7 @@ def test_shared_volume_is_not_a_resource_of_its_vms(lab: Lab) -> None:
 
 async def test_update_returns_when_the_vms_are_back(lab: Lab) -> None:
     """Called in this process, so that no migration can finish between its return and the next look."""
-    async with Observer(Choice(lab.name, lab.folder.parent, False, "").driver()) as observer:
+    async with Observer(LabSelector(lab.name, lab.folder.parent, False, "").driver()) as observer:
         before = await observer.until_healthy(30)
         owner = (before.group("D1") or pytest.fail("no D1")).owner
         await rolling_update.update(observer, [before.node_name(owner)])
@@ -135,7 +135,7 @@ async def test_update_returns_when_the_vms_are_back(lab: Lab) -> None:
 def test_resume_fails_when_a_vm_cannot_fail_back(lab: Lab) -> None:
     """The node is resumed, and the error names the VM that stayed away."""
     owner = group(lab, "D1")["OwnerNode"]
-    lab.ok("pause", owner, "--drain")
+    lab.ok("drain", owner)
     other = group(lab, "D1")["OwnerNode"]
     lab.ok("set", "group", "D1", f"possible={other}")
     resumed = lab.run("resume", owner, "--failback", "immediate")

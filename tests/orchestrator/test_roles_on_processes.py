@@ -142,11 +142,11 @@ def test_a_role_of_resources_from_up_to_down(shop: Shop) -> None:
     rows = json.loads(shop.ok("get", "dependency", "-o", "json"))
     assert {"Resource": "Shop service", "DependencyExpression": "[Shop script] AND [Shop name]"} in rows
     before = shop.journal()
-    shop.ok("fail", "shop name")
+    shop.ok("break", "resource", "shop name")
     shop.until(lambda: shop.journal() == [*before, "offline", "online"])
     shop.until(shop.online(home))
     assert shop.group()[2] == generation
-    shop.ok("fail", "Shop name")
+    shop.ok("break", "resource", "Shop name")
     shop.until(shop.online(*others))
 
     (service,) = shop.running(SERVICE)

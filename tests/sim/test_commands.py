@@ -7,32 +7,21 @@ from pathlib import Path
 
 import pytest
 
-from frontends.cli import sim as cli
+from frontends import cli
 
 SCENARIOS = Path(__file__).resolve().parents[2] / "examples" / "scenarios"
-
-
-def status_of(*arguments: str) -> object:
-    """The exit status of a command, whichever way it ends."""
-    try:
-        return cli.main(list(arguments))
-    except SystemExit as ended:
-        return ended.code
 
 
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (("explor",), "did you mean 'explore'?"),
-        (("zzz",), "one of run, replay, explore, exhaust, study"),
-        (("exhaust", "nodes-los"), "did you mean 'nodes-loss'"),
-        (("exhaust", "zzz"), "--list shows them all"),
-        (
-            ("run", "--seeds", "0", "--seed", "-1", "x.toml"),
-            "--seed is -1; from 0 to 9223372036854775807; --seeds is 0",
-        ),
-        (("study", "none.toml"), "there is no file none.toml"),
-        (("study", "."), "this is a directory: ."),
+        (("sim", "explor"), "did you mean 'explore'?"),
+        (("sim", "zzz"), "see `hvc sim --help`"),
+        (("sim", "exhaust", "nodes-los"), "did you mean 'nodes-loss'"),
+        (("sim", "exhaust", "zzz"), "--list shows them all"),
+        (("sim", "run", "--seeds", "0", "x.toml"), "'--seeds': 0 is not in the range"),
+        (("study", "run", "none.toml"), "none.toml: No such file"),
+        (("study", "run", "."), ".: Is a directory"),
     ],
 )
 def test_a_mistake_is_told_with_what_would_be_right(
@@ -44,7 +33,7 @@ def test_a_mistake_is_told_with_what_would_be_right(
 ) -> None:
     """Bad input: status 2, the near name or the limits, and nothing is run."""
     monkeypatch.chdir(tmp_path)
-    assert status_of(*arguments) == 2
+    assert cli.run(list(arguments)) == 2
     assert words in capsys.readouterr().err
 
 
@@ -57,7 +46,7 @@ def test_a_study_that_is_no_toml_says_where(tmp_path: Path, capsys: pytest.Captu
         (b"\xef\xbb\xbfwhy = 'x'\n", "`years` is missing"),
     ):
         file.write_bytes(content)
-        assert cli.main(["study", str(file)]) == 2
+        assert cli.run(["study", "run", str(file)]) == 2
         assert words in capsys.readouterr().err
 
 
@@ -70,17 +59,17 @@ def test_a_trace_that_is_none_is_told_from_a_history_that_has_changed(
     beside = tmp_path / "x.toml.trace"
 
     def replayed() -> str:
-        assert cli.main(["replay", str(file)]) == 1
+        assert cli.run(["sim", "replay", str(file)]) == 1
         return capsys.readouterr().err
 
     assert "write it with `hvc sim replay --write" in replayed()
     beside.write_bytes(b"\xfe\xff\x00 noise")
-    assert "is no trace" in replayed()
+    assert "is not a trace" in replayed()
     beside.unlink()
     beside.mkdir()
-    assert "is a directory and no trace" in replayed()
+    assert "is a directory, not a trace" in replayed()
     beside.rmdir()
-    assert cli.main(["replay", "--write", str(file)]) == 0
-    assert cli.main(["replay", str(file)]) == 0
+    assert cli.run(["sim", "replay", "--write", str(file)]) == 0
+    assert cli.run(["sim", "replay", str(file)]) == 0
     beside.write_text(beside.read_text().replace("node 1", "node 9", 1))
     assert "and is" in replayed()

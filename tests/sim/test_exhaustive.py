@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
-from frontends.cli.sim import exhaust
+from frontends import cli
 from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId, StoreId
 from node.core.fencing import disk_online
 from node.core.interface.commands import Configure
@@ -158,20 +158,16 @@ def test_deliveries_on_one_wire_are_not_confused_with_each_other() -> None:
 
 def test_a_search_says_where_it_was_cut_off(capsys: pytest.CaptureFixture[str]) -> None:
     """Honest results: a search that did not see everything does not claim to have."""
-    assert exhaust.main(["nodes-woken", "--states", "50", "--json"]) == 0
+    assert cli.run(["sim", "exhaust", "nodes-woken", "--states", "50", "--json"]) == 0
     line, total = (json.loads(text) for text in capsys.readouterr().out.splitlines())
     assert line["complete"] is False
     assert "states" in line["cut_off"]
     assert total == {"bounds": 1, "complete": 0, "broken": [], "states": line["states"]}
-    assert exhaust.main(["nodes-woken", "--depth", "3"]) == 0
+    assert cli.run(["sim", "exhaust", "nodes-woken", "--depth", "3"]) == 0
     assert "holds so far, cut off at depth 3" in capsys.readouterr().out
 
 
-def test_bad_arguments_are_refused_all_at_once(capsys: pytest.CaptureFixture[str]) -> None:
-    """Commands: bad input reports all problems at once, with exit status 2."""
-    with pytest.raises(SystemExit) as status:
-        exhaust.main(["no-such-bound", "--losses", "11", "--seconds", "0", "--states", "-1"])
-    assert status.value.code == 2
-    said = capsys.readouterr().err
-    for word in ("no-such-bound", "--losses is 11", "--seconds is 0", "--states is -1"):
-        assert word in said
+@pytest.mark.parametrize("arguments", ["no-such-bound", "--losses 11", "--seconds 0", "--states -1"])
+def test_invalid_argument_is_a_usage_error(arguments: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.run(["sim", "exhaust", *arguments.split()]) == 2
+    assert arguments.split()[0] in capsys.readouterr().err

@@ -7,14 +7,16 @@ and print rows of `orchestrator.observe.inventory` in the form that was asked fo
 from __future__ import annotations
 
 import asyncio
-import importlib
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import click
 
-from frontends.cli.terminal.options import Choice, lab_options
+from frontends.cli.terminal.groups import SuggestingGroup
+from frontends.cli.terminal.options import LabSelector, lab_options
 from frontends.cli.terminal.output import FORMS, render
 from orchestrator.errors import Exit, Failure, find
+
+from . import logs
 
 if TYPE_CHECKING:
     from orchestrator.driver.driver import Addresses, Driver
@@ -22,14 +24,19 @@ if TYPE_CHECKING:
     from orchestrator.observe.snapshot import Snapshot
 
 
+_OUTPUT = click.option(
+    "-o", "--output", "form", type=click.Choice(FORMS), default="table", show_default=True, help="Output format."
+)
+
+
 def _command(noun: str, what: str, cmdlet: str) -> click.Command:
     @click.command(noun, help=f"{what}\n\nExit status 8: no node answers. Columns are those of {cmdlet}.")
     @click.argument("names", nargs=-1, metavar="[NAME]...")
-    @click.option("-o", "--output", "form", type=click.Choice(FORMS), default="table", show_default=True)
+    @_OUTPUT
     @click.option("--where", "filters", multiple=True, metavar="COLUMN=VALUE,...", help="Only rows with such a value.")
     @lab_options
-    def command(names: tuple[str, ...], form: str, filters: tuple[str, ...], choice: Choice) -> int:
-        snapshot, addresses = asyncio.run(_look(choice.driver()))
+    def command(names: tuple[str, ...], form: str, filters: tuple[str, ...], selector: LabSelector) -> int:
+        snapshot, addresses = asyncio.run(_look(selector.driver()))
         return _show(noun, names, filters, form, snapshot, addresses)
 
     return command
@@ -47,8 +54,10 @@ def _show(
 ) -> int:
     from orchestrator.observe.inventory import NOUNS
 
-    kind = NOUNS[noun]
+    kind = NOUNS["group" if noun == "vm" else noun]
     rows = kind.rows(snapshot, addresses)
+    if noun == "vm":
+        rows = [row for row in rows if row["GroupType"] == "VirtualMachine"]
     if names:
         known: dict[str, list[Row]] = {}
         for row in rows:
@@ -75,74 +84,68 @@ def _filter(text: str, columns: tuple[str, ...]) -> tuple[str, list[str]]:
     return find("column", name, columns), values.lower().split(",")
 
 
-node = _command("node", "The nodes, and whether they are members.", "Get-ClusterNode")
-group = _command("group", "The groups (roles), where they are and in which state.", "Get-ClusterGroup")
-resource = _command("resource", "The resources of all groups, and the witness.", "Get-ClusterResource")
-resourcedependency = _command("resourcedependency", "What each resource depends on.", "Get-ClusterResourceDependency")
-ownernode = _command("ownernode", "Who may own what, in the order of preference.", "Get-ClusterOwnerNode")
-sharedvolume = _command("sharedvolume", "The shared volumes, and who coordinates them.", "Get-ClusterSharedVolume")
-csv = _command("csv", "The shared volumes, and how each node reaches them.", "Get-ClusterSharedVolumeState")
-quorum = _command("quorum", "The witness and the votes.", "Get-ClusterQuorum")
-network = _command("network", "The heartbeat networks.", "Get-ClusterNetwork")
-networkinterface = _command("networkinterface", "Each node's way to each network.", "Get-ClusterNetworkInterface")
-faultdomain = _command("faultdomain", "Sites and the nodes in them.", "Get-ClusterFaultDomain")
-affinityrule = _command("affinityrule", "Which groups share a node or keep apart.", "Get-ClusterAffinityRule")
-groupset = _command("groupset", "Which groups start after which.", "Get-ClusterGroupSet")
-cluster = _command("cluster", "The cluster; with -o json or yaml also its properties.", "Get-Cluster")
+def _array_command(noun: str, summary: str) -> click.Command:
+    @click.command(noun, help=f"{summary}\n\nExit status 8 if the array does not respond.")
+    @_OUTPUT
+    @lab_options
+    def command(form: str, selector: LabSelector) -> None:
+        from orchestrator.observe import array_status
+        from orchestrator.observe.observer import Observer
+
+        async def work() -> str:
+            async with Observer(selector.driver()) as observer:
+                status = await array_status.query(observer)
+            kind = array_status.LISTINGS[noun]
+            return render(kind.rows(status), kind.columns, kind.wide, form)
+
+        click.echo(asyncio.run(work()))
+
+    return command
 
 
-NOUNS: Final[dict[str, tuple[str, str, str]]] = {
-    "node": ("get", "node", "Nodes: Name, ID, State (Get-ClusterNode)."),
-    "group": ("get", "group", "Groups, or roles: Name, OwnerNode, State (Get-ClusterGroup)."),
-    "resource": ("get", "resource", "Resources of the groups, and the witness (Get-ClusterResource)."),
-    "resourcedependency": (
-        "get",
-        "resourcedependency",
-        "What each resource depends on (Get-ClusterResourceDependency).",
-    ),
-    "ownernode": ("get", "ownernode", "Preferred and possible owners (Get-ClusterOwnerNode)."),
-    "sharedvolume": ("get", "sharedvolume", "Shared volumes: Name, State, Node (Get-ClusterSharedVolume)."),
-    "csv": ("get", "csv", "Shared volumes, as each node reaches them (Get-ClusterSharedVolumeState)."),
-    "quorum": ("get", "quorum", "Witness and votes (Get-ClusterQuorum)."),
-    "network": ("get", "network", "Heartbeat networks (Get-ClusterNetwork)."),
-    "networkinterface": ("get", "networkinterface", "Nodes' interfaces (Get-ClusterNetworkInterface)."),
-    "faultdomain": ("get", "faultdomain", "Sites and their nodes (Get-ClusterFaultDomain)."),
-    "affinityrule": ("get", "affinityrule", "Rules for groups (Get-ClusterAffinityRule)."),
-    "groupset": ("get", "groupset", "Start order (Get-ClusterGroupSet)."),
-    "cluster": ("get", "cluster", "The cluster and its properties (Get-Cluster)."),
-    "log": ("logs", "log", "The cluster log, in the product's form (Get-ClusterLog)."),
-    "events": ("logs", "events", "The event log: what has an event id in the product (Get-WinEvent)."),
-}
-_ALSO: Final = {"dependency": "resourcedependency", "event": "events", "logs": "log"}
-
-
-class Nouns(click.Group):
-    """A group whose commands are imported on demand; a plural means the same."""
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(NOUNS)
+class _NounGroup(SuggestingGroup):
+    """Accepts each noun in the singular or the plural, in any case."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        wanted = cmd_name.lower()
-        names = (wanted, _ALSO.get(wanted, ""), wanted.removesuffix("s"))
-        entry = next((NOUNS[name] for name in names if name in NOUNS), None)
-        if entry is None:
-            return None
-        command = getattr(importlib.import_module(f".{entry[0]}", __package__), entry[1])
-        assert isinstance(command, click.Command)
-        return command
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, entry[2]) for name, entry in NOUNS.items()])
+        name = cmd_name.lower()
+        return next(
+            (self.commands[each] for each in (name, name.removesuffix("s"), f"{name}s") if each in self.commands), None
+        )
 
 
-@click.group(cls=Nouns)
-def get() -> None:
-    """Show one kind of thing of a lab: -o table, wide, json, yaml or name.
+get = _NounGroup(
+    "get",
+    help="""List VMs, nodes, events, LUNs or other objects.
 
     \b
-    hvc get group D1 -o wide
-    hvc get log --node HyperV-2 --time-span 5
+    hvc get vm
+    hvc get group D1 -o yaml
+    hvc get reservations
     hvc get events --id 1135 --since 1h
-    """
+    """,
+    commands=[
+        _command("vm", "List VMs with their owner and state.", "Get-ClusterGroup"),
+        _command("node", "List nodes and their state.", "Get-ClusterNode"),
+        _command("group", "List all groups: VMs and other roles.", "Get-ClusterGroup"),
+        _command("resource", "List resources, including the witness.", "Get-ClusterResource"),
+        _command("resourcedependency", "List the dependencies of each resource.", "Get-ClusterResourceDependency"),
+        _command("ownernode", "List preferred and possible owners.", "Get-ClusterOwnerNode"),
+        _command("sharedvolume", "List shared volumes and their coordinators.", "Get-ClusterSharedVolume"),
+        _command("csv", "Show how each node reaches each shared volume.", "Get-ClusterSharedVolumeState"),
+        _command("quorum", "Show the witness and the votes.", "Get-ClusterQuorum"),
+        _command("network", "List cluster networks.", "Get-ClusterNetwork"),
+        _command("networkinterface", "List each node's network interfaces.", "Get-ClusterNetworkInterface"),
+        _command("faultdomain", "List sites and their nodes.", "Get-ClusterFaultDomain"),
+        _command("affinityrule", "List affinity rules.", "Get-ClusterAffinityRule"),
+        _command("groupset", "List group sets, which define the start order.", "Get-ClusterGroupSet"),
+        _command("cluster", "Show the cluster; -o yaml adds its properties.", "Get-Cluster"),
+        logs.get_log,
+        logs.events,
+        _array_command("luns", "List the array's LUNs. With -o wide, add I/O counts and masking."),
+        _array_command("reservations", "List registered keys and reservation holders."),
+        _array_command("targets", "List the array's targets and portals."),
+        _array_command("sessions", "List the array's I_T nexuses. With -o wide, add I/O counts and latency."),
+        _array_command("counters", "Show the array's counters since it started."),
+        logs.journal,
+    ],
+)

@@ -5,27 +5,37 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from frontends.cli.terminal import complete
-from frontends.cli.terminal.options import SECONDS, Choice, lab_options
+from frontends.cli.terminal.options import SECONDS, LabSelector, lab_options
 from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
     from model.cluster.vocabulary import NodeId
     from orchestrator.driver.driver import Driver
+    from orchestrator.observe.observer import NodeFact, Observer
     from orchestrator.observe.records import Records
 
-# ----------------------------------------------------------------------------------------------------------------------
-# `hvc get log` and `hvc get events`: the cluster log and the event log, in the product's form.
-#
-# `orchestrator.observe.logs` decides what a line says.
+RECONNECT_S = 0.5
+SETTLE_S = 0.3
+"""How long `--follow` buffers facts, so that lines from different nodes are printed in time order."""
+_NODES = click.option(
+    "-n",
+    "--node",
+    "nodes",
+    multiple=True,
+    metavar="NODE",
+    shell_complete=complete.nodes,
+    help="Show only this node (repeatable).",
+)
 
 
-def complain_unread(found: Records, driver: Driver) -> None:
+def warn_unreadable(found: Records, driver: Driver) -> None:
     """A word on standard error for each node whose record could not be read."""
     for node in found.unread:
         click.echo(f"hvc: nothing {driver.definition.node_name(node)} recorded can be read", err=True)
@@ -38,7 +48,7 @@ async def recorded(driver: Driver) -> Records:
 
     async with Observer(driver) as observer:
         found = await records.read(observer)
-    complain_unread(found, driver)
+    warn_unreadable(found, driver)
     if not found.facts and found.unread:
         raise Failure(Exit.UNREACHABLE, "no node's record can be read", "see `hvc status`")
     return found
@@ -58,22 +68,20 @@ def now_us() -> int:
     return time.time_ns() // 1000
 
 
-@click.command()
-@click.option(
-    "-n", "--node", "nodes", multiple=True, metavar="NODE", shell_complete=complete.nodes, help="Only these nodes."
-)
+@click.command("log")
+@_NODES
 @click.option("--time-span", type=SECONDS, metavar="MINUTES", help="Only the last so many minutes.")
 @click.option("--use-local-time", is_flag=True, help="The machine's own time zone instead of GMT.")
 @click.option("--destination", type=click.Path(path_type=Path), metavar="DIR", help="One NODE_cluster.log per node.")
 @click.option("--level", type=click.IntRange(0, 5), default=3, show_default=True, help="ClusterLogLevel.")
 @lab_options
-def log(
+def get_log(
     nodes: tuple[str, ...],
     time_span: float | None,
     use_local_time: bool,
     destination: Path | None,
     level: int,
-    choice: Choice,
+    selector: LabSelector,
 ) -> None:
     """The cluster log of each node, in the product's form.
 
@@ -105,7 +113,7 @@ def log(
                 click.echo(f"==> {name} <==")
             click.echo("".join(f"{each}\n" for each in lines), nl=False)
 
-    asyncio.run(work(choice.driver()))
+    asyncio.run(work(selector.driver()))
 
 
 def _write(logs: dict[str, list[str]], folder: Path) -> None:
@@ -121,9 +129,7 @@ def _write(logs: dict[str, list[str]], folder: Path) -> None:
 
 
 @click.command()
-@click.option(
-    "-n", "--node", "nodes", multiple=True, metavar="NODE", shell_complete=complete.nodes, help="Only these nodes."
-)
+@_NODES
 @click.option("--id", "ids", multiple=True, type=int, help="Only these event ids.")
 @click.option("--since", metavar="WHEN", help="30s, 90 (minutes), 2h, 1d ago, or a time as the log shows it (GMT).")
 @click.option("--channel", type=click.Choice(["System", "Operational"], case_sensitive=False), help="Only this one.")
@@ -137,7 +143,7 @@ def events(
     channel: str | None,
     last: int | None,
     as_json: bool,
-    choice: Choice,
+    selector: LabSelector,
 ) -> None:
     """The event log: every recorded fact that the product has an event id for, oldest first.
 
@@ -174,54 +180,117 @@ def events(
             when = stamp(entry.fact.wall_us)
             click.echo(f"{when}  {entry.event.id:<5} {level:<12} {where:<12} {entry.computer:<12} {entry.message}")
 
-    asyncio.run(work(choice.driver()))
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# `hvc why`: the account of where a group is, for people and for scripts.
+    asyncio.run(work(selector.driver()))
 
 
 @click.command()
-@click.argument("group", shell_complete=complete.groups)
-@click.option("--generation", type=click.IntRange(min=1), help="An earlier assignment instead of the newest.")
-@click.option("--json", "as_json", is_flag=True, help="For scripts; keys are added, never renamed.")
+@click.option("-f", "--follow", is_flag=True, help="Then go on with what happens.")
+@_NODES
+@click.option("-k", "--kind", "kinds", multiple=True, metavar="KIND", help="Only these facts, e.g. GROUP_ASSIGNED.")
+@click.option("--json", "as_json", is_flag=True, help="One JSON object per line.")
 @lab_options
-def why(group: str, generation: int | None, as_json: bool, choice: Choice) -> int:
-    """The state of a group now and its cause; then its newest assignment, from the first cause on.
-
-    Reads what all nodes recorded, dead ones included; times count from the first recorded cause. Exit status 1
-    when no record says who gave the group to its owner.
+def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: bool, selector: LabSelector) -> None:
+    """The cluster log of all nodes, merged by time; what dead nodes wrote is read from their files.
 
     \b
-    hvc why D1
-    hvc why D1 --generation 2
+    hvc log -f -k GROUP_ASSIGNED -k VM_ONLINE
+    hvc log --node HyperV-2
+    """
+    from model.formats.suggestions import suggest
+    from model.history.facts import FactKind
+    from orchestrator.errors import Failure
+
+    for kind in kinds:
+        if kind.upper() not in FactKind.__members__:
+            remedy = suggest(kind, FactKind.__members__) or "see docs/glossary.md"
+            raise Failure(Exit.NOT_FOUND, f"there is no fact {kind!r}", remedy)
+    wanted = {kind.upper() for kind in kinds}
+
+    async def work(driver: Driver) -> None:
+        from orchestrator.driver.driver import member
+        from orchestrator.driver.state import Role
+        from orchestrator.observe.observer import Observer
+        from orchestrator.observe.records import as_model
+
+        ids = {(await member(driver, name, Role.NODE)).node for name in nodes}
+        async with Observer(driver) as observer:
+            async for told in _facts(observer, driver, follow):
+                if (not ids or told.node in ids) and (not wanted or told.line.kind in wanted):
+                    name = driver.definition.node_name(told.node)
+                    click.echo(json.dumps(as_model(told, name)) if as_json else _log_line(told, name))
+
+    asyncio.run(work(selector.driver()))
+
+
+async def _facts(observer: Observer, driver: Driver, follow: bool) -> AsyncIterator[NodeFact]:
+    if not follow:
+        from orchestrator.observe import records
+
+        for fact in (await records.read(observer)).facts:
+            yield records.as_node_fact(fact)
+        return
+    addresses = await driver.addresses()
+    waiting: list[NodeFact] = []
+    arrived = asyncio.Event()
+
+    async def listen(node: int) -> None:
+        """One node's stream, taken up again when its process returns."""
+        number = next(known for known in addresses.nodes if known == node)
+        while True:
+            async for told in observer.facts(number, addresses.nodes[number], follow=True):
+                waiting.append(told)
+                arrived.set()
+            await asyncio.sleep(RECONNECT_S)
+
+    async with asyncio.TaskGroup() as group:
+        for node in addresses.nodes:
+            group.create_task(listen(node), name=f"facts of node {node}")
+        while True:
+            await arrived.wait()
+            arrived.clear()
+            await asyncio.sleep(SETTLE_S)
+            ready, waiting[:] = sorted(waiting, key=lambda t: (t.line.monotonic_us, t.node, t.line.sequence)), []
+            for told in ready:
+                yield told
+
+
+def _log_line(told: NodeFact, name: str) -> str:
+    """Date and time, node, level, component, text, event; `hvc get log` writes the product's form."""
+    from model.history.event_ids import level_of
+
+    seconds, micros = divmod(told.line.wall_us, 1_000_000)
+    stamp = time.strftime("%Y/%m/%d-%H:%M:%S", time.gmtime(seconds))
+    event = f" event {told.line.event_id}" if told.line.event_id else ""
+    level = level_of(told.line.kind, told.line.event_id).column
+    return f"{stamp}.{micros // 1000:03d} {name:<12} {level:<5} {told.line.line}{event}"
+
+
+@click.command()
+@click.option("--lun", type=int, help="Only this LUN.")
+@click.option(
+    "--refused", is_flag=True, help="Only what was not GOOD: reservation conflicts, CHECK CONDITION and BUSY."
+)
+@click.option("--conflicts", is_flag=True, help="Only RESERVATION CONFLICT: what a reservation kept from the LUN.")
+@lab_options
+def journal(lun: int | None, refused: bool, conflicts: bool, selector: LabSelector) -> None:
+    """The array's journal: every command that changed something or was refused, with the key it came under.
+
+    \b
+    hvc get journal --lun 2 --conflicts       late writes that the array kept out
+    hvc get journal --refused                 these, and whatever else was not GOOD
     """
 
-    from orchestrator.observe import explanation
-    from orchestrator.observe.observer import Observer
+    async def work(driver: Driver) -> None:
+        from orchestrator.observe import array_status
+        from orchestrator.observe.observer import Observer
 
-    driver = choice.driver()
-
-    async def work() -> explanation.Explanation:
         async with Observer(driver) as observer:
-            return await explanation.why(observer, group, generation or 0)
+            rows = [row for row in await observer.journal() if lun is None or row.lun == lun]
+        if refused:
+            rows = array_status.refused(rows)
+        if conflicts:
+            rows = array_status.conflicts(rows)
+        for row in rows:
+            click.echo(array_status.journal_line(row))
 
-    try:
-        answer = asyncio.run(work())
-    except explanation.NeverStarted as error:
-        if as_json:
-            raise
-        click.echo(f"{error.now}\nIt has never been started.")
-        return Exit.OK
-    complain_unread(answer.records, driver)
-    if as_json:
-        click.echo(json.dumps(explanation.as_document(answer, driver.definition), indent=2))
-        return Exit.OK
-    click.echo(answer.now)
-    lines = explanation.format_lines(answer.account, driver.definition, answer.unknown)
-    row = answer.snapshot.group(answer.account.group)
-    if not generation and (row is None or not answer.snapshot.quorum or row.state not in ("ONLINE", "PENDING")):
-        lines = [f"Its last start: {lines[0]}", *lines[1:], f"Now: {answer.now}"]
-    for line in lines:
-        click.echo(line)
-    return Exit.OK
+    asyncio.run(work(selector.driver()))

@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-import asyncio
 import tomllib
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from frontends.cli.terminal import complete
-from frontends.cli.terminal.options import Choice, lab_options, operate
+from frontends.cli.terminal.options import LabSelector, lab_options, operate
 from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
-    from orchestrator.observe.observer import Observer
+    pass
 
-# ----------------------------------------------------------------------------------------------------------------------
-# `hvc set group|node|cluster|quorum|affinityrule`, `hvc update`: what changes while the cluster runs.
-#
-# Turns words into values; `orchestrator.operate.settings` asks the cluster for them.
 
 _KINDS: Final = ("same-node", "different-node", "same-fault-domain", "different-fault-domain")
 _LEVELS: Final = ("site", "rack", "chassis")
@@ -36,7 +30,7 @@ def set_() -> None:
 @click.argument("vm", shell_complete=complete.groups)
 @click.argument("settings", nargs=-1, required=True, metavar="KEY=VALUE...")
 @lab_options
-def group(vm: str, settings: tuple[str, ...], choice: Choice) -> None:
+def group(vm: str, settings: tuple[str, ...], selector: LabSelector) -> None:
     """Change the policy of a VM, its preferred or its possible owners; what is not named stays.
 
     Keys and values are those of [[vm]] in a lab file; "default" is the value of a new VM.
@@ -50,14 +44,14 @@ def group(vm: str, settings: tuple[str, ...], choice: Choice) -> None:
     from orchestrator.operate import settings as changes
 
     asked = {key: _value(key, text) for key, text in map(_split, settings)}
-    operate(choice, lambda observer: changes.set_group(observer, vm, asked))
+    operate(selector, lambda observer: changes.set_group(observer, vm, asked))
 
 
 @set_.command("node")
 @click.argument("name")
 @click.option("--weight", type=click.IntRange(0, 1), required=True, help="NodeWeight: 1 to vote, 0 not to.")
 @lab_options
-def node(name: str, weight: int, choice: Choice) -> None:
+def node(name: str, weight: int, selector: LabSelector) -> None:
     """Give a node a vote or take it away; it stays a member and keeps its VMs.
 
     \b
@@ -65,13 +59,13 @@ def node(name: str, weight: int, choice: Choice) -> None:
     """
     from orchestrator.operate import nodes
 
-    operate(choice, lambda observer: nodes.set_node(observer, name, 1 if weight else 0))
+    operate(selector, lambda observer: nodes.set_node(observer, name, 1 if weight else 0))
 
 
 @set_.command("cluster")
 @click.argument("settings", nargs=-1, required=True, metavar="PROPERTY=VALUE...")
 @lab_options
-def cluster(settings: tuple[str, ...], choice: Choice) -> None:
+def cluster(settings: tuple[str, ...], selector: LabSelector) -> None:
     """Change properties of the cluster that may change while it runs; `hvc get cluster -o yaml` shows all.
 
     \b
@@ -87,7 +81,7 @@ def cluster(settings: tuple[str, ...], choice: Choice) -> None:
         if text.lower() not in words and not text.lstrip("-").isdecimal():
             raise Failure(Exit.USAGE, f"{text!r} is no value of {name}", "write a whole number, true or false")
         asked[name] = words[text.lower()] if text.lower() in words else int(text[:18])
-    operate(choice, lambda observer: changes.set_cluster(observer, asked))
+    operate(selector, lambda observer: changes.set_cluster(observer, asked))
 
 
 @set_.command("quorum")
@@ -103,7 +97,7 @@ def quorum(
     disk_only: str | None,
     file_share_witness: bool,
     cloud_witness: bool,
-    choice: Choice,
+    selector: LabSelector,
 ) -> None:
     """Give up the witness that the lab file names, or use it again; votes follow one at a time.
 
@@ -126,7 +120,7 @@ def quorum(
     wanted = [witness for witness, said in given.items() if said]
     if len(wanted) != 1:
         raise Failure(Exit.USAGE, "it is not clear which quorum is meant", "give one option of `hvc set quorum`")
-    operate(choice, lambda observer: changes.set_quorum(observer, wanted[0], disk_witness or disk_only))
+    operate(selector, lambda observer: changes.set_quorum(observer, wanted[0], disk_witness or disk_only))
 
 
 @set_.command("affinityrule")
@@ -144,7 +138,7 @@ def affinityrule(
     added: tuple[str, ...],
     dropped: tuple[str, ...],
     soft: bool | None,
-    choice: Choice,
+    selector: LabSelector,
 ) -> None:
     """Make an affinity rule or change one. It binds placements to come, and moves nothing by itself.
 
@@ -153,33 +147,7 @@ def affinityrule(
     """
     from orchestrator.operate import settings as changes
 
-    operate(choice, lambda observer: changes.set_affinity_rule(observer, name, kind, level, added, dropped, soft))
-
-
-@click.command()
-@click.argument("nodes", nargs=-1, metavar="[NODE...]")
-@click.option("--dry-run", is_flag=True, help="Show the order and do nothing.")
-@lab_options
-def update(nodes: tuple[str, ...], dry_run: bool, choice: Choice) -> None:
-    """Go round the nodes: drain one, restart it as a patch would, resume it and give it its VMs back; then the next.
-
-    Those with the fewest VMs are first and the leader is last, unless nodes are named. Stops at the first step that
-    fails.
-
-    \b
-    hvc update --dry-run
-    hvc update
-    """
-
-    from orchestrator.operate import rolling_update
-    from orchestrator.operate.done import Done
-
-    async def work(observer: Observer) -> Done:
-        if dry_run:
-            return Done("\n".join(node.name for node in await rolling_update.planned(observer, nodes)))
-        return await rolling_update.update(observer, nodes, click.echo)
-
-    operate(choice, work)
+    operate(selector, lambda observer: changes.set_affinity_rule(observer, name, kind, level, added, dropped, soft))
 
 
 def _split(setting: str) -> tuple[str, str]:
@@ -202,62 +170,3 @@ def _value(key: str, text: str) -> Any:
         return tomllib.loads(f"{key} = {text}")[key]
     except tomllib.TOMLDecodeError:
         return words if key in _LISTS and text != "default" else text
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# `hvc backup` and `hvc restore`: keep the settings of a cluster in a file, and put them back.
-#
-# `orchestrator.operate.settings` finds what differs, and in which order to ask for it.
-
-
-@click.command()
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@lab_options
-def backup(file: Path, choice: Choice) -> None:
-    """Write what has been set in a running cluster to a file: policies, owners, rules, votes, what is to be online.
-
-    \b
-    hvc backup monday.json
-    """
-
-    async def work() -> str:
-        from orchestrator.observe.observer import Observer
-        from orchestrator.operate import backups
-
-        async with Observer(choice.driver()) as observer:
-            now = await backups.current(observer)
-        backups.save(file, now)
-        return f"{file}: {len(now.groups)} groups, {len(now.rules)} rules, {len(now.voters)} nodes with a vote"
-
-    click.echo(asyncio.run(work()))
-
-
-@click.command()
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@click.option("--dry-run", is_flag=True, help="Show what differs, and do nothing.")
-@lab_options
-def restore(file: Path, dry_run: bool, choice: Choice) -> None:
-    """Put the settings of a backup back, on every node, whatever has been set since (an authoritative restore).
-
-    Each difference is a request that the cluster may refuse; the first refusal ends it, and says what is left. Where
-    groups run is not changed, and nothing that VMs have written.
-
-    \b
-    hvc restore monday.json --dry-run
-    hvc restore monday.json
-    """
-
-    async def work() -> None:
-        from orchestrator.observe.observer import Observer
-        from orchestrator.operate import backups
-
-        kept = backups.load(file)
-        async with Observer(choice.driver()) as observer:
-            if dry_run:
-                steps = backups.differences(kept, await backups.current(observer))
-                click.echo("\n".join(step.text for step in steps) or "nothing differs")
-                return
-            done = await backups.restore(observer, kept, click.echo)
-        click.echo(f"{done} settings restored" if done else "nothing differs")
-
-    asyncio.run(work())

@@ -1,201 +1,115 @@
-"""`hvc status`, `watch`, `log`, `journal`: show a lab and what it has recorded. They change nothing."""
+"""`hvc status` and `hvc wait`: show the health of a lab, or wait for it."""
 
 from __future__ import annotations
 
 import asyncio
 import json
-import time
-from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 import click
 
 from frontends.cli.terminal import complete
-from frontends.cli.terminal.options import SECONDS, Choice, lab_options
+from frontends.cli.terminal.options import SECONDS, LabSelector, json_option, lab_options
 from orchestrator import safe_output
-from orchestrator.errors import Exit
+from orchestrator.errors import Exit, Failure, find
 
 if TYPE_CHECKING:
     from orchestrator.driver.driver import Driver
-    from orchestrator.observe.observer import NodeFact, Observer
+    from orchestrator.observe.snapshot import Snapshot
 
-WATCH_S = 0.5
-SETTLE_S = 0.3
-"""How long a followed log waits before printing, so that lines of several nodes come out in order of time."""
+REFRESH_S = 0.5
 
 
 @click.command()
-@click.option("--json", "as_json", is_flag=True, help="For scripts; keys are added, never renamed.")
-@click.option("--wait", type=SECONDS, metavar="SECONDS", help="Wait until the lab is healthy first.")
-@click.option("--check", is_flag=True, help="Judge it in a line, and by the exit status.")
+@click.option("-a", "--all", "show_all", is_flag=True, help="List every problem, VM and LUN, with placement reasons.")
+@click.option("-w", "--watch", is_flag=True, help="Refresh the screen until Ctrl-C.")
+@click.option("--check", is_flag=True, help="Print only the verdict, and report it in the exit status.")
+@click.option("--wait", type=SECONDS, metavar="SECONDS", help="First wait this long for the lab to become healthy.")
+@json_option
 @lab_options
-def status(as_json: bool, wait: float | None, check: bool, choice: Choice) -> int:
-    """Nodes, groups, resources, LUN reservations and quorum votes.
+def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json: bool, selector: LabSelector) -> int:
+    """Show health, problems, quorum, nodes, VMs and LUNs.
 
-    Exit status 0: answered, also where a node is dead; 8: no node answers.
-    With --wait: 5 if it did not become healthy in time.
+    Exit status: 0 if any node responds, 8 if none does, 5 if --wait times out.
 
-    With --check, as monitoring expects it: 0 healthy; 1 degraded, something is
-    missing; 2 down, no quorum; 3 there is no lab.
+    With --check, the exit status follows the monitoring convention: 0 healthy, 1 degraded, 2 down (no quorum), 3 no
+    lab.
     """
+    if watch and (check or as_json or wait):
+        raise Failure(Exit.USAGE, "--watch cannot be combined with --check, --wait or --json", "remove one of them")
 
     async def work(driver: Driver) -> int:
         from model.cluster.health import Health
         from orchestrator.observe import json_views
         from orchestrator.observe.observer import Observer
 
+        if watch:
+            await _watch(driver, show_all=show_all)
         async with Observer(driver) as observer:
             snapshot = await observer.snapshot() if wait is None else await observer.until_healthy(wait)
             addresses = await driver.addresses()
         if as_json:
             click.echo(json.dumps(json_views.as_json(snapshot, addresses), indent=2))
         elif check:
-            missing = "; ".join(snapshot.unhealthy())
-            click.echo(f"{driver.definition.name} is {snapshot.verdict().value}{missing and f': {missing}'}")
+            problems = "; ".join(snapshot.unhealthy())
+            click.echo(f"{driver.definition.name} is {snapshot.verdict().value}{problems and f': {problems}'}")
         else:
             from frontends.cli.terminal import tables
 
-            console = safe_output.rich_console()
-            console.print(tables.status(snapshot, addresses, console.width))
+            safe_output.rich_console().print(tables.status(snapshot, addresses, show_all=show_all))
         if check:
             return [*Health].index(snapshot.verdict())
         return Exit.OK if snapshot.replies else Exit.UNREACHABLE
 
-    return asyncio.run(work(choice.driver()))
+    return asyncio.run(work(selector.driver()))
+
+
+async def _watch(driver: Driver, *, show_all: bool) -> None:
+    from rich.live import Live
+
+    from frontends.cli.terminal import tables
+    from orchestrator.observe.observer import Observer
+
+    async with Observer(driver) as observer:
+        with Live(console=safe_output.rich_console(), screen=True, auto_refresh=False) as live:
+            while True:
+                snapshot, addresses = await observer.snapshot(), await driver.addresses()
+                live.update(tables.status(snapshot, addresses, show_all=show_all), refresh=True)
+                await asyncio.sleep(REFRESH_S)
 
 
 @click.command()
+@click.argument("vms", nargs=-1, metavar="[VM]...", shell_complete=complete.groups)
+@click.option("--timeout", type=SECONDS, default=60.0, show_default=True, help="Seconds to wait.")
 @lab_options
-def watch(choice: Choice) -> None:
-    """The same as status, live, until Ctrl-C."""
+def wait(vms: tuple[str, ...], timeout: float, selector: LabSelector) -> None:
+    """Wait until the lab is healthy, or until the given VMs run.
 
-    async def work(driver: Driver) -> None:
-        from rich.live import Live
-
-        from frontends.cli.terminal import tables
-        from orchestrator.observe.observer import Observer
-
-        async with Observer(driver) as observer:
-            console = safe_output.rich_console()
-            with Live(console=console, screen=True, auto_refresh=False) as live:
-                while True:
-                    snapshot, addresses = await observer.snapshot(), await driver.addresses()
-                    live.update(tables.status(snapshot, addresses, console.width), refresh=True)
-                    await asyncio.sleep(WATCH_S)
-
-    asyncio.run(work(choice.driver()))
-
-
-@click.command()
-@click.option("-f", "--follow", is_flag=True, help="Then go on with what happens.")
-@click.option(
-    "-n", "--node", "nodes", multiple=True, metavar="NODE", shell_complete=complete.nodes, help="Only these nodes."
-)
-@click.option("-k", "--kind", "kinds", multiple=True, metavar="KIND", help="Only these facts, e.g. GROUP_ASSIGNED.")
-@click.option("--json", "as_json", is_flag=True, help="One JSON object per line.")
-@lab_options
-def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: bool, choice: Choice) -> None:
-    """The cluster log of all nodes, merged by time; what dead nodes wrote is read from their files.
+    A VM counts as running when it is Online and its owner confirms that it runs there. Exit status 5 on timeout.
 
     \b
-    hvc log -f -k GROUP_ASSIGNED -k VM_ONLINE
-    hvc log --node HyperV-2
+    hvc kill HyperV-1 && hvc wait D1     wait for the failover
+    hvc start HyperV-1 && hvc wait       wait for full recovery
     """
-    from model.formats.suggestions import suggest
-    from model.history.facts import FactKind
-    from orchestrator.errors import Failure
+    from model.cluster.vocabulary import NodeId
+    from orchestrator.observe.observer import Observer
 
-    for kind in kinds:
-        if kind.upper() not in FactKind.__members__:
-            remedy = suggest(kind, FactKind.__members__) or "see docs/glossary.md"
-            raise Failure(Exit.NOT_FOUND, f"there is no fact {kind!r}", remedy)
-    wanted = {kind.upper() for kind in kinds}
+    driver = selector.driver()
+    names = [find("VM", vm, [group.name for group in driver.definition.groups]) for vm in vms]
 
-    async def work(driver: Driver) -> None:
-        from orchestrator.driver.driver import member
-        from orchestrator.driver.state import Role
-        from orchestrator.observe.observer import Observer
-        from orchestrator.observe.records import as_model
+    def running_on(snapshot: Snapshot, name: str) -> str | None:
+        row = snapshot.group(name)
+        if row is None or not snapshot.quorum or row.state != "ONLINE" or row.owner not in snapshot.replies:
+            return None
+        return snapshot.node_name(row.owner) if name in snapshot.running(NodeId(row.owner)) else None
 
-        ids = {(await member(driver, name, Role.NODE)).node for name in nodes}
+    async def work() -> list[str]:
         async with Observer(driver) as observer:
-            async for told in _facts(observer, driver, follow):
-                if (not ids or told.node in ids) and (not wanted or told.line.kind in wanted):
-                    name = driver.definition.node_name(told.node)
-                    click.echo(json.dumps(as_model(told, name)) if as_json else _log_line(told, name))
+            if not names:
+                await observer.until_healthy(timeout)
+                return [f"{driver.definition.name} is healthy"]
+            goal = f"{', '.join(names)} to come online"
+            snapshot = await observer.until(lambda now: all(running_on(now, name) for name in names), goal, timeout)
+            return [f"{name} is online on {running_on(snapshot, name)}" for name in names]
 
-    asyncio.run(work(choice.driver()))
-
-
-async def _facts(observer: Observer, driver: Driver, follow: bool) -> AsyncIterator[NodeFact]:
-    if not follow:
-        from orchestrator.observe import records
-
-        for fact in (await records.read(observer)).facts:
-            yield records.as_node_fact(fact)
-        return
-    addresses = await driver.addresses()
-    waiting: list[NodeFact] = []
-    arrived = asyncio.Event()
-
-    async def listen(node: int) -> None:
-        """One node's stream, taken up again when its process returns."""
-        number = next(known for known in addresses.nodes if known == node)
-        while True:
-            async for told in observer.facts(number, addresses.nodes[number], follow=True):
-                waiting.append(told)
-                arrived.set()
-            await asyncio.sleep(WATCH_S)
-
-    async with asyncio.TaskGroup() as group:
-        for node in addresses.nodes:
-            group.create_task(listen(node), name=f"facts of node {node}")
-        while True:
-            await arrived.wait()
-            arrived.clear()
-            await asyncio.sleep(SETTLE_S)
-            ready, waiting[:] = sorted(waiting, key=lambda t: (t.line.monotonic_us, t.node, t.line.sequence)), []
-            for told in ready:
-                yield told
-
-
-def _log_line(told: NodeFact, name: str) -> str:
-    """Date and time, node, level, component, text, event; `hvc get log` writes the product's form."""
-    from model.history.event_ids import level_of
-
-    seconds, micros = divmod(told.line.wall_us, 1_000_000)
-    stamp = time.strftime("%Y/%m/%d-%H:%M:%S", time.gmtime(seconds))
-    event = f" event {told.line.event_id}" if told.line.event_id else ""
-    level = level_of(told.line.kind, told.line.event_id).column
-    return f"{stamp}.{micros // 1000:03d} {name:<12} {level:<5} {told.line.line}{event}"
-
-
-@click.command()
-@click.option("--lun", type=int, help="Only this LUN.")
-@click.option(
-    "--refused", is_flag=True, help="Only what was not GOOD: reservation conflicts, CHECK CONDITION and BUSY."
-)
-@click.option("--conflicts", is_flag=True, help="Only RESERVATION CONFLICT: what a reservation kept from the LUN.")
-@lab_options
-def journal(lun: int | None, refused: bool, conflicts: bool, choice: Choice) -> None:
-    """The array's journal: every command that changed something or was refused, with the key it came under.
-
-    \b
-    hvc journal --lun 2 --conflicts       late writes that the array kept out
-    hvc journal --refused                 these, and whatever else was not GOOD
-    """
-
-    async def work(driver: Driver) -> None:
-        from orchestrator.observe import array_status
-        from orchestrator.observe.observer import Observer
-
-        async with Observer(driver) as observer:
-            rows = [row for row in await observer.journal() if lun is None or row.lun == lun]
-        if refused:
-            rows = array_status.refused(rows)
-        if conflicts:
-            rows = array_status.conflicts(rows)
-        for row in rows:
-            click.echo(array_status.journal_line(row))
-
-    asyncio.run(work(choice.driver()))
+    click.echo("\n".join(asyncio.run(work())))

@@ -158,10 +158,11 @@ _NODES: Final[dict[str, Cmdlet]] = {
         noun="node",
     ),
     "Suspend-ClusterNode": Cmdlet(
-        ("pause",),
+        ("drain",),
         (
             NAMES,
-            switch("Drain", "--drain"),
+            Parameter("Drain", IGNORED, switch=True, unless=("--pause-only",),
+                      why="move the node's VMs to other nodes"),
             Parameter("ForceDrain", "--force", switch=True, beside="Drain"),
             Parameter("Wait", IGNORED, switch=True, unless=("--wait", "0"),
                       why="until the node is drained; without it the cmdlet returns while VMs are still there"),
@@ -211,7 +212,7 @@ _NODES: Final[dict[str, Cmdlet]] = {
         always=("--force",),
     ),
     "Clear-ClusterNode": Cmdlet(
-        ("clear", "node"),
+        ("remove", "config"),
         (
             NAMES,
             Parameter("Force", "--force", switch=True, unasked=True),
@@ -268,13 +269,15 @@ _GROUPS: Final[dict[str, Cmdlet]] = {
         ("offline",), (NAME, UNLOCKED, WAIT, *ITSELF), noun="resource", always=("--kind", "resource")
     ),
     "Test-ClusterResourceFailure": Cmdlet(
-        ("fail",), (NAME, *ITSELF), noun="resource", until="until it fails; what its policies do comes after that"
+        ("break", "resource"), (NAME, *ITSELF), noun="resource",
+        until="until the resource fails, not for its recovery",
     ),
     "Move-ClusterSharedVolume": Cmdlet(
-        ("move-csv",), (NAME, option("Node", "--to"), *ONE_STEP, *ITSELF), ("Name", "Node"), noun="sharedvolume"
+        ("move",), (NAME, option("Node", "--to"), *ONE_STEP, *ITSELF), ("Name", "Node"), noun="sharedvolume",
+        always=("--volume",),
     ),
     "Clear-ClusterDiskReservation": Cmdlet(
-        ("clear", "diskreservation"),
+        ("remove", "reservation"),
         (
             option("Node", "--node"),
             Parameter("Disk", many=True, why="the number of its LUN"),
@@ -310,7 +313,7 @@ _GROUPS: Final[dict[str, Cmdlet]] = {
         silent=True,
     ),
     "Restore-VMSnapshot": Cmdlet(
-        ("restore-vm",),
+        ("restore", "vm"),
         (
             Parameter("VMName"),
             Parameter("Name", ARGUMENT, why="the path of its file"),
@@ -442,7 +445,7 @@ _REASONS: Final[dict[str, str]] = {
         Add-ClusterExcludedAdapter Get-ClusterExcludedAdapter Remove-ClusterExcludedAdapter
         Set-ClusterExcludedAdapter""",
     "nodes record everything; `hvc get log --level` chooses what is shown": "Set-ClusterLog",
-    "`hvc get log`, `hvc get events` and `hvc journal` show what there is": "Get-ClusterDiagnosticInfo",
+    "`hvc get log`, `hvc get events` and `hvc get journal` show what there is": "Get-ClusterDiagnosticInfo",
 }  # fmt: skip
 
 NOT_EMULATED: Final[dict[str, str]] = {name: why for why, names in _REASONS.items() for name in names.split()}

@@ -12,10 +12,10 @@ import click
 from frontends.cli.terminal.options import trust_option
 from orchestrator.errors import Exit, Failure
 
-from .setup import read_lab
+from .lab_files import read_lab
 
 
-@click.group()
+@click.group(hidden=True)
 def compose() -> None:
     """Helpers of the compose project (see compose.yaml)."""
 

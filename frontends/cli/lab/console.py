@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from frontends.cli.terminal.extras import require_extra
-from frontends.cli.terminal.options import Choice, lab_options
+from frontends.cli.terminal.options import LabSelector, lab_options
 from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ def beside(directory: LabDir, *, tied: bool) -> str:
 @click.option("--metrics-host", default="", metavar="HOST", help="A second address that serves only /metrics.")
 @click.option("--open", "opens", is_flag=True, help="Open it in the browser.")
 @lab_options
-def console(port: int, host: str, names: tuple[str, ...], metrics_host: str, opens: bool, choice: Choice) -> int:
+def console(port: int, host: str, names: tuple[str, ...], metrics_host: str, opens: bool, selector: LabSelector) -> int:
     """See a lab in the browser, break it there, and read why things are where they are. Until Ctrl-C.
 
     The same port serves the HTTP API (/docs). The console decides nothing: kill
@@ -93,14 +93,16 @@ def console(port: int, host: str, names: tuple[str, ...], metrics_host: str, ope
             webbrowser.open(address)
 
     def reaching(remedy: str) -> str:
-        return choice.reaching(remedy, "docker compose exec console " if "HVC_INSIDE" in os.environ else "")
+        return selector.qualify(remedy, "docker compose exec console " if "HVC_INSIDE" in os.environ else "")
 
     hosts = (*service.LOCAL, host, *names)
-    _serve(lambda: server.application(choice.driver, choice.home(), hosts, reaching), host, port, ready, metrics_host)
+    _serve(
+        lambda: server.application(selector.driver, selector.home(), hosts, reaching), host, port, ready, metrics_host
+    )
     return Exit.OK
 
 
-def of_history(facts: Any, start: Any) -> None:
+def show_history(facts: Any, start: Any) -> None:
     """Show a history until Ctrl-C: what the simulator gives `frontends.cli.sim.run.Show`. Raises Failure."""
     require_extra("console")
     from frontends.console.feed.recordings import History
@@ -108,7 +110,7 @@ def of_history(facts: Any, start: Any) -> None:
     _read(History(facts, start))
 
 
-def of_incident(incident: Incident) -> None:
+def show_incident(incident: Incident) -> None:
     """Show what the logs of a real cluster tell until Ctrl-C. Raises Failure."""
     require_extra("console")
     from frontends.console.feed.recordings import Logs

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import click
 
+from frontends.cli.terminal.options import state_option
 from orchestrator.demos import catalogue
 from orchestrator.errors import Exit
 
@@ -21,7 +22,7 @@ SHOWN = "\n".join(f"  {name:<17}{entry.shows}" for name, entry in catalogue.DEMO
 @click.option("--connection-loss", is_flag=True, help="Detect a dead process by its last will and a refused probe.")
 @click.option("--console", is_flag=True, help="Start the story's lab and show it in the browser: break it yourself.")
 @click.option("--show-lab", is_flag=True, help="Print the story's lab file instead, for an `hvc up` of your own.")
-@click.option("--state", type=click.Path(path_type=Path), envvar="HVC_STATE", help="Where the lab keeps its state.")
+@state_option
 def demo(story: str, connection_loss: bool, console: bool, show_lab: bool, state: Path | None) -> int:
     """Failures of real processes, told as they happen, before and after; each under two minutes.
 

@@ -139,6 +139,6 @@ def explain(
     if unplayed is not None:
         raise unplayed
     if console:
-        from .console import of_incident
+        from .console import show_incident
 
-        of_incident(main)
+        show_incident(main)

@@ -10,8 +10,9 @@ import asyncio
 import click
 
 from frontends.cli.terminal import complete
-from frontends.cli.terminal.options import Choice, lab_options, operate, say
+from frontends.cli.terminal.options import LabSelector, lab_options, operate, print_result
 from orchestrator.driver.driver import How, Way
+from orchestrator.driver.state import Life, Role
 from orchestrator.errors import Exit, Failure
 from orchestrator.operate import faults
 
@@ -21,14 +22,14 @@ _NAMES = "NAME is a node (HyperV-1, or its number), san, witness, bus-A, bus-B o
 @click.command(epilog=_NAMES)
 @click.argument("name", shell_complete=complete.processes)
 @lab_options
-def kill(name: str, choice: Choice) -> None:
+def kill(name: str, selector: LabSelector) -> None:
     """Kill a process at once, as a power cut would (SIGKILL).
 
     \b
     hvc kill HyperV-1
     hvc kill bus-A
     """
-    say(choice, asyncio.run(faults.kill(choice.driver(), name)))
+    print_result(selector, asyncio.run(faults.kill(selector.driver(), name)))
 
 
 @click.command(epilog=_NAMES)
@@ -46,7 +47,7 @@ def start(
     prevent_quorum: bool,
     ignore_persistent_state: bool,
     clear_quarantine: bool,
-    choice: Choice,
+    selector: LabSelector,
 ) -> None:
     """Start a dead process again, and return when it serves.
 
@@ -69,25 +70,25 @@ def start(
         raise Failure(Exit.USAGE, f"{words} contradict each other", "give one of them")
     how = wanted[0] if wanted else How.NORMAL
     if clear_quarantine:
-        operate(choice, lambda observer: faults.clear_quarantine(observer, name, how))
+        operate(selector, lambda observer: faults.clear_quarantine(observer, name, how))
     else:
-        say(choice, asyncio.run(faults.start(choice.driver(), name, how)))
+        print_result(selector, asyncio.run(faults.start(selector.driver(), name, how)))
 
 
 @click.command(epilog=_NAMES)
 @click.argument("name", shell_complete=complete.processes)
 @lab_options
-def freeze(name: str, choice: Choice) -> None:
+def freeze(name: str, selector: LabSelector) -> None:
     """Freeze a process in its tracks, as a stalled machine would be (SIGSTOP)."""
-    say(choice, asyncio.run(faults.freeze(choice.driver(), name)))
+    print_result(selector, asyncio.run(faults.freeze(selector.driver(), name)))
 
 
 @click.command(epilog=_NAMES)
 @click.argument("name", shell_complete=complete.processes)
 @lab_options
-def thaw(name: str, choice: Choice) -> None:
+def thaw(name: str, selector: LabSelector) -> None:
     """Let a frozen process go on (SIGCONT)."""
-    say(choice, asyncio.run(faults.thaw(choice.driver(), name)))
+    print_result(selector, asyncio.run(faults.thaw(selector.driver(), name)))
 
 
 @click.group("break")
@@ -106,7 +107,7 @@ def break_() -> None:
 @click.option("--virus", "how", flag_value="virus", help="On its disk: it answers wrongly, and infects its network.")
 @click.option("--disk-full", "how", flag_value="disk-full", help="It takes no more records.")
 @lab_options
-def break_vm(vm: str, how: str, service: str | None, choice: Choice) -> None:
+def break_vm(vm: str, how: str, service: str | None, selector: LabSelector) -> None:
     """Break a VM; its policy says what the cluster makes of it.
 
     A restart of the VM mends it, unless it is on its disk: that goes with it to every node, and only `hvc restore vm`
@@ -119,34 +120,15 @@ def break_vm(vm: str, how: str, service: str | None, choice: Choice) -> None:
     hvc break vm D1 --os-corruption
     """
     how = how if service is None else f"service:{service}"
-    operate(choice, lambda observer: faults.break_vm(observer, vm, how))
+    operate(selector, lambda observer: faults.break_vm(observer, vm, how))
 
 
 @click.command()
 @click.argument("node", shell_complete=complete.nodes)
 @lab_options
-def stop(node: str, choice: Choice) -> None:
-    """Stop a node politely: its VMs move to other nodes first."""
-    operate(choice, lambda observer: faults.stop(observer, node))
-
-
-@click.command()
-@click.argument("node", shell_complete=complete.nodes)
-@lab_options
-def shutdown(node: str, choice: Choice) -> None:
-    """Shut a host down: its VMs are migrated first or, without drain_on_shutdown, saved; then its process ends.
-
-    Nothing refuses that. What nobody can take over gets its offline_action.
-    """
-    operate(choice, lambda observer: faults.shutdown(observer, node))
-
-
-@click.command()
-@click.argument("node", shell_complete=complete.nodes)
-@lab_options
-def wipe(node: str, choice: Choice) -> None:
+def wipe(node: str, selector: LabSelector) -> None:
     """Empty the disk of a dead node: its saved state is gone, it will join as a new one."""
-    say(choice, asyncio.run(faults.wipe(choice.driver(), node)))
+    print_result(selector, asyncio.run(faults.wipe(selector.driver(), node)))
 
 
 _WIRES = "WIRE is bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness."
@@ -157,7 +139,7 @@ _WIRES = "WIRE is bus, bus:A, peers, peers:NODE, array, array:PATH, network, net
 @click.argument("wires", nargs=-1, required=True, metavar="WIRE...")
 @click.option("--way", type=click.Choice([way.value for way in Way]), default="both", show_default=True)
 @lab_options
-def cut(node: str, wires: tuple[str, ...], way: str, choice: Choice) -> None:
+def cut(node: str, wires: tuple[str, ...], way: str, selector: LabSelector) -> None:
     """Cut a node from wires. `--way out` loses what it sends, `--way in` what is sent to it.
 
     \b
@@ -166,39 +148,54 @@ def cut(node: str, wires: tuple[str, ...], way: str, choice: Choice) -> None:
     hvc cut HyperV-1 array                no path to the LUNs: its VMs move, those on a volume stay
     hvc cut HyperV-1 network:Production   VMs with a card on it are live-migrated away
     """
-    say(choice, asyncio.run(faults.cut(choice.driver(), node, wires, Way(way))))
+    print_result(selector, asyncio.run(faults.cut(selector.driver(), node, wires, Way(way))))
 
 
 @click.command(epilog=_WIRES)
-@click.argument("node", shell_complete=complete.nodes)
-@click.argument("wires", nargs=-1, metavar="[WIRE...]")
+@click.argument("node", required=False, shell_complete=complete.nodes)
+@click.argument("links", nargs=-1, metavar="[LINK...]")
+@click.option("--all", "all_nodes", is_flag=True, help="Restore every link of every node.")
 @lab_options
-def heal(node: str, wires: tuple[str, ...], choice: Choice) -> None:
-    """Heal wires of a node; all of them when none is named."""
-    say(choice, asyncio.run(faults.heal(choice.driver(), node, wires)))
+def heal(node: str | None, links: tuple[str, ...], all_nodes: bool, selector: LabSelector) -> None:
+    """Restore links that were cut.
+
+    Without a LINK, all of the node's links are restored. This does not start or thaw any process.
+
+    \b
+    hvc heal HyperV-1 bus:A
+    hvc heal --all
+    """
+    if all_nodes == (node is not None):
+        raise Failure(Exit.USAGE, "heal needs either a node or --all", "try `hvc heal NODE` or `hvc heal --all`")
+    if node is None:
+        asyncio.run(_heal_all(selector))
+    else:
+        print_result(selector, asyncio.run(faults.heal(selector.driver(), node, links)))
 
 
-@click.group()
-def bus() -> None:
-    """Kill or start a heartbeat network (A or B)."""
+async def _heal_all(selector: LabSelector) -> None:
+    driver = selector.driver()
+    for member in await driver.members():
+        if member.role is not Role.NODE:
+            continue
+        try:
+            print_result(selector, await faults.heal(driver, member.name))
+        except Failure:
+            if member.life is Life.RUNNING:
+                raise
+            click.echo(f"{member.name} skipped: it is {member.condition}")
 
 
-def _process(name: str) -> str:
-    return name if name.lower().startswith("bus-") else f"bus-{name}"
-
-
-@bus.command("kill")
-@click.argument("name")
+@break_.command("resource")
+@click.argument("resource")
 @lab_options
-def bus_kill(name: str, choice: Choice) -> None:
-    """Kill the broker of a heartbeat network."""
-    name = _process(name)
-    say(choice, asyncio.run(faults.kill(choice.driver(), name)))
+def break_resource(resource: str, selector: LabSelector) -> None:
+    """Have a resource of a role fail (Test-ClusterResourceFailure); its policies say what follows.
 
+    \b
+    hvc break resource "Shop web"
+    hvc get resource                what has become of it
+    """
+    from orchestrator.operate import groups
 
-@bus.command("start")
-@click.argument("name")
-@lab_options
-def bus_start(name: str, choice: Choice) -> None:
-    """Start the broker of a heartbeat network again."""
-    say(choice, asyncio.run(faults.start(choice.driver(), _process(name))))
+    operate(selector, lambda observer: groups.fail(observer, resource))

@@ -15,11 +15,13 @@ from typing import TYPE_CHECKING
 
 import click
 
+from frontends.cli.terminal.examples import FileOrExample
 from frontends.cli.terminal.extras import require_extra
 from frontends.cli.terminal.options import SECONDS, trust_option
 from orchestrator.errors import Exit
 
-from .setup import DEFAULT_LAB, HEALTHY_S, healthy, read_lab, tell
+from .lab_files import DEFAULT_LAB, read_lab
+from .setup import HEALTHY_S, healthy, tell
 
 if TYPE_CHECKING:
     from orchestrator.lab.lab import Lab
@@ -27,7 +29,7 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.argument("file", type=click.Path(path_type=Path), default=DEFAULT_LAB)
+@click.argument("file", type=FileOrExample("labs"), default=DEFAULT_LAB)
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="Of the HTTP API; 0: any that is free.  [0]")
 @click.option("--timeout", type=SECONDS, default=HEALTHY_S, show_default=True, help="Seconds to become healthy.")
 @trust_option

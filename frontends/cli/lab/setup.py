@@ -11,10 +11,13 @@ from typing import TYPE_CHECKING
 
 import click
 
+from frontends.cli.terminal.examples import FileOrExample
 from frontends.cli.terminal.extras import require_extra
-from frontends.cli.terminal.options import SECONDS, Choice, lab_options, trust_option
+from frontends.cli.terminal.options import SECONDS, LabSelector, lab_options, state_option, trust_option
 from orchestrator import safe_output
 from orchestrator.errors import Exit, Failure
+
+from .lab_files import DEFAULT_LAB, format_contents, print_guest_clusters, read_lab
 
 if TYPE_CHECKING:
     from orchestrator.driver.driver import Driver
@@ -24,118 +27,17 @@ if TYPE_CHECKING:
     from orchestrator.launch.launcher import StartOptions
     from orchestrator.observe.snapshot import Snapshot
 
-DEFAULT_LAB = "lab.toml"
 HEALTHY_S = 60.0
 
 
-@click.group()
-def new() -> None:
-    """Write a commented file to start from."""
-
-
-@new.command("lab")
-@click.argument("file", type=click.Path(path_type=Path), default=DEFAULT_LAB)
-@click.option("--name", default="HVCLUSTER", show_default=True, help="The cluster's name.")
-@click.option("--force", is_flag=True, help="Replace an existing file.")
-def new_lab(file: Path, name: str, force: bool) -> None:
-    """Write a lab file: three nodes, a witness on LUN 1, VM D1 on LUN 2.
-
-    \b
-    hvc new lab                   writes lab.toml
-    hvc new lab big.toml --name BIG
-    """
-    from orchestrator.lab.lab import NAME
-    from orchestrator.lab.template import render
-
-    if not NAME.fullmatch(name):
-        raise Failure(
-            Exit.USAGE, f"{name!r} is no cluster name", "use a letter, then up to 14 letters, digits or hyphens"
-        )
-    try:
-        with file.open("w" if force else "x", encoding="utf-8") as output:
-            output.write(render(name, str(file)))
-    except FileExistsError:
-        raise Failure(Exit.REFUSED, f"{file} exists", "choose another name, or replace it with --force") from None
-    click.echo(f"{file} written; start it with: hvc up{'' if str(file) == DEFAULT_LAB else f' {file}'}")
-
-
 @click.command()
-@click.argument("file", type=click.Path(path_type=Path), default=DEFAULT_LAB)
-def check(file: Path) -> None:
-    """Check a lab or scenario file: every problem with its line and its remedy. Nothing is started.
-
-    Also lists the file's commands, outside paths and outside addresses, for which `hvc up` and `hvc run` need --trust.
-    """
-    from model.cluster.votes import majority
-    from orchestrator.lab.host_access import host_access
-    from orchestrator.lab.lab import count, votes_at_start
-
-    lab = _read_scenario_lab(file) or read_lab(file, trusted=True)
-    votes, witness = votes_at_start(lab)
-    tag = lab.file_witness
-    beside = "" if lab.witness_lun is None else "AndDisk"
-    if tag is not None:
-        beside = f"And{''.join(word.capitalize() for word in tag.value.split('-'))}"
-    quorum = f"{majority(votes)} of {votes} votes needed, Node{beside}Majority"
-    if lab.witness_lun is not None:
-        quorum += f", witness LUN {lab.witness_lun} (vote {witness})"
-    elif tag is not None:
-        quorum += f", {tag.value} witness (vote {witness})"
-    click.echo(f"{file}: good; cluster {lab.name}, {count(len(lab.nodes), 'node')}, {_contents(lab)}")
-    click.echo(f"  {quorum}")
-    _guests(lab)
-    if found := host_access(lab):
-        click.echo("  needs --trust, because it reaches outside its lab:")
-        for access in found:
-            click.echo(f"    {access}")
-
-
-def _read_scenario_lab(file: Path) -> Lab | None:
-    """Return the lab of a scenario file, or None for any other file. Raises Failure for an invalid scenario."""
-    from model.formats.diagnostics import TomlSyntaxError, parse_toml
-    from model.scenario.read_file import parse
-    from orchestrator.scenario.lab import lab_for
-
-    from .run import unreadable
-
-    try:
-        text, document = parse_toml(file.read_bytes())
-    except (OSError, TomlSyntaxError):
-        return None
-    if "cluster" in document or not document.keys() & {"why", "step", "lab"}:
-        return None
-    with unreadable():
-        return lab_for(parse(str(file), text))
-
-
-def read_lab(file: Path, *, trusted: bool) -> Lab:
-    """Read a lab file. Raises Failure with all its problems, or if it reaches outside its lab and is not `trusted`."""
-    from orchestrator.lab import lab_file
-    from orchestrator.lab.host_access import require_trust
-    from orchestrator.lab.lab import count
-
-    try:
-        lab = lab_file.load(file)
-    except FileNotFoundError:
-        raise Failure(Exit.NOT_FOUND, f"there is no lab file {file}", f"write one with `hvc new lab {file}`") from None
-    except IsADirectoryError:
-        remedy = f"name a file in it, such as {file / DEFAULT_LAB}"
-        raise Failure(Exit.NOT_FOUND, f"{file} is a directory and no lab file", remedy) from None
-    except lab_file.LabInvalid as error:
-        head = f"{file} has {count(len(error.problems), 'problem')}; nothing was started"
-        raise Failure(Exit.LAB_INVALID, "\n".join([head, *map(str, error.problems)])) from None
-    require_trust(file, lab, trusted=trusted)
-    return lab
-
-
-@click.command()
-@click.argument("file", type=click.Path(path_type=Path), default=DEFAULT_LAB)
+@click.argument("file", type=FileOrExample("labs"), default=DEFAULT_LAB)
 @click.option("--foreground", is_flag=True, help="Stay; the lab ends with this command, however it ends.")
 @click.option("--fresh", is_flag=True, help="Forget what an earlier run of this lab saved.")
 @click.option("--no-chaos", is_flag=True, help="Processes take no faults (`hvc cut` is refused).")
 @click.option("--console", is_flag=True, help="Show it in the browser as well; the console ends with the lab.")
 @click.option("--timeout", type=SECONDS, default=HEALTHY_S, show_default=True, help="Seconds to become healthy.")
-@click.option("--state", type=click.Path(path_type=Path), envvar="HVC_STATE", help="Where labs keep their state.")
+@state_option
 @trust_option
 def up(
     file: Path,
@@ -161,8 +63,8 @@ def up(
     from orchestrator.launch.launcher import StartOptions
 
     lab = read_lab(file, trusted=trust)
-    choice = Choice(lab.name, state, False, "")
-    directory = LabDir(choice.home() / lab.name)
+    selector = LabSelector(lab.name, state, False, "")
+    directory = LabDir(selector.home() / lab.name)
     start = StartOptions(tied=foreground, chaos=not no_chaos, fresh=fresh, lab_file=str(file.absolute()))
     return asyncio.run(bring_up(lab, directory.path, start, timeout, console=console))
 
@@ -262,17 +164,10 @@ def tell(text: str) -> None:
     safe_output.echo(safe_output.styled(f"  {text}", dim=True), err=True)
 
 
-def _contents(lab: Lab) -> str:
-    from orchestrator.lab.lab import count
-
-    vms = count(len(lab.vms), "VM")
-    return f"{vms}, {count(len(lab.roles), 'group')} of resources" if lab.roles else vms
-
-
 def _announce(lab: Lab, snapshot: Snapshot, driver: Local) -> None:
     from orchestrator.lab.lab import count
 
-    click.echo(f"{lab.name} is up: {count(len(lab.nodes), 'node')}, {_contents(lab)} online.")
+    click.echo(f"{lab.name} is up: {count(len(lab.nodes), 'node')}, {format_contents(lab)} online.")
     addresses = {
         vm.vm: f", for its clients at http://{vm.host}:{vm.port}/"
         for vm in driver.runtime.ports
@@ -286,28 +181,15 @@ def _announce(lab: Lab, snapshot: Snapshot, driver: Local) -> None:
         click.echo(f"  ... and {len(lab.vms) - 8} more: hvc status")
     first = snapshot.group(lab.vms[0].name) if lab.vms else None
     target = snapshot.node_name(first.owner) if first is not None else lab.nodes[0].name
-    _guests(lab)
+    print_guest_clusters(lab)
     click.echo(f"Try: hvc status; hvc kill {target}; hvc log; hvc down")
-
-
-def _guests(lab: Lab) -> None:
-    """Which guest clusters there are, and what they do not survive."""
-    from orchestrator.lab import guest_clusters
-    from orchestrator.lab.lab import count
-
-    for guest in lab.guests:
-        nodes = ", ".join(node.name for node in guest.nodes)
-        roles = count(len(guest.vms) + len(guest.roles), "role")
-        click.echo(f"  guest cluster {guest.name} of {nodes}, {roles}: hvc status --lab {guest.name}")
-    for text in guest_clusters.warnings(lab):
-        click.echo(f"  note: {text}")
 
 
 @click.command()
 @click.option("--purge", is_flag=True, help="Remove its data and logs as well.")
 @click.option("--keep-data", is_flag=True, help="Keep them (the default).")
 @lab_options
-def down(purge: bool, keep_data: bool, choice: Choice) -> None:
+def down(purge: bool, keep_data: bool, selector: LabSelector) -> None:
     """End every process of a lab, wherever it was started from.
 
     Its data stays, so that the next `hvc up` continues with it; --purge removes it. To purge a stopped lab,
@@ -323,13 +205,13 @@ def down(purge: bool, keep_data: bool, choice: Choice) -> None:
 
     if purge and keep_data:
         raise Failure(Exit.USAGE, "--purge and --keep-data exclude each other", "choose one")
-    if choice.compose:
+    if selector.compose:
         raise Failure(Exit.USAGE, "a compose project is not ended here", "run `docker compose down`")
-    directory = choice.directory(stopped=purge)
+    directory = selector.directory(stopped=purge)
     if directory.hosts is not None:
         remedy = f"end that one: `hvc down --lab {directory.hosts.name}`"
         raise Failure(Exit.REFUSED, f"{directory.name} runs in VMs of lab {directory.hosts.name!r}", remedy)
-    if purge and choice.lab is None:
+    if purge and selector.lab is None:
         _require_intended(directory)
     if not purge and not directory.runs and not marked(directory.path):
         remedy = "remove its data with `hvc down --purge`, or start it with `hvc up`"
@@ -364,7 +246,7 @@ def _require_intended(directory: LabDir) -> None:
 
 
 @click.command()
-@click.option("--state", type=click.Path(path_type=Path), envvar="HVC_STATE", help="Where labs keep their state.")
+@state_option
 def labs(state: Path | None) -> None:
     """List the labs of this machine: name, state, processes and lab file.
 
@@ -392,11 +274,3 @@ def _lab_line(directory: LabDir) -> str:
     tied = f"  tied to pid {runtime.tied_to}" if runtime.tied_to else ""
     state = "running" if living else "stopped"
     return f"{state}  {living} of {len(runtime.processes)} processes  {runtime.lab_file}{tied}"
-
-
-@click.command()
-def version() -> None:
-    """Show the version."""
-    from importlib import metadata
-
-    click.echo(f"hvc {metadata.version('hvcluster')}")

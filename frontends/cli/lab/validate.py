@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from frontends.cli.terminal.options import Choice, lab_options
+from frontends.cli.terminal.options import LabSelector, lab_options
 from orchestrator.errors import Exit, find
 from orchestrator.safe_output import echo, styled
 
@@ -42,7 +42,7 @@ def cluster(
     report: Path | None,
     only_list: bool,
     as_json: bool,
-    choice: Choice,
+    selector: LabSelector,
 ) -> int:
     """Validate a running lab: inventory, configuration, networks, storage, system.
 
@@ -63,9 +63,9 @@ def cluster(
         for each in chosen:
             click.echo(f"{each.category.value:<22} {each.name}")
         return Exit.OK
-    driver = choice.driver()
+    driver = selector.driver()
     found = asyncio.run(run.validate(driver, chosen, _quiet if as_json else _tell))
-    path = report or _default(choice)
+    path = report or _default(selector)
     if path is not None:
         _write(found, path)
     if as_json:
@@ -75,12 +75,12 @@ def cluster(
     return Exit.OK if found.passed else Exit.FAILED
 
 
-def _default(choice: Choice) -> Path | None:
+def _default(selector: LabSelector) -> Path | None:
     """Where the report goes: into the lab's folder, under a name like the product's. None for a compose project."""
-    if choice.compose or os.environ.get("HVC_INSIDE"):
+    if selector.compose or os.environ.get("HVC_INSIDE"):
         return None
     stamp = time.strftime("%Y.%m.%d At %H.%M.%S", time.gmtime())
-    return choice.directory().path / "reports" / f"Validation Report {stamp}.html"
+    return selector.directory().path / "reports" / f"Validation Report {stamp}.html"
 
 
 def _write(found: Report, path: Path) -> None:

@@ -1,66 +1,68 @@
-"""`hvc sim`: hands each of its commands to the module that knows it.
-
-Holds names and help only; the module of a command is loaded when it is called. Exit status everywhere: 0 all was well,
-1 an invariant or an expectation was broken, 2 usage. A scenario file that cannot be read raises what `open` and
-`model.scenario.read_file.parse` raise.
-"""
+"""The command groups `hvc sim` and `hvc study`. Their subcommands import the simulator, so they load on demand."""
 
 from __future__ import annotations
 
 import contextlib
-import importlib
+import os
 import signal
-import sys
-from collections.abc import Callable, Iterator
-from typing import Final, NoReturn
+from collections.abc import Iterator
+from typing import NoReturn
 
-from model.formats.suggestions import suggest
+import click
 
-COMMANDS: Final = {
-    "run": ("frontends.cli.sim.run", "scenario files, in virtual time"),
-    "replay": ("frontends.cli.sim.replay", "a scenario once more, compared with its trace bit for bit"),
-    "explore": ("frontends.cli.sim.explore", "random disasters by the thousand, on all cores"),
-    "exhaust": ("frontends.cli.sim.exhaust", "every history there is, of a tiny lab"),
-    "study": ("frontends.cli.sim.study", "availability over virtual years, by topology"),
-    "compare": ("frontends.cli.sim.compare", "which cluster helps against what: host cluster, guest cluster, both"),
-}
+from frontends.cli.terminal.groups import LazyGroup
 
-HELP: Final = """\
-usage: hvc sim COMMAND ...
-
-The cluster's own decision code, under a simulated network, array and clock; every step is judged.
-
-{commands}
-
-examples:
-  hvc sim explore --seeds 200                       200 disasters in a lab of 5 nodes and 20 VMs
-  hvc sim explore --first 7 --seeds 1 --facts       one of them, with every decision and its reason
-  hvc sim run examples/scenarios/node-killed.toml            a story, in virtual time
-  hvc sim COMMAND --help                            what a command can do
-
-The same seed and the same options give the same history on any machine."""
+workers_option = click.option(
+    "--workers",
+    type=click.IntRange(1, 256),
+    default=lambda: min(os.cpu_count() or 1, 256),
+    metavar="N",
+    help="Number of worker processes. Default: one per core.",
+)
 
 
-def main(arguments: list[str] | None = None, show: Callable[..., None] | None = None) -> int:
-    """Run one command; returns the exit status. `show`: see `run.Show`."""
-    asked = sys.argv[1:] if arguments is None else list(arguments)
-    commands = "\n".join(f"  {name:10}{what}" for name, (_, what) in COMMANDS.items())
-    if not asked or asked[0] in ("-h", "--help"):
-        print(HELP.format(commands=commands))
-        return 0 if asked else 2
-    if asked[0] not in COMMANDS:
-        hint = suggest(asked[0], COMMANDS) or f"one of {', '.join(COMMANDS)}"
-        print(f"hvc sim: there is no command {asked[0]!r}; {hint}", file=sys.stderr)
-        return 2
-    module = importlib.import_module(COMMANDS[asked[0]][0])
-    with _quick_end():
-        status = module.main(asked[1:], show) if asked[0] == "run" else module.main(asked[1:])
-    return int(status)
+def _sim_commands() -> list[click.Command]:
+    from . import exhaust, explore, replay, run
+
+    return [run.command, explore.command, replay.command, exhaust.command]
+
+
+def _study_commands() -> list[click.Command]:
+    from . import availability, compare
+
+    return [availability.command, compare.command]
+
+
+@click.group(cls=LazyGroup, load=_sim_commands)
+@click.pass_context
+def sim(ctx: click.Context) -> None:
+    """Run the cluster in the deterministic simulator.
+
+    The simulator runs the same decision code as the real processes, with a simulated network, array and clock, and
+    checks the invariants after every event. The same seed and options give the same history on any machine.
+
+    \b
+    hvc sim run node-killed         run an example scenario in virtual time
+    hvc sim explore --seeds 200     try 200 random fault schedules
+    """
+    ctx.with_resource(_kill_workers_on_interrupt())
+
+
+@click.group(cls=LazyGroup, load=_study_commands)
+@click.pass_context
+def study(ctx: click.Context) -> None:
+    """Compare the availability of cluster designs.
+
+    \b
+    hvc study run two-three-four    an example study of cluster sizes
+    hvc study compare               host clusters versus guest clusters
+    """
+    ctx.with_resource(_kill_workers_on_interrupt())
 
 
 @contextlib.contextmanager
-def _quick_end() -> Iterator[None]:
-    """Ctrl-C ends the workers too. They would finish what they have in hand first: a minute, for a large lab."""
+def _kill_workers_on_interrupt() -> Iterator[None]:
+    """Kill worker processes on Ctrl-C. Otherwise they finish their current task, which can take a minute."""
 
     def stop(*_: object) -> NoReturn:
         from multiprocessing import active_children

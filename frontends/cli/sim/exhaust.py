@@ -5,89 +5,86 @@ Reads arguments, prints progress, a table and the story of what broke; `sim.exha
 
 from __future__ import annotations
 
-import argparse
 import json
 import sys
 import time
 from dataclasses import fields, replace
 from typing import Any
 
+import click
+
+from frontends.cli.terminal.options import F, FiniteRange
 from model.formats.suggestions import suggest
 from sim.exhaustive.search import BOUNDS, Bound, Limits, Report, Search, start
 from sim.exhaustive.steps import Faults
 
 from . import status_line
 
-EPILOG = """\
-examples:
-  hvc sim exhaust                              every bound, each to its end or to 20000 states
-  hvc sim exhaust nodes-crash witness-frozen   only these
-  hvc sim exhaust nodes-loss --losses 2 --states 0
-                                               more faults, and no limit: it may take hours
-  hvc sim exhaust --list                       what the bounds are
 
-A state is everything that may still matter: memory and disks of all nodes, what is on its way, the array, the time.
-Every message, command and answer that is on its way may be the next to arrive; time passes when nothing is.
-Exit status 0: every invariant held in every state; 1: one was broken; 2: usage; 130: interrupted.
-"""
+def _fault_options(function: F) -> F:
+    """Add an option for each kind of fault, to override a bound's budget."""
+    for fault in reversed(fields(Faults)):
+        text = f"Maximum number of {fault.name}. Default: set by the bound."
+        function = click.option(f"--{fault.name}", type=click.IntRange(0, 9), metavar="N", help=text)(function)
+    return function
 
 
-def parser() -> argparse.ArgumentParser:
-    """The arguments."""
-    made = argparse.ArgumentParser(
-        prog="hvc sim exhaust",
-        description="Try every order of events in tiny labs, breadth first; every invariant is judged after every one.",
-        epilog=EPILOG,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    )
-    made.add_argument("bounds", nargs="*", metavar="BOUND", help="which searches; without any: all")
-    made.add_argument("--list", action="store_true", help="list the bounds")
-    made.add_argument("--states", type=int, default=20_000, metavar="N", help="stop after so many, 0: never [20000]")
-    made.add_argument("--depth", type=int, default=0, metavar="N", help="stop after so many events in a row [no limit]")
-    made.add_argument("--seconds", type=float, metavar="S", help="virtual seconds after the owner is missed [by bound]")
-    for fault in fields(Faults):
-        made.add_argument(f"--{fault.name}", type=int, metavar="N", help=f"how many {fault.name} at most [by bound]")
-    made.add_argument("--json", action="store_true", help="one line of JSON for each bound, and one for all")
-    return made
+@click.command("exhaust")
+@click.argument("names", nargs=-1, metavar="[BOUND]...")
+@click.option("--list", "only_list", is_flag=True, help="List the bounds and exit.")
+@click.option(
+    "--states",
+    type=click.IntRange(min=0),
+    default=20_000,
+    show_default=True,
+    metavar="N",
+    help="Stop after N states; 0 for no limit.",
+)
+@click.option("--depth", type=click.IntRange(min=0), default=0, metavar="N", help="Stop at a depth of N events.")
+@click.option(
+    "--seconds",
+    type=FiniteRange(0, 60, min_open=True),
+    metavar="S",
+    help="Virtual seconds to search after the owner is lost.",
+)
+@_fault_options
+@click.option("--json", "as_json", is_flag=True, help="Print one line of JSON per bound, then a summary.")
+def command(
+    names: tuple[str, ...],
+    only_list: bool,
+    states: int,
+    depth: int,
+    seconds: float | None,
+    as_json: bool,
+    **budgets: int | None,
+) -> int:
+    """Check every possible order of events in a tiny lab.
 
+    A bound is a tiny lab with a fault budget; by default all bounds are searched, breadth first. A state consists of
+    the memory and disks of all nodes, the messages in flight, the array and the time. Any message in flight may arrive
+    next; time advances only when there is none. Exit status 1 if an invariant is violated.
 
-def _chosen(made: argparse.ArgumentParser, asked: argparse.Namespace) -> list[Bound]:
-    """The bounds that were asked for, with what was asked to be different; all that is wrong is said at once."""
+    \b
+    hvc sim exhaust --list
+    hvc sim exhaust nodes-crash witness-frozen
+    hvc sim exhaust nodes-loss --losses 2 --states 0     may take hours
+    """
     known = {bound.name: bound for bound in BOUNDS}
-    wrong = [
-        f"no bound is called {name}; {suggest(name, known) or '--list shows them all'}"
-        for name in asked.bounds
-        if name not in known
+    for name in names:
+        if name not in known:
+            raise click.UsageError(f"unknown bound {name!r}; {suggest(name, known) or '--list shows them all'}")
+    overrides = {name: count for name, count in budgets.items() if count is not None}
+    bounds = [
+        replace(bound, faults=replace(bound.faults, **overrides), seconds=seconds or bound.seconds)
+        for bound in [known[name] for name in names] or BOUNDS
     ]
-    budgets = {fault.name: getattr(asked, fault.name) for fault in fields(Faults)}
-    budgets = {name: count for name, count in budgets.items() if count is not None}
-    wrong += [f"--{name} is {count}; from 0 to 9" for name, count in budgets.items() if not 0 <= count <= 9]
-    for name, value in (("states", asked.states), ("depth", asked.depth)):
-        if value < 0:
-            wrong.append(f"--{name} is {value}; 0 for no limit, or more")
-    if asked.seconds is not None and not 0 < asked.seconds <= 60:
-        wrong.append(f"--seconds is {asked.seconds:g}; more than 0, at most 60")
-    if wrong:
-        made.error("; ".join(wrong))
-    chosen = [known[name] for name in asked.bounds] or list(BOUNDS)
-    return [
-        replace(bound, faults=replace(bound.faults, **budgets), seconds=asked.seconds or bound.seconds)
-        for bound in chosen
-    ]
-
-
-def main(arguments: list[str] | None = None) -> int:
-    """Run what was asked for; returns the exit status."""
-    made = parser()
-    asked = made.parse_args(arguments)
-    chosen = _chosen(made, asked)
-    if asked.list:
-        for bound in chosen:
+    if only_list:
+        for bound in bounds:
             print(f"{bound.name:17} {bound.why}; {bound.seconds:g} virtual seconds")
         return 0
-    if not asked.json:
+    if not as_json:
         print(f"{'bound':17}{'states':>9}{'transitions':>13}{'depth':>7}{'ends':>7}{'s':>8}  result")
-    reports = [_search(bound, asked) for bound in chosen]
+    reports = [_search(bound, states, depth, as_json=as_json) for bound in bounds]
     broken = [report.name for report in reports if not report.ok]
     complete = sum(not report.cut_off and report.ok for report in reports)
     total = {"bounds": len(reports), "complete": complete, "broken": broken, "states": sum(r.states for r in reports)}
@@ -95,14 +92,14 @@ def main(arguments: list[str] | None = None) -> int:
     return int(bool(broken))
 
 
-def _search(bound: Bound, asked: argparse.Namespace) -> Report:
+def _search(bound: Bound, states: int, depth: int, *, as_json: bool) -> Report:
     began = time.perf_counter()
     world, until = start(bound)
-    search = Search(bound.name, world, bound.faults, Limits(until, asked.states, asked.depth))
+    search = Search(bound.name, world, bound.faults, Limits(until, states, depth))
     report = search.run(_progress if sys.stderr.isatty() else lambda _: None)
     took = time.perf_counter() - began
-    if asked.json:
-        print(json.dumps(as_json(report, took)), flush=True)
+    if as_json:
+        print(json.dumps(_report_json(report, took)), flush=True)
         return report
     r = report
     print(f"{r.name:17}{r.states:9}{r.transitions:13}{r.depth:7}{r.ends:7}{took:8.1f}  {result_of(r)}", flush=True)
@@ -124,7 +121,7 @@ def result_of(report: Report) -> str:
     return f"{holds}; ends with a new owner {report.served}, with a late write refused {report.refused}"
 
 
-def as_json(report: Report, took_s: float) -> dict[str, Any]:
+def _report_json(report: Report, took_s: float) -> dict[str, Any]:
     """A report as a line of JSON."""
     return {
         "bound": report.name,
@@ -140,7 +137,3 @@ def as_json(report: Report, took_s: float) -> dict[str, Any]:
         "story": report.story,
         "wall_s": round(took_s, 2),
     }
-
-
-if __name__ == "__main__":
-    sys.exit(main())

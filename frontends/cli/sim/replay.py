@@ -1,72 +1,63 @@
-"""`hvc sim replay`: plays a scenario once more and compares its trace with the one that lies beside the file."""
+"""`hvc sim replay`: run a scenario again and compare the result with its saved trace."""
 
 from __future__ import annotations
 
-import argparse
 import json
 import sys
 from pathlib import Path
 
-from model.scenario.read_file import parse
+import click
+
+from frontends.cli.lab.scenarios import read_scenario
+from frontends.cli.terminal.options import json_option
 from sim.explore.trace import HEAD, difference, digest, story, trace
 from sim.scenario.run import run
 
 
-def parser() -> argparse.ArgumentParser:
-    """The arguments."""
-    made = argparse.ArgumentParser(
-        prog="hvc sim replay",
-        description="Play a scenario and compare every decision with the trace FILE.trace, bit for bit.",
-        epilog="Exit status 0: the same; 1: not the same, or there is no trace (write one with --write); 2: usage; "
-        "3: no such file; 6: mistakes in it.",
-    )
-    made.add_argument("file", type=Path, metavar="FILE", help="a scenario file")
-    made.add_argument("--write", action="store_true", help="write the trace instead of comparing")
-    made.add_argument("--story", action="store_true", help="print what happened: who, when and why")
-    made.add_argument("--json", action="store_true", help="one line of JSON")
-    return made
-
-
-def trace_of(file: Path) -> Path:
-    """Where the trace of a scenario file lies."""
+def trace_path(file: Path) -> Path:
+    """Return the path of a scenario file's trace."""
     return file.with_suffix(file.suffix + ".trace")
 
 
-def _compared(file: Path, lines: list[str]) -> str:
-    """Where a history parts from the trace beside its file, or why that cannot be said; "" when nowhere."""
-    beside = trace_of(file)
+def _compare(file: Path, lines: list[str]) -> str:
+    """Describe the first difference from the saved trace, or why it is unusable. Return "" if they match."""
+    saved = trace_path(file)
     remedy = f"write it with `hvc sim replay --write {file}`"
-    if not beside.exists():
-        return f"there is no {beside}; {remedy}"
-    if beside.is_dir():
-        return f"{beside} is a directory and no trace; move it away, and {remedy}"
-    before = beside.read_text(errors="replace").splitlines()
-    if before[:1] != [HEAD]:
-        return f"{beside} is no trace: its first line is not {HEAD!r}; {remedy}"
-    return difference(before, lines)
+    if not saved.exists():
+        return f"{saved} does not exist; {remedy}"
+    if saved.is_dir():
+        return f"{saved} is a directory, not a trace; move it away, and {remedy}"
+    expected = saved.read_text(errors="replace").splitlines()
+    if expected[:1] != [HEAD]:
+        return f"{saved} is not a trace: its first line is not {HEAD!r}; {remedy}"
+    return difference(expected, lines)
 
 
-def main(arguments: list[str] | None = None) -> int:
-    """Replay a file; returns the exit status."""
-    asked = parser().parse_args(arguments)
-    scenario = parse(str(asked.file), asked.file.read_bytes())
+@click.command("replay")
+@click.argument("file", type=click.Path(path_type=Path))
+@click.option("--write", is_flag=True, help="Write the trace instead of comparing with it.")
+@click.option("--timeline", is_flag=True, help="Print the faults and decisions in order.")
+@json_option
+def command(file: Path, write: bool, timeline: bool, as_json: bool) -> int:
+    """Check that a scenario still matches its saved trace.
+
+    Every decision is compared with FILE.trace. Exit status 1 if they differ or there is no trace.
+    """
+    scenario = read_scenario(file)
     outcome = run(scenario)
     lines = trace(outcome.facts, outcome.problem)
-    beside = trace_of(asked.file)
-    if asked.story:
-        for line in story(outcome.performed, outcome.facts, outcome.problem or "every invariant held"):
-            print(line)
-    if asked.write:
-        beside.write_text("\n".join(lines) + "\n")
-        parted = ""
-    else:
-        parted = _compared(asked.file, lines)
-    if asked.json:
-        values = {"scenario": scenario.name, "same": not parted, "difference": parted, "trace": digest(lines)}
+    saved = trace_path(file)
+    verdict = outcome.problem or "every invariant held"
+    if timeline:
+        print("\n".join(story(outcome.performed, outcome.facts, verdict)))
+    if write:
+        saved.write_text("\n".join(lines) + "\n")
+    mismatch = "" if write else _compare(file, lines)
+    if as_json:
+        values = {"scenario": scenario.name, "same": not mismatch, "difference": mismatch, "trace": digest(lines)}
         print(json.dumps({**values, "problem": outcome.problem}))
-    elif parted:
-        print(f"{scenario.name}: {parted}", file=sys.stderr)
+    elif mismatch:
+        print(f"{scenario.name}: {mismatch}", file=sys.stderr)
     else:
-        done = "written to" if asked.write else "the same as in"
-        print(f"{scenario.name}: {len(lines)} lines, {done} {beside}\n  {outcome.problem or 'every invariant held'}")
-    return int(bool(parted))
+        print(f"{scenario.name}: {len(lines)} lines, {'written to' if write else 'identical to'} {saved}\n  {verdict}")
+    return int(bool(mismatch))

@@ -1,77 +1,70 @@
-"""`hvc sim run`: plays scenario files in virtual time, and prints verdicts."""
+"""`hvc sim run`: run scenario files in virtual time."""
 
 from __future__ import annotations
 
-import argparse
 import json
-from collections.abc import Callable
 from pathlib import Path
 
+import click
+
+from frontends.cli.lab.console import show_history
+from frontends.cli.lab.scenarios import read_scenario
+from frontends.cli.terminal.examples import FileOrExample
 from model.cluster.vocabulary import US_PER_S
-from model.history.facts import Fact
-from model.scenario.read_file import parse
 from sim.explore.trace import digest, trace
 from sim.scenario.branches import Start
 from sim.scenario.run import run
 
-EPILOG = """\
-examples:
-  hvc sim run examples/scenarios/node-killed.toml              a story, in virtual time
-  hvc sim run --facts examples/scenarios/node-killed.toml      with every decision and its reason
-  hvc sim run --seeds 20 examples/scenarios/*.toml             all of them, under 20 seeds each
-  hvc sim run --console examples/scenarios/node-killed.toml    in the browser, step by step, and what if
 
-A file with a `seed` of its own is played with that one, once. docs/scenarios.md says how to write a file.
-Exit status 0: all is as the stories say; 1: it is not; 2: usage; 3: no such file; 6: mistakes in a file.
-"""
-MAX_SEED = 2**63 - 1
-Show = Callable[[tuple[Fact, ...], Start], None]
-"""Shows the facts of a history, which can be played again from its start, until somebody has seen enough."""
+@click.command("run")
+@click.argument("files", nargs=-1, required=True, type=FileOrExample("scenarios"))
+@click.option(
+    "--seed",
+    "first_seed",
+    type=click.IntRange(0, 2**63 - 1),
+    default=1,
+    metavar="N",
+    help="Random seed for network delays and clock drift. Default: 1.",
+)
+@click.option(
+    "--seeds",
+    "count",
+    type=click.IntRange(1, 10**9),
+    default=1,
+    metavar="COUNT",
+    help="Repeat with this many consecutive seeds.",
+)
+@click.option("--facts", is_flag=True, help="Print every recorded fact with its virtual time.")
+@click.option("--json", "as_json", is_flag=True, help="Print one line of JSON per file and seed.")
+@click.option("--console", is_flag=True, help="Step through the result in the browser.")
+def command(files: tuple[Path, ...], first_seed: int, count: int, facts: bool, as_json: bool, console: bool) -> int:
+    """Run scenarios in virtual time.
 
+    Each argument is a scenario file or the name of an example (see `hvc new examples`). A file that sets its own `seed`
+    runs once, with that seed. `hvc run` runs the same files on real processes.
 
-def parser() -> argparse.ArgumentParser:
-    """The arguments."""
-    made = argparse.ArgumentParser(
-        prog="hvc sim run",
-        description="Play scenario files in the simulator. `hvc run` plays the same files on real processes.",
-        epilog=EPILOG,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    )
-    made.add_argument("files", nargs="+", type=Path, metavar="FILE", help="scenario files")
-    made.add_argument("--seed", type=int, default=1, metavar="N", help="the chance in wires and clocks [1]")
-    made.add_argument("--seeds", type=int, default=1, metavar="COUNT", help="play each that often, seed by seed [1]")
-    made.add_argument("--facts", action="store_true", help="print every recorded fact with its virtual time")
-    made.add_argument("--json", action="store_true", help="one line of JSON for each file and seed")
-    made.add_argument("--console", action="store_true", help="then show one history in the browser, until Ctrl-C")
-    return made
+    Exit status: 1 if a scenario fails, 3 if a file is missing, 6 if it is invalid.
 
-
-def main(arguments: list[str] | None = None, show: Show | None = None) -> int:
-    """Play what was asked for; returns the exit status. `show`: what --console does with a history."""
-    made = parser()
-    asked = made.parse_args(arguments)
-    wrong = [] if 0 <= asked.seed <= MAX_SEED else [f"--seed is {asked.seed}; from 0 to {MAX_SEED}"]
-    if not 1 <= asked.seeds <= 10**9:
-        wrong.append(f"--seeds is {asked.seeds}; from 1 to {10**9}")
-    if asked.console and (len(asked.files) != 1 or asked.seeds != 1 or asked.json):
-        wrong.append("--console shows one file under one seed, and prints no JSON")
-    if asked.console and show is None:
-        wrong.append("--console is for `hvc sim run`")
-    if wrong:
-        made.error("; ".join(wrong))
-    scenarios = [parse(str(path), path.read_bytes()) for path in asked.files]
-    if asked.console and scenarios[0].guests is not None:
-        made.error("--console shows no guest clusters yet; --facts prints what happened")
+    \b
+    hvc sim run node-killed
+    hvc sim run --facts node-killed      show every decision and its reason
+    hvc sim run --seeds 20 *.toml
+    """
+    if console and (len(files) != 1 or count != 1 or as_json):
+        raise click.UsageError("--console takes one file and one seed, and cannot be combined with --json")
+    scenarios = [read_scenario(file) for file in files]
+    if console and scenarios[0].guests is not None:
+        raise click.UsageError("--console does not support guest clusters; use --facts instead")
     failed = False
     for scenario in scenarios:
-        seeds = (scenario.seed,) if scenario.seed is not None else range(asked.seed, asked.seed + asked.seeds)
+        seeds = (scenario.seed,) if scenario.seed is not None else range(first_seed, first_seed + count)
         for seed in seeds:
             outcome = run(scenario, seed)
             failed = failed or bool(outcome.problem)
-            if asked.facts:
+            if facts:
                 for fact in outcome.facts:
                     print(f"{fact.at / US_PER_S:10.3f}  node {fact.node}  {fact.line()}")
-            if asked.json:
+            if as_json:
                 values = {
                     "scenario": scenario.name,
                     "seed": seed,
@@ -84,8 +77,8 @@ def main(arguments: list[str] | None = None, show: Show | None = None) -> int:
                 continue
             verdict = f"FAILED: {outcome.problem}" if outcome.problem else "as expected"
             print(f"{scenario.name}: {verdict} ({outcome.virtual_s:.1f} virtual seconds, seed {seed})")
-            if asked.console and show is not None:
-                show(outcome.facts, Start(scenario, outcome.performed, int(outcome.virtual_s * US_PER_S), seed))
-        if not asked.json:
+            if console:
+                show_history(outcome.facts, Start(scenario, outcome.performed, int(outcome.virtual_s * US_PER_S), seed))
+        if not as_json:
             print(f"  {scenario.why}")
     return int(failed)

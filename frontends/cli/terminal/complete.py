@@ -24,6 +24,11 @@ def groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[
     return _matching((group.name for cluster in _clusters() for group in cluster.groups), incomplete)
 
 
+def groups_and_nodes(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Return the VM, role and node names that start with `incomplete`."""
+    return groups(ctx, param, incomplete) + nodes(ctx, param, incomplete)
+
+
 def processes(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Return the names of nodes and other lab processes that start with `incomplete`."""
     return nodes(ctx, param, incomplete) + _matching(("san", "witness", "switch", "bus-A", "bus-B"), incomplete)

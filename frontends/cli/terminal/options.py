@@ -27,29 +27,29 @@ F = TypeVar("F", bound=Callable[..., Any])
 PROJECT: Final = "hvcluster"
 """The compose project that is meant when none is named."""
 _COMMAND: Final = re.compile(
-    "`(hvc (?:status|watch|get|why|test|log|journal|kill|start|freeze|thaw|stop|pause|resume|wipe|cut|heal|bus|san"
+    "`(hvc (?:status|get|why|wait|test|log|kill|start|freeze|thaw|stop|drain|resume|wipe|cut|heal"
     "|move|online|offline|checkpoint|restore|probe|down)[^`]*)`"
 )
 """Commands in remedies that mean one lab."""
 _NAMES_A_LAB: Final = re.compile(r" (?:-L|--lab) ")
 
 
-class _Positive(click.FloatRange):
-    """A finite number above 0. The range alone would let NaN through, for it is not below anything."""
+class FiniteRange(click.FloatRange):
+    """A FloatRange that also rejects infinity and NaN, which passes every range check."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         number = super().convert(value, param, ctx)
         if not math.isfinite(number):
-            self.fail(f"{value} is no length of time; write a number above 0", param, ctx)
+            self.fail(f"{value} is not a finite number", param, ctx)
         return number
 
 
-SECONDS: Final = _Positive(min=0, min_open=True)
+SECONDS: Final = FiniteRange(min=0, min_open=True)
 """A length of time on a command line, in seconds or milliseconds."""
 WAIT: Final = click.option(
     "--wait",
     "wait_s",
-    type=click.FloatRange(min=0, max=1e9),
+    type=FiniteRange(min=0, max=1e9),
     metavar="SECONDS",
     help="Return after that, done or not; 0: as soon as it is under way. Until it is done, if left out.",
 )
@@ -57,7 +57,7 @@ WAIT: Final = click.option(
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class LabSelector:
     """What the options of a command line said."""
 
     lab: str | None
@@ -99,7 +99,7 @@ class Choice:
         words += ["--state", str(self.state)] if self.state is not None else []
         return f" {shlex.join(words)}" if words else ""
 
-    def reaching(self, remedy: str, before: str = "") -> str:
+    def qualify(self, remedy: str, before: str = "") -> str:
         """A remedy whose commands reach the same lab, or the other one that they name.
 
         `before`: what whoever reads it has to type first, because `hvc` is elsewhere.
@@ -171,11 +171,11 @@ def lab_options(command: F) -> F:
     """Give a command `--lab`, `--state`, `--compose` and `--project`, handed over as one `choice`."""
 
     def wrapper(*args: Any, lab: str | None, state: Path | None, compose: bool, project: str, **kwargs: Any) -> Any:
-        choice = Choice(lab, state, compose, project)
+        selector = LabSelector(lab, state, compose, project)
         try:
-            return command(*args, choice=choice, **kwargs)
+            return command(*args, selector=selector, **kwargs)
         except Failure as error:
-            raise Failure(error.status, error.text, choice.reaching(error.remedy)) from None
+            raise Failure(error.status, error.text, selector.qualify(error.remedy)) from None
 
     wrapper.__name__ = command.__name__
     wrapper.__doc__ = command.__doc__
@@ -183,9 +183,7 @@ def lab_options(command: F) -> F:
     for option in (
         click.option("--project", default=PROJECT, envvar="HVC_PROJECT", help=f"Compose project; default {PROJECT}."),
         click.option("--compose", is_flag=True, envvar="HVC_COMPOSE", help="The lab is a compose project."),
-        click.option(
-            "--state", type=click.Path(path_type=Path), envvar="HVC_STATE", help="Where labs keep their state."
-        ),
+        state_option,
         click.option(
             "-L",
             "--lab",
@@ -198,24 +196,20 @@ def lab_options(command: F) -> F:
     return wrapper  # type: ignore[return-value]
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Carries out an operation on the lab that a command line means, and prints what came of it.
-
-
-def operate(choice: Choice, work: Callable[[Observer], Awaitable[Done]]) -> None:
+def operate(selector: LabSelector, work: Callable[[Observer], Awaitable[Done]]) -> None:
     """Do what `work` does with the observer of the lab. Raises Failure."""
     from orchestrator.observe.observer import Observer
 
     async def done() -> Done:
-        async with Observer(choice.driver()) as observer:
+        async with Observer(selector.driver()) as observer:
             return await work(observer)
 
-    say(choice, asyncio.run(done()))
+    print_result(selector, asyncio.run(done()))
 
 
-def say(choice: Choice, done: Done) -> None:
+def print_result(selector: LabSelector, done: Done) -> None:
     """Print what was done; the command that is named next reaches the same lab."""
-    click.echo(done.line(choice.options()))
+    click.echo(done.line(selector.options()))
 
 
 def progress(text: str) -> None:
@@ -226,3 +220,9 @@ def progress(text: str) -> None:
 trust_option = click.option(
     "--trust", is_flag=True, help="Allow the commands, outside paths and addresses that `hvc check` lists."
 )
+
+
+state_option = click.option(
+    "--state", type=click.Path(path_type=Path), envvar="HVC_STATE", help="Directory in which labs store their state."
+)
+json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")

@@ -1,7 +1,6 @@
-"""Lays out a snapshot of a lab as tables, for people.
+"""Lay out a lab snapshot for `hvc status`: the verdict, then problems, quorum, nodes, groups and LUNs.
 
-Layout only. What is shown comes from the snapshot (`orchestrator.observe.snapshot`), in the words that the product's
-own tools print.
+The layout fits 80 columns. Long lists are shortened to the rows that need attention unless `show_all` is set.
 """
 
 from __future__ import annotations
@@ -13,20 +12,19 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from model.cluster import health
 from model.cluster.force_epochs import format_term
 from orchestrator.driver.driver import Addresses
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.state import Life
 from orchestrator.lab.lab import format_size
 from orchestrator.observe.json_views import (
     group_state,
-    is_shared,
     lun_for,
     machine,
     node_state,
-    resource_state,
     witness_holder,
 )
-from orchestrator.observe.snapshot import OnlineProblem, Snapshot, key_text, port_text
+from orchestrator.observe.snapshot import OnlineProblem, Snapshot
 
 if TYPE_CHECKING:
     from hvcluster.v1 import node_pb2
@@ -35,37 +33,77 @@ if TYPE_CHECKING:
 _COLOURS = {
     "UP": "green", "ONLINE": "green", "DOWN": "red", "FAILED": "red", "OFFLINE": "red", "PENDING": "yellow",
     "JOINING": "yellow", "ISOLATED": "yellow", "PAUSED": "yellow", "running": "green", "frozen": "cyan", "dead": "red",
-    "QUARANTINED": "red", "UNMONITORED": "yellow", "UNKNOWN": "yellow",
+    "QUARANTINED": "red", "UNMONITORED": "yellow", "UNKNOWN": "yellow", "healthy": "green", "degraded": "yellow",
+    "down": "red",
 }  # fmt: skip
+
 
 _DRAINS: Final = {
     "IN_PROGRESS": ("draining", "yellow"), "COMPLETED": ("drained", ""), "FAILED": ("drain failed", "red"),
 }  # fmt: skip
 
-WIDE: Final = 110
-"""Columns of a terminal from which on the reason of a group fits beside it; with fewer it goes under the table."""
+
+MAX_ROWS: Final = 8
+"""Lists of problems, groups and LUNs are shortened beyond this length."""
 
 
-def status(snapshot: Snapshot, addresses: Addresses, width: int) -> RenderableType:
-    """All tables of one snapshot, for a terminal of `width` columns."""
-    parts: list[RenderableType] = [_head(snapshot), nodes(snapshot), *groups(snapshot, addresses, width >= WIDE)]
-    parts += [luns(snapshot), _processes(snapshot)]
-    missing = snapshot.unhealthy()
-    if missing:
-        parts.append(Text(f"Not healthy: {'; '.join(missing)}", style="yellow"))
-    parts += [_problem(each) for each in snapshot.problems()]
-    return Group(*parts)
+def status(snapshot: Snapshot, addresses: Addresses, *, show_all: bool = False) -> RenderableType:
+    """Return the full status screen."""
+    limit = None if show_all else MAX_ROWS
+    sections = (
+        [_verdict(snapshot), *_problems(snapshot, limit)],
+        _quorum(snapshot),
+        [_nodes(snapshot)],
+        _groups(snapshot, addresses, limit),
+        _luns(snapshot, limit),
+    )
+    return Group(*[part for section in sections if section for part in (Text(), *section)][1:])
 
 
-def _problem(problem: OnlineProblem) -> Text:
-    """What is wrong now, when it is tried again, and the command that does not wait."""
-    retry = "it is not tried again by itself"
-    if problem.retry_s is not None:
-        retry = (
-            f"tried again in {duration(problem.retry_s)}" if problem.retry_s else "tried again as soon as that changes"
-        )
-    text = Text.assemble((f"{problem.name}: ", "yellow"), f"{problem.reason}; {retry}. To try now: ")
-    return text.append(problem.remedy, "bold")
+def _verdict(snapshot: Snapshot) -> Text:
+    verdict = snapshot.verdict().value
+    text = Text.assemble(f"{snapshot.definition.name} is ", _coloured(verdict), style="bold")
+    best = snapshot.best
+    if best is not None and snapshot.quorum:
+        members = [row for row in best.nodes if not row.outside]
+        up = sum(row.state in ("UP", "PAUSED") and row.id in snapshot.replies for row in members)
+        online = sum(_is_online(snapshot, row) for row in best.groups)
+        kind = "groups" if any(group.resources for group in snapshot.definition.groups) else "VMs"
+        text.append(f": {up} of {len(members)} nodes up, {online} of {len(best.groups)} {kind} online", "not bold")
+    return text
+
+
+def _is_online(snapshot: Snapshot, row: node_pb2.GroupRow) -> bool:
+    return group_state(snapshot, row) == "ONLINE" and row.owner in snapshot.replies
+
+
+def _problems(snapshot: Snapshot, limit: int | None) -> list[RenderableType]:
+    """List the problems, causes first. A stopped process is mentioned once, and so is a group with a known cause."""
+    lab, failures = snapshot.lab_state(), snapshot.problems()
+    seen = {failure.name for failure in failures}
+    lines: list[str] = []
+    for problem in health.problems(lab):
+        if problem.subject not in seen:
+            lines.append(problem.text)
+        if problem.subject in lab.stopped:
+            seen.add(problem.subject)
+    lines += map(_failure, failures)
+    grid = Table.grid(padding=(0, 1))
+    for line in lines[:limit]:
+        grid.add_row(Text("  !", "yellow"), Text(line))
+    return [grid, *_more(len(lines) - grid.row_count, "hvc status --all")] if lines else []
+
+
+def _failure(problem: OnlineProblem) -> str:
+    if problem.retry_s is None:
+        retry = "no automatic retry"
+    else:
+        retry = f"next retry in {duration(problem.retry_s)}" if problem.retry_s else "will retry when that changes"
+    return f"{problem.name}: {problem.reason}; {retry}.\nTo retry now: {problem.remedy}"
+
+
+def _more(count: int, command: str) -> list[RenderableType]:
+    return [Text(f"... and {count} more: {command}", "dim")] if count else []
 
 
 def duration(seconds: float) -> str:
@@ -76,60 +114,54 @@ def duration(seconds: float) -> str:
     return f"{whole // 60} min {whole % 60} s" if whole >= 60 else f"{whole} s"
 
 
-def _word(text: str) -> Text:
-    return Text(text, style=_COLOURS.get(text, ""))
+def _coloured(state: str) -> Text:
+    return Text(state, style=_COLOURS.get(state, ""))
 
 
-def _table(title: str, *columns: str) -> Table:
-    table = Table(title=title, title_justify="left", title_style="bold", box=None, pad_edge=False, header_style="dim")
+def _table(*columns: str) -> Table:
+    table = Table(box=None, pad_edge=False, header_style="bold")
     for column in columns:
         table.add_column(column, overflow="fold")
     return table
 
 
-def _head(snapshot: Snapshot) -> RenderableType:
+def _quorum(snapshot: Snapshot) -> list[RenderableType]:
     best = snapshot.best
     if best is None:
-        return Text(f"Cluster {snapshot.definition.name}: no node answers", style="red")
+        return []
     row = best.quorum_row
-    held = "held" if snapshot.quorum else "LOST"
-    text = Text(f"Cluster {snapshot.definition.name}  ", style="bold")
-    text.append(
-        f"quorum {held}: {row.needed} of {row.votes} votes needed, {row.mode}", "" if snapshot.quorum else "red"
-    )
-    if row.witness_lun >= 0:
-        holder = witness_holder(snapshot) or "nobody"
-        text.append(f", witness LUN {row.witness_lun} (vote {row.witness_dynamic_weight}, held by {holder})", style="")
-    elif row.witness:
-        holder = witness_holder(snapshot) or "nobody"
-        text.append(f", {row.witness} witness (vote {row.witness_dynamic_weight}, held by {holder})", style="")
-    text.append(f", leader {snapshot.node_name(best.leader)} in term {format_term(best.term)}", style="")
+    votes = f"{row.needed} of {row.votes} votes needed ({row.mode})"
+    lines = [Text(f"Quorum   {votes}") if snapshot.quorum else Text(f"Quorum   LOST: {votes}", "red")]
+    if row.witness_lun >= 0 or row.witness:
+        kind = f"LUN {row.witness_lun}" if row.witness_lun >= 0 else row.witness
+        vote = "1 vote" if row.witness_dynamic_weight else "no vote"
+        lines.append(Text(f"Witness  {kind}, {vote}, held by {witness_holder(snapshot) or 'no node'}"))
+    if best.leader:
+        lines.append(Text(f"Leader   {snapshot.node_name(best.leader)}, term {format_term(best.term)}"))
     if row.forced:
-        text.append("\nQuorum is FORCED: votes are ignored until enough nodes have joined", style="yellow")
-        waiting = [node.name for node in best.nodes if node.needs_prevent_quorum]
-        if waiting:
-            text.append(f"; start the others with --prevent-quorum: {', '.join(waiting)}", style="yellow")
-    return text
+        lines.append(Text("Quorum is FORCED: votes are ignored until enough nodes have joined", "yellow"))
+        if waiting := [node.name for node in best.nodes if node.needs_prevent_quorum]:
+            lines.append(Text(f"Start these nodes with --prevent-quorum: {', '.join(waiting)}", "yellow"))
+    return [*lines]
 
 
-def nodes(snapshot: Snapshot) -> Table:
+def _nodes(snapshot: Snapshot) -> Table:
     """Nodes, as Get-ClusterNode and a look at each node's own service show them."""
-    table = _table("Nodes", "Name", "ID", "State", "Vote", "Service", "Heartbeat routes", "Array paths", "VMs")
+    table = _table("Node", "State", "Vote", "Service", "Routes", "Paths", "VMs")
     best = snapshot.best
     rows = {row.id: row for row in best.nodes} if best is not None else {}
     for node in snapshot.definition.nodes:
         row = rows.get(node.id)
         answer = snapshot.replies.get(node.id)
         life = next((m.life for m in snapshot.members if m.node == node.id), Life.DEAD)
-        service = answer.service if answer is not None else ("no answer" if life is Life.RUNNING else life.value)
+        service = answer.service if answer is not None else ("no reply" if life is Life.RUNNING else life.value)
         table.add_row(
             node.name,
-            str(node.id),
             _node_state(snapshot, row),
             "-" if row is None else str(row.dynamic_weight),
-            _word(service),
-            "-" if answer is None else _ups([up for _, _, up in snapshot.routes(node.id)]),
-            "-" if answer is None else _ups([path.up for path in answer.paths]),
+            _coloured(service),
+            "-" if answer is None else _up_count([up for _, _, up in snapshot.routes(node.id)]),
+            "-" if answer is None else _up_count([path.up for path in answer.paths]),
             "-" if answer is None else str(len(answer.vms)),
         )
     return table
@@ -139,71 +171,42 @@ def _node_state(snapshot: Snapshot, row: node_pb2.NodeRow | None) -> Text:
     """How a node is, and how far its drain is."""
     if row is not None and row.outside:
         return Text("not in the cluster", style="yellow")
-    state = _word("?" if row is None else node_state(snapshot, row))
+    state = _coloured("?" if row is None else node_state(snapshot, row))
     drain = _DRAINS.get(row.drain) if row is not None else None
     return state if drain is None else Text.assemble(state, (f" ({drain[0]})", drain[1]))
 
 
-def _ups(ups: list[bool]) -> Text:
-    return Text(f"{sum(ups)} of {len(ups)} up", style="" if all(ups) else "yellow")
+def _up_count(states: list[bool]) -> Text:
+    return Text(f"{sum(states)}/{len(states)}", style="" if all(states) else "yellow")
 
 
-def groups(snapshot: Snapshot, addresses: Addresses, wide: bool) -> list[RenderableType]:
-    """Groups with their resources, and why each is where it is: as the last column, or in lines of its own."""
-    columns = ("Name", "OwnerNode", "State", "Generation", "Disk", "VM", "Clients connect to")
-    table = _table("Groups", *columns, *(("Why",) if wide else ()))
-    reasons = Text()
-    best = snapshot.best
-    for row in best.groups if best is not None else ():
-        states = {resource.type: resource_state(snapshot, row, resource) for resource in row.resources}
+def _groups(snapshot: Snapshot, addresses: Addresses, limit: int | None) -> list[RenderableType]:
+    """List the groups. If there are more than `limit`, list only those that are not online."""
+    groups = list(snapshot.best.groups) if snapshot.best is not None else []
+    rows = groups
+    if limit is not None and len(groups) > limit:
+        rows = [row for row in groups if not _is_online(snapshot, row)][:limit]
+    if not rows:
+        return [Text(f"All {len(groups)} groups are online. To list them: hvc get group")] if groups else []
+    table = _table("Group", "Owner", "State", "Address")
+    for row in rows:
         table.add_row(
             row.name,
             snapshot.node_name(row.owner),
-            _word(group_state(snapshot, row)),
-            str(row.generation),
-            f"LUN {row.lun} {states.get('Physical Disk', 'shared' if states else '').lower()}",
-            states.get("Virtual Machine", _how_many(row)).lower(),
+            _coloured(group_state(snapshot, row)),
             addresses.of(row.name) or "-",
-            *((row.reason,) if wide else ()),
         )
-        if row.reason and not wide:
-            reasons.append("\n" if reasons else "").append(f"{row.name}: ", "dim").append(row.reason)
-    return [table, reasons] if reasons else [table]
+    reasons = [Text(f"{row.name}: {row.reason}", "dim") for row in rows if row.reason and limit is None]
+    return [table, *reasons, *_more(len(groups) - len(rows), "hvc get group")]
 
 
-def _how_many(row: node_pb2.GroupRow) -> str:
-    """Of a role: how many of its resources are online."""
-    online = sum(1 for resource in row.resources if resource.state == "ONLINE")
-    return f"{online} of {len(row.resources)} resources" if row.resources else ""
-
-
-def luns(snapshot: Snapshot) -> RenderableType:
-    """LUNs, who is registered and who holds the reservation."""
-    table = _table("LUNs", "LUN", "For", "Size", "Reserved by", "Type", "Keys")
-    if snapshot.luns is None:
-        return Text("LUNs: the array does not answer", style="red")
-    for row in snapshot.luns:
-        holder = next((r for r in row.registrations if r.holder), None)
-        shared = is_shared(snapshot, row.lun)
-        keys = [
-            f"{machine(snapshot, r.nexus.initiator)}/{port_text(r.nexus)} {key_text(r.key, shared)}"
-            for r in row.registrations
-        ]
+def _luns(snapshot: Snapshot, limit: int | None) -> list[RenderableType]:
+    if not snapshot.luns:
+        return []
+    table = _table("LUN", "Used for", "Size", "Reserved by", "Keys")
+    for row in snapshot.luns[:limit]:
+        holder = next((machine(snapshot, each.nexus.initiator) for each in row.registrations if each.holder), "-")
         table.add_row(
-            str(row.lun),
-            lun_for(snapshot, row),
-            format_size(row.blocks * 512),
-            "-" if holder is None else machine(snapshot, holder.nexus.initiator),
-            f"{row.type} Write Exclusive, Registrants Only" if row.type == 5 else str(row.type or "-"),
-            "\n".join(keys) or "-",
+            str(row.lun), lun_for(snapshot, row), format_size(row.blocks * 512), holder, str(len(row.registrations))
         )
-    return table
-
-
-def _processes(snapshot: Snapshot) -> RenderableType:
-    others = [m for m in snapshot.members if m.role is not Role.NODE]
-    text = Text("Processes  ", style="bold")
-    for member in others:
-        text.append(f"{member.name} ", style="")
-        text.append(f"{member.life.value}  ", style=_COLOURS.get(member.life.value, ""))
-    return text
+    return [table, *_more(len(snapshot.luns) - table.row_count, "hvc get luns")]

@@ -93,7 +93,7 @@ def clear(
         path, rows = yield from _look(paths, lun)
         if path is None:
             if (yield from is_absent(paths, lun)):
-                return Outcome(False, "unknown-lun", f"the array shows this node no LUN {lun}; see `hvc san luns`")
+                return Outcome(False, "unknown-lun", f"the array shows this node no LUN {lun}; see `hvc get luns`")
             return Outcome(False, "no-path", "the array does not answer this node; ask another one, with --node")
         strangers = _strangers(rows, ours)
         of_all = any(row.type in _OF_ALL for row in rows)  # nothing of ours reserves like that

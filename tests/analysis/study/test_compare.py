@@ -9,7 +9,8 @@ import pytest
 from analysis.study.compare import DISK_FAULTS, FaultCase, ServiceTopology, measure_cell
 from analysis.study.compare_report import TABLE_MARKS, format_cell
 from analysis.study.report import replace_section
-from frontends.cli.sim.compare import expectations, main, unmet
+from frontends import cli
+from frontends.cli.sim.compare import expectations, unmet
 from tests.conftest import sample
 from tests.repo import tree
 
@@ -33,8 +34,7 @@ def test_invalid_expectations_file_is_rejected(tmp_path: Path, capsys: pytest.Ca
     """The error names the bad cell before any simulation starts."""
     file = tmp_path / "some.toml"
     file.write_text('["host killed"]\nnone = "soon"\n', encoding="utf-8")
-    with pytest.raises(SystemExit):
-        main(["--expect", str(file)])
+    assert cli.run(["study", "compare", "--expect", str(file)]) == 2
     assert "[\"host killed\"] none is 'soon'" in capsys.readouterr().err
 
 

@@ -16,7 +16,7 @@ from analysis.study.monte_carlo import YEAR_S, Estimate
 from analysis.study.quorum import Membership
 from analysis.study.study_file import Rate, RatesFile, read_rates
 from frontends.cli import run
-from frontends.cli.sim.compare import expectations, main
+from frontends.cli.sim.compare import expectations
 from model.cluster.properties import DEFAULT_PROFILE, defaults
 from model.cluster.vocabulary import NO_NODE, NodeId
 from tests.analysis.study.study_bench import NEVER, rate
@@ -100,7 +100,7 @@ def test_rates_file_produces_reproducible_tables_and_plot(tmp_path: Path) -> Non
     ("arguments", "expected"),
     [
         (("--years", "10"), "--years needs --rates FILE"),
-        (("--rates", str(RATES), "--years", "0"), "--years is 0; choose 1 to"),
+        (("--rates", str(RATES), "--years", "0"), "'--years': 0.0 is not in the range"),
         (("--plot", "out.gif"), "ends in .svg or .png"),
         (("--rates", "none.toml"), "none.toml: No such file"),
         (("--rates", str(RATES.with_name("compare.toml"))), "the rates of `host_killed` are missing"),
@@ -110,20 +110,5 @@ def test_usage_error_is_reported_before_simulating(
     arguments: tuple[str, ...], expected: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The command exits with status 2 and explains the error."""
-    try:
-        status: object = main(list(arguments))
-    except SystemExit as ended:
-        status = ended.code
-    assert status == 2
+    assert run(["study", "compare", *arguments]) == 2
     assert expected in capsys.readouterr().err
-
-
-def test_all_spellings_of_compare_show_the_same_help(capsys: pytest.CaptureFixture[str]) -> None:
-    """`hvc study compare`, `hvc sim compare` and `hvc sim study compare` are one command."""
-    outputs = []
-    for argv in (["study", "compare"], ["sim", "compare"], ["sim", "study", "compare"]):
-        with pytest.raises(SystemExit):
-            run([*argv, "--help"])
-        outputs.append(capsys.readouterr().out)
-    assert outputs[0] == outputs[1] == outputs[2]
-    assert "hvc study compare --rates examples/studies/faults.toml" in outputs[0]

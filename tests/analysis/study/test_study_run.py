@@ -14,7 +14,7 @@ from analysis.study.monte_carlo import REPLICATIONS
 from analysis.study.report import BEGIN, END, replace_section
 from analysis.study.study import run
 from analysis.study.worker_pool import MAX_DEATHS, WorkersLost, parallel_map
-from frontends.cli.sim import study as study_cli
+from frontends import cli
 from tests.analysis.study.study_bench import rate, study, topology
 
 FILE = """\
@@ -103,7 +103,7 @@ def test_tables_json_and_pictures(file: str, tmp_path: Path, capsys: pytest.Capt
     document.write_text(f"before\n{BEGIN}\nold\n{END}\nafter\n", encoding="utf-8")
     pictures = [tmp_path / "out.svg", tmp_path / "out.png"]
     plots = [arg for picture in pictures for arg in ("--plot", str(picture))]
-    assert study_cli.main([file, "--samples", "1", "--workers", "1", *plots, "--into", str(document)]) == 0
+    assert cli.run(["study", "run", file, "--samples", "1", "--workers", "1", *plots, "--into", str(document)]) == 0
     printed = capsys.readouterr().out
     for part in ("availability", "nines (95 %)", "by cause", "by duration", "Measured with the real cores", "Student"):
         assert part in printed
@@ -116,7 +116,9 @@ def test_tables_json_and_pictures(file: str, tmp_path: Path, capsys: pytest.Capt
     assert "old" not in page
     assert "| two | " in page
     first = pictures[0].read_bytes()
-    assert study_cli.main([file, "--samples", "1", "--workers", "2", "--json", "--plot", str(pictures[0])]) == 0
+    assert (
+        cli.run(["study", "run", file, "--samples", "1", "--workers", "2", "--json", "--plot", str(pictures[0])]) == 0
+    )
     assert pictures[0].read_bytes() == first, "the plot is reproducible"
     result = json.loads(capsys.readouterr().out)
     one, two = result["topologies"]
@@ -133,20 +135,17 @@ def test_invalid_file_or_usage_fails_before_simulating(
     """The command exits with status 2 and lists every problem with its remedy."""
     bad = tmp_path / "bad.toml"
     bad.write_text(FILE.replace("array =", "tape ="), encoding="utf-8")
-    assert study_cli.main([str(bad)]) == 2
+    assert cli.run(["study", "run", str(bad)]) == 2
     output = capsys.readouterr().err
     assert "has 2 problems; nothing was run" in output
     assert "the rates of `array` are missing" in output
-    assert study_cli.main([str(tmp_path / "none.toml")]) == 2
+    assert cli.run(["study", "run", str(tmp_path / "none.toml")]) == 2
     assert "none.toml" in capsys.readouterr().err
-    with pytest.raises(SystemExit) as ended:
-        study_cli.main([file, "--plot", "out.pdf", "--workers", "0", "--years", "0"])
-    assert ended.value.code == 2
-    output = capsys.readouterr().err
-    assert all(part in output for part in ("out.pdf", "--workers", "--years"))
+    assert cli.run(["study", "run", file, "--plot", "out.pdf"]) == 2
+    assert "out.pdf" in capsys.readouterr().err
     plain = tmp_path / "plain.md"
     plain.write_text("no marks\n", encoding="utf-8")
-    assert study_cli.main([file, "--into", str(plain)]) == 2
+    assert cli.run(["study", "run", file, "--into", str(plain)]) == 2
     assert BEGIN in capsys.readouterr().err
     real = importlib.import_module
 
@@ -156,16 +155,14 @@ def test_invalid_file_or_usage_fails_before_simulating(
         return real(name, package)
 
     monkeypatch.setattr(importlib, "import_module", without)
-    assert study_cli.main([file, "--plot", str(tmp_path / "out.svg")]) == 2
+    assert cli.run(["study", "run", file, "--plot", str(tmp_path / "out.svg")]) == 2
     assert "hvcluster[study]" in capsys.readouterr().err
     assert not (tmp_path / "out.svg").exists()
 
 
 def test_help_shows_an_example_file_and_commands(capsys: pytest.CaptureFixture[str]) -> None:
     """`--help` is enough to write a first study."""
-    with pytest.raises(SystemExit) as ended:
-        study_cli.main(["--help"])
-    assert ended.value.code == 0
+    assert cli.run(["study", "run", "--help"]) == 0
     output = capsys.readouterr().out
     assert "[[topology]]" in output
     assert "--plot out.svg" in output

@@ -13,6 +13,7 @@ from typing import TypedDict, cast
 
 import pytest
 
+from frontends.cli import run
 from orchestrator.driver.state import RECORD, marked
 from orchestrator.errors import Exit
 from orchestrator.lab.template import render
@@ -94,7 +95,10 @@ def test_processes_that_a_command_spawns_are_not_the_command_again(hvc: Hvc) -> 
     ("arguments", "status", "words"),
     [
         (("--help",), Exit.OK, ""),
-        (("version",), Exit.OK, ""),
+        (("--version",), Exit.OK, ""),
+        (("help", "get", "vm"), Exit.OK, ""),
+        (("heal",), Exit.USAGE, "either a node or --all"),
+        (("sim", "run", "node-kiled"), Exit.NOT_FOUND, "did you mean 'node-killed'"),
         (("labs",), Exit.OK, ""),
         (("kil",), Exit.USAGE, "did you mean 'kill'"),
         (("kill",), Exit.USAGE, "Missing argument"),
@@ -103,7 +107,7 @@ def test_processes_that_a_command_spawns_are_not_the_command_again(hvc: Hvc) -> 
         (("status", "--lab", "x"), Exit.NOT_FOUND, "no lab 'x'"),
         (("check",), Exit.NOT_FOUND, "hvc new lab"),
         (("check", "."), Exit.NOT_FOUND, "is a directory"),
-        (("up", "--timeout", "nan"), Exit.USAGE, "nan is no length of time"),
+        (("up", "--timeout", "nan"), Exit.USAGE, "nan is not a finite number"),
         (("probe", "--seconds", "-1"), Exit.USAGE, "-1"),
         (("new", "lab", "--name", "no good"), Exit.USAGE, "no cluster name"),
         (("log", "-k", "VM_ONLIN"), Exit.NOT_FOUND, "'VM_ONLINE'"),
@@ -155,3 +159,19 @@ def test_help_needs_no_grpc(hvc: Hvc) -> None:
     )
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)
     assert json.loads(done.stdout.splitlines()[-1]) == []
+
+
+def test_examples_are_copied_once_and_example_labs_are_valid(tmp_path: Path) -> None:
+    copy = tmp_path / "examples"
+    assert run(["new", "examples", str(copy)]) == Exit.OK
+    assert run(["new", "examples", str(copy)]) == Exit.REFUSED
+    labs = sorted(copy.glob("labs/*.toml"))
+    assert labs
+    assert [run(["check", str(lab)]) for lab in labs] == [Exit.OK] * len(labs)
+
+
+def test_existing_file_takes_precedence_over_example_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert run(["check", "node-killed"]) == Exit.OK
+    Path("node-killed").write_text("not TOML")
+    assert run(["check", "node-killed"]) == Exit.LAB_INVALID

@@ -10,11 +10,11 @@ import click
 import pytest
 
 from frontends.cli import command_of, helps_of
-from frontends.cli.cmdlets.aliases import Call
-from frontends.cli.cmdlets.calls import carry_out
 from frontends.cli.cmdlets.cmdlets import CMDLETS, NOT_EMULATED
+from frontends.cli.cmdlets.execute import execute
 from frontends.cli.cmdlets.help import explained, row
 from frontends.cli.cmdlets.parameters import ARGUMENT, IGNORED, REFUSED, SUBJECT, Parameter
+from frontends.cli.cmdlets.parser import Call
 from orchestrator.errors import Exit, Failure
 from tests.frontends.cli.product_cmdlets import PRODUCT
 
@@ -73,7 +73,11 @@ def test_the_document_lists_every_cmdlet_as_it_is() -> None:
 def test_the_help_of_a_cmdlet_says_what_it_waits_for_and_what_it_cannot_do() -> None:
     """`hvc Suspend-ClusterNode --help` teaches the product's own parameters, in the words of our command."""
     text = " ".join(explained("Suspend-ClusterNode", helps_of).split())
-    for words in ("-Drain Move away the VMs it has. -", "-Wait Until the node is drained", "returns Name, ID, State."):
+    for words in (
+        "-Drain Move the node's VMs to other nodes. -",
+        "-Wait Until the node is drained",
+        "returns Name, ID, State.",
+    ):
         assert words in text
     assert "Not emulated: -Wait hvc ends the process itself" in " ".join(
         explained("Stop-ClusterNode", helps_of).split()
@@ -94,32 +98,30 @@ class Shell:
         return Exit.OK if line[0] == "get" else self._status
 
 
-LINES = (("pause", "A"), ("pause", "B"))
+LINES = (("drain", "A"), ("drain", "B"))
 LOOKS = ("get", "node", "A", "B")
 
 
 def test_standard_output_is_the_object_alone(capsys: pytest.CaptureFixture[str]) -> None:
     """Scripts read what the cmdlet returns; people also see what our commands tell."""
     shell = Shell()
-    assert carry_out(Call(LINES, "Suspend-ClusterNode", ("A", "B"), LOOKS, returns=True), shell, helps_of) == Exit.OK
-    assert shell.lines == ["pause A", "pause B", "get node A B"]
+    assert execute(Call(LINES, "Suspend-ClusterNode", ("A", "B"), LOOKS, returns=True), shell, helps_of) == Exit.OK
+    assert shell.lines == ["drain A", "drain B", "get node A B"]
     assert capsys.readouterr() == ("an object\n", "in our words\nin our words\n")
 
 
 def test_a_failure_ends_it_and_shows_nothing(capsys: pytest.CaptureFixture[str]) -> None:
     """The exit status is the command's own."""
     shell = Shell(Exit.REFUSED)
-    assert (
-        carry_out(Call(LINES, "Suspend-ClusterNode", ("A", "B"), LOOKS, returns=True), shell, helps_of) == Exit.REFUSED
-    )
-    assert shell.lines == ["pause A"]
+    assert execute(Call(LINES, "Suspend-ClusterNode", ("A", "B"), LOOKS, returns=True), shell, helps_of) == Exit.REFUSED
+    assert shell.lines == ["drain A"]
     assert capsys.readouterr().out == ""
 
 
 def test_what_if_does_nothing_and_says_what_would_be_done(capsys: pytest.CaptureFixture[str]) -> None:
     """-WhatIf: the objects are looked up, and stay as they are."""
     shell = Shell()
-    carry_out(Call(LINES, "Suspend-ClusterNode", ("A", "B"), LOOKS, supposes=True, asks=True), shell, helps_of)
+    execute(Call(LINES, "Suspend-ClusterNode", ("A", "B"), LOOKS, supposes=True, asks=True), shell, helps_of)
     assert shell.lines == ["get node A B"]
     said = capsys.readouterr().out.splitlines()
     assert said[0] == 'What if: Performing the operation "Suspend-ClusterNode" on target "A".'
@@ -132,8 +134,8 @@ def test_a_question_is_waited_for(monkeypatch: pytest.MonkeyPatch, answer: str, 
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))
     shell, call = Shell(), Call(LINES, "Remove-ClusterNode", ("A", "B"), LOOKS, asks=True)
     if done:
-        assert carry_out(call, shell, helps_of) == Exit.OK
+        assert execute(call, shell, helps_of) == Exit.OK
     else:
         with pytest.raises(Failure, match="Remove-ClusterNode"):
-            carry_out(call, shell, helps_of)
+            execute(call, shell, helps_of)
     assert bool(shell.lines) is done

@@ -78,3 +78,17 @@ def test_a_drain_has_a_target_and_what_if_has_none_of_it(lab: Lab) -> None:
     assert lab.d1()["owner"] == target or lab.fell_silent(before)
     lab.ok("Resume-ClusterNode", owner)
     assert lab.healthy()["owner"] != owner or lab.fell_silent(before)
+
+
+def test_heal_all_wait_and_why_after_a_node_is_cut_off(lab: Lab) -> None:
+    owner = lab.healthy()["owner"]
+    lab.ok("cut", owner, "bus", "peers")
+    lab.until(lambda d1: d1["owner"] != owner)
+    assert lab.ok("wait", "d1").startswith("D1 is online on ")
+    assert lab.run("wait", "--timeout", "0.1").returncode == Exit.TIMEOUT
+    explained = json.loads(lab.ok("why", owner, "--json"))
+    assert explained["now"] == f"{owner} is down; its process is running."
+    assert "NODE_DOWN" in [step["fact"] for step in explained["steps"]]
+    lab.ok("heal", "--all")
+    assert lab.ok("wait") == "PATCHES is healthy\n"
+    assert lab.ok("get", "vm", "-o", "name") == "D1\n"

@@ -1,4 +1,4 @@
-"""What `hvc status` and `hvc journal` show: nothing cut off, and the routes that should be there."""
+"""What `hvc status` and `hvc get journal` show: nothing cut off, and the routes that should be there."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def shown(look: Snapshot, width: int) -> str:
     """The tables as a terminal of that width shows them."""
     console = Console(file=io.StringIO(), width=width, highlight=False)
     addresses = Addresses(vms={"D1": Address("127.0.0.1", 32243)})
-    console.print(tables.status(look, addresses, console.width))
+    console.print(tables.status(look, addresses))
     file = console.file
     assert isinstance(file, io.StringIO)
     return file.getvalue()
@@ -78,9 +78,9 @@ ALL = [(bus, peer, True) for bus in ("A", "B") for peer in (1, 3)]
 def test_routes_are_counted_against_those_that_should_be_there() -> None:
     """A route that fell silent is no row any more, and a direct call that stands in for it is no route."""
     half = [("B", 1, True), ("B", 3, True), ("direct", 1, True), ("direct", 3, True)]
-    assert "2 of 4 up" in shown(snapshot(answer(2, half)), 80)
-    assert "4 of 4 up" in shown(snapshot(answer(2, ALL)), 80)
-    assert "0 of 4 up" in shown(snapshot(answer(2, [])), 80)
+    assert " 2/4 " in shown(snapshot(answer(2, half)), 80)
+    assert " 4/4 " in shown(snapshot(answer(2, ALL)), 80)
+    assert " 0/4 " in shown(snapshot(answer(2, [])), 80)
     node = snapshot(answer(2, half)).routes(NodeId(2))
     assert [route for route in node if not route[2]] == [("A", 1, False), ("A", 3, False)]
 
@@ -114,7 +114,7 @@ def test_a_lun_of_another_cluster_is_not_free() -> None:
 
 def test_a_node_that_is_down_is_no_reason_for_a_route() -> None:
     """Only peers that are up are expected to be heard."""
-    assert "2 of 2 up" in shown(snapshot(answer(2, [("A", 3, True), ("B", 3, True)], down=(1,))), 80)
+    assert " 2/2 " in shown(snapshot(answer(2, [("A", 3, True), ("B", 3, True)], down=(1,))), 80)
 
 
 def test_scripts_see_the_routes_that_are_missing() -> None:
@@ -127,26 +127,27 @@ def test_scripts_see_the_routes_that_are_missing() -> None:
     assert row["routes_down"] == ["A:HyperV-1", "A:HyperV-3"]
 
 
-@pytest.mark.parametrize("width", [60, 80, 100, 110, 160])
-def test_nothing_is_cut_off(width: int) -> None:
-    """What does not fit goes on below: no cell ends in an ellipsis, whatever the terminal's width."""
-    text = shown(snapshot(answer(2, ALL), name=LONG), width)
-    assert "…" not in text
-    assert max(map(len, text.splitlines())) <= width
-    squeezed = "".join(text.split())
-    for word in ("000000020002734d", "127.0.0.1:32243", "Registrants") if width >= 80 else ("Registrants",):
-        assert word in squeezed
-    if width < tables.WIDE:
-        assert f"D1: {REASON}".replace(" ", "") in squeezed, "the reason has lines of its own"
-    if width >= 80:
-        for word in (LONG, "HyperV-3", "Generation", "ONLINE"):
-            assert word in text, f"{word} is folded although it need not be"
+def test_status_fits_80_columns_without_splitting_values() -> None:
+    reply = answer(2, ALL)
+    reply.nodes[0].state, reply.nodes[0].drain = "PAUSED", "FAILED"
+    text = shown(snapshot(reply, name=LONG), 80)
+    assert text.split() == shown(snapshot(reply, name=LONG), 200).split()
+    assert text.startswith("HVCLUSTER is degraded: 1 of 3 nodes up, 1 of 1 VMs online\n  ! ")
+
+
+def test_status_lists_only_unhealthy_groups_of_a_large_lab() -> None:
+    reply = answer(2, ALL)
+    for number in range(2, 31):
+        reply.groups.add(name=f"D{number}", state="FAILED" if number == 20 else "ONLINE", owner=2)
+    text = shown(snapshot(reply), 80)
+    assert [line.split()[0] for line in text.splitlines() if line.startswith("D")] == ["D20"]
+    assert "29 more: hvc get group" in text
 
 
 @pytest.mark.parametrize(
     ("retry_ms", "words"),
-    [(3_599_001, "tried again in 1 h 0 min."), (359_500, "tried again in 6 min 0 s."), (1, "tried again in 1 s."),
-     (0, "tried again as soon as that changes."), (None, "it is not tried again by itself.")],
+    [(3_599_001, "next retry in 1 h 0 min."), (359_500, "next retry in 6 min 0 s."), (1, "next retry in 1 s."),
+     (0, "will retry when that changes."), (None, "no automatic retry.")],
 )  # fmt: skip
 def test_what_is_wrong_now_is_said_with_its_end_and_its_remedy(retry_ms: int | None, words: str) -> None:
     """The leader knows of groups, the owner of resources; whatever the others say of either is not asked for."""
@@ -160,9 +161,9 @@ def test_what_is_wrong_now_is_said_with_its_end_and_its_remedy(retry_ms: int | N
     if retry_ms is not None:
         told.groups[0].retry_in_ms = owner.groups[0].resources[0].retry_in_ms = retry_ms
     look = snapshot(told, owner, other)
-    text = shown(look, 200)
-    assert f"D1: it failed over 2 times within the failover period; {words} To try now: hvc online D1" in text
-    assert f"Shop web: IsAlive failed: exit status 1; {words} To try now: hvc online 'Shop web'" in text
+    text = " ".join(shown(look, 80).split())
+    assert f"D1: it failed over 2 times within the failover period; {words} To retry now: hvc online D1" in text
+    assert f"Shop web: IsAlive failed: exit status 1; {words} To retry now: hvc online 'Shop web'" in text
     assert "believed" not in text
     problems = json_views.as_json(look, Addresses())["problems"]
     assert isinstance(problems, list)
@@ -172,7 +173,7 @@ def test_what_is_wrong_now_is_said_with_its_end_and_its_remedy(retry_ms: int | N
         "retry_in_s": None if retry_ms is None else retry_ms / 1000,
         "try_now": "hvc online D1",
     }
-    assert "To try now" not in shown(snapshot(answer(2, ALL)), 200)
+    assert "To retry now" not in shown(snapshot(answer(2, ALL)), 200)
 
 
 def test_conflicts_are_some_of_what_was_refused() -> None:

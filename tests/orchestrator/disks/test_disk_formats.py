@@ -14,7 +14,7 @@ from uuid import UUID
 import pytest
 from click.testing import CliRunner
 
-from frontends.cli.cluster.disks import check
+from frontends.cli.cluster.vhd import check
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.storage import vhd
 from orchestrator.disks import vhd_file

@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from frontends.cli.terminal.options import Choice
+from frontends.cli.terminal.options import LabSelector
 from model.cluster.vocabulary import NodeId
 from node.state.fact_log import FactLog
 from node.state.initial_state import Origin, begin
@@ -249,7 +249,7 @@ def test_a_failed_node_reports_why_and_the_others_run(hvc: Hvc) -> None:
     assert hvc("status", "--wait", str(TIMEOUT_S)).returncode == Exit.OK
 
     resource.prlimit(by_name["HyperV-3"]["pid"], resource.RLIMIT_FSIZE, (0, 0))  # no file takes another byte
-    hvc("pause", "HyperV-2")  # every node must save this
+    hvc("drain", "HyperV-2", "--pause-only")  # every node must save this
     deadline = time.monotonic() + TIMEOUT_S
     while "HyperV-3 is dead" not in (line := hvc("status", "--check").stdout):
         assert time.monotonic() < deadline, line
@@ -267,7 +267,7 @@ def test_concurrent_commands_do_not_interfere(hvc: Hvc) -> None:
     assert asyncio.run(launcher.down(directory, only_own=True)) == 0
 
     async def start_twice() -> None:
-        first, second = (Choice(None, directory.path.parent, False, "").driver() for _ in range(2))
+        first, second = (LabSelector(None, directory.path.parent, False, "").driver() for _ in range(2))
         await first.kill("HyperV-3")
         await asyncio.gather(first.start("HyperV-3"), second.start("HyperV-3"))
 
@@ -352,10 +352,10 @@ def test_names_that_differ_by_case_never_select_the_wrong_lab(hvc: Hvc) -> None:
         asyncio.run(launcher.up(lab_file.parse(LAB.replace("demo", "DEMO")), upper, launcher.StartOptions()))
     shutil.copytree(lower.path, upper.path)
     for directory in (lower, upper):
-        assert Choice(directory.name, lower.path.parent, False, "").directory(stopped=True).path == directory.path
+        assert LabSelector(directory.name, lower.path.parent, False, "").directory(stopped=True).path == directory.path
     for name, status in (("Demo-1", Exit.USAGE), ("..", Exit.NOT_FOUND), ("", Exit.NOT_FOUND)):
         with pytest.raises(Failure) as raised:
-            Choice(name, lower.path.parent, False, "").directory(stopped=True)
+            LabSelector(name, lower.path.parent, False, "").directory(stopped=True)
         assert raised.value.status is status
 
 

@@ -112,12 +112,12 @@ def test_verbs_with_nouns_do_what_the_plain_ones_do(lab: Lab) -> None:
     """Suspend, resume, start, stop and move, as nouns and as cmdlets; what is not emulated is refused with a reason."""
     lab.ok("Suspend-ClusterNode", "HyperV-3")
     assert lab.ok("get", "node", "HyperV-3").splitlines()[2].split()[2] == "Paused"
-    lab.ok("resume", "node", "HyperV-3")
+    lab.ok("resume", "HyperV-3")
     lab.ok("Move-ClusterGroup", "D1", "-Node", "HyperV-3")
     assert lab.d1()["owner"] == "HyperV-3"
-    lab.ok("move", "group", "D1", "--node", "HyperV-2")
+    lab.ok("move", "D1", "--node", "HyperV-2")
     assert lab.d1()["owner"] == "HyperV-2"
-    lab.ok("stop", "group", "D1")
+    lab.ok("offline", "D1")
     assert json.loads(lab.ok("Get-ClusterGroup", "-o", "json"))[0]["State"] == "Offline"
     lab.ok("Start-ClusterGroup", "-Name", "D1")
     witness = json.loads(lab.ok("Get-ClusterQuorum", "-o", "json"))[0]["QuorumResource"]

@@ -66,7 +66,7 @@ async def test_nobody_waits_for_a_drain_that_has_begun() -> None:
 
 
 async def test_a_drain_that_outlasts_its_request_is_waited_for() -> None:
-    """`hvc pause --drain`: however long it takes, it is over when the node is drained, or when it has failed."""
+    """`hvc drain`: however long it takes, it is over when the node is drained, or when it has failed."""
     under_way = [("NOT_INITIATED", 0), *[("IN_PROGRESS", 1)] * 9]
     assert await drained([*under_way, ("COMPLETED", 1)], None)
     with pytest.raises(Failure, match="no other node could take D1; HyperV-1 stays paused"):

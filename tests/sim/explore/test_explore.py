@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from frontends.cli.sim.explore import main
+from frontends import cli
 from model.cluster.definition import FileWitnessKind
 from model.scenario.faults import FaultKind
 from sim.explore.campaign import (
@@ -145,9 +145,7 @@ def test_a_journal_of_another_campaign_is_refused(tmp_path: Path, capsys: pytest
     file = tmp_path / "campaign.jsonl"
     explore(replace(ASSIGNMENT, count=1), Pool(1), Journal(file), quietly)
     before = file.read_text()
-    with pytest.raises(SystemExit) as ended:
-        main(["--nodes", "3", "--seeds", "1", "--journal", str(file)])
-    assert ended.value.code == 2
+    assert cli.run(["sim", "explore", "--nodes", "3", "--seeds", "1", "--journal", str(file)]) == 2
     assert "of another campaign" in capsys.readouterr().err
     assert file.read_text() == before
 
@@ -184,23 +182,39 @@ def test_a_file_that_is_no_journal_is_left_as_it_is(tmp_path: Path, capsys: pyte
     for begun in (b"", head[:30], head + seed + other[:40]):
         good.write_bytes(begun)
         arguments = ["--nodes", "2", "--vms", "1", "--minutes", "0.5", "--fault-every", "8", "--seeds", "2"]
-        assert main([*arguments, "--workers", "1", "--journal", str(good)]) == 0
+        assert cli.run(["sim", "explore", *arguments, "--workers", "1", "--journal", str(good)]) == 0
         assert len(good.read_bytes().splitlines()) == 3
 
 
 def refused(journal: Path, capsys: pytest.CaptureFixture[str]) -> str:
     """What is said of a journal that cannot be used."""
-    with pytest.raises(SystemExit) as ended:
-        main(["--nodes", "2", "--vms", "1", "--minutes", "0.5", "--seeds", "1", "--journal", str(journal)])
-    assert ended.value.code == 2
+    assert (
+        cli.run(
+            [
+                "sim",
+                "explore",
+                "--nodes",
+                "2",
+                "--vms",
+                "1",
+                "--minutes",
+                "0.5",
+                "--seeds",
+                "1",
+                "--journal",
+                str(journal),
+            ]
+        )
+        == 2
+    )
     return capsys.readouterr().err
 
 
 def test_ctrl_c_ends_a_campaign_of_large_labs_at_once(tmp_path: Path) -> None:
     """A worker does not finish its seed first, which takes a minute here; what to do next is said."""
     journal = tmp_path / "campaign.jsonl"
-    program = "import sys; from frontends.cli.sim import main; sys.exit(main())"
-    arguments = ["explore", "--nodes", "40", "--vms", "100", "--workers", "1", "--journal", str(journal)]
+    program = "from frontends.cli import main; main()"
+    arguments = ["sim", "explore", "--nodes", "40", "--vms", "100", "--workers", "1", "--journal", str(journal)]
     command = [sys.executable, "-c", program, *arguments]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True, start_new_session=True) as campaign:
         until = time.monotonic() + 60
@@ -218,19 +232,39 @@ def test_ctrl_c_ends_a_campaign_of_large_labs_at_once(tmp_path: Path) -> None:
     assert f"--journal {journal}, goes on" in said
 
 
-def test_every_mistake_on_the_command_line_is_named_at_once(capsys: pytest.CaptureFixture[str]) -> None:
-    """Bad input: all problems in one go, with what would be right."""
-    with pytest.raises(SystemExit) as ended:
-        main(["--nodes", "65", "--vms", "-1", "--seeds", "0", "--minutes", "0", "--findings", __file__])
-    said = capsys.readouterr().err
-    assert ended.value.code == 2
-    for words in ("--nodes is 65; from 1 to 64", "--vms is -1", "--seeds is 0", "--minutes is 0", "is no directory"):
-        assert words in said
+@pytest.mark.parametrize(
+    ("option", "value", "expected"),
+    [("--nodes", "65", "1<=x<=64"), ("--minutes", "nan", "not a finite number"), ("--findings", __file__, "is a file")],
+)
+def test_invalid_option_is_a_usage_error(
+    option: str, value: str, expected: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert cli.run(["sim", "explore", option, value]) == 2
+    assert expected in capsys.readouterr().err
 
 
 def test_json_has_a_line_for_each_seed_and_one_for_the_campaign(capsys: pytest.CaptureFixture[str]) -> None:
     """What a script reads."""
-    assert main(["--nodes", "2", "--vms", "1", "--minutes", "0.5", "--seeds", "2", "--workers", "1", "--json"]) == 0
+    assert (
+        cli.run(
+            [
+                "sim",
+                "explore",
+                "--nodes",
+                "2",
+                "--vms",
+                "1",
+                "--minutes",
+                "0.5",
+                "--seeds",
+                "2",
+                "--workers",
+                "1",
+                "--json",
+            ]
+        )
+        == 0
+    )
     lines = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert [line.get("seed") for line in lines] == [1, 2, None]
     assert lines[-1]["broken"] == []
@@ -318,7 +352,7 @@ def test_the_table_names_the_pairs_never_met_in_a_few_lines(never: set[str], nam
 def test_workers_end_with_the_campaign_that_was_killed(tmp_path: Path) -> None:
     """Clean-up: nothing is left behind, not even after SIGKILL."""
     journal = tmp_path / "campaign.jsonl"
-    command = "from frontends.cli.sim import main; main(['explore', '--seeds', '500', '--workers', '2', '--journal', "
+    command = "from frontends.cli import run; run(['sim', 'explore', '--seeds', '500', '--workers', '2', '--journal', "
     killed = subprocess.Popen([sys.executable, "-c", f"{command}{str(journal)!r}])"], stdout=subprocess.DEVNULL)
     try:
         until = time.monotonic() + 60

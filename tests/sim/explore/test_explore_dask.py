@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from frontends.cli.sim.explore import main
+from frontends import cli
 from sim.explore.campaign import Assignment, Pool, Report, explore
 from sim.faults.labs import Plan
 
@@ -72,7 +72,5 @@ def test_a_worker_with_other_sources_is_no_help(address: str, monkeypatch: pytes
 
 def test_an_address_where_nobody_answers_is_said(capsys: pytest.CaptureFixture[str]) -> None:
     """Bad input: a usage error with the address in it, and soon."""
-    with pytest.raises(SystemExit) as ended:
-        main(["--seeds", "1", "--dask", "tcp://127.0.0.1:9", "--nodes", "1", "--vms", "0"])
-    assert ended.value.code == 2
+    assert cli.run(["sim", "explore", "--seeds", "1", "--dask", "tcp://127.0.0.1:9", "--nodes", "1", "--vms", "0"]) == 2
     assert "no Dask scheduler answers at tcp://127.0.0.1:9" in capsys.readouterr().err

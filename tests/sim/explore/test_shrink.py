@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from frontends.cli.sim.replay import main as replay
+from frontends import cli
 from model.scenario.read_file import parse
 from model.scenario.write_file import format_scenario
 from node.core.raft.log import Log
@@ -49,10 +49,10 @@ def test_a_failing_seed_becomes_a_small_scenario_that_fails_alike(
         assert run(scenario).problem == shrinker.verdict.broken, "the same history, from a file"
         told = "\n".join(story(small.schedule, run(scenario).facts, "the end"))
         assert told.count(" s * ") == len(small.schedule)
-        assert replay([str(file), "--write"]) == 0
-        assert replay([str(file)]) == 0
+        assert cli.run(["sim", "replay", str(file), "--write"]) == 0
+        assert cli.run(["sim", "replay", str(file)]) == 0
     capsys.readouterr()
-    assert replay([str(file)]) == 1, "the sound protocol makes another history"
+    assert cli.run(["sim", "replay", str(file)]) == 1, "the sound protocol makes another history"
     assert "was\n" in capsys.readouterr().err
     assert run(scenario).problem == ""
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import json
 import os
 import shutil
 import subprocess
@@ -18,9 +17,15 @@ ROOT = Path(__file__).parents[3]
 SOURCES = os.pathsep.join(str(ROOT / part) for part in ("model", "node", "san", "sim"))
 STORIES = sorted(str(path) for path in (ROOT / "examples" / "scenarios").glob("*.toml"))[: amount(2, 6)]
 SEEDS = """
+import pathlib, sys
+from model.scenario.read_file import parse
+from sim.scenario.run import run
 from sim.faults.run_seed import Plan, run_seed
 from sim.faults.labs import random_plan
 from sim.explore.trace import digest, trace
+for file in sys.argv[1:]:
+    result = run(parse(file, pathlib.Path(file).read_bytes()), 1)
+    print(digest(trace(result.facts, result.problem)))
 for seed in (3, 5, 8):
     verdict = run_seed(random_plan(seed, Plan(minutes=3)), seed, keep_facts=True)
     print(digest(trace(verdict.facts, verdict.broken)), verdict.events)
@@ -31,13 +36,8 @@ for seed in (3, 5, 8):
 def traces(python: str, hash_seed: str) -> list[str]:
     """Digests of some stories and of some random histories, as one interpreter makes them."""
     env = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": SOURCES}
-    command = [python, "-c", "import sys; from frontends.cli.sim import main; sys.exit(main(sys.argv[1:]))"]
-    ran = subprocess.run(
-        [*command, "run", "--json", *STORIES], env=env, capture_output=True, text=True, check=True, timeout=240
-    )
-    found = [json.loads(line)["trace"] for line in ran.stdout.splitlines()]
-    ran = subprocess.run([python, "-c", SEEDS], env=env, capture_output=True, text=True, check=True, timeout=240)
-    return found + ran.stdout.splitlines()
+    command = [python, "-c", SEEDS, *STORIES]
+    return subprocess.run(command, env=env, capture_output=True, text=True, check=True, timeout=240).stdout.splitlines()
 
 
 def test_a_trace_is_the_same_under_any_hash_seed() -> None:

@@ -8,8 +8,9 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from frontends.cli.lab import faults, setup
-from frontends.cli.terminal.options import Choice, lab_options
+from frontends.cli.lab import faults
+from frontends.cli.lab import lab_files as lab_commands
+from frontends.cli.terminal.options import LabSelector, lab_options
 from model.cluster.vocabulary import NodeId
 from model.formats import canonical_json
 from orchestrator.demos import lab_files
@@ -74,7 +75,7 @@ def test_guest_clusters_of_one_name_are_told_apart(tmp_path: Path) -> None:
         directory.guest("GUESTS").make()
 
     def chosen(lab: str, stopped: bool = False) -> Path:
-        return Choice(lab, tmp_path, False, "").directory(stopped).path
+        return LabSelector(lab, tmp_path, False, "").directory(stopped).path
 
     def run(*directories: LabDir) -> None:
         for directory in directories:
@@ -183,7 +184,7 @@ def test_check_counts_as_people_do(tmp_path: Path) -> None:
     """One VM is no VMs."""
     file = tmp_path / "x.toml"
     file.write_text(GOOD)
-    said = CliRunner().invoke(setup.check, [str(file)]).output
+    said = CliRunner().invoke(lab_commands.check, [str(file)]).output
     assert "2 nodes, 1 VM\n" in said
     assert "2 of 3 votes needed, NodeAndDiskMajority, witness LUN 1 (vote 1)" in said
     assert (count(0, "VM"), count(1, "process", "processes")) == ("0 VMs", "1 process")
@@ -212,13 +213,13 @@ def test_a_hint_names_the_command_that_works_there(
     monkeypatch: pytest.MonkeyPatch, arguments: tuple[str, ...], hint: str
 ) -> None:
     """Whoever types what a command says to type next reaches the same lab, also where containers are the lab."""
-    monkeypatch.setattr(Choice, "driver", lambda _: Fake())
+    monkeypatch.setattr(LabSelector, "driver", lambda _: Fake())
     done = CliRunner().invoke(faults.kill, ["1", *arguments])
     assert done.output == f"HyperV-1 killed; start it again: {hint}\n"
 
     @click.command()
     @lab_options
-    def refuse(choice: Choice) -> None:
+    def refuse(selector: LabSelector) -> None:
         raise Failure(
             Exit.REFUSED,
             "no",
@@ -233,5 +234,5 @@ def test_a_hint_names_the_command_that_works_there(
 
 def test_a_hint_for_somebody_elsewhere_begins_with_how_to_get_there() -> None:
     """The console in a container names commands for people who have no `hvc`, only `docker compose`."""
-    choice = Choice(None, None, compose=False, project="hvcluster")
-    assert choice.reaching("try `hvc start 1`, or `make`", "there ") == "try `there hvc start 1`, or `make`"
+    selector = LabSelector(None, None, compose=False, project="hvcluster")
+    assert selector.qualify("try `hvc start 1`, or `make`", "there ") == "try `there hvc start 1`, or `make`"

@@ -15,13 +15,13 @@ import click
 
 from orchestrator.errors import Exit, Failure
 
-from .aliases import Call
+from .parser import Call
 
 Run = Callable[[Sequence[str]], int]
 """Runs one command line of ours. Returns its exit status, or raises as click commands do."""
 
 
-def carry_out(call: Call, run: Run, helps_of: Callable[[Sequence[str]], Mapping[str, str]]) -> int:
+def execute(call: Call, run: Run, helps_of: Callable[[Sequence[str]], Mapping[str, str]]) -> int:
     """Do what was said; `helps_of` as in `explained`. Returns an exit status. Raises what its commands raise."""
     if call.helps:
         from .help import explained

@@ -6,47 +6,21 @@ import click
 import pytest
 
 from frontends.cli import options_of
-from frontends.cli.cmdlets.aliases import Call, heard
 from frontends.cli.cmdlets.cmdlets import NOT_EMULATED
+from frontends.cli.cmdlets.parser import Call, parse
 from orchestrator.errors import Exit, Failure
 
 
 def call(line: str) -> Call:
     """What a line comes to; an underscore in a word stands for a space."""
-    return heard([word.replace("_", " ") for word in line.split()], options_of)
+    invocation = parse([word.replace("_", " ") for word in line.split()], options_of)
+    assert invocation is not None
+    return invocation
 
 
 def said(line: str) -> str:
     """The plain command lines."""
     return "; ".join(" ".join(words) for words in call(line).lines)
-
-
-@pytest.mark.parametrize(
-    ("line", "expected"),
-    [
-        ("move group D1 --node HyperV-2", "move D1 --node HyperV-2"),
-        ("suspend node HyperV-2", "pause HyperV-2"),
-        ("suspend HyperV-2 --drain", "pause HyperV-2 --drain"),
-        ("resume node HyperV-2", "resume HyperV-2"),
-        ("start node HyperV-2", "start HyperV-2"),
-        ("stop node HyperV-2", "stop HyperV-2"),
-        ("start group D1 --lab X", "online D1 --lab X"),
-        ("stop group D1", "offline D1"),
-        ("start resource Shop_web", "online Shop web"),
-        ("freeze node HyperV-2", "freeze HyperV-2"),
-        ("why vm D1", "why D1"),
-        ("restore vm D1 D1.vhd", "restore-vm D1 D1.vhd"),
-        ("restore vm --help", "restore-vm --help"),
-        ("restore monday.json --dry-run", "restore monday.json --dry-run"),
-        ("move D1 --to HyperV-2", "move D1 --to HyperV-2"),
-        ("stop HyperV-3", "stop HyperV-3"),
-        ("move group --to HyperV-2", "move group --to HyperV-2"),
-        ("", ""),
-    ],
-)
-def test_a_verb_with_a_noun_is_the_plain_command(line: str, expected: str) -> None:
-    """`hvc VERB NOUN NAME` beside the verbs that were there; a VM that is called like a noun keeps its name."""
-    assert said(line) == expected
 
 
 @pytest.mark.parametrize(
@@ -61,19 +35,19 @@ def test_a_verb_with_a_noun_is_the_plain_command(line: str, expected: str) -> No
         ("Move-ClusterVirtualMachineRole D1 -Migr turnoff -Wait 0", "move D1 --type turn-off --wait 0"),
         ("Move-ClusterVirtualMachineRole -Node HyperV-2 -Name D1", "move D1 --to HyperV-2"),
         ("Move-ClusterVirtualMachineRole -No:HyperV-2 D1 --lab X", "move D1 --to HyperV-2 --lab X"),
-        ("Restore-VMSnapshot -Name D1.vhd -VMName D1", "restore-vm D1 D1.vhd"),
+        ("Restore-VMSnapshot -Name D1.vhd -VMName D1", "restore vm D1 D1.vhd"),
         ("Checkpoint-VM -SnapshotName monday.vhd D1", "checkpoint vm D1 monday.vhd"),
         ("Stop-ClusterGroup -Name D1", "offline D1 --kind group"),
         ("Start-ClusterGroup D1", "online D1 --kind group"),
         ("Stop-ClusterResource Shop_web -Wait 0", "offline Shop web --wait 0 --kind resource"),
         ("Stop-ClusterNode HyperV-1", "stop HyperV-1"),
         ("Start-ClusterNode HyperV-1 -FQ", "start HyperV-1 --force-quorum"),
-        ("Suspend-ClusterNode -Name HyperV-1 -Drain", "pause HyperV-1 --drain --wait 0"),
-        ("Suspend-ClusterNode -Name HyperV-1 -Drain -Wait", "pause HyperV-1 --drain"),
-        ("Suspend-ClusterNode HyperV-1 -Drain -Wait:$false", "pause HyperV-1 --drain --wait 0"),
+        ("Suspend-ClusterNode -Name HyperV-1 -Drain", "drain HyperV-1 --wait 0"),
+        ("Suspend-ClusterNode -Name HyperV-1 -Drain -Wait", "drain HyperV-1"),
+        ("Suspend-ClusterNode HyperV-1 -Drain -Wait:$false", "drain HyperV-1 --wait 0"),
         ("Suspend-ClusterNode HyperV-1 HyperV-2 -Drain -ForceDrain -Wait",
-         "pause HyperV-1 --to HyperV-2 --drain --force"),
-        ("Suspend-ClusterNode HyperV-1, HyperV-2 -Wait", "pause HyperV-1; pause HyperV-2"),
+         "drain HyperV-1 --to HyperV-2 --force"),
+        ("Suspend-ClusterNode HyperV-1, HyperV-2 -Wait", "drain HyperV-1 --pause-only; drain HyperV-2 --pause-only"),
         ("Resume-ClusterNode -InputObject HyperV-1", "resume HyperV-1 --wait 0"),
         ("Resume-ClusterNode HyperV-1", "resume HyperV-1 --wait 0"),
         ("Resume-ClusterNode HyperV-1 -Failback NoFailback", "resume HyperV-1 --failback none --wait 0"),
@@ -179,4 +153,4 @@ def test_a_cmdlet_that_does_not_exist_is_not_found() -> None:
         said("Get-ClusterNoed")
     assert missing.value.status is Exit.NOT_FOUND
     assert "Get-ClusterNode" in missing.value.remedy
-    assert said("get-well soon") == "get-well soon"
+    assert parse(["get-well", "soon"], options_of) is None

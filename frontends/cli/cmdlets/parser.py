@@ -31,21 +31,10 @@ from .parameters import (
 )
 
 _CMDLET: Final = re.compile(r"[A-Za-z]+-[A-Za-z]*Cluster[A-Za-z]*", re.IGNORECASE)
-_OTHER_VERB: Final[dict[tuple[str, str], str]] = {
-    ("move", "csv"): "move-csv",
-    ("restore", "vm"): "restore-vm",
-    **{("start", noun): "online" for noun in ("group", "vm", "resource")},
-    **{("stop", noun): "offline" for noun in ("group", "vm", "resource")},
-}
-"""What a verb is called here when it is about that."""
-_ALWAYS: Final = frozenset({("restore", "vm")})
-"""Pairs that are taken so even with nothing behind them; a backup file called vm is ./vm then."""
 _OF_LAB: Final = ("--lab", "-L", "--state", "--compose", "--project")
 _FORM: Final = ("-o", "--output")
 _HELP: Final = ("--help", "-h", "-?")
 
-NOUNS: Final = frozenset({"csv", "group", "node", "resource", "vm"})
-"""What may stand behind a verb, and mean no more than the name after it says: `hvc move group D1`."""
 
 Options = Callable[[Sequence[str]], Mapping[str, bool]]
 """The options that the command of these words has, and whether each takes a value."""
@@ -69,19 +58,12 @@ class Call:
     helps: bool = False
 
 
-def heard(arguments: Sequence[str], options: Options) -> Call:
+def parse(arguments: Sequence[str], options: Options) -> Call | None:
     """What a command line comes to. Raises Failure and click.UsageError for what cannot be said."""
-    if not arguments:
-        return Call(((),))
     first = arguments[0]
-    said = (first.lower(), arguments[1].lower() if len(arguments) > 1 else "")
-    first = "pause" if said[0] == "suspend" else first
-    named = len(arguments) > 2 and not arguments[2].startswith("-")
-    if said in _ALWAYS or (named and said[1] in NOUNS and not _CMDLET.fullmatch(first)):
-        return Call(((_OTHER_VERB.get(said, first), *arguments[2:]),))
     known = {name.lower(): name for name in (*CMDLETS, *NOT_EMULATED)}
     if first.lower() not in known and not _CMDLET.fullmatch(first):
-        return Call(((first, *arguments[1:]),))
+        return None
     name = known.get(first.lower())
     if name is None:
         from model.formats.suggestions import suggest

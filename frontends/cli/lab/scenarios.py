@@ -3,42 +3,45 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import json
-from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from frontends.cli.terminal.options import trust_option
+from frontends.cli.terminal.examples import EXAMPLES, FileOrExample
+from frontends.cli.terminal.options import state_option, trust_option
 from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
+    from model.scenario.scenario import Scenario
     from orchestrator.scenario.run import Outcome
 
 
-@contextlib.contextmanager
-def unreadable() -> Iterator[None]:
-    """Turn what is wrong with a scenario file into a Failure, the same for every command that reads one."""
-    try:
-        yield
-    except FileNotFoundError as error:
-        remedy = "docs/scenarios.md says how to write one; examples/scenarios/ has some"
-        raise Failure(Exit.NOT_FOUND, f"there is no scenario file {error.filename}", remedy) from None
-    except IsADirectoryError as error:
-        remedy = f"name the files in it: {error.filename}/*.toml"
-        raise Failure(Exit.NOT_FOUND, f"{error.filename} is a directory and no scenario file", remedy) from None
-    except ValueError as error:
-        from model.scenario.scenario import ScenarioError
+def read_scenario(file: Path) -> Scenario:
+    """Read a scenario file. Raises Failure if it is missing or invalid."""
+    from model.scenario.read_file import parse
+    from model.scenario.scenario import ScenarioError
 
-        if not isinstance(error, ScenarioError):
-            raise
-        raise Failure(Exit.LAB_INVALID, str(error), "docs/scenarios.md describes every key") from None
+    try:
+        return parse(str(file), file.read_bytes())
+    except FileNotFoundError:
+        from model.formats.suggestions import suggest
+
+        names = [each.stem for each in (EXAMPLES / "scenarios").glob("*.toml")]
+        remedy = suggest(str(file), names) or "`hvc new examples` writes example scenarios"
+        raise Failure(Exit.NOT_FOUND, f"there is no scenario file {file}", remedy) from None
+    except IsADirectoryError:
+        remedy = f"name the files in it: {file}/*.toml"
+        raise Failure(Exit.NOT_FOUND, f"{file} is a directory, not a scenario file", remedy) from None
+    except ScenarioError as error:
+        raise Failure(
+            Exit.LAB_INVALID, str(error), "`hvc new examples` writes valid scenarios to compare with"
+        ) from None
 
 
 @click.command()
-@click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path))
+@click.argument("files", nargs=-1, required=True, type=FileOrExample("scenarios"))
 @click.option("--compose", is_flag=True, help="Containers instead of processes: a compose project for each story.")
 @click.option("--image", envvar="HVC_IMAGE", help="What containers are made of; default hvcluster:latest.")
 @click.option(
@@ -48,7 +51,7 @@ def unreadable() -> Iterator[None]:
     type=click.Choice(["fc", "sas", "iscsi"]),
     help="What carries the hosts' paths to the array; given again, the hosts have one each in turn. Default fc.",
 )
-@click.option("--state", type=click.Path(path_type=Path), envvar="HVC_STATE", help="Where the labs keep their state.")
+@state_option
 @click.option("--json", "as_json", is_flag=True, help="One line of JSON for each scenario.")
 @click.option("-v", "--verbose", is_flag=True, help="Say each step.")
 @trust_option
@@ -76,7 +79,6 @@ def run(
     hvc run --transport iscsi --transport fc examples/scenarios/late-write-refused.toml
     hvc run --compose examples/scenarios/node-frozen.toml
     """
-    from model.scenario.read_file import parse
     from model.storage.scsi import Transport
     from orchestrator.driver.state import state_home
     from orchestrator.lab.host_access import require_trust
@@ -85,8 +87,7 @@ def run(
     from orchestrator.scenario.run import run as play
     from runtime.process import loop
 
-    with unreadable():
-        scenarios = [parse(str(file), file.read_bytes()) for file in files]
+    scenarios = [read_scenario(file) for file in files]
     require_real(*scenarios)
     for file, scenario in zip(files, scenarios, strict=True):
         require_trust(file, lab_for(scenario), trusted=trust)

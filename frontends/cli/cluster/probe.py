@@ -1,0 +1,95 @@
+"""`hvc probe`: measure the downtime that a client sees, and verify its writes."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from frontends.cli.terminal.options import SECONDS, LabSelector, lab_options
+from orchestrator.errors import Exit, Failure
+
+if TYPE_CHECKING:
+    from orchestrator.clients.journal_check import Verdict
+    from orchestrator.clients.probe import Gap, Seen
+
+
+@click.command()
+@click.argument("vms", nargs=-1)
+@click.option("--seconds", type=SECONDS, default=10.0, show_default=True, help="How long to ask.")
+@click.option("--interval-ms", type=SECONDS, default=20.0, show_default=True, help="Between two requests per VM.")
+@click.option("--read-only", is_flag=True, help="Only GET /; verify nothing.")
+@click.option("--json", "as_json", is_flag=True, help="For scripts.")
+@lab_options
+def probe(
+    vms: tuple[str, ...], seconds: float, interval_ms: float, read_only: bool, as_json: bool, selector: LabSelector
+) -> int:
+    """Be a client of VMs (all if none is named): measure downtime, then verify every acknowledged write.
+
+    A gap is a time in which requests fail, or one request takes half a second or more. A gap that has not ended when
+    the probe does is reported too. Of the records that were there before the probe, the last 10,000 are verified.
+
+    Exit status 1 if an acknowledged write is lost, the chain is broken, a generation falls, the journal cannot be read,
+    or no request succeeded.
+
+    \b
+    hvc probe D1 --seconds 30        and in another terminal: hvc kill HyperV-1
+    """
+
+    async def work() -> int:
+        from orchestrator.clients.probe import STALL_S, Probe
+        from orchestrator.operate.groups import group_name
+
+        driver = selector.driver()
+        addresses = (await driver.addresses()).vms
+        names = [group_name(driver.definition, vm) for vm in vms] or list(addresses)
+        silent = [name for name in names if name not in addresses]
+        if silent or not names:
+            text = f"{silent[0]} has no" if silent else "no VM has a"
+            some = ", ".join(list(addresses)[:10])
+            there = f"ask {some}" if some else "ask the roles of a guest cluster, which `hvc labs` names"
+            raise Failure(Exit.REFUSED, f"{text} journal that clients reach", there)
+        targets = {name: addresses[name] for name in names}
+        async with Probe(targets, interval_ms / 1000, write=not read_only, stall_s=STALL_S) as client:
+            await client.run(seconds)
+            broken = False
+            for name in names:
+                row = _probe_row(client.seen[name], None if read_only else await client.verify(name))
+                broken = broken or bool(row["problems"]) or not row["answers"]
+                click.echo(json.dumps(row) if as_json else _probe_line(row))
+        return Exit.FAILED if broken else Exit.OK
+
+    return asyncio.run(work())
+
+
+def _probe_row(seen: Seen, verdict: Verdict | None) -> dict[str, Any]:
+    def ms(gap: Gap | None) -> float | None:
+        return None if gap is None else round(gap.seconds * 1000, 1)
+
+    checked = verdict if verdict is not None and verdict.complete else None
+    return {
+        "vm": seen.vm,
+        "answers": seen.answers,
+        "failures": seen.failures,
+        "acknowledged": 0 if verdict is None else verdict.acknowledged,
+        "gaps_ms": [ms(gap) for gap in (*seen.gaps, seen.open_gap) if gap is not None],
+        "longest_gap_ms": ms(seen.longest),
+        "open_gap_ms": ms(seen.open_gap),
+        "error": None if seen.open_gap is None else seen.error or "no reply",
+        "records": None if checked is None else checked.records,
+        "generations": None if checked is None else list(checked.generations),
+        "problems": [] if verdict is None else list(verdict.problems),
+    }
+
+
+def _probe_line(row: dict[str, Any]) -> str:
+    gap = "no gap" if row["longest_gap_ms"] is None else f"longest gap {row['longest_gap_ms']} ms"
+    if row["open_gap_ms"] is not None:
+        gap += f", still not served after {row['open_gap_ms']} ms ({row['error']})"
+    checked = row["records"] is not None
+    chain = f", {row['records']} records in generations {row['generations']}" if checked else ""
+    verdict = f" {'BROKEN' if checked else 'NOT VERIFIED'}: {'; '.join(row['problems'][:5])}" if row["problems"] else ""
+    counts = f"{row['answers']} answers, {row['failures']} failures, {row['acknowledged']} acknowledged"
+    return f"{row['vm']}: {counts}, {gap}{chain}{verdict}"

@@ -1,0 +1,99 @@
+"""`hvc why`: explain the state of a VM, role or node."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import TYPE_CHECKING
+
+import click
+
+from frontends.cli.terminal import complete
+from frontends.cli.terminal.options import LabSelector, json_option, lab_options
+from orchestrator.errors import Exit, Failure, find
+
+from .logs import warn_unreadable
+
+if TYPE_CHECKING:
+    from orchestrator.driver.driver import Driver
+
+
+@click.command()
+@click.argument("name", shell_complete=complete.groups_and_nodes)
+@click.option(
+    "--generation", type=click.IntRange(min=1), help="Explain the earlier assignment with this fencing token."
+)
+@json_option
+@lab_options
+def why(name: str, generation: int | None, as_json: bool, selector: LabSelector) -> None:
+    """Explain the state of a VM, role or node.
+
+    For a VM or role, trace its latest assignment from the first cause, using the logs of all nodes, including dead
+    ones. Times are relative to that cause. Exit status 1 if no log records the assignment.
+
+    For a node, show its most recent membership changes.
+
+    \b
+    hvc why D1
+    hvc why D1 --generation 2
+    hvc why HyperV-1
+    """
+    driver = selector.driver()
+    groups = [group.name for group in driver.definition.groups]
+    name = find("VM, role or node", name, [*groups, *(node.name for node in driver.definition.nodes)])
+    if name in groups:
+        asyncio.run(_explain_group(driver, name, generation or 0, as_json=as_json))
+    elif generation:
+        raise Failure(Exit.USAGE, f"--generation applies to VMs and roles, but {name} is a node", "remove the option")
+    else:
+        asyncio.run(_explain_node(driver, name, as_json=as_json))
+
+
+async def _explain_group(driver: Driver, name: str, generation: int, *, as_json: bool) -> None:
+    from orchestrator.observe import explanation
+    from orchestrator.observe.observer import Observer
+
+    try:
+        async with Observer(driver) as observer:
+            answer = await explanation.why(observer, name, generation)
+    except explanation.NeverStarted as error:
+        document = {"group": name, "now": error.now, "generation": 0, "steps": []}
+        click.echo(json.dumps(document, indent=2) if as_json else f"{error.now}\nIt has never been started.")
+        return
+    warn_unreadable(answer.records, driver)
+    if as_json:
+        click.echo(json.dumps(explanation.as_document(answer, driver.definition), indent=2))
+        return
+    lines = explanation.format_lines(answer.account, driver.definition, answer.unknown)
+    row = answer.snapshot.group(name)
+    if not generation and (row is None or not answer.snapshot.quorum or row.state not in ("ONLINE", "PENDING")):
+        lines = [f"Its last start: {lines[0]}", *lines[1:], f"Now: {answer.now}"]
+    click.echo("\n".join([answer.now, *lines]))
+
+
+async def _explain_node(driver: Driver, name: str, *, as_json: bool) -> None:
+    from orchestrator.observe import node_history, records
+    from orchestrator.observe.logs import stamp
+    from orchestrator.observe.observer import Observer
+
+    async with Observer(driver) as observer:
+        found, snapshot = await records.read(observer), await observer.snapshot()
+    warn_unreadable(found, driver)
+    definition = driver.definition
+    node = next(each.id for each in definition.nodes if each.name == name)
+    now = node_history.describe(snapshot, node)
+    steps = [
+        {
+            "time": stamp(fact.wall_us),
+            "node": definition.node_name(fact.node),
+            "fact": fact.kind,
+            "reason": records.with_node_names(fact.reason, definition),
+        }
+        for fact in node_history.recent_changes(found.facts, node)
+    ]
+    if as_json:
+        click.echo(json.dumps({"node": name, "now": now, "steps": steps}, indent=2))
+        return
+    click.echo(now)
+    for step in steps:
+        click.echo(f"  {step['time']}  {step['node']} logged {step['fact']}: {step['reason']}")

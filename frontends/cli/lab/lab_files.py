@@ -1,0 +1,159 @@
+"""Create, read and check lab files: `hvc new` and `hvc check`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from frontends.cli.terminal.examples import EXAMPLES, FileOrExample
+from orchestrator.errors import Exit, Failure
+
+if TYPE_CHECKING:
+    from orchestrator.lab.lab import Lab
+
+
+DEFAULT_LAB = "lab.toml"
+
+
+@click.group()
+def new() -> None:
+    """Write a commented file to start from."""
+
+
+@new.command("lab")
+@click.argument("file", type=click.Path(path_type=Path), default=DEFAULT_LAB)
+@click.option("--name", default="HVCLUSTER", show_default=True, help="The cluster's name.")
+@click.option("--force", is_flag=True, help="Replace an existing file.")
+def new_lab(file: Path, name: str, force: bool) -> None:
+    """Write a lab file: three nodes, a witness on LUN 1, VM D1 on LUN 2.
+
+    \b
+    hvc new lab                   writes lab.toml
+    hvc new lab big.toml --name BIG
+    """
+    from orchestrator.lab.lab import NAME
+    from orchestrator.lab.template import render
+
+    if not NAME.fullmatch(name):
+        raise Failure(
+            Exit.USAGE, f"{name!r} is no cluster name", "use a letter, then up to 14 letters, digits or hyphens"
+        )
+    try:
+        with file.open("w" if force else "x", encoding="utf-8") as output:
+            output.write(render(name, str(file)))
+    except FileExistsError:
+        raise Failure(Exit.REFUSED, f"{file} exists", "choose another name, or replace it with --force") from None
+    click.echo(f"{file} written; start it with: hvc up{'' if str(file) == DEFAULT_LAB else f' {file}'}")
+
+
+@new.command("examples")
+@click.argument("directory", type=click.Path(path_type=Path), default="examples")
+def new_examples(directory: Path) -> None:
+    """Copy the example labs, scenarios and studies to a new DIRECTORY (default: examples).
+
+    You can also use an example by name, without copying it:
+
+    \b
+    hvc up two-sites
+    hvc sim run node-killed
+    hvc study run two-three-four
+    """
+    import shutil
+
+    try:
+        shutil.copytree(EXAMPLES, directory, copy_function=shutil.copyfile)
+    except FileExistsError:
+        raise Failure(
+            Exit.REFUSED, f"{directory} already exists", "choose another: `hvc new examples DIRECTORY`"
+        ) from None
+    for folder in sorted(each for each in directory.iterdir() if each.is_dir()):
+        click.echo(f"{folder}: {len(list(folder.glob('*.toml')))} files")
+
+
+@click.command()
+@click.argument("file", type=FileOrExample("labs", "scenarios"), default=DEFAULT_LAB)
+def check(file: Path) -> None:
+    """Check a lab or scenario file: every problem with its line and its remedy. Nothing is started.
+
+    Also lists the file's commands, outside paths and outside addresses, for which `hvc up` and `hvc run` need --trust.
+    """
+    from model.cluster.votes import majority
+    from orchestrator.lab.host_access import host_access
+    from orchestrator.lab.lab import count, votes_at_start
+
+    lab = _read_scenario_lab(file) or read_lab(file, trusted=True)
+    votes, witness = votes_at_start(lab)
+    tag = lab.file_witness
+    beside = "" if lab.witness_lun is None else "AndDisk"
+    if tag is not None:
+        beside = f"And{''.join(word.capitalize() for word in tag.value.split('-'))}"
+    quorum = f"{majority(votes)} of {votes} votes needed, Node{beside}Majority"
+    if lab.witness_lun is not None:
+        quorum += f", witness LUN {lab.witness_lun} (vote {witness})"
+    elif tag is not None:
+        quorum += f", {tag.value} witness (vote {witness})"
+    click.echo(f"{file}: good; cluster {lab.name}, {count(len(lab.nodes), 'node')}, {format_contents(lab)}")
+    click.echo(f"  {quorum}")
+    print_guest_clusters(lab)
+    if found := host_access(lab):
+        click.echo("  needs --trust, because it reaches outside its lab:")
+        for access in found:
+            click.echo(f"    {access}")
+
+
+def _read_scenario_lab(file: Path) -> Lab | None:
+    """Return the lab of a scenario file, or None for any other file. Raises Failure for an invalid scenario."""
+    from model.formats.diagnostics import TomlSyntaxError, parse_toml
+    from orchestrator.scenario.lab import lab_for
+
+    from .scenarios import read_scenario
+
+    try:
+        _, document = parse_toml(file.read_bytes())
+    except (OSError, TomlSyntaxError):
+        return None
+    if "cluster" in document or not document.keys() & {"why", "step", "lab"}:
+        return None
+    return lab_for(read_scenario(file))
+
+
+def read_lab(file: Path, *, trusted: bool) -> Lab:
+    """Read a lab file. Raises Failure with all its problems, or if it reaches outside its lab and is not `trusted`."""
+    from orchestrator.lab import lab_file
+    from orchestrator.lab.host_access import require_trust
+    from orchestrator.lab.lab import count
+
+    try:
+        lab = lab_file.load(file)
+    except FileNotFoundError:
+        raise Failure(Exit.NOT_FOUND, f"there is no lab file {file}", f"write one with `hvc new lab {file}`") from None
+    except IsADirectoryError:
+        remedy = f"name a file in it, such as {file / DEFAULT_LAB}"
+        raise Failure(Exit.NOT_FOUND, f"{file} is a directory and no lab file", remedy) from None
+    except lab_file.LabInvalid as error:
+        head = f"{file} has {count(len(error.problems), 'problem')}; nothing was started"
+        raise Failure(Exit.LAB_INVALID, "\n".join([head, *map(str, error.problems)])) from None
+    require_trust(file, lab, trusted=trusted)
+    return lab
+
+
+def format_contents(lab: Lab) -> str:
+    from orchestrator.lab.lab import count
+
+    vms = count(len(lab.vms), "VM")
+    return f"{vms}, {count(len(lab.roles), 'group')} of resources" if lab.roles else vms
+
+
+def print_guest_clusters(lab: Lab) -> None:
+    """Which guest clusters there are, and what they do not survive."""
+    from orchestrator.lab import guest_clusters
+    from orchestrator.lab.lab import count
+
+    for guest in lab.guests:
+        nodes = ", ".join(node.name for node in guest.nodes)
+        roles = count(len(guest.vms) + len(guest.roles), "role")
+        click.echo(f"  guest cluster {guest.name} of {nodes}, {roles}: hvc status --lab {guest.name}")
+    for text in guest_clusters.warnings(lab):
+        click.echo(f"  note: {text}")

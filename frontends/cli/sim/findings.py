@@ -1,0 +1,129 @@
+"""Print the history of a single seed, and shrink a failing seed to a minimal reproduction."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from model.cluster.vocabulary import US_PER_S
+from model.history.facts import Fact
+from model.scenario.write_file import format_scenario
+from sim.explore.campaign import Assignment, Done
+from sim.explore.shrink import DoesNotFail, History, NestedShrinker, Shrinker, as_scenario
+from sim.explore.trace import DULL, sentence, story, trace
+from sim.faults.run_seed import Verdict, run_seed
+from sim.faults.schedule import ScheduledFault
+from sim.nested.labs import random_nested
+from sim.nested.run_seed import NestedVerdict, run_nested
+from sim.scenario.run import run
+
+from .replay import trace_path
+
+
+def print_seed(assignment: Assignment, as_json: bool) -> int:
+    """One seed with everything that was recorded."""
+    plan = assignment.plan_of(assignment.first)
+    verdict = run_seed(plan, assignment.first, keep_facts=True)
+    ending = verdict.broken or f"every invariant held; healthy {verdict.healed_s:g} s after everything was mended"
+    if as_json:
+        for fact in verdict.facts:
+            about = {"node": fact.node, "kind": fact.kind.name, "reason": fact.reason, "about": dict(fact.about)}
+            print(json.dumps({"at_s": fact.at / US_PER_S, **about}))
+        print(json.dumps({"seed": verdict.seed, "ok": verdict.ok, "broken": verdict.broken, "counts": verdict.counts}))
+    else:
+        print(f"seed {assignment.first}: {plan.sentence()}")
+        for line in story(verdict.performed, verdict.facts, ending):
+            print(line)
+    return int(not verdict.ok)
+
+
+def shrink(assignment: Assignment, done: Done, directory: Path, as_json: bool) -> None:
+    """Make a finding small, write it, and tell it."""
+    plan = assignment.plan_of(done.seed)
+    verdict: Verdict = run_seed(plan, done.seed)
+    progress = (
+        (lambda _: None) if as_json else (lambda text: print(f"  shrinking seed {done.seed}: {text}", file=sys.stderr))
+    )
+    try:
+        shrinker = Shrinker(History(plan, done.seed, verdict.performed), progress=progress)
+    except DoesNotFail as error:
+        print(
+            f"{error}; run it as it was: the same command with --first {done.seed} --seeds 1 --facts", file=sys.stderr
+        )
+        return
+    small = shrinker.shrink()
+    name = f"finding-{done.seed}"
+    why = f"Found by chance with seed {done.seed}, then made small: {shrinker.verdict.broken}"
+    scenario = as_scenario(small, name, why)
+    directory.mkdir(parents=True, exist_ok=True)
+    file = directory / f"{name}.toml"
+    file.write_text(format_scenario(scenario))
+    outcome = run(scenario)
+    trace_path(file).write_text("\n".join(trace(outcome.facts, outcome.problem)) + "\n")
+    if as_json:
+        print(json.dumps({"finding": str(file), "seed": done.seed, "size": small.size(), "problem": outcome.problem}))
+        return
+    print(f"\nseed {done.seed}, made small ({small.size()}, {shrinker.runs} runs), in {file}:")
+    for line in story(outcome.performed, outcome.facts, outcome.problem):
+        print(line)
+    print(f"See it step by step: hvc sim run --console {file}")
+
+
+def _nested_timeline(verdict: NestedVerdict) -> Iterator[str]:
+    """Both levels in one order of time; what happened in the guest cluster is set in."""
+    entries = [*_timeline_entries("hosts", "HyperV-", verdict.host_schedule, verdict.host_facts)]
+    entries += _timeline_entries("    guests", "    G", verdict.guest_schedule, verdict.guest_facts)
+    for at, _, text in sorted(entries, key=lambda line: line[:2]):
+        yield f"{at / US_PER_S:11.6f} s {text}"
+    result = verdict.verdict
+    yield result.broken or f"every invariant held; healthy {result.healed_s:g} s after everything was mended"
+
+
+def _timeline_entries(
+    level: str, node: str, schedule: Iterable[ScheduledFault], facts: Iterable[Fact]
+) -> Iterator[tuple[int, int, str]]:
+    for scheduled in schedule:
+        yield scheduled.at_us, 0, f"* {level}: {sentence(scheduled.fault)}"
+    for fact in facts:
+        if fact.kind not in DULL:
+            yield fact.at, 1, f"  {node}{fact.node}: {fact.line()}"
+
+
+def print_nested_seed(assignment: Assignment, as_json: bool) -> int:
+    """One nested seed with everything that was recorded; returns the exit status."""
+    plan = random_nested(assignment.first, assignment.plan.minutes)
+    found = run_nested(plan, assignment.first)
+    if as_json:
+        for level, facts in (("hosts", found.host_facts), ("guests", found.guest_facts)):
+            for fact in facts:
+                about = {"node": fact.node, "kind": fact.kind.name, "reason": fact.reason, "about": dict(fact.about)}
+                print(json.dumps({"level": level, "at_s": fact.at / US_PER_S, **about}))
+        result = found.verdict
+        print(json.dumps({"seed": result.seed, "ok": result.ok, "broken": result.broken, "counts": result.counts}))
+    else:
+        print(f"seed {assignment.first}: {plan.sentence()}")
+        for line in _nested_timeline(found):
+            print(line)
+    return int(not found.verdict.ok)
+
+
+def shrink_nested(assignment: Assignment, done: Done, directory: Path, as_json: bool) -> None:
+    """Make a finding small, and write its story."""
+    plan = random_nested(done.seed, assignment.plan.minutes)
+    try:
+        shrinker = NestedShrinker(plan, run_nested(plan, done.seed))
+    except DoesNotFail as error:
+        print(f"{error}; the same command with --first {done.seed} --seeds 1 --facts tells it", file=sys.stderr)
+        return
+    small = shrinker.shrink(lambda text: print(f"  shrinking seed {done.seed}: {text}", file=sys.stderr))
+    directory.mkdir(parents=True, exist_ok=True)
+    file = directory / f"finding-nested-{done.seed}.txt"
+    lines = [f"seed {done.seed}: {shrinker.plan.sentence()}", *_nested_timeline(small)]
+    file.write_text("\n".join(lines) + "\n", encoding="utf-8")
+    if as_json:
+        print(json.dumps({"finding": str(file), "seed": done.seed, "faults": len(shrinker.schedule)}))
+    else:
+        print(f"\nseed {done.seed}, made small ({len(shrinker.schedule)} faults, {shrinker.runs} runs), in {file}:")
+        print("\n".join(lines))
