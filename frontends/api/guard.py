@@ -13,7 +13,7 @@ from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from starlette.websockets import WebSocketClose
 
-from frontends.api import routes
+from frontends.api import problems
 from runtime.process import origin
 
 RESPONSE_HEADERS: Final = {
@@ -44,7 +44,7 @@ class _SameOrigin:
         if scope["type"] != "lifespan":
             headers = Headers(scope=scope)
             if origin.is_foreign(headers.get("origin"), headers.get("host"), names=None):
-                handler = routes.foreign_origin(Request(scope)) if scope["type"] == "http" else WebSocketClose()
+                handler = problems.foreign_origin(Request(scope)) if scope["type"] == "http" else WebSocketClose()
         await handler(scope, receive, send_with_headers)
 
 

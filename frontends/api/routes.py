@@ -1,4 +1,7 @@
-"""The HTTP API of a lab: its routes, and the problems with which they answer a mistake."""
+"""The routes of the HTTP API. GET reads state; POST injects a fault or operates the cluster.
+
+The API returns the same documents as `hvc --json`, and calls the same functions in `orchestrator.operate`.
+"""
 
 from __future__ import annotations
 
@@ -6,14 +9,11 @@ import asyncio
 import json
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from http import HTTPStatus
 from typing import Annotated, Any, Final
 
-from fastapi import APIRouter, Query, Request
-from fastapi.exceptions import RequestValidationError
-from fastapi.responses import JSONResponse, PlainTextResponse, StreamingResponse
-from pydantic import BaseModel, Field
-from starlette.exceptions import HTTPException
+from fastapi import APIRouter, Query
+from fastapi.responses import PlainTextResponse, StreamingResponse
+from pydantic import BaseModel
 from typing_extensions import TypedDict
 
 from frontends.api.feed.actions import ACTIONS, Action
@@ -29,104 +29,27 @@ from orchestrator.observe import explanation, json_models, json_views, logs
 from orchestrator.observe.inventory import network_state, properties_of
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.records import RecordedFact
-from runtime.process import origin
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Errors as RFC 9457 problems: what happened, and what to do next.
-
-MEDIA_TYPE: Final = "application/problem+json"
-_STATUSES: Final = {
-    Exit.USAGE: HTTPStatus.UNPROCESSABLE_ENTITY,
-    Exit.NOT_FOUND: HTTPStatus.NOT_FOUND,
-    Exit.REFUSED: HTTPStatus.CONFLICT,
-    Exit.TIMEOUT: HTTPStatus.GATEWAY_TIMEOUT,
-    Exit.LAB_INVALID: HTTPStatus.UNPROCESSABLE_ENTITY,
-    Exit.UNREACHABLE: HTTPStatus.SERVICE_UNAVAILABLE,
-}
-"""HTTP's word for each exit status of `hvc`; any other failure is a conflict with how the lab is now."""
-
-
-class Problem(BaseModel):
-    """What every error answers. `exit` is the status with which `hvc` would have ended."""
-
-    type: Annotated[str, Field(examples=["urn:hvcluster:not-found"])]
-    title: Annotated[str, Field(examples=["Not found"])]
-    status: Annotated[int, Field(examples=[404])]
-    detail: Annotated[str, Field(examples=["there is no VM 'D7'"])]
-    instance: Annotated[str, Field(examples=["/api/v1/move"])]
-    remedy: Annotated[str, Field(examples=["did you mean 'D1'?"])] = ""
-    exit: Annotated[int, Field(examples=[3])] = int(Exit.FAILED)
-
-
-def _answer(
-    request: Request, status: int, exit_status: Exit, detail: str, remedy: str = "", headers: Any = None
-) -> JSONResponse:
-    word = exit_status.name.lower().replace("_", "-")
-    problem = Problem(
-        type=f"urn:hvcluster:{word}",
-        title=word.replace("-", " ").capitalize(),
-        status=status,
-        detail=detail,
-        instance=request.url.path,
-        remedy=remedy,
-        exit=exit_status,
-    )
-    return JSONResponse(problem.model_dump(), status, headers=headers, media_type=MEDIA_TYPE)
-
-
-async def failed(request: Request, failure: Exception) -> JSONResponse:
-    """A Failure, as `hvc` would report it."""
-    assert isinstance(failure, Failure)
-    status = _STATUSES.get(failure.status, HTTPStatus.CONFLICT)
-    return _answer(request, status, failure.status, failure.text, failure.remedy)
-
-
-async def invalid(request: Request, error: Exception) -> JSONResponse:
-    """A request that does not fit the documentation: the first thing that is wrong, and how many more there are."""
-    assert isinstance(error, RequestValidationError)
-    found = error.errors()
-    first = found[0]
-    where = ".".join(str(part) for part in first["loc"] if part != "body")
-    more = f", and {len(found) - 1} more" if len(found) > 1 else ""
-    detail = f"{where}: {first['msg']}{more}" if where else f"{first['msg']}{more}"
-    return _answer(request, HTTPStatus.UNPROCESSABLE_ENTITY, Exit.USAGE, detail, "see /docs")
-
-
-def foreign_origin(request: Request) -> JSONResponse:
-    """Return the response to a request from a page of another site."""
-    remedy = "open the console at its own address, or use a client that is not a browser"
-    return _answer(request, HTTPStatus.FORBIDDEN, Exit.REFUSED, origin.REFUSAL, remedy)
-
-
-async def refused(request: Request, error: Exception) -> JSONResponse:
-    """What the server itself refuses: no such page, or not with this method."""
-    assert isinstance(error, HTTPException)
-    exit_status = Exit.NOT_FOUND if error.status_code == HTTPStatus.NOT_FOUND else Exit.USAGE
-    return _answer(request, error.status_code, exit_status, str(error.detail), "see /docs", error.headers)
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# The HTTP API: nouns are read, actions are posted. Both say what `hvc` says, in the same words.
-#
-# Everything is read from the newest look at the lab, or from what its nodes recorded; every action goes through the
-# function of `orchestrator.operate` that `hvc` calls.
+from .problems import MEDIA_TYPE, ProblemDetails
 
 PREFIX: Final = "/api/v1"
-ALIVE_S: Final = 15.0
-"""A stream of events without one says so often that it is still there."""
-MOST: Final = 10_000
-"""Facts in one answer; `since` fetches the others."""
-NodeName = Annotated[str | None, Query(description="Only this node.")]
+KEEPALIVE_S: Final = 15.0
+"""An idle event stream sends a comment at this interval."""
+MAX_RESULTS: Final = 10_000
+NodeName = Annotated[str | None, Query(description="Filter by node.")]
 
 
-class Cluster(json_models.Status):
-    """A whole lab at one moment, with the cluster's properties as they are now."""
+class ClusterStatus(json_models.Status):
+    """A snapshot of a lab, with the current cluster properties.
+
+    `problems` lists why the lab is not healthy. `luns` is null if the array did not reply.
+    """
 
     properties: dict[str, int | float | bool | str]
 
 
 class OwnedResource(json_models.Resource):
-    """A resource with the group that it belongs to, and the node that has it."""
+    """A resource with its group and owner node."""
 
     group: str
     owner: str | None
@@ -139,70 +62,69 @@ class Network(TypedDict):
     state: str
 
 
-class Answer(BaseModel):
-    """What was done. `then` and `command`: what people do next, and how."""
+class ActionResult(BaseModel):
+    """The result of an action. `hint` suggests a next step, and `command` is the `hvc` command for it."""
 
-    text: str
-    then: str = ""
+    message: str
+    hint: str = ""
     command: str = ""
 
 
 def router(watch: Watch) -> APIRouter:
-    """All routes of the API on the lab that is watched."""
+    """Return the API routes for the monitored lab."""
     errors: dict[int | str, dict[str, Any]] = {
-        status: {"model": Problem, "content": {MEDIA_TYPE: {}}, "description": description}
+        status: {"model": ProblemDetails, "content": {MEDIA_TYPE: {}}, "description": description}
         for status, description in {
-            404: "No lab runs, or nothing in it has that name",
-            400: "The body is no JSON",
-            409: "The cluster, or a process, said no",
-            422: "The request does not fit this documentation",
-            503: "Nobody who could answer was reached",
-            504: "Not done in time; it may still be going on",
+            404: "No lab is running, or it has no object with that name",
+            400: "The body is not valid JSON",
+            409: "The cluster or a process refused the request",
+            422: "The request does not match the schema",
+            503: "The required process could not be reached",
+            504: "The operation timed out and may still complete",
         }.items()
     }
     api = APIRouter(prefix=PREFIX, responses=errors, generate_unique_id_function=lambda route: route.name)
-    _reads(api, watch)
-    _records(api, watch)
+    _add_state_routes(api, watch)
+    _add_history_routes(api, watch)
     for action in ACTIONS.values():
-        _post(api, watch, action)
+        _add_action_route(api, watch, action)
 
     @api.api_route("/{rest:path}", methods=["GET", "POST", "PUT", "PATCH", "DELETE"], include_in_schema=False)
-    async def nothing(rest: str) -> None:
-        """What no route above takes."""
-        raise Failure(Exit.NOT_FOUND, f"there is no {rest!r} that is asked for like this", "see /docs")
+    async def not_found(rest: str) -> None:
+        raise Failure(Exit.NOT_FOUND, f"no API route matches this method and the path '{rest}'", "see /docs")
 
     return api
 
 
-async def _look(lab: Lab) -> json_models.Status:
-    """A new look: who asks over HTTP wants to know how it is now."""
+async def _fresh_status(lab: Lab) -> json_models.Status:
+    """Query the lab now, because the cached snapshot may be seconds old."""
     return json_views.as_json(await lab.observer.snapshot(), await lab.driver.addresses())
 
 
-def _reads(api: APIRouter, watch: Watch) -> None:
+def _add_state_routes(api: APIRouter, watch: Watch) -> None:
     @api.get("/cluster", tags=["read"])
-    async def cluster() -> Cluster:
-        """The whole lab: nodes, groups, disks, quorum, and what keeps it from being healthy."""
+    async def status() -> ClusterStatus:
+        """Return the lab's health, nodes, groups, disks and quorum."""
         lab = watch.of()
         snapshot = await lab.observer.snapshot()
         properties = properties_of(snapshot)
-        shown = {name: getattr(properties, name) for name in properties.__slots__}
-        return {**json_views.as_json(snapshot, await lab.driver.addresses()), "properties": shown}
+        values = {name: getattr(properties, name) for name in properties.__slots__}
+        return {**json_views.as_json(snapshot, await lab.driver.addresses()), "properties": values}
 
     @api.get("/nodes", tags=["read"])
     async def nodes() -> list[json_models.Node]:
-        """Nodes: their state, their votes, and the wires that do not work."""
-        return (await _look(watch.of()))["nodes"]
+        """List the nodes with their states, votes and failed links."""
+        return (await _fresh_status(watch.of()))["nodes"]
 
     @api.get("/groups", tags=["read"])
     async def groups() -> list[json_models.Group]:
-        """VMs and roles: where they are, and why."""
-        return (await _look(watch.of()))["groups"]
+        """List the VMs and other roles with their states and owners."""
+        return (await _fresh_status(watch.of()))["groups"]
 
     @api.get("/resources", tags=["read"])
     async def resources() -> list[OwnedResource]:
-        """The resources of all groups."""
-        found = (await _look(watch.of()))["groups"]
+        """List the resources of all groups."""
+        found = (await _fresh_status(watch.of()))["groups"]
         return [
             {**resource, "group": group["name"], "owner": group["owner"]}
             for group in found
@@ -211,58 +133,61 @@ def _reads(api: APIRouter, watch: Watch) -> None:
 
     @api.get("/disks", tags=["read"])
     async def disks() -> list[json_models.Lun]:
-        """The array's LUNs: what each is for, who is registered, and who holds the reservation."""
-        found = (await _look(watch.of()))["luns"]
+        """List the array's LUNs with their registrations and reservations."""
+        found = (await _fresh_status(watch.of()))["luns"]
         if found is None:
             raise Failure(Exit.UNREACHABLE, "the array does not answer", "start it with `hvc start san`")
         return found
 
     @api.get("/quorum", tags=["read"])
     async def quorum() -> json_models.Quorum:
-        """The votes and the witness."""
-        found = (await _look(watch.of()))["quorum"]
+        """Return the votes and the state of the witness."""
+        found = (await _fresh_status(watch.of()))["quorum"]
         if found is None:
             raise Failure(Exit.UNREACHABLE, "no node answers", "start one with `hvc start NODE`")
         return found
 
     @api.get("/networks", tags=["read"])
     async def networks() -> list[Network]:
-        """The heartbeat networks."""
+        """List the heartbeat networks."""
         snapshot = await watch.of().observer.snapshot()
         return [{"name": bus, "state": network_state(snapshot, bus)} for bus in BUS_NAMES]
 
     @api.get("/why/{group}", tags=["read"])
     async def why(
-        group: str, generation: Annotated[int, Query(ge=0, description="An earlier assignment; 0: the newest.")] = 0
-    ) -> json_models.Account:
-        """Why a group is where it is: from its assignment back to the first cause, and on to its VM."""
+        group: str,
+        generation: Annotated[int, Query(ge=0, description="The fencing token to explain; 0 for the latest.")] = 0,
+    ) -> json_models.Explanation:
+        """Explain why a group is on its node, from the first cause until it came online."""
         lab = watch.of()
         answer = await explanation.why(lab.observer, group, generation)
         return explanation.as_document(answer, lab.definition)
 
 
-def _records(api: APIRouter, watch: Watch) -> None:
+def _add_history_routes(api: APIRouter, watch: Watch) -> None:
     @api.get("/events", tags=["records"])
     async def events(
         node: NodeName = None,
-        id: Annotated[int | None, Query(description="Only this event id of the product.")] = None,
-        last: Annotated[int, Query(ge=1, le=MOST, description="The newest so many.")] = 1000,
+        id: Annotated[int | None, Query(description="Filter by Windows event ID.")] = None,
+        last: Annotated[
+            int, Query(ge=1, le=MAX_RESULTS, description="Return at most this many of the newest entries.")
+        ] = 1000,
     ) -> list[json_models.Event]:
-        """The event log: every recorded fact that the product has an event id for, oldest first."""
+        """Return the Windows event log of the cluster, oldest first."""
         lab = watch.of()
-        wanted = await _number(lab.observer, node)
+        node_id = await _node_id(lab.observer, node)
         found = [
-            logs.row(entry)
+            logs.row(entry, lab.definition)
             for entry in logs.entries((fact for fact in lab.reel.facts if fact.node), lab.definition)
-            if wanted in (NO_NODE, entry.fact.node) and id in (None, entry.event.id)
+            if node_id in (NO_NODE, entry.fact.node) and id in (None, entry.event.id)
         ]
         return found[-last:]
 
     @api.get("/log", tags=["records"], response_class=PlainTextResponse)
-    async def log(node: Annotated[str, Query(description="Whose log.")]) -> str:
-        """The cluster log of one node, in the product's form."""
+    async def log(node: Annotated[str, Query(description="The node whose log to return.")]) -> str:
+        """Return a node's cluster log in the format of Get-ClusterLog."""
         lab = watch.of()
-        number = await _number(lab.observer, node)
+        number = await _node_id(lab.observer, node)
         return "".join(f"{escape_controls(line)}\n" for line in logs.of_node(lab.reel.facts, lab.definition, number))
 
     @api.get(
@@ -273,33 +198,35 @@ def _records(api: APIRouter, watch: Watch) -> None:
     )
     async def facts(
         node: NodeName = None,
-        kind: Annotated[list[str], Query(description="Only these kinds, such as GROUP_ASSIGNED.")] = [],  # noqa: B006
-        since: Annotated[int, Query(ge=0, description="Only what was recorded after that, in us since 1970.")] = 0,
-        last: Annotated[int, Query(ge=1, le=MOST, description="The newest so many.")] = 1000,
-        follow: Annotated[bool, Query(description="Go on with what happens, as server-sent events.")] = False,
+        kind: Annotated[list[str], Query(description="Filter by kind, such as GROUP_ASSIGNED.")] = [],  # noqa: B006
+        since: Annotated[int, Query(ge=0, description="Only facts after this time (microseconds since 1970).")] = 0,
+        last: Annotated[
+            int, Query(ge=1, le=MAX_RESULTS, description="Return at most this many of the newest entries.")
+        ] = 1000,
+        follow: Annotated[bool, Query(description="Stream new facts as server-sent events.")] = False,
     ) -> Any:
-        """Everything that nodes have recorded, in order of time.
+        """Return the facts that the nodes recorded, oldest first.
 
-        With `follow`, each fact is an event of its own, whose id is its `wall_us`: a client that comes back with
-        `since` misses nothing.
+        With `follow`, each fact is a server-sent event whose id is its `wall_us`. Pass the last id as `since` to
+        resume the stream.
         """
         lab = watch.of()
         kinds = {find("fact", each, FactKind.__members__) for each in kind}
-        number = await _number(lab.observer, node)
+        number = await _node_id(lab.observer, node)
 
-        def wanted(fact: RecordedFact) -> bool:
+        def matches(fact: RecordedFact) -> bool:
             if not fact.node or fact.wall_us <= since:
                 return False
             return number in (NO_NODE, fact.node) and (not kinds or fact.kind in kinds)
 
-        found = [_fact(fact, lab) for fact in lab.reel.facts if wanted(fact)][-last:]
+        found = [_fact(fact, lab) for fact in lab.reel.facts if matches(fact)][-last:]
         if not follow:
             return found
-        return StreamingResponse(_stream(lab, found, lab.reel.total, wanted), media_type="text/event-stream")
+        return StreamingResponse(_stream(lab, found, lab.reel.total, matches), media_type="text/event-stream")
 
 
-async def _number(observer: Observer, name: str | None) -> NodeId:
-    """The node of that name; NO_NODE where none is named. Raises Failure."""
+async def _node_id(observer: Observer, name: str | None) -> NodeId:
+    """Return the id of the named node, or NO_NODE for None. Raises Failure."""
     return NO_NODE if name is None else (await member(observer.driver, name, Role.NODE)).node
 
 
@@ -312,30 +239,30 @@ def _fact(fact: RecordedFact, lab: Lab) -> json_models.Fact:
         "kind": fact.kind,
         "event_id": fact.event_id,
         "reason": fact.reason,
-        "about": dict(fact.about),
+        "attributes": json_views.fact_attributes(fact.about, lab.definition),
     }
 
 
 async def _stream(
-    lab: Lab, found: list[json_models.Fact], told: int, wanted: Callable[[RecordedFact], bool]
+    lab: Lab, found: list[json_models.Fact], cursor: int, matches: Callable[[RecordedFact], bool]
 ) -> AsyncIterator[str]:
-    """Server-sent events: what was `found` among the first `told` facts, then all later ones."""
+    """Yield server-sent events for `found`, then for each matching fact after position `cursor`."""
     more = asyncio.Event()
-    more.set()  # facts may have come while the head of the answer was sent
+    more.set()  # facts may have arrived while the response headers were sent
     with lab.listening(more.set):
         for fact in found:
             yield _event(fact)
         while True:
             try:
-                async with asyncio.timeout(ALIVE_S):
+                async with asyncio.timeout(KEEPALIVE_S):
                     await more.wait()
             except TimeoutError:
                 yield f": {int(time.time())}\n\n"
                 continue
             more.clear()
-            new, told = lab.reel.since(told), lab.reel.total
+            new, cursor = lab.reel.since(cursor), lab.reel.total
             for recorded in new:
-                if wanted(recorded):
+                if matches(recorded):
                     yield _event(_fact(recorded, lab))
 
 
@@ -343,13 +270,13 @@ def _event(fact: json_models.Fact) -> str:
     return f"id: {fact['wall_us']}\nevent: fact\ndata: {json.dumps(fact)}\n\n"
 
 
-def _post(api: APIRouter, watch: Watch, action: Action) -> None:
-    async def act(wanted: Any) -> Answer:
-        done = await watch.of().do(action, wanted)
-        return Answer(text=done.text, then=done.then, command=done.command)
+def _add_action_route(api: APIRouter, watch: Watch, action: Action) -> None:
+    async def act(body: Any) -> ActionResult:
+        done = await watch.of().do(action, body)
+        return ActionResult(message=done.text, hint=done.then, command=done.command)
 
-    act.__annotations__["wanted"] = action.model
-    endpoint: Callable[[Any], Awaitable[Answer]] = act
+    act.__annotations__["body"] = action.model
+    endpoint: Callable[[Any], Awaitable[ActionResult]] = act
     api.add_api_route(
         f"/{action.name}",
         endpoint,

@@ -14,7 +14,7 @@ from fastapi.exceptions import RequestValidationError
 from fastapi_offline import FastAPIOffline
 from starlette.exceptions import HTTPException
 
-from frontends.api import guard, routes
+from frontends.api import guard, problems, routes
 from frontends.api.feed.watch import Watch
 from frontends.api.http_protocol import limited_protocol
 from frontends.api.metrics import route as metrics
@@ -51,9 +51,9 @@ def application(watch: Watch, *beside: Runs, hosts: Sequence[str] = LOCAL) -> Fa
             await asyncio.wait(tasks)
 
     app: FastAPI = FastAPIOffline(title="hvcluster", version="1", description=DESCRIPTION, lifespan=life)
-    app.add_exception_handler(Failure, routes.failed)
-    app.add_exception_handler(RequestValidationError, routes.invalid)
-    app.add_exception_handler(HTTPException, routes.refused)
+    app.add_exception_handler(Failure, problems.on_failure)
+    app.add_exception_handler(RequestValidationError, problems.on_invalid_request)
+    app.add_exception_handler(HTTPException, problems.on_http_error)
     guard.protect(app, hosts)
     app.include_router(routes.router(watch))
     app.include_router(metrics.router(watch))

@@ -134,6 +134,11 @@ class FileWitnessKind(Enum):
     FILE_SHARE = "file-share"
     CLOUD = "cloud"
 
+    @property
+    def resource_name(self) -> str:
+        """The name of the witness resource in Windows Server."""
+        return "Cloud Witness" if self is FileWitnessKind.CLOUD else "File Share Witness"
+
 
 @dataclass(frozen=True, slots=True)
 class ClusterDefinition:

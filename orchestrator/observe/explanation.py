@@ -10,6 +10,7 @@ from orchestrator.errors import Exit, Failure, find
 
 from . import current_state, json_models, records
 from .causes import Account, TimelineEntry, Trigger, explain
+from .json_views import fact_attributes
 from .logs import stamp
 from .observer import Observer
 from .records import Records, with_node_names
@@ -112,12 +113,12 @@ def _text(step: TimelineEntry, definition: ClusterDefinition) -> str:
     return f"{with_node_names(f'{meaning}: {step.fact.reason}', definition)}{event}"
 
 
-def as_document(answer: Explanation, definition: ClusterDefinition) -> json_models.Account:
+def as_document(answer: Explanation, definition: ClusterDefinition) -> json_models.Explanation:
     """The account as plain values."""
     account = answer.account
     return {
         "group": account.group,
-        "now": answer.now,
+        "current_state": answer.now,
         "generation": account.generation,
         "owner": definition.node_name(account.owner),
         "previous_owner": definition.node_name(account.previous) if account.previous else None,
@@ -137,7 +138,7 @@ def as_document(answer: Explanation, definition: ClusterDefinition) -> json_mode
                 "fact": step.fact.kind,
                 "event_id": step.fact.event_id or None,
                 "reason": step.fact.reason,
-                "about": dict(step.fact.about),
+                "attributes": fact_attributes(step.fact.about, definition),
             }
             for step in account.steps
         ],

@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Final
 
-from model.cluster.definition import FileWitnessKind
 from model.cluster.policy import FaultDomain, Policy
 from model.cluster.properties import CHANGEABLE, Properties, with_changes
 from model.cluster.resources import SERVICES
@@ -30,7 +29,6 @@ if TYPE_CHECKING:
     from hvcluster.v1 import node_pb2
 
 Row = dict[str, Json]
-_FILE_WITNESSES: Final = {FileWitnessKind.FILE_SHARE: "File Share Witness", FileWitnessKind.CLOUD: "Cloud Witness"}
 NETWORK_PREFIX: Final = "Cluster Network "
 """A heartbeat network's name is this and the letter of its bus."""
 
@@ -158,7 +156,7 @@ def witness_name(snapshot: Snapshot) -> str | None:
     if snapshot.best is not None and snapshot.best.quorum_row.mode == "NodeMajority":
         return None  # an operator gave it up
     if definition.file_witness is not None:
-        return _FILE_WITNESSES[definition.file_witness]
+        return definition.file_witness.resource_name
     return None if definition.witness_lun is None else f"Cluster Disk {definition.witness_lun}"
 
 

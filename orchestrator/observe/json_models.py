@@ -1,30 +1,34 @@
-"""The shapes of what `--json` prints and the HTTP API answers.
+"""The JSON documents that `--json` prints and the HTTP API returns. The client's classes are generated from them.
 
-Scripts rely on the names and shapes: keys are added, never renamed or given another meaning. Names are those of nodes
-and groups; `null` means nobody, or that nobody could be asked.
+Scripts depend on these keys: add new ones, but do not rename them or change their meaning. Nodes and groups are
+identified by name. `null` means "none", or "unknown" if the process that has the value did not reply.
 """
 
 from __future__ import annotations
 
-from typing_extensions import TypedDict  # pydantic reads no other one before Python 3.12
+from typing_extensions import TypedDict  # pydantic requires this TypedDict before Python 3.12
 
 
 class Waiting(TypedDict):
-    """Why a group or resource is not online. `retry_in_s`: 0 as soon as that changes, null not by itself."""
+    """A group or resource that should be online but is not.
+
+    `retry_in_s`: seconds until the cluster retries; 0 if it retries as soon as the cause is gone, null if it does not
+    retry. `remedy`: the command that retries now.
+    """
 
     name: str
     reason: str
     retry_in_s: float | None
-    try_now: str
+    remedy: str
 
 
 class Quorum(TypedDict):
-    """The votes, and the witness. `needed` of `votes` have to be there; `forced`: they do not count for now."""
+    """The votes and the witness. Quorum requires `votes_needed` of `votes`, unless it is `forced`."""
 
     held: bool
     mode: str
     votes: int
-    needed: int
+    votes_needed: int
     witness_lun: int | None
     witness: str | None
     witness_vote: int
@@ -33,13 +37,17 @@ class Quorum(TypedDict):
 
 
 class Node(TypedDict):
-    """A node. `state` is the cluster's word, `service` its own; `vote` counts now, `weight` is what it may have."""
+    """A cluster node.
+
+    `state` comes from the cluster database, `service` and `vms` from the node itself. `weight` is NodeWeight and `vote`
+    is DynamicWeight. `evicted` is also true for a node that was never added.
+    """
 
     id: int
     name: str
     state: str | None
     status: str | None
-    outside: bool | None
+    evicted: bool | None
     vote: int | None
     needs_prevent_quorum: bool | None
     weight: int
@@ -51,7 +59,7 @@ class Node(TypedDict):
 
 
 class Resource(TypedDict):
-    """A resource of a group, and what it depends on."""
+    """A resource of a group. `depends` is its dependency expression."""
 
     name: str
     type: str
@@ -60,7 +68,11 @@ class Resource(TypedDict):
 
 
 class Group(TypedDict):
-    """A VM or role: who owns it, since which generation and why. `address` is where its clients connect."""
+    """A VM or another clustered role.
+
+    `generation` is the fencing token, which increases with every assignment. `reason` explains the latest assignment.
+    Clients connect to `address` (host:port), which does not change on failover.
+    """
 
     name: str
     state: str
@@ -79,8 +91,9 @@ class Group(TypedDict):
 
 
 class Registration(TypedDict):
-    """A key on a LUN: whose it is, over which path, and what it means to the cluster."""
+    """A persistent reservation key on a LUN. `node` is the host behind `initiator`; `meaning` is the decoded key."""
 
+    node: str
     initiator: str
     path: str
     key: str
@@ -88,7 +101,7 @@ class Registration(TypedDict):
 
 
 class Lun(TypedDict):
-    """A disk of the array, and who may write to it. A block has 512 bytes."""
+    """A disk of the SAN array, with its size in 512-byte blocks. `holder` is the node that holds the reservation."""
 
     lun: int
     blocks: int
@@ -110,13 +123,13 @@ class Process(TypedDict):
 
 
 class Status(TypedDict):
-    """A whole lab at one moment. `missing`: what keeps it from being healthy. `luns`: null when the array is silent."""
+    """A snapshot of a lab. `problems` lists why it is not healthy. `luns` is null if the array did not reply."""
 
     cluster: str
     cluster_id: str
     healthy: bool
-    missing: list[str]
-    problems: list[Waiting]
+    problems: list[str]
+    waiting: list[Waiting]
     quorum: Quorum | None
     leader: str | None
     term: int | None
@@ -128,7 +141,10 @@ class Status(TypedDict):
 
 
 class Fact(TypedDict):
-    """One recorded change. `wall_us`: microseconds since 1970; `event_id`: 0 where the product writes no event."""
+    """A state change that a node recorded.
+
+    `wall_us` is in microseconds since 1970. `event_id` is 0 if Windows Server logs no event for the change.
+    """
 
     node: str
     sequence: int
@@ -137,11 +153,11 @@ class Fact(TypedDict):
     kind: str
     event_id: int
     reason: str
-    about: dict[str, str]
+    attributes: dict[str, str]
 
 
 class Event(TypedDict):
-    """One event of the product's event log; `time` is GMT, `fact` the kind of what was recorded."""
+    """An entry of the Windows event log. `time` is in UTC; `fact` is the kind of the underlying fact."""
 
     time: str
     id: int
@@ -152,11 +168,11 @@ class Event(TypedDict):
     message: str
     fact: str
     sequence: int
-    about: dict[str, str]
+    attributes: dict[str, str]
 
 
-class Step(TypedDict):
-    """One fact of an account, `after_us` microseconds after the first recorded cause."""
+class ExplanationStep(TypedDict):
+    """One fact in an explanation, `after_us` microseconds after the first recorded cause."""
 
     after_us: int
     node: str
@@ -164,14 +180,14 @@ class Step(TypedDict):
     fact: str
     event_id: int | None
     reason: str
-    about: dict[str, str]
+    attributes: dict[str, str]
 
 
-class Account(TypedDict):
-    """Why a group is where it is, from the first recorded cause on. `now`: its state now, and the cause."""
+class Explanation(TypedDict):
+    """Why a group is on its node, starting from the first recorded cause. `unknown` lists the gaps in the evidence."""
 
     group: str
-    now: str
+    current_state: str
     generation: int
     owner: str
     previous_owner: str | None
@@ -183,5 +199,5 @@ class Account(TypedDict):
     decided_by: str
     first_cause_wall_us: int
     online_after_us: int | None
-    steps: list[Step]
+    steps: list[ExplanationStep]
     unknown: list[str]

@@ -1,10 +1,11 @@
-"""A snapshot as plain values, in the shapes of `json_models`."""
+"""Converts snapshots and facts to the documents of `json_models`."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from model.cluster.definition import NodeDefinition, initiator_name
+from model.cluster.definition import ClusterDefinition, NodeDefinition, initiator_name
 from model.cluster.force_epochs import format_tag
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver.driver import Addresses
@@ -17,19 +18,23 @@ if TYPE_CHECKING:
 
 Json: TypeAlias = "dict[str, Json] | list[Json] | str | int | float | bool | None"
 _STATUSES: Final = ("ISOLATED", "QUARANTINED")
-"""Node statuses that are shown instead of the state, because they say more than whether the node is up."""
+"""Node statuses that are shown instead of the state, because they are more specific."""
+_NODE_ATTRIBUTES: Final = frozenset(
+    {"asker", "candidates", "challenger", "holder", "leader", "node", "nodes", "owner", "peer", "target", "victim"}
+)
+"""Fact attributes that hold a node id, or several separated by commas."""
 
 
 def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
-    """The whole snapshot."""
+    """Return the document of `hvc status --json`."""
     best = snapshot.best
     return {
         "cluster": snapshot.definition.name,
         "cluster_id": snapshot.definition.id,
         "healthy": not snapshot.unhealthy(),
-        "missing": [*snapshot.unhealthy()],
-        "problems": [
-            {"name": each.name, "reason": each.reason, "retry_in_s": each.retry_s, "try_now": each.remedy}
+        "problems": snapshot.unhealthy(),
+        "waiting": [
+            {"name": each.name, "reason": each.reason, "retry_in_s": each.retry_s, "remedy": each.remedy}
             for each in snapshot.problems()
         ],
         "quorum": _quorum(snapshot),
@@ -52,6 +57,15 @@ def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
     }
 
 
+def fact_attributes(attributes: Mapping[str, str], definition: ClusterDefinition) -> dict[str, str]:
+    """Return a fact's attributes with node ids replaced by names. Other values, such as SCSI keys, are unchanged."""
+    names = {str(node.id): node.name for node in definition.nodes}
+    return {
+        key: ",".join(names.get(part, part) for part in value.split(",")) if key in _NODE_ATTRIBUTES else value
+        for key, value in attributes.items()
+    }
+
+
 def _quorum(snapshot: Snapshot) -> models.Quorum | None:
     best = snapshot.best
     if best is None:
@@ -61,7 +75,7 @@ def _quorum(snapshot: Snapshot) -> models.Quorum | None:
         "held": snapshot.quorum,
         "mode": row.mode,
         "votes": row.votes,
-        "needed": row.needed,
+        "votes_needed": row.needed,
         "witness_lun": None if row.witness_lun < 0 else row.witness_lun,
         "witness": row.witness or None,
         "witness_vote": row.witness_dynamic_weight,
@@ -71,7 +85,7 @@ def _quorum(snapshot: Snapshot) -> models.Quorum | None:
 
 
 def witness_holder(snapshot: Snapshot) -> str | None:
-    """The node that says it holds the witness, if any does."""
+    """Return the name of the node that reports holding the witness, or None."""
     for number, answer in sorted(snapshot.replies.items()):
         if answer.quorum_row.witness_held_here:
             return snapshot.node_name(number)
@@ -79,13 +93,13 @@ def witness_holder(snapshot: Snapshot) -> str | None:
 
 
 def members(snapshot: Snapshot) -> list[NodeDefinition]:
-    """The nodes that belong to the cluster: none that was evicted or never added."""
+    """Return the cluster's nodes, without those that were evicted or never added."""
     outside = snapshot.outside()
     return [node for node in snapshot.definition.nodes if node.id not in outside]
 
 
 def node_state(snapshot: Snapshot, row: node_pb2.NodeRow) -> str:
-    """How a member is: its status where that says more than its state, and without quorum what it says itself."""
+    """Return the node state to display. Without quorum the database is stale, so use the node's own report."""
     if row.status in _STATUSES:
         return row.status
     answer = snapshot.replies.get(NodeId(row.id))
@@ -96,7 +110,7 @@ def node_state(snapshot: Snapshot, row: node_pb2.NodeRow) -> str:
 
 
 def group_state(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
-    """How a group is. Without quorum the database is old, and its owner alone knows: UNKNOWN where that is silent."""
+    """Return the group state to display. Without quorum, use the owner's report, or UNKNOWN if it did not reply."""
     if snapshot.quorum or row.state in ("OFFLINE", "FAILED"):
         return "UNMONITORED" if row.unmonitored else row.state
     owner = snapshot.replies.get(NodeId(row.owner))
@@ -106,9 +120,9 @@ def group_state(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
 
 
 def resource_state(snapshot: Snapshot, row: node_pb2.GroupRow, resource: node_pb2.ResourceRow) -> str:
-    """How a resource of a group is: nobody knows more of what was online than of the group."""
-    shown = group_state(snapshot, row)
-    return shown if resource.state == "ONLINE" and shown != row.state else resource.state
+    """Return the resource state to display. An online resource is only as certain as its group."""
+    state = group_state(snapshot, row)
+    return state if resource.state == "ONLINE" and state != row.state else resource.state
 
 
 def _nodes(snapshot: Snapshot) -> list[models.Node]:
@@ -124,7 +138,7 @@ def _nodes(snapshot: Snapshot) -> list[models.Node]:
                 "name": node.name,
                 "state": None if row is None else row.state,
                 "status": None if row is None else row.status,
-                "outside": None if row is None else row.outside,
+                "evicted": None if row is None else row.outside,
                 "vote": None if row is None else row.dynamic_weight,
                 "needs_prevent_quorum": None if row is None else row.needs_prevent_quorum,
                 "weight": node.weight if row is None else row.weight,
@@ -174,10 +188,11 @@ def _lun(snapshot: Snapshot, row: san_pb2.LunRow) -> models.Lun:
         "blocks": row.blocks,
         "use": lun_for(snapshot, row),
         "reservation_type": row.type or None,
-        "holder": None if holder is None else holder.nexus.initiator,
+        "holder": None if holder is None else machine(snapshot, holder.nexus.initiator),
         "holder_key": None if holder is None else f"{holder.key:016x}",
         "registrations": [
             {
+                "node": machine(snapshot, r.nexus.initiator),
                 "initiator": r.nexus.initiator,
                 "path": port_text(r.nexus),
                 "key": f"{r.key:016x}",
@@ -189,13 +204,13 @@ def _lun(snapshot: Snapshot, row: san_pb2.LunRow) -> models.Lun:
 
 
 def is_shared(snapshot: Snapshot, number: int) -> bool:
-    """Whether a LUN is no group's: the witness, or a volume."""
+    """Return True if the LUN is the disk witness or a Cluster Shared Volume."""
     definition = snapshot.definition
     return number == definition.witness_lun or number in {volume.lun for volume in definition.volumes}
 
 
 def lun_use(snapshot: Snapshot, number: int) -> str:
-    """What a LUN is for, in a word."""
+    """Return "witness", the name of the volume or group that uses the LUN, or "free"."""
     if snapshot.definition.witness_lun == number:
         return "witness"
     volume = next((volume.name for volume in snapshot.definition.volumes if volume.lun == number), None)
@@ -203,7 +218,7 @@ def lun_use(snapshot: Snapshot, number: int) -> str:
 
 
 def lun_for(snapshot: Snapshot, row: san_pb2.LunRow) -> str:
-    """What a LUN is for, also where it is none of this cluster's: then who else sees it, such as `others: G1, G2`."""
+    """Return `lun_use`, or the other hosts that see a LUN which this cluster does not use: `others: G1, G2`."""
     use = lun_use(snapshot, row.lun)
     ours = {initiator_name(node.name) for node in snapshot.definition.nodes}
     others = [machine(snapshot, initiator) for initiator in row.initiators if initiator not in ours]
@@ -211,7 +226,7 @@ def lun_for(snapshot: Snapshot, row: san_pb2.LunRow) -> str:
 
 
 def machine(snapshot: Snapshot, initiator: str) -> str:
-    """The node or VM that logs in to the array as this; a stranger is called as it calls itself."""
+    """Return the node or VM with this initiator name. A foreign initiator keeps its own name."""
     definition = snapshot.definition
     names = [node.name for node in definition.nodes] + [group.name for group in definition.groups]
     known = next((name for name in names if initiator_name(name) == initiator), None)

@@ -23,6 +23,7 @@ from model.history.event_ids import LOG_LEVEL, Level, WindowsEvent, event_of, le
 from orchestrator.lab.lab import BUS_NAMES
 
 from . import json_models
+from .json_views import fact_attributes
 from .records import RecordedFact, with_node_names
 
 WITH_SECTIONS: Final = frozenset(PROFILES[PROFILES.index("ws2016") :])
@@ -148,7 +149,7 @@ def _message(event: WindowsEvent, fact: RecordedFact, definition: ClusterDefinit
     return f"{event.summary}{whom}: {with_node_names(fact.reason, definition)}"
 
 
-def row(entry: Entry) -> json_models.Event:
+def row(entry: Entry, definition: ClusterDefinition) -> json_models.Event:
     """One event for scripts."""
     return {
         "time": stamp(entry.fact.wall_us, form="%Y-%m-%dT%H:%M:%S") + "Z",
@@ -160,7 +161,7 @@ def row(entry: Entry) -> json_models.Event:
         "message": entry.message,
         "fact": entry.fact.kind,
         "sequence": entry.fact.sequence,
-        "about": dict(entry.fact.about),
+        "attributes": fact_attributes(entry.fact.about, definition),
     }
 
 

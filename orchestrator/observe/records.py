@@ -21,6 +21,7 @@ from orchestrator.driver.driver import Address, Driver, Member
 from orchestrator.driver.state import Life, Role
 
 from . import json_models
+from .json_views import fact_attributes
 from .observer import MAX_FACTS, NodeFact, Observer
 
 if TYPE_CHECKING:
@@ -104,18 +105,18 @@ def as_node_fact(fact: RecordedFact) -> NodeFact:
     )
 
 
-def as_model(fact: NodeFact, name: str) -> json_models.Fact:
-    """A fact for scripts. `name`: of the node that recorded it."""
+def as_model(fact: NodeFact, definition: ClusterDefinition) -> json_models.Fact:
+    """Return a fact as a JSON document."""
     line = fact.line
     return {
-        "node": name,
+        "node": definition.node_name(fact.node),
         "sequence": line.sequence,
         "wall_us": line.wall_us,
         "monotonic_us": line.monotonic_us,
         "kind": line.kind,
         "event_id": line.event_id,
         "reason": line.reason,
-        "about": dict(line.about),
+        "attributes": fact_attributes(line.about, definition),
     }
 
 

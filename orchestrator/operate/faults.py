@@ -55,25 +55,25 @@ async def kill(driver: Driver, name: Process) -> Done:
     return Done(text, "start it again", f"hvc start {found.name}")
 
 
-async def start(driver: Driver, name: Process, how: How = How.NORMAL) -> Done:
+async def start(driver: Driver, name: Process, mode: How = How.NORMAL) -> Done:
     """Start a dead process again, and return when it serves."""
     found = await member(driver, name)
-    if how is not How.NORMAL and found.role is not Role.NODE:
-        raise Failure(Exit.USAGE, f"{found.name} is no node", f"start it without {how.value[0]}")
+    if mode is not How.NORMAL and found.role is not Role.NODE:
+        raise Failure(Exit.USAGE, f"{found.name} is no node", f"start it without {mode.value[0]}")
     if found.life is not Life.DEAD:
         remedy = f"let it go on with `hvc thaw {found.name}`" if found.life is Life.FROZEN else "see `hvc status`"
         raise Failure(Exit.REFUSED, f"{found.name} is {found.life.value} already", remedy)
-    await driver.start(found.name, how)
-    return Done(f"{found.name} started{_HOW.get(how, '')}")
+    await driver.start(found.name, mode)
+    return Done(f"{found.name} started{_HOW.get(mode, '')}")
 
 
-async def clear_quarantine(observer: Observer, name: Node, how: How = How.NORMAL) -> Done:
+async def clear_quarantine(observer: Observer, name: Node, mode: How = How.NORMAL) -> Done:
     """Let a quarantined node join the cluster; it is started if it is dead."""
     from hvcluster.v1 import node_pb2
 
     found = await member(observer.driver, name, Role.NODE)
     if found.life is Life.DEAD:
-        await observer.driver.start(found.name, how)
+        await observer.driver.start(found.name, mode)
     request = node_pb2.ClearQuarantineRequest(node=found.node)
     text = (await observer.request_with_retry(node_pb2.OperatorRequest(clear_quarantine=request))).text
     return Done(f"{found.name} started; {text}" if found.life is Life.DEAD else text)
@@ -152,24 +152,24 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
     raise Failure(Exit.TIMEOUT, f"{found.name} did not stop within {STOP_S:g} s", f"force it: `hvc kill {found.name}`")
 
 
-async def cut(driver: Driver, name: Node, wires: Wires, way: Way = Way.BOTH) -> Done:
+async def cut(driver: Driver, name: Node, links: Wires, direction: Way = Way.BOTH) -> Done:
     """Cut a node from wires. `out` loses what it sends, `in` what is sent to it."""
     found = await member(driver, name, Role.NODE)
-    for wire in [await parse_link(driver, text, way) for text in wires]:
+    for wire in [await parse_link(driver, text, direction) for text in links]:
         await driver.cut(found.name, wire)
-    direction = "" if way is Way.BOTH else f" ({way.value})"
-    return Done(f"{found.name} cut from {', '.join(wires)}{direction}", "mend it", f"hvc heal {found.name}")
+    suffix = "" if direction is Way.BOTH else f" ({direction.value})"
+    return Done(f"{found.name} cut from {', '.join(links)}{suffix}", "mend it", f"hvc heal {found.name}")
 
 
-async def heal(driver: Driver, name: Node, wires: Wires = ()) -> Done:
+async def heal(driver: Driver, name: Node, links: Wires = ()) -> Done:
     """Heal wires of a node; all of them when none is named."""
     found = await member(driver, name, Role.NODE)
-    for wire in [await parse_link(driver, text) for text in wires] or (None,):
+    for wire in [await parse_link(driver, text) for text in links] or (None,):
         await driver.heal(found.name, wire)
-    return Done(f"{found.name} healed: {', '.join(wires) or 'every wire'}")
+    return Done(f"{found.name} healed: {', '.join(links) or 'every wire'}")
 
 
-async def break_vm(observer: Observer, vm: Vm, how: Fault = "crash") -> Done:
+async def break_vm(observer: Observer, vm: Vm, fault: Fault = "crash") -> Done:
     """Break a VM; its policy says what the cluster makes of it.
 
     A restart of the VM mends it, unless it is on its disk (`os-corruption`, `app-corruption`, `virus`): that goes with
@@ -183,8 +183,8 @@ async def break_vm(observer: Observer, vm: Vm, how: Fault = "crash") -> Done:
     if group.state in ("OFFLINE", "FAILED"):
         said = "has failed" if group.state == "FAILED" else "is offline"
         raise Failure(Exit.REFUSED, f"{group.name} {said}", f"bring it online first: `hvc online {group.name}`")
-    found = await break_on(observer.driver, snapshot.node_name(group.owner), group.name, how)
-    return Done(f"{group.name} on {found.name}: {how}")
+    found = await break_on(observer.driver, snapshot.node_name(group.owner), group.name, fault)
+    return Done(f"{group.name} on {found.name}: {fault}")
 
 
 async def break_on(driver: Driver, name: str, vm: str, how: str) -> Member:

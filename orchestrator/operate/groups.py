@@ -19,7 +19,8 @@ from orchestrator.driver.driver import Addresses, member
 from orchestrator.driver.state import Role
 from orchestrator.errors import Exit, Failure, find
 from orchestrator.observe.inventory import NOUNS
-from orchestrator.observe.observer import Observer
+from orchestrator.observe.json_views import witness_holder
+from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.records import with_node_names
 from orchestrator.observe.snapshot import Snapshot
 
@@ -146,6 +147,7 @@ Kind: TypeAlias = Literal["group", "resource"] | None
 async def online(observer: Observer, name: Group, kind: Kind = None, wait_s: Wait = None) -> Done:
     """Bring a VM, a group or a resource online again that an operator took offline.
 
+    A failed file share or cloud witness can be brought online too ("File Share Witness", "Cloud Witness").
     A resource brings along what it depends on. `kind`: what has that name; whichever does, if left out.
     """
     return await _set_online(observer, name, kind, True, wait_s)
@@ -161,6 +163,9 @@ async def offline(observer: Observer, name: Group, kind: Kind = None, wait_s: Wa
 
 async def _set_online(observer: Observer, meant: str, kind: Kind, wanted: bool, wait_s: float | None) -> Done:
     definition = observer.driver.definition
+    witness = definition.file_witness
+    if wanted and kind != "group" and witness is not None and meant.lower() == witness.resource_name.lower():
+        return await _start_witness(observer, witness.resource_name, wait_s)
     if kind is None:
         kind = "resource" if meant.lower() in map(str.lower, resource_names(definition)) else "group"
     if kind == "resource":
@@ -178,6 +183,20 @@ async def _set_online(observer: Observer, meant: str, kind: Kind, wanted: bool, 
         seen = group_under_way(await observer.snapshot(), name, online=wanted)
     text = await answered(observer, observer.request_with_retry(request), wait_s, seen)
     return Done(text or f"{name} is being {'brought online' if wanted else 'taken offline'}")
+
+
+async def _start_witness(observer: Observer, name: str, wait_s: float | None) -> Done:
+    """Bring a failed file share or cloud witness online without waiting for WitnessRestartInterval."""
+    message = node_pb2.SetResourceOnlineRequest(resource=name, online=True)
+    reply = await observer.request_with_retry(node_pb2.OperatorRequest(set_resource_online=message))
+    try:
+        timeout_s = REQUEST_S if wait_s is None else wait_s
+        await observer.until(lambda snapshot: witness_holder(snapshot) is not None, f"{name} online", timeout_s)
+    except Failure:
+        if wait_s is None:
+            raise
+        return Done(reply.text)
+    return Done(f"{name} is online")
 
 
 async def fail(observer: Observer, resource: str) -> Done:

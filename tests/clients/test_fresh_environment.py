@@ -9,11 +9,14 @@ import sys
 import sysconfig
 import urllib.request
 import zipfile
+from collections.abc import Iterator
+from importlib import metadata
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 
-from tests.clients.test_pytest_plugin import TEN_LINES
+from tests.clients.test_pytest_plugin import FAILOVER
 from tools import client
 
 
@@ -60,8 +63,39 @@ def test_wheel_has_one_top_level_name_and_the_examples(venv: Path) -> None:
 
 def test_pytest_fixture_works_beside_the_users_modules(venv: Path, project: Path) -> None:
     own_modules = "\n\ndef test_mine():\n    import model, runtime\n    assert model.OWNER == runtime.OWNER == 'user'\n"
-    (project / "test_mine.py").write_text(TEN_LINES + own_modules)
+    (project / "test_mine.py").write_text(FAILOVER + own_modules)
     assert "2 passed" in run(venv, project, "python", "-m", "pytest", "-p", "no:cacheprovider", "test_mine.py")
+
+
+def dependencies(package: metadata.Distribution, extras: set[str]) -> Iterator[metadata.Distribution]:
+    """Yield the installed distributions that `package[extras]` requires, directly or indirectly."""
+    for requirement in map(Requirement, package.requires or ()):
+        if requirement.marker is None or any(requirement.marker.evaluate({"extra": e}) for e in {"", *extras}):
+            required = metadata.distribution(requirement.name)
+            yield required
+            yield from dependencies(required, requirement.extras)
+
+
+def test_pytest_fixture_needs_only_the_api_extra(venv: Path, project: Path, tmp_path: Path) -> None:
+    """Run the fixture with only the libraries that `hvcluster[api]`, the client and pytest declare."""
+    site = next((venv / "lib").glob("python*/site-packages"))
+    pytest_itself = metadata.distribution("pytest")
+    roots = [*metadata.distributions(path=[str(site)]), pytest_itself]
+    packages = [pytest_itself, *(each for root in roots for each in dependencies(root, {"api"}))]
+    libraries = tmp_path / "libraries"
+    libraries.mkdir()
+    for package in {each.name: each for each in packages}.values():
+        for name in {file.parts[0] for file in package.files or ()} - {"..", *os.listdir(libraries)}:
+            (libraries / name).symlink_to(str(package.locate_file(name)))
+    no_nicegui = "\n\ndef test_extra():\n    import pytest\n    pytest.raises(ImportError, __import__, 'nicegui')\n"
+    (project / "test_mine.py").write_text(FAILOVER + no_nicegui)
+    search_path = site / "libraries.pth"
+    all_libraries = search_path.read_text()
+    search_path.write_text(f"{libraries}\n")
+    try:
+        assert "2 passed" in run(venv, project, "python", "-m", "pytest", "-p", "no:cacheprovider", "test_mine.py")
+    finally:
+        search_path.write_text(all_libraries)
 
 
 def test_lab_and_console_start_beside_the_users_modules(venv: Path, project: Path) -> None:

@@ -1,4 +1,4 @@
-"""`hvcluster_client` on real labs: what its users do with it, and what they see when something is wrong."""
+"""`hvcluster_client` against real labs."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Literal
 
 import pytest
 
-from hvcluster_client import AsyncLab, Lab, Problem
-from hvcluster_client.calls import Cluster
+from hvcluster_client import AsyncLab, Lab, LabError, LabTimeoutError, NotFoundError, RefusedError, UnreachableError
 from tools import client
 
 
@@ -23,100 +23,106 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-def owner(now: Cluster, group: str) -> str | None:
-    return next(each["owner"] for each in now["groups"] if each["name"] == group)
-
-
-def test_the_calls_are_those_of_the_api() -> None:
-    """The files are written by `make client`; whoever changes the API writes them again."""
-    for path, text in client.texts().items():
+def test_generated_files_are_up_to_date() -> None:
+    for path, text in client.generate().items():
         assert path.read_text(encoding="utf-8") == text, f"{path.name}: run `make client`"
 
 
-def test_a_vm_survives_its_host_and_everything_is_mended(lab: Lab) -> None:
-    """What the client is for, in three lines; and the way back."""
-    host = owner(lab.cluster(), "web")
+def test_vm_fails_over_and_reset_restores_the_lab(lab: Lab) -> None:
+    host = lab.vm("web").owner
     assert host is not None
     lab.kill(host)
-    now = lab.wait(lambda now: owner(now, "web") not in (host, None) and now["groups"][0]["state"] == "ONLINE")
-    assert not now["healthy"]
-    assert lab.why("web")["previous_owner"] == host
-    assert f"{host} is dead" in lab.story()
-    lab.cut(next(node["name"] for node in now["nodes"] if node["name"] != host), wires=["bus:A"])
-    lab.pause("HyperV-1" if host != "HyperV-1" else "HyperV-2")
+    vm = lab.wait_until_online("WEB")
+    assert vm.owner not in (host, None)
+    assert lab.why("web").previous_owner == host
+    assert [disk.holder for disk in lab.disks() if disk.use == "web"] == [vm.owner]
+    assert f"{host} is dead" in lab.timeline()
+    survivor = next(node.name for node in lab.nodes() if node.name != host)
+    lab.cut(survivor, links=["bus:A"])
+    lab.pause(survivor)
     lab.offline("db")
-    assert lab.mend()["healthy"]
+    with pytest.raises(LabTimeoutError, match=r"waiting for db to come online: .*db was taken offline"):
+        lab.wait_until_online("db", timeout=0)
+    assert lab.reset().healthy
+    assert (lab.node(survivor).state, lab.vm("db").state) == ("UP", "ONLINE")
 
 
-def test_facts_are_followed(lab: Lab) -> None:
-    """The stream tells of an operator's request while it is carried out."""
-    began = time.time_ns() // 1000
+@pytest.mark.parametrize(("witness", "nodes"), [("file-share", 2), ("cloud", 3)])
+def test_reset_brings_a_failed_witness_online(witness: Literal["file-share", "cloud"], nodes: int) -> None:
+    """Without help, the cluster retries the witness only after WitnessRestartInterval."""
+    with Lab.up(nodes=nodes, vms=0, witness=witness) as lab:
+        lab.wait_until(lambda status: status.quorum and status.quorum.witness_holder, "the witness")
+        lab.kill("witness")
+        lab.wait_until(lambda _: lab.facts(kind=["WITNESS_OFFLINE"]), "the witness to fail")
+        assert lab.reset().healthy
+        assert lab.quorum().witness_holder is not None
+
+
+def test_follow_streams_facts_that_name_nodes(lab: Lab) -> None:
+    since = time.time_ns() // 1000
     lab.pause("HyperV-3")
-    fact = next(lab.follow(kind=["NODE_PAUSED"], since=began))
-    assert fact["about"]["paused"] == "1"
-    lab.mend()
+    fact = next(lab.follow(kind=["NODE_PAUSED"], since=since))
+    assert fact.attributes == {"peer": "HyperV-3", "paused": "1"}
+    lab.reset()
 
 
-async def test_programs_that_await_have_the_same_calls(lab: Lab) -> None:
-    """A second client looks at the same lab, and leaves it running."""
+async def test_async_client_attaches_and_leaves_the_lab_running(lab: Lab) -> None:
     async with await AsyncLab.attach(lab.api) as other:
-        assert (await other.wait())["cluster"] == "TEST"
+        assert (await other.wait_until_healthy()).cluster == "TEST"
         await other.kill("san")
-        assert "san is dead" in await other.story()
-        assert (await other.mend())["healthy"]
-        with pytest.raises(Problem) as raised:
+        assert "san is dead" in await other.timeline()
+        assert (await other.reset()).healthy
+        owner = (await other.wait_until_online("web")).owner
+        assert "web" in (await other.node(owner or "")).vms
+        with pytest.raises(LabTimeoutError, match=f"web to come online on a node other than {owner}"):
+            await other.wait_until_online("web", not_on=owner, timeout=0)
+        with pytest.raises(NotFoundError):
             await anext(other.follow(node="HyperV-9"))
-        assert raised.value.status == 404
-    lab.wait()  # it still runs, and is healthy
+    lab.wait_until_healthy()
 
 
-def test_a_problem_says_what_to_do_next(lab: Lab) -> None:
-    """A name that does not exist, a request that the cluster refuses, and a time that is over."""
-    with pytest.raises(Problem, match="HyperV-9") as raised:
+def test_errors_have_a_type_and_a_remedy(lab: Lab) -> None:
+    with pytest.raises(NotFoundError, match="HyperV-9") as raised:
         lab.kill("HyperV-9")
-    assert (raised.value.status, raised.value.exit) == (404, 3)
+    assert (raised.value.status, raised.value.exit_code) == (404, 3)
     assert raised.value.remedy
-    with pytest.raises(Problem) as raised:
-        lab.move("web", to=owner(lab.cluster(), "web") or "")
-    assert raised.value.status == 409
-    with pytest.raises(Problem, match="not so after") as raised:
-        lab.wait(lambda now: False, timeout=0.2)
-    assert raised.value.exit == 5
+    with pytest.raises(NotFoundError, match="there is no VM 'mail'; the lab has "):
+        lab.wait_until_online("mail")
+    with pytest.raises(RefusedError):
+        lab.move("web", to=lab.vm("web").owner)
+    with pytest.raises(TimeoutError, match=r"timed out after 0\.2 s waiting for a fourth node"):
+        lab.wait_until(lambda status: len(status.nodes) == 4, "a fourth node", timeout=0.2)
 
 
-def test_a_lab_that_cannot_start_says_why(tmp_path: Path) -> None:
-    """Errors of `hvc` are errors here, with their remedies."""
-    with pytest.raises(Problem, match="there is no lab file") as raised:
+def test_start_failure_raises_the_error_of_hvc(tmp_path: Path) -> None:
+    with pytest.raises(NotFoundError, match=r"none\.toml") as missing:
         Lab.up(tmp_path / "none.toml")
-    assert (raised.value.exit, "hvc new lab" in raised.value.remedy) == (3, True)
-    with pytest.raises(Problem, match="ws1999") as raised:
+    assert "hvc new lab" in missing.value.remedy
+    with pytest.raises(LabError, match="ws1999") as invalid:
         Lab.up(profile="ws1999")
-    assert raised.value.exit == 6
+    assert invalid.value.exit_code == 6
     with pytest.raises(TypeError, match="nodes"):
         Lab.up(tmp_path / "none.toml", nodes=3)
 
 
-def test_where_nobody_answers_the_remedy_names_the_console() -> None:
-    """Port 9 of this machine: nothing listens there."""
-    with pytest.raises(Problem, match="nobody answers") as raised:
+def test_attach_to_a_closed_port_suggests_the_console() -> None:
+    with pytest.raises(UnreachableError, match=r"cannot reach .*hvc console"):
         Lab.attach("http://127.0.0.1:9")
-    assert "hvc console" in raised.value.remedy
 
 
-def test_a_program_that_is_killed_leaves_nothing() -> None:
-    """SIGKILL: neither a process nor a file of the lab stays."""
-    program = "from hvcluster_client import Lab; lab = Lab.up(nodes=1, vms=0); print(lab.state, flush=True); input()"
+def test_killed_client_leaves_no_processes_or_files() -> None:
+    program = "from hvcluster_client import Lab; print((lab := Lab.up(nodes=1, vms=0)).state_dir, flush=True); input()"
     started = subprocess.Popen(
         [sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
-        env={**os.environ, "PYTHONPATH": str(client.FILE.parents[1])},
+        env={**os.environ, "PYTHONPATH": str(client.CLIENT)},
     )  # fmt: skip
     assert started.stdout is not None
     state = Path(started.stdout.readline().strip())
     assert state.is_dir()
     started.send_signal(signal.SIGKILL)
     started.communicate()
-    ends = time.monotonic() + 30
-    while state.exists() and time.monotonic() < ends:
+    deadline = time.monotonic() + 30
+    while state.exists() and time.monotonic() < deadline:
         time.sleep(0.05)
     assert not state.exists()
     assert not [process for process in Path("/proc").glob("[0-9]*/cmdline") if str(state).encode() in _read(process)]

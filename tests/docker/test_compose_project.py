@@ -245,7 +245,7 @@ async def _post(console: aiohttp.ClientSession, action: str, **wanted: Any) -> t
     """What the console says it has done, and the command that it names next."""
     async with console.post(action, json=wanted) as response:
         answer = await response.json()
-        return answer["text"], answer["command"]
+        return answer["message"], answer["command"]
 
 
 async def _lives(lab: Lab, name: str) -> Life:

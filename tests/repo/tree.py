@@ -15,7 +15,7 @@ IMPORT_ROOTS: Final = ("protos", "model", "node", "san", "orchestrator", "sim", 
 
 _WRITTEN: Final = (*IMPORT_ROOTS, "hvcluster", "clients", "tests", "tools", "docs", ".ci")
 _BY_MAKE_CLIENT: Final = frozenset(
-    {"clients/python/hvcluster_client/calls.py", "clients/python/chaoshvcluster/actions.py"}
+    f"clients/python/{m}.py" for m in ("hvcluster_client/calls", "hvcluster_client/models", "chaoshvcluster/actions")
 )
 _SKIPPED: Final = frozenset({"__pycache__", "node_modules"})
 _TEXT: Final = frozenset(

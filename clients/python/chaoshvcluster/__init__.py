@@ -1,7 +1,7 @@
-"""hvcluster for the Chaos Toolkit: a lab of its own for an experiment, faults as actions, and probes that fail.
+"""A Chaos Toolkit extension for hvcluster.
 
-`control` gives an experiment its lab. `actions` has every fault and every request of an operator, `probes` what should
-hold. `more_actions.mend` is the rollback for all of them: it undoes what was done, and nothing where nothing was done.
+`control` starts a lab for an experiment, `actions` injects faults and operates the cluster, and `probes` checks the
+steady state. Use `more_actions.reset` as the rollback.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ VERSION = "0.1.0"
 
 
 def discover(discover_system: bool = True) -> Discovery:
-    """What `chaos discover hvcluster-client` lists."""
+    """Return the activities for `chaos discover hvcluster-client`."""
     found = initialize_discovery_result(NAME, VERSION, "hvcluster")
     found["activities"] += discover_actions("chaoshvcluster.actions")
     found["activities"] += discover_actions("chaoshvcluster.more_actions")

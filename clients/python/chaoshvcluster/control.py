@@ -1,7 +1,4 @@
-"""A control that gives an experiment a lab of its own. It ends with the experiment, however that ends.
-
-Its arguments are those of `Lab.up`: a lab file (`file`), or the lab in words.
-"""
+"""A control that starts a lab before an experiment and stops it afterwards. It takes the arguments of `Lab.up`."""
 
 from __future__ import annotations
 
@@ -10,20 +7,20 @@ from typing import Any
 from chaoslib.exceptions import InterruptExecution
 from chaoslib.types import Experiment
 
-from hvcluster_client import Lab, Problem
+from hvcluster_client import Lab, LabError
 
 from .labs import started
 
 
 def before_experiment_control(context: Experiment, **arguments: Any) -> None:
-    """Start the lab. An experiment without its lab is interrupted: the toolkit would pass over any other error."""
+    """Start the lab. Raise InterruptExecution on failure, because the toolkit ignores other errors in controls."""
     try:
         started.append(Lab.up(**arguments))
-    except Problem as problem:
-        raise InterruptExecution(f"the lab was not started: {problem}") from None
+    except LabError as error:
+        raise InterruptExecution(f"the lab failed to start: {error}") from None
 
 
 def after_experiment_control(context: Experiment, **arguments: Any) -> None:
-    """End it."""
+    """Stop the lab."""
     while started:
         started.pop().close()

@@ -1,29 +1,25 @@
-"""Which lab an experiment is about."""
+"""Selects the lab that an experiment runs against."""
 
 from __future__ import annotations
 
 from chaoslib.types import Configuration
 
 from hvcluster_client import Lab
-from hvcluster_client.lab import CONSOLE
+from hvcluster_client.lab import DEFAULT_ADDRESS
 
 KEY = "hvcluster"
-"""In the configuration of an experiment: the address of a lab's console. Without it, the lab that `control` has started
-is meant, else the console at its usual port.
-"""
+"""The configuration key for the address of a lab's console."""
 started: list[Lab] = []
-"""The lab that `control` has started."""
-
-
+"""The lab that `control` started."""
 _attached: dict[str, Lab] = {}
 
 
 def lab(configuration: Configuration) -> Lab:
-    """The lab that is meant. Raises Problem when nobody answers there."""
+    """Return the configured lab, or the one that `control` started, or the one at the default address."""
     address = (configuration or {}).get(KEY)
     if address is None and started:
         return started[-1]
-    address = address or CONSOLE
+    address = address or DEFAULT_ADDRESS
     if address not in _attached:
         _attached[address] = Lab.attach(address)
     return _attached[address]

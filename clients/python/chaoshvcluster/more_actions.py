@@ -1,25 +1,22 @@
-"""Actions that take more than one call."""
+"""Actions that combine several API calls."""
 
 from __future__ import annotations
 
-from chaoslib.types import Configuration
+from dataclasses import asdict
 
-from hvcluster_client.calls import Answer
+from chaoslib.types import Configuration
 
 from .labs import lab
 
-__all__ = ["kill_host_of", "mend"]
+__all__ = ["kill_host_of", "reset"]
 
 
-def kill_host_of(vm: str, configuration: Configuration = None) -> Answer:
-    """Kill the host of a VM, wherever that runs now."""
-    there = lab(configuration)
-    return there.kill(there.why(vm)["owner"])
+def kill_host_of(vm: str, configuration: Configuration = None) -> dict[str, str]:
+    """Kill the current host of a VM."""
+    target = lab(configuration)
+    return asdict(target.kill(target.why(vm).owner))
 
 
-def mend(timeout: float = 60.0, configuration: Configuration = None) -> bool:
-    """Undo every fault and every request, and wait until the lab is healthy: the rollback of every experiment.
-
-    Where nothing was broken, nothing happens.
-    """
-    return lab(configuration).mend(timeout=timeout)["healthy"]
+def reset(timeout: float = 60.0, configuration: Configuration = None) -> bool:
+    """Undo all faults and wait until the lab is healthy. Safe as the rollback of any experiment."""
+    return lab(configuration).reset(timeout=timeout).healthy

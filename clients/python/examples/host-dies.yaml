@@ -1,8 +1,8 @@
 # chaos run host-dies.yaml
-title: A VM survives the death of its host
-description: The host of VM web is killed. Another one takes the VM over, and web is online again within seconds.
+title: A VM survives a host failure
+description: The host of VM web is killed. The VM fails over and is online again within seconds.
 controls:
-  - name: a lab of its own
+  - name: start a lab
     provider:
       type: python
       module: chaoshvcluster.control
@@ -20,7 +20,7 @@ steady-state-hypothesis:
         arguments: {vm: web, timeout: 20}
 method:
   - type: action
-    name: its host dies
+    name: kill the host
     provider:
       type: python
       module: chaoshvcluster.more_actions
@@ -28,8 +28,8 @@ method:
       arguments: {vm: web}
 rollbacks:
   - type: action
-    name: everything is mended
+    name: reset the lab
     provider:
       type: python
       module: chaoshvcluster.more_actions
-      func: mend
+      func: reset

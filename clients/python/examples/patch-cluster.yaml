@@ -1,20 +1,19 @@
 # ansible-playbook patch-cluster.yaml -e patch='/bin/true'
 #
-# Patches a cluster host by host: its VMs leave by live migration, it is patched and started again, and takes VMs again. One
-# that does not come back ends the play, so that the others are not touched. The commands are the product's cmdlets: on a
-# Windows cluster, ansible.windows.win_shell runs the same ones without `hvc`.
+# Patches a cluster one host at a time: drain, patch, restart, resume. The play stops at the first host that fails. The
+# commands are FailoverClusters cmdlets; on a Windows cluster, run them with ansible.windows.win_shell and without `hvc`.
 - name: Find the nodes
   hosts: localhost
   connection: local
   gather_facts: false
   tasks:
-    - name: Every node must be up before one is taken out
+    - name: Check that all nodes are up
       ansible.builtin.command: hvc Get-ClusterNode -o json
       register: found
       changed_when: false
       failed_when: found.stdout | from_json | rejectattr('State', 'equalto', 'Up') | list | length > 0
 
-    - name: One host at a time
+    - name: Add the nodes to the inventory
       ansible.builtin.add_host:
         name: "{{ item.Name }}"
         groups: [cluster]
@@ -23,25 +22,25 @@
       loop: "{{ found.stdout | from_json }}"
       changed_when: false
 
-- name: Patch it
+- name: Patch each node
   hosts: cluster
   serial: 1
   any_errors_fatal: true
   gather_facts: false
   vars:
-    patch: /bin/true # what patches a host
+    patch: /bin/true # the command that patches a host
   tasks:
-    - name: Its VMs leave
+    - name: Drain the node
       ansible.builtin.command: hvc Suspend-ClusterNode {{ inventory_hostname }} -Drain -Wait
 
-    - name: It is patched
+    - name: Apply the patch
       ansible.builtin.command: "{{ patch }}"
 
-    - name: It is restarted
+    - name: Restart the node
       ansible.builtin.command: hvc {{ item }}-ClusterNode {{ inventory_hostname }}
       loop: [Stop, Start]
 
-    - name: It is back, and still paused
+    - name: Wait until the node rejoins as Paused
       ansible.builtin.command: hvc Get-ClusterNode {{ inventory_hostname }} -o json
       register: node
       changed_when: false
@@ -49,5 +48,5 @@
       retries: 30
       delay: 1
 
-    - name: It takes VMs again
+    - name: Resume the node
       ansible.builtin.command: hvc Resume-ClusterNode {{ inventory_hostname }}

@@ -1,14 +1,14 @@
-"""A failover cluster for your tests and tools: start a lab of hvcluster, break it, and read what became of it.
+"""Start an hvcluster lab from a test or a tool, inject faults, and inspect the result.
 
     with Lab.up(nodes=3) as lab:
-        lab.kill("HyperV-1")
-        lab.wait(lambda now: now["groups"][0]["owner"] != "HyperV-1")
+        lab.kill(lab.vm("D1").owner)
+        print(lab.wait_until_online("D1").owner)
 
-`AsyncLab` is the same for programs that await. Tests get labs from the pytest plugin, by the fixtures `cluster` and
-`shared_cluster`.
+`AsyncLab` has the same methods for asyncio. The pytest plugin provides the fixtures `cluster` and `shared_cluster`.
+The classes that methods return are in `hvcluster_client.models`.
 """
 
+from .errors import LabError, LabTimeoutError, NotFoundError, RefusedError, UnreachableError
 from .lab import AsyncLab, Lab
-from .wire import Problem
 
-__all__ = ["AsyncLab", "Lab", "Problem"]
+__all__ = ["AsyncLab", "Lab", "LabError", "LabTimeoutError", "NotFoundError", "RefusedError", "UnreachableError"]

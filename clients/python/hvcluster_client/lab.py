@@ -1,30 +1,33 @@
-"""A lab, for programs that wait and for those that await."""
+"""`Lab` and `AsyncLab`: the API calls, plus starting, waiting for and resetting a lab."""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from pathlib import Path
-from types import TracebackType
-from typing import Final, Self, TypedDict, Unpack
+from typing import Final, Self, TypedDict, TypeVar, Unpack
 
-from . import state as states
-from .calls import Cluster
+from .connection import AsyncConnection, Connection
+from .errors import LabTimeoutError, NotFoundError
 from .lab_file import Vms, Witness
-from .served import Served
-from .wire import AsyncConnection, Connection, Problem
+from .models import ClusterStatus, Group, Node
+from .process import LabProcess
+from .reset import failed_witness, has_leader, repair_faults, undo_operations
+from .timeline import format_timeline
 
-CONSOLE: Final = "http://127.0.0.1:8088"
-"""Where `hvc console`, `hvc up --console` and the compose project serve the API, unless told otherwise."""
-LOOK_S: Final = 0.1
-HEALTHY_S: Final = 60.0
-Until = Callable[[Cluster], bool]
+DEFAULT_ADDRESS: Final = "http://127.0.0.1:8088"
+"""The default address of `hvc console`, `hvc up --console` and the compose project."""
+POLL_INTERVAL_S: Final = 0.1
+START_TIMEOUT_S: Final = 60.0
+WAIT_TIMEOUT_S: Final = 30.0
+Condition = Callable[[ClusterStatus], object]
+Named = TypeVar("Named", Group, Node)
 
 
-class Described(TypedDict, total=False):
-    """A lab in a few words; see `lab_file.text`."""
+class LabOptions(TypedDict, total=False):
+    """The arguments of `lab_file.render`."""
 
     nodes: int
     vms: Vms
@@ -34,163 +37,247 @@ class Described(TypedDict, total=False):
 
 
 class Lab(Connection):
-    """A lab. Every method raises Problem when it cannot do what it is asked."""
+    """A running lab. Methods raise `LabError` or a subclass on failure. Timeouts are in seconds."""
 
-    def __init__(self, api: str, served: Served | None = None) -> None:
+    def __init__(self, api: str, process: LabProcess | None = None) -> None:
         super().__init__(api)
-        self._served = served
+        self._process = process
 
     @classmethod
     def up(
         cls,
         file: str | os.PathLike[str] | None = None,
         *,
-        timeout: float = HEALTHY_S,
+        timeout: float = START_TIMEOUT_S,
         trust: bool = False,
-        **described: Unpack[Described],
+        **options: Unpack[LabOptions],
     ) -> Self:
-        """Start a lab, and return when it is healthy. It ends with `close`, and with this process at the latest.
+        """Start a lab and wait until it is healthy. It stops on `close`, or when this process exits.
 
-        From a lab file, or in words: `Lab.up(nodes=5, vms=["web", "db"], profile="ws2025", witness="cloud")`.
+        Pass a lab file, or options: `Lab.up(nodes=5, vms=["web", "db"], profile="ws2025", witness="cloud")`.
         `trust=True` is `hvc up --trust`: it allows the file's commands, outside paths and outside addresses.
         """
-        served = Served(file, timeout, dict(described), trust=trust)
-        return cls(served.api, served)
+        process = LabProcess(file, timeout, dict(options), trust=trust)
+        return cls(process.api, process)
 
     @classmethod
-    def attach(cls, address: str = CONSOLE) -> Self:
-        """A lab that runs already, by the address of its console; `close` leaves it as it is."""
-        lab = cls(_api(address))
+    def attach(cls, address: str = DEFAULT_ADDRESS) -> Self:
+        """Connect to a running lab through its console's address. `close` leaves that lab running."""
+        lab = cls(_api_url(address))
         try:
-            lab.cluster()
+            lab.status()
         except BaseException:
             lab.close()
             raise
         return lab
 
     @property
-    def state(self) -> Path | None:
-        """The folder with the data and the logs of a lab that was started here. It is gone once the lab has ended."""
-        return None if self._served is None else Path(self._served.state)
+    def state_dir(self) -> Path | None:
+        """The folder with the lab's data and logs, deleted when the lab stops. None for an attached lab."""
+        return None if self._process is None else self._process.state_dir
 
-    def wait(self, until: Until | None = None, *, timeout: float = 30.0) -> Cluster:
-        """Look until that is so; without `until`, until every node is up and every VM online. Returns the last look."""
-        ends = time.monotonic() + timeout
-        while not (until or _healthy)(now := self.cluster()):
-            _patient(now, ends, timeout)
-            time.sleep(LOOK_S)
-        return now
+    def vm(self, name: str) -> Group:
+        """Return the current state of a VM or another role. Names are case-insensitive."""
+        return _find("VM", name, self.groups())
 
-    def mend(self, *, timeout: float = 30.0) -> Cluster:
-        """Undo every fault, and what operators have asked of nodes and VMs; return when the lab is healthy."""
-        for name, wanted in states.to_repair(self.cluster()):
-            getattr(self, name)(**wanted)
-        for name, wanted in states.to_undo(self.wait(states.leads, timeout=timeout)):
-            getattr(self, name)(**wanted)
-        return self.wait(timeout=timeout)
+    def node(self, name: str) -> Node:
+        """Return the current state of a node. Names are case-insensitive."""
+        return _find("node", name, self.nodes())
 
-    def story(self, since_us: int = 0) -> str:
-        """How the lab is, and what was recorded after that instant (microseconds since 1970), for a person."""
-        return states.story(self.cluster(), self.facts(since=since_us), since_us)
+    def wait_until(
+        self, condition: Condition, what: str = "the condition", *, timeout: float = WAIT_TIMEOUT_S
+    ) -> ClusterStatus:
+        """Poll until `condition(status)` is true and return that status. `what` is used in the timeout message."""
+        return next(status for status in self._poll(what, timeout) if condition(status))
+
+    def wait_until_healthy(self, *, timeout: float = WAIT_TIMEOUT_S) -> ClusterStatus:
+        """Wait until every process is running, every node is up and every VM is online."""
+        return self.wait_until(lambda status: status.healthy, "a healthy lab", timeout=timeout)
+
+    def wait_until_online(self, name: str, *, not_on: str | None = None, timeout: float = WAIT_TIMEOUT_S) -> Group:
+        """Wait until a VM or role is online and its owner confirms that it is running. Return the VM.
+
+        A killed or frozen owner cannot confirm, so this waits for the failover. An owner that was only cut off keeps
+        running the VM for a while: pass its name as `not_on`.
+        """
+        return _find("VM", name, self.wait_until(*_is_online(name, not_on), timeout=timeout).groups)
+
+    def reset(self, *, timeout: float = WAIT_TIMEOUT_S) -> ClusterStatus:
+        """Restart processes, heal links, bring nodes, VMs and the witness back, and wait until the lab is healthy.
+
+        VMs stay on their current nodes. Changed settings, such as node weights, are not restored.
+        """
+        for method, arguments in repair_faults(self.status()):
+            getattr(self, method)(**arguments)
+        for method, arguments in undo_operations(self.wait_until(has_leader, "quorum", timeout=timeout)):
+            getattr(self, method)(**arguments)
+        polls = self._poll("a healthy lab", timeout)
+        while True:
+            status = next(polls)
+            if witness := failed_witness(status):
+                self.online(witness, wait_s=0)
+            elif status.healthy:
+                return status
+
+    def timeline(self, since_us: int = 0) -> str:
+        """Return a readable report of the lab's state and its facts after `since_us` (microseconds since 1970)."""
+        return format_timeline(self.status(), self.facts(since=since_us), since_us)
 
     def close(self) -> None:
-        """Let go of the lab; one that was started here ends, and leaves nothing."""
+        """Close the connection. A lab started by `up` is stopped and its files are deleted."""
         self._http.close()
-        if self._served is not None:
-            self._served.end()
-            self._served = None
+        if self._process is not None:
+            self._process.stop()
+            self._process = None
+
+    def _poll(self, what: str, timeout: float) -> Iterator[ClusterStatus]:
+        deadline = time.monotonic() + timeout
+        while True:
+            yield (status := self.status())
+            if time.monotonic() >= deadline:
+                raise _timed_out(what, timeout, status)
+            time.sleep(POLL_INTERVAL_S)
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, where: TracebackType | None
-    ) -> None:
+    def __exit__(self, *exc_info: object) -> None:
         self.close()
 
 
 class AsyncLab(AsyncConnection):
-    """The same, for programs that await."""
+    """The asyncio version of `Lab`."""
 
-    def __init__(self, api: str, served: Served | None = None) -> None:
+    def __init__(self, api: str, process: LabProcess | None = None) -> None:
         super().__init__(api)
-        self._served = served
+        self._process = process
 
     @classmethod
     async def up(
         cls,
         file: str | os.PathLike[str] | None = None,
         *,
-        timeout: float = HEALTHY_S,
+        timeout: float = START_TIMEOUT_S,
         trust: bool = False,
-        **described: Unpack[Described],
+        **options: Unpack[LabOptions],
     ) -> Self:
-        """See Lab.up."""
-        served = await asyncio.to_thread(Served, file, timeout, dict(described), trust=trust)
-        return cls(served.api, served)
+        """See `Lab.up`."""
+        process = await asyncio.to_thread(LabProcess, file, timeout, dict(options), trust=trust)
+        return cls(process.api, process)
 
     @classmethod
-    async def attach(cls, address: str = CONSOLE) -> Self:
-        """See Lab.attach."""
-        lab = cls(_api(address))
+    async def attach(cls, address: str = DEFAULT_ADDRESS) -> Self:
+        """See `Lab.attach`."""
+        lab = cls(_api_url(address))
         try:
-            await lab.cluster()
+            await lab.status()
         except BaseException:
             await lab.close()
             raise
         return lab
 
     @property
-    def state(self) -> Path | None:
-        """See Lab.state."""
-        return None if self._served is None else Path(self._served.state)
+    def state_dir(self) -> Path | None:
+        """See `Lab.state_dir`."""
+        return None if self._process is None else self._process.state_dir
 
-    async def wait(self, until: Until | None = None, *, timeout: float = 30.0) -> Cluster:
-        """See Lab.wait."""
-        ends = time.monotonic() + timeout
-        while not (until or _healthy)(now := await self.cluster()):
-            _patient(now, ends, timeout)
-            await asyncio.sleep(LOOK_S)
-        return now
+    async def vm(self, name: str) -> Group:
+        """See `Lab.vm`."""
+        return _find("VM", name, await self.groups())
 
-    async def mend(self, *, timeout: float = 30.0) -> Cluster:
-        """See Lab.mend."""
-        for name, wanted in states.to_repair(await self.cluster()):
-            await getattr(self, name)(**wanted)
-        for name, wanted in states.to_undo(await self.wait(states.leads, timeout=timeout)):
-            await getattr(self, name)(**wanted)
-        return await self.wait(timeout=timeout)
+    async def node(self, name: str) -> Node:
+        """See `Lab.node`."""
+        return _find("node", name, await self.nodes())
 
-    async def story(self, since_us: int = 0) -> str:
-        """See Lab.story."""
-        return states.story(await self.cluster(), await self.facts(since=since_us), since_us)
+    async def wait_until(
+        self, condition: Condition, what: str = "the condition", *, timeout: float = WAIT_TIMEOUT_S
+    ) -> ClusterStatus:
+        """See `Lab.wait_until`."""
+        return await anext(status async for status in self._poll(what, timeout) if condition(status))
+
+    async def wait_until_healthy(self, *, timeout: float = WAIT_TIMEOUT_S) -> ClusterStatus:
+        """See `Lab.wait_until_healthy`."""
+        return await self.wait_until(lambda status: status.healthy, "a healthy lab", timeout=timeout)
+
+    async def wait_until_online(
+        self, name: str, *, not_on: str | None = None, timeout: float = WAIT_TIMEOUT_S
+    ) -> Group:
+        """See `Lab.wait_until_online`."""
+        return _find("VM", name, (await self.wait_until(*_is_online(name, not_on), timeout=timeout)).groups)
+
+    async def reset(self, *, timeout: float = WAIT_TIMEOUT_S) -> ClusterStatus:
+        """See `Lab.reset`."""
+        for method, arguments in repair_faults(await self.status()):
+            await getattr(self, method)(**arguments)
+        for method, arguments in undo_operations(await self.wait_until(has_leader, "quorum", timeout=timeout)):
+            await getattr(self, method)(**arguments)
+        polls = self._poll("a healthy lab", timeout)
+        while True:
+            status = await anext(polls)
+            if witness := failed_witness(status):
+                await self.online(witness, wait_s=0)
+            elif status.healthy:
+                return status
+
+    async def timeline(self, since_us: int = 0) -> str:
+        """See `Lab.timeline`."""
+        return format_timeline(await self.status(), await self.facts(since=since_us), since_us)
 
     async def close(self) -> None:
-        """See Lab.close."""
+        """See `Lab.close`."""
         await self._http.aclose()
-        if self._served is not None:
-            await asyncio.to_thread(self._served.end)
-            self._served = None
+        if self._process is not None:
+            await asyncio.to_thread(self._process.stop)
+            self._process = None
+
+    async def _poll(self, what: str, timeout: float) -> AsyncIterator[ClusterStatus]:
+        deadline = time.monotonic() + timeout
+        while True:
+            yield (status := await self.status())
+            if time.monotonic() >= deadline:
+                raise _timed_out(what, timeout, status)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, where: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *exc_info: object) -> None:
         await self.close()
 
 
-def _api(address: str) -> str:
+def _api_url(address: str) -> str:
     return address.rstrip("/").removesuffix("/api/v1") + "/api/v1"
 
 
-def _healthy(now: Cluster) -> bool:
-    return now["healthy"]
+def _find(kind: str, name: str, items: Sequence[Named]) -> Named:
+    for item in items:
+        if item.name.lower() == name.lower():
+            return item
+    names = ", ".join(item.name for item in items)
+    remedy = f"the lab has {names}" if items else "the lab has none, or no node is running"
+    raise NotFoundError(f"there is no {kind} '{name}'", remedy)
 
 
-def _patient(now: Cluster, ends: float, timeout: float) -> None:
-    """Raises Problem when the time is over."""
-    if time.monotonic() >= ends:
-        missing = "; ".join(now["missing"]) or "the lab is healthy, but not as it was waited for"
-        raise Problem(f"not so after {timeout:g} s: {missing}", "see `story()`, or allow more time", exit=5)
+def _is_online(name: str, not_on: str | None) -> tuple[Condition, str]:
+    """Return the condition of `wait_until_online` and its description."""
+
+    def condition(status: ClusterStatus) -> bool:
+        if status.quorum is None or not status.quorum.held:
+            return False
+        group = _find("VM", name, status.groups)
+        if group.state != "ONLINE" or group.owner is None:
+            return False
+        if not_on is not None and _find("node", not_on, status.nodes).name == group.owner:
+            return False
+        return group.name in _find("node", group.owner, status.nodes).vms
+
+    return condition, f"{name} to come online" + (f" on a node other than {not_on}" if not_on else "")
+
+
+def _timed_out(what: str, timeout: float, status: ClusterStatus) -> LabTimeoutError:
+    problems = list(status.problems)
+    problems += [f"{group.name} was taken offline" for group in status.groups if not group.desired_online]
+    if witness := failed_witness(status):
+        problems.append(f"{witness} is offline")
+    detail = f"timed out after {timeout:g} s waiting for {what}: {'; '.join(problems) or 'the lab is healthy'}"
+    return LabTimeoutError(detail, "see `timeline()`, or raise `timeout`")

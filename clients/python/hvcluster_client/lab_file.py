@@ -1,4 +1,4 @@
-"""Writes the lab file of a cluster that is described in a few words; a file of your own can say much more."""
+"""Generates a simple lab file from the options of `Lab.up`."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ Vms = int | Sequence[str]
 WITNESS_SIZE: Final = "64 MiB"
 VM_SIZE: Final = "16 GiB"
 """Sparse: only written blocks take space. It holds a week of 50 writes per second."""
-BOOT_MS: Final = 200
-"""Of a VM; a tenth of that, as every time in a lab of this kind."""
+BOOT_DELAY_MS: Final = 200
+"""Like all durations, this is divided by ten under `timing = "lab"`."""
 
 
-def text(
+def render(
     *,
     nodes: int = 3,
     vms: Vms = 1,
@@ -22,9 +22,9 @@ def text(
     witness: Witness | None = "disk",
     name: str = "TEST",
 ) -> str:
-    """A lab file: nodes HyperV-1 and on, VMs by their names or D1 and on, each with a LUN of its own.
+    """Return a lab file with nodes HyperV-1, HyperV-2, ... and one LUN per VM.
 
-    From `ws2016` on, a cluster waits for a host that fell silent before it starts its VMs elsewhere: 24 s here.
+    `vms` is a list of names, or a count for D1, D2, ...
     """
     return "\n".join(
         _lines(nodes, [f"D{n + 1}" for n in range(vms)] if isinstance(vms, int) else vms, profile, witness, name)
@@ -41,5 +41,5 @@ def _lines(nodes: int, vms: Sequence[str], profile: str, witness: Witness | None
         yield from ("[witness]", f'kind = "{witness}"')
     for lun, vm in enumerate(vms, 2):
         yield from ("[[lun]]", f"id = {lun}", f'size = "{VM_SIZE}"')
-        yield from ("[[vm]]", f'name = "{vm}"', f"lun = {lun}", f"boot_delay_ms = {BOOT_MS}")
+        yield from ("[[vm]]", f'name = "{vm}"', f"lun = {lun}", f"boot_delay_ms = {BOOT_DELAY_MS}")
     yield ""

@@ -1,7 +1,7 @@
-"""Fixtures for pytest: `cluster`, a lab of the test's own, and `shared_cluster`, one lab for many tests.
+"""pytest fixtures: `cluster` gives each test a new lab, and `shared_cluster` reuses one lab across tests.
 
-What lab it is says a marker: `@pytest.mark.cluster(nodes=5, witness=None)`, or `@pytest.mark.cluster("lab.toml")`; it
-takes what `Lab.up` takes. When a test fails, the report tells what happened in its lab meanwhile.
+The `cluster` marker takes the arguments of `Lab.up`: `@pytest.mark.cluster(nodes=5, witness=None)` or
+`@pytest.mark.cluster("lab.toml")`. The report of a failed test includes the lab's timeline.
 """
 
 from __future__ import annotations
@@ -11,92 +11,93 @@ from typing import Any, Final
 
 import pytest
 
+from .errors import LabError
 from .lab import Lab
-from .state import settings
-from .wire import Problem
+from .models import ClusterStatus
 
-MARKER: Final = "cluster"
-MEND_S: Final = 20.0
-"""A shared lab that takes longer to be healthy again is replaced by a new one."""
+RESET_TIMEOUT_S: Final = 20.0
+"""A shared lab that takes longer to become healthy is replaced."""
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Explain the marker."""
-    text = "cluster(file, *, trust, nodes, vms, profile, witness): the lab of `cluster` and `shared_cluster`"
+    """Register the marker."""
+    text = "cluster(file, *, trust, nodes, vms, profile, witness): configure the lab of `cluster` and `shared_cluster`"
     config.addinivalue_line("markers", text)
 
 
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest) -> Iterator[Lab]:
-    """A healthy lab that no other test has seen."""
-    with _up(request) as lab:
+    """Provide a new, healthy lab for this test."""
+    args, kwargs = _marker_arguments(request)
+    with Lab.up(*args, **kwargs) as lab:
         yield lab
 
 
 @pytest.fixture
-def shared_cluster(request: pytest.FixtureRequest, _shared: dict[str, _Shared]) -> Lab:
-    """A healthy lab that other tests have used as well: it was mended, and is as it was at its beginning.
+def shared_cluster(request: pytest.FixtureRequest, _shared_labs: dict[str, _SharedLab]) -> Lab:
+    """Provide a healthy lab that is reset between tests, or replaced if a test changed its settings.
 
-    Tests with different markers have different labs. So has each process of pytest-xdist.
+    Each distinct marker, and each pytest-xdist worker, has its own lab.
     """
-    key = repr(_wanted(request))
-    known = _shared.get(key)
-    if known is not None and not known.as_new():
-        known.lab.close()
-        known = None
-    if known is None:
-        known = _shared[key] = _Shared(_up(request))
-    return known.lab
+    args, kwargs = _marker_arguments(request)
+    key = repr((args, kwargs))
+    if key in _shared_labs and not _shared_labs[key].reset():
+        _shared_labs.pop(key).lab.close()
+    if key not in _shared_labs:
+        _shared_labs[key] = _SharedLab(Lab.up(*args, **kwargs))
+    return _shared_labs[key].lab
 
 
-class _Shared:
-    """A lab, and the settings that it began with."""
+class _SharedLab:
+    """A lab and its initial settings."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
-        self._settings = settings(lab.cluster())
+        self._settings = _settings(lab.status())
 
-    def as_new(self) -> bool:
-        """Mend it; whether nothing is left of what tests did to it."""
+    def reset(self) -> bool:
+        """Reset the lab. Return True if it is healthy and has its initial settings."""
         try:
-            return bool(settings(self.lab.mend(timeout=MEND_S)) == self._settings)
-        except Problem:
+            return _settings(self.lab.reset(timeout=RESET_TIMEOUT_S)) == self._settings
+        except LabError:
             return False
 
 
+def _settings(status: ClusterStatus) -> tuple[object, ...]:
+    """Return the configuration that a test may have changed, without anything that a failover changes."""
+    return (
+        status.cluster_id,
+        status.properties,
+        sorted((node.name, node.weight, node.evicted) for node in status.nodes),
+        sorted((group.name, [resource.name for resource in group.resources]) for group in status.groups),
+        status.quorum and (status.quorum.mode, status.quorum.forced),
+    )
+
+
 @pytest.fixture(scope="session")
-def _shared() -> Iterator[dict[str, _Shared]]:
-    labs: dict[str, _Shared] = {}
+def _shared_labs() -> Iterator[dict[str, _SharedLab]]:
+    labs: dict[str, _SharedLab] = {}
     yield labs
-    for each in labs.values():
-        each.lab.close()
+    for shared in labs.values():
+        shared.lab.close()
 
 
-def _wanted(request: pytest.FixtureRequest) -> tuple[tuple[Any, ...], dict[str, Any]]:
-    marker = request.node.get_closest_marker(MARKER)
+def _marker_arguments(request: pytest.FixtureRequest) -> tuple[tuple[Any, ...], dict[str, Any]]:
+    marker = request.node.get_closest_marker("cluster")
     return (marker.args, marker.kwargs) if marker is not None else ((), {})
-
-
-def _up(request: pytest.FixtureRequest) -> Lab:
-    arguments, words = _wanted(request)
-    return Lab.up(*arguments, **words)
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Tell what happened in the labs of a test that failed."""
+    """Add the timeline of each lab to the report of a failed test."""
     report = yield
     if report.failed and call.when == "call" and isinstance(item, pytest.Function):
-        labs = {id(each): each for each in item.funcargs.values() if isinstance(each, Lab)}
-        for lab in labs.values():
-            report.sections.append(("lab of hvcluster, since the test began", _story(lab, int(call.start * 1e6))))
+        for lab in dict.fromkeys(value for value in item.funcargs.values() if isinstance(value, Lab)):
+            try:
+                timeline = lab.timeline(int(call.start * 1e6))
+            except LabError as error:
+                timeline = str(error)
+            report.sections.append(("hvcluster timeline", timeline))
     return report
-
-
-def _story(lab: Lab, since_us: int) -> str:
-    try:
-        return lab.story(since_us)
-    except Problem as problem:
-        return str(problem)

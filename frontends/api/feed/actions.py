@@ -100,7 +100,7 @@ _ACTIONS: Final = (
     Action("stop", "node", faults.stop, {"name": "HyperV-1"}),
     Action("shutdown", "node", faults.shutdown, {"name": "HyperV-1"}),
     Action("wipe", "node", faults.wipe, {"name": "HyperV-1"}),
-    Action("cut", "node", faults.cut, {"name": "HyperV-1", "wires": ["bus:A"]}),
+    Action("cut", "node", faults.cut, {"name": "HyperV-1", "links": ["bus:A"]}),
     Action("heal", "node", faults.heal, {"name": "HyperV-1"}),
     Action("clear-quarantine", "node", faults.clear_quarantine, {"name": "HyperV-1"}),
     Action("pause", "node", nodes.pause, {"name": "HyperV-1", "drain": True}),

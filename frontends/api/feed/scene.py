@@ -149,7 +149,7 @@ def of_status(status: json_models.Status, definition: ClusterDefinition) -> Scen
     cluster["term"] = status["term"] or 0
     if quorum is not None:
         cluster["quorum"], cluster["forced"] = quorum["held"], quorum["forced"]
-        cluster["votes"], cluster["needed"] = quorum["votes"], quorum["needed"]
+        cluster["votes"], cluster["needed"] = quorum["votes"], quorum["votes_needed"]
         cluster["witness"] = "" if quorum["mode"] == "NodeMajority" else cluster["witness"]
         cluster["witness_vote"] = quorum["witness_vote"]
         cluster["witness_holder"] = quorum["witness_holder"] or ""
@@ -164,9 +164,8 @@ def of_status(status: json_models.Status, definition: ClusterDefinition) -> Scen
         shown["owner"], shown["generation"] = group["owner"] or "", group["generation"]
         shown["state"] = "Unmonitored" if group["unmonitored"] else group["state"].capitalize()
         shown["to"], shown["why"] = group["moving_to"] or "", group["reason"]
-    nodes = {f":{node.name.lower()}": node.name for node in definition.nodes}
     for lun in status["luns"] or ():
-        held = next((name for end, name in nodes.items() if (lun["holder"] or "").endswith(end)), "")
+        held = lun["holder"] if lun["holder"] in scene["nodes"] else ""
         scene["luns"].setdefault(str(lun["lun"]), {"use": lun["use"], "holder": ""})["holder"] = held
     scene["processes"] = {name: state for name, state in lives.items() if name not in scene["nodes"]}
     return scene
@@ -174,7 +173,7 @@ def of_status(status: json_models.Status, definition: ClusterDefinition) -> Scen
 
 def node_state(node: json_models.Node) -> str:
     """How a node is, in one word of the product's."""
-    if node["outside"]:
+    if node["evicted"]:
         return "Evicted"
     if node["status"] not in (None, "NORMAL"):
         return str(node["status"]).capitalize()

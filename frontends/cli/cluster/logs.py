@@ -174,7 +174,7 @@ def events(
         ]
         for entry in rows[-last:] if last is not None else rows:
             if as_json:
-                click.echo(json.dumps(event_log.row(entry)))
+                click.echo(json.dumps(event_log.row(entry, driver.definition)))
                 continue
             level, where = entry.event.level.name.capitalize(), entry.event.channel.name.capitalize()
             when = stamp(entry.fact.wall_us)
@@ -217,7 +217,7 @@ def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: b
             async for told in _facts(observer, driver, follow):
                 if (not ids or told.node in ids) and (not wanted or told.line.kind in wanted):
                     name = driver.definition.node_name(told.node)
-                    click.echo(json.dumps(as_model(told, name)) if as_json else _log_line(told, name))
+                    click.echo(json.dumps(as_model(told, driver.definition)) if as_json else _log_line(told, name))
 
     asyncio.run(work(selector.driver()))
 

@@ -58,7 +58,7 @@ def _show_state(label: ui.label, lab: Shown) -> None:
     cluster = lab.scene["cluster"]
     held = cluster["quorum"]
     text = f"{cluster['name']}: quorum {'held' if held else 'lost'}"
-    missing = lab.status["missing"] if held and isinstance(lab, Lab) and lab.status is not None else []
+    missing = lab.status["problems"] if held and isinstance(lab, Lab) and lab.status is not None else []
     if missing:
         text += f", not healthy: {missing[0][:MAX_PROBLEM_CHARS]}"
     label.set_text(text)

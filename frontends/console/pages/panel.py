@@ -63,7 +63,7 @@ def _node(name: str) -> list[Offer]:
         "Cut from the array": ["array"],
     }
     return [
-        *(Offer("Break", label, "cut", {"name": name, "wires": wires}, alive) for label, wires in cuts.items()),
+        *(Offer("Break", label, "cut", {"name": name, "links": wires}, alive) for label, wires in cuts.items()),
         Offer("Mend", "Heal all wires", "heal", {"name": name}, alive),
         Offer("Plan", "Drain", "pause", {"name": name, "drain": True}, alive),
         Offer("Plan", "Resume", "resume", {"name": name, "failback": "immediate"}, alive),
@@ -81,7 +81,7 @@ def _group(name: str, scene: Scene) -> list[Offer]:
     if group["kind"] != "VM":
         return found
     breaks = {"Crash it": "crash", "Hang it": "hang", "Crash its application": "application"}
-    return [*(Offer("Break", label, "break-vm", {"vm": name, "how": how}) for label, how in breaks.items()), *found]
+    return [*(Offer("Break", label, "break-vm", {"vm": name, "fault": how}) for label, how in breaks.items()), *found]
 
 
 def sensible(offer: Offer, name: str, scene: Scene) -> bool:

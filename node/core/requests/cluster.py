@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from model.cluster.definition import FileWitnessKind
 from model.cluster.properties import CHANGEABLE, LIMITS, Properties, problems, with_changes
 from model.cluster.vocabulary import Instant, NodeId
 from model.cluster.votes import Configuration, Voter
@@ -16,7 +17,7 @@ from node.core.database.database import Database
 from node.core.interface.commands import SetProperty, SetWeight, UseWitness
 from node.core.interface.operator_requests import SetClusterProperty, SetNodeWeight, SetQuorum
 from node.core.membership.node_status import NodeStatus
-from node.core.quorum.witness import Witness
+from node.core.quorum.witness import HoldState, Witness
 from node.core.raft.state import RaftState
 
 from .decision import Decision, Outcome, refused
@@ -79,6 +80,17 @@ class QuorumRequests:
             return Outcome(True, "ok", "the disk alone has a vote" if only else text)
 
         return Decision(None, (UseWitness(used, only),), watch)
+
+    def is_file_witness(self, resource: str) -> bool:
+        """Return True if `resource` names this cluster's file share or cloud witness."""
+        names = [kind.resource_name for kind in FileWitnessKind]
+        return self.witness is not None and not self.witness.has_copy and resource in names
+
+    def start_witness(self, now: Instant, resource: str) -> Decision:
+        """Retry a failed witness now instead of after WitnessRestartInterval (Start-ClusterResource)."""
+        if self.witness is not None and self.witness.hold is HoldState.NONE:
+            self.witness.timer(now)
+        return Decision(Outcome(True, "ok", f"{resource} is being brought online"))
 
     def refusal_without(self, now: Instant, node: NodeId) -> str | None:
         """Why a node's vote must not be taken away now, or None."""

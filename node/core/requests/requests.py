@@ -172,6 +172,8 @@ class Requests:
                 decision = cancel(self._database(), self._nodes(), request)
             case SetGroupOnline():
                 decision = set_online(self._database(), request)
+            case SetResourceOnline(resource, online=True) if self._quorum.is_file_witness(resource):
+                decision = self._quorum.start_witness(now, resource)
             case SetResourceOnline() | FailResource():
                 decision = groups.decide(self._database(), request)
             case SetNodePaused():

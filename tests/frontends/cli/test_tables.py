@@ -165,13 +165,13 @@ def test_what_is_wrong_now_is_said_with_its_end_and_its_remedy(retry_ms: int | N
     assert f"D1: it failed over 2 times within the failover period; {words} To retry now: hvc online D1" in text
     assert f"Shop web: IsAlive failed: exit status 1; {words} To retry now: hvc online 'Shop web'" in text
     assert "believed" not in text
-    problems = json_views.as_json(look, Addresses())["problems"]
+    problems = json_views.as_json(look, Addresses())["waiting"]
     assert isinstance(problems, list)
     assert problems[0] == {
         "name": "D1",
         "reason": "it failed over 2 times within the failover period",
         "retry_in_s": None if retry_ms is None else retry_ms / 1000,
-        "try_now": "hvc online D1",
+        "remedy": "hvc online D1",
     }
     assert "To retry now" not in shown(snapshot(answer(2, ALL)), 200)
 

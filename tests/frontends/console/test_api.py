@@ -84,7 +84,7 @@ def test_a_kill_by_post_is_explained_by_get(console: Console) -> None:
     with following:
         lines = [following.readline().decode() for _ in range(3)]
     fact = json.loads(lines[2].removeprefix("data: "))
-    assert (fact["kind"], fact["about"]["group"]) == ("VM_ONLINE", "D1")
+    assert (fact["kind"], fact["attributes"]["group"]) == ("VM_ONLINE", "D1")
     why = ask(console, "why/d1")[1]
     assert (why["previous_owner"], why["trigger"]) == (owner, "node")
     until(lambda: 1135 in {event["id"] for event in ask(console, "events")[1]}, SOON_S, "what the leader has recorded")
@@ -109,7 +109,7 @@ def test_what_is_refused_is_a_problem_with_a_remedy(
 ) -> None:
     """A: RFC 9457 problems that say what to do, with the exit status that hvc would have had."""
     code, problem = ask(console, path, body)
-    assert (code, problem["exit"], problem["status"]) == (status, exit_status, status)
+    assert (code, problem["exit_code"], problem["status"]) == (status, exit_status, status)
     assert words in problem["remedy"]
 
 
@@ -135,7 +135,7 @@ def test_a_console_without_a_lab_waits_for_one(tmp_path: Path) -> None:
     try:
         console = Console(address_of(process), Hvc(tmp_path), process)
         code, problem = ask(console, "cluster")
-        assert (code, problem["exit"]) == (HTTPStatus.NOT_FOUND, Exit.NOT_FOUND)
+        assert (code, problem["exit_code"]) == (HTTPStatus.NOT_FOUND, Exit.NOT_FOUND)
         assert "hvc up" in problem["remedy"]
     finally:
         assert ended(process) == 0

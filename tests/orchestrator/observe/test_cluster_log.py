@@ -82,7 +82,7 @@ def test_from_2016_on_the_log_has_sections_and_marks_verbose_lines() -> None:
 def test_an_event_is_a_fact_with_an_id() -> None:
     """One event per fact that carries an id, with the product's level and channel; other facts are none."""
     (entry,) = logs.entries(ALL, definition())
-    row = logs.row(entry)
+    row = logs.row(entry, definition())
     assert (row["id"], row["level"], row["channel"], row["computer"]) == (1135, "Critical", "System", "HyperV-1")
     assert row["time"] == "2014-06-10T07:54:34.099Z"
     message = row["message"]

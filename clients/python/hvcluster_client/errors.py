@@ -1,0 +1,55 @@
+"""The client's exceptions. All derive from `LabError`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+
+class LabError(Exception):
+    """A request to a lab failed.
+
+    `detail` describes the failure and `remedy` what to do about it. `status` is the HTTP status, or 0 if there was no
+    response. `exit_code` is the exit status that `hvc` uses for the same failure.
+    """
+
+    exit_code = 1
+
+    def __init__(self, detail: str, remedy: str = "", *, status: int = 0) -> None:
+        super().__init__(f"{detail}; {remedy}" if remedy else detail)
+        self.detail = detail
+        self.remedy = remedy
+        self.status = status
+
+
+class NotFoundError(LabError):
+    """There is no such lab, node, VM or file."""
+
+    exit_code = 3
+
+
+class RefusedError(LabError):
+    """The cluster refused the request."""
+
+    exit_code = 4
+
+
+class LabTimeoutError(LabError, TimeoutError):
+    """A request or a wait timed out. The operation may still complete."""
+
+    exit_code = 5
+
+
+class UnreachableError(LabError):
+    """The API, or the lab process that it needs, did not respond."""
+
+    exit_code = 8
+
+
+_BY_EXIT_CODE: Final = {kind.exit_code: kind for kind in LabError.__subclasses__()}
+
+
+def from_exit_code(exit_code: int, detail: str, remedy: str = "", *, status: int = 0) -> LabError:
+    """Return the exception for an exit status of `hvc`."""
+    error = _BY_EXIT_CODE.get(exit_code, LabError)(detail, remedy, status=status)
+    error.exit_code = exit_code
+    return error

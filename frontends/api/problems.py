@@ -1,0 +1,85 @@
+"""Error responses, as RFC 9457 problem documents with a remedy."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Annotated, Any, Final
+
+from fastapi import Request
+from fastapi.exceptions import RequestValidationError
+from fastapi.responses import JSONResponse
+from pydantic import BaseModel, Field
+from starlette.exceptions import HTTPException
+
+from orchestrator.errors import Exit, Failure
+from runtime.process import origin
+
+MEDIA_TYPE: Final = "application/problem+json"
+_STATUSES: Final = {
+    Exit.USAGE: HTTPStatus.UNPROCESSABLE_ENTITY,
+    Exit.NOT_FOUND: HTTPStatus.NOT_FOUND,
+    Exit.REFUSED: HTTPStatus.CONFLICT,
+    Exit.TIMEOUT: HTTPStatus.GATEWAY_TIMEOUT,
+    Exit.LAB_INVALID: HTTPStatus.UNPROCESSABLE_ENTITY,
+    Exit.UNREACHABLE: HTTPStatus.SERVICE_UNAVAILABLE,
+}
+"""The HTTP status for each exit status of `hvc`. All others map to 409 Conflict."""
+
+
+class ProblemDetails(BaseModel):
+    """The body of every error response. `exit_code` is the exit status that `hvc` uses for the same failure."""
+
+    type: Annotated[str, Field(examples=["urn:hvcluster:not-found"])]
+    title: Annotated[str, Field(examples=["Not found"])]
+    status: Annotated[int, Field(examples=[404])]
+    detail: Annotated[str, Field(examples=["there is no VM 'D7'"])]
+    instance: Annotated[str, Field(examples=["/api/v1/move"])]
+    remedy: Annotated[str, Field(examples=["did you mean 'D1'?"])] = ""
+    exit_code: Annotated[int, Field(examples=[3])] = int(Exit.FAILED)
+
+
+def _response(
+    request: Request, status: int, exit_status: Exit, detail: str, remedy: str = "", headers: Any = None
+) -> JSONResponse:
+    slug = exit_status.name.lower().replace("_", "-")
+    problem = ProblemDetails(
+        type=f"urn:hvcluster:{slug}",
+        title=slug.replace("-", " ").capitalize(),
+        status=status,
+        detail=detail,
+        instance=request.url.path,
+        remedy=remedy,
+        exit_code=exit_status,
+    )
+    return JSONResponse(problem.model_dump(), status, headers=headers, media_type=MEDIA_TYPE)
+
+
+async def on_failure(request: Request, failure: Exception) -> JSONResponse:
+    """Report a Failure with the same text as `hvc`."""
+    assert isinstance(failure, Failure)
+    status = _STATUSES.get(failure.status, HTTPStatus.CONFLICT)
+    return _response(request, status, failure.status, failure.text, failure.remedy)
+
+
+async def on_invalid_request(request: Request, error: Exception) -> JSONResponse:
+    """Report the first schema violation and the number of further ones."""
+    assert isinstance(error, RequestValidationError)
+    errors = error.errors()
+    first = errors[0]
+    where = ".".join(str(part) for part in first["loc"] if part != "body")
+    more = f", and {len(errors) - 1} more" if len(errors) > 1 else ""
+    detail = f"{where}: {first['msg']}{more}" if where else f"{first['msg']}{more}"
+    return _response(request, HTTPStatus.UNPROCESSABLE_ENTITY, Exit.USAGE, detail, "see /docs")
+
+
+def foreign_origin(request: Request) -> JSONResponse:
+    """Return the response to a request from a page of another site."""
+    remedy = "open the console at its own address, or use a client that is not a browser"
+    return _response(request, HTTPStatus.FORBIDDEN, Exit.REFUSED, origin.REFUSAL, remedy)
+
+
+async def on_http_error(request: Request, error: Exception) -> JSONResponse:
+    """Report a routing error, such as an unknown path or method."""
+    assert isinstance(error, HTTPException)
+    exit_status = Exit.NOT_FOUND if error.status_code == HTTPStatus.NOT_FOUND else Exit.USAGE
+    return _response(request, error.status_code, exit_status, str(error.detail), "see /docs", error.headers)
