@@ -50,7 +50,7 @@ def test_vm_fails_over_and_reset_restores_the_lab(lab: Lab) -> None:
 @pytest.mark.parametrize(("witness", "nodes"), [("file-share", 2), ("cloud", 3)])
 def test_reset_brings_a_failed_witness_online(witness: Literal["file-share", "cloud"], nodes: int) -> None:
     """Without help, the cluster retries the witness only after WitnessRestartInterval."""
-    with Lab.up(nodes=nodes, vms=0, witness=witness) as lab:
+    with Lab.up(nodes=nodes, vms=0, witness=witness, profile="ws2016") as lab:
         lab.wait_until(lambda status: status.quorum and status.quorum.witness_holder, "the witness")
         lab.kill("witness")
         lab.wait_until(lambda _: lab.facts(kind=["WITNESS_OFFLINE"]), "the witness to fail")
