@@ -1,7 +1,4 @@
-"""`make cmdlets`: writes the table of docs/cmdlets.md again from `CMDLETS`, the table by which `hvc` reads cmdlets.
-
-Only the rows are replaced. A test fails when the document is not current.
-"""
+"""Regenerate the table in docs/cmdlets.md from `CMDLETS`. Run with `make cmdlets`; a test checks that it is current."""
 
 from __future__ import annotations
 
@@ -16,7 +13,7 @@ HEAD: Final = "| cmdlet |"
 
 
 def main() -> None:
-    """Write the document."""
+    """Replace the table's rows."""
     lines = DOCUMENT.read_text(encoding="utf-8").splitlines()
     begin = next(at for at, line in enumerate(lines) if line.startswith(HEAD)) + 2
     end = next(at for at in range(begin, len(lines)) if not lines[at].startswith("|"))

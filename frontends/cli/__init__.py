@@ -110,7 +110,7 @@ def main() -> None:
 
 
 def run(arguments: list[str]) -> int:
-    """Run one command; returns its exit status. Raises nothing a person could cause."""
+    """Run a command line and return its exit status. Errors that a user can cause are printed, not raised."""
     from click.exceptions import Abort, ClickException, NoArgsIsHelpError
     from click.exceptions import Exit as ClickExit
 
@@ -136,16 +136,16 @@ def run(arguments: list[str]) -> int:
 
 
 def interrupted() -> int:
-    """Say that Ctrl-C has ended the command, and nothing after that; returns the exit status.
+    """Report Ctrl-C and return exit status 130.
 
-    Ctrl-C comes between any two steps. It may leave half an event loop behind, or a coroutine that nobody has begun,
-    and Python would report each as it tidies up.
+    The interrupt may leave a half-closed event loop or a coroutine that never started. Suppress the warnings that
+    Python would print about them on exit.
     """
     import warnings
 
     warnings.simplefilter("ignore", RuntimeWarning)
     sys.unraisablehook = lambda _: None
-    complain("interrupted")
+    _print_error("interrupted")
     return 130
 
 
@@ -165,44 +165,44 @@ def _run(line: Sequence[str]) -> int:
     return result if isinstance(result, int) else Exit.OK
 
 
-def command_of(words: Sequence[str]) -> click.Command:
-    """The command that these words name; it must exist."""
+def command_of(path: Sequence[str]) -> click.Command:
+    """Return the command at a path such as `("get", "node")`. The command must exist."""
     command: click.Command = cli
-    for word in words:
-        assert isinstance(command, click.Group), f"{word} is behind a command without others"
-        found = command.get_command(click.Context(command), word)
-        assert found is not None, f"there is no {word}"
+    for name in path:
+        assert isinstance(command, click.Group), f"{name} follows a command that has no subcommands"
+        found = command.get_command(click.Context(command), name)
+        assert found is not None, f"unknown command {name}"
         command = found
     return command
 
 
-def helps_of(words: Sequence[str]) -> dict[str, str]:
-    """The help of each option of the command that these words name."""
-    options = [param for param in command_of(words).params if isinstance(param, click.Option)]
+def helps_of(path: Sequence[str]) -> dict[str, str]:
+    """Map each option of a command to its help text."""
+    options = [param for param in command_of(path).params if isinstance(param, click.Option)]
     return {name: param.help or "" for param in options for name in param.opts}
 
 
-def options_of(words: Sequence[str]) -> dict[str, bool]:
-    """The options of the command that these words name, and whether each takes a value."""
-    options = [param for param in command_of(words).params if isinstance(param, click.Option)]
+def options_of(path: Sequence[str]) -> dict[str, bool]:
+    """Map each option of a command to whether it takes a value."""
+    options = [param for param in command_of(path).params if isinstance(param, click.Option)]
     return {name: not param.is_flag for param in options for name in param.opts}
 
 
 def _report(error: Failure | OSError | ExceptionGroup[Exception]) -> int:
     if isinstance(error, Failure):
-        complain(error.text, error.remedy)
+        _print_error(error.text, error.remedy)
         return error.status
     if isinstance(error, ExceptionGroup):
         inner = error.exceptions[0]
         if isinstance(inner, Failure | OSError | ExceptionGroup):
             return _report(inner)
         raise error
-    complain(f"{error.filename}: {error.strerror}" if error.filename else str(error))
+    _print_error(f"{error.filename}: {error.strerror}" if error.filename else str(error))
     return Exit.FAILED
 
 
-def complain(text: str, remedy: str = "") -> None:
-    """An error on standard error: what happened, then what to do."""
+def _print_error(text: str, remedy: str = "") -> None:
+    """Print an error and its remedy to standard error."""
     lines = text.splitlines() or [""]
     click.echo(f"hvc: {lines[0]}", err=True)
     for line in lines[1:]:

@@ -1,7 +1,4 @@
-"""`hvc completion`: prints the script with which a shell completes commands of `hvc`.
-
-Changes nothing; the shell's start-up file evaluates what is printed.
-"""
+"""`hvc completion`: print a shell completion script."""
 
 from __future__ import annotations
 
@@ -15,19 +12,21 @@ SHELLS = ("bash", "zsh", "fish")
 @click.command()
 @click.argument("shell", type=click.Choice(SHELLS))
 def completion(shell: str) -> None:
-    """Print what makes SHELL complete commands, cmdlets and options of hvc.
+    """Print the completion script for SHELL.
+
+    Add one of these lines to the shell's startup file:
 
     \b
-    eval "$(hvc completion bash)"                  in ~/.bashrc
-    eval "$(hvc completion zsh)"                   in ~/.zshrc
-    hvc completion fish | source                   in ~/.config/fish/config.fish
+    eval "$(hvc completion bash)"     ~/.bashrc
+    eval "$(hvc completion zsh)"      ~/.zshrc
+    hvc completion fish | source      ~/.config/fish/config.fish
     """
     from click.shell_completion import get_completion_class
 
     from . import cli
 
     kind = get_completion_class(shell)
-    assert kind is not None, "every shell of the choice has one"
+    assert kind is not None, "click supports every shell in SHELLS"
     try:
         click.echo(kind(cli, {}, "hvc", "_HVC_COMPLETE").source())
     except RuntimeError as error:

@@ -164,7 +164,7 @@ def test_a_search_says_where_it_was_cut_off(capsys: pytest.CaptureFixture[str]) 
     assert "states" in line["cut_off"]
     assert total == {"bounds": 1, "complete": 0, "broken": [], "states": line["states"]}
     assert cli.run(["sim", "exhaust", "nodes-woken", "--depth", "3"]) == 0
-    assert "holds so far, cut off at depth 3" in capsys.readouterr().out
+    assert "no violation so far, cut off at depth 3" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("arguments", ["no-such-bound", "--losses 11", "--seconds 0", "--states -1"])

@@ -1,1 +1,1 @@
-"""Commands of `hvc` about a running cluster: what is in it, why it is so, and changes to it."""
+"""Commands that inspect and operate a running cluster."""

@@ -14,7 +14,7 @@ from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import LabSelector, lab_options
 from orchestrator.errors import find
 
-from .vhd import FILE, tell
+from .vhd import FILE, show_percent
 
 if TYPE_CHECKING:
     from orchestrator.disks.checkpoint import Absence
@@ -26,42 +26,41 @@ Done = tuple[int, "Absence"]
 
 @click.group()
 def checkpoint() -> None:
-    """Keep a VM as it is now."""
+    """Save a VM or the cluster settings to a file."""
 
 
 @checkpoint.command("vm")
 @click.argument("vm", shell_complete=complete.groups)
 @click.argument("file", type=FILE, required=False)
-@click.option("--force", is_flag=True, help="Replace a file that is there already.")
-@click.option("--json", "as_json", is_flag=True, help="For scripts.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @lab_options
 def checkpoint_vm(vm: str, file: Path | None, force: bool, as_json: bool, selector: LabSelector) -> None:
-    """Write a VM to one file, VM.vhd if none is named: all that is needed to have it back, on any hardware.
+    """Save a VM to a fixed VHD file (default: VM.vhd).
 
-    A VM that runs is taken offline (saved, usually) while its disk is read, and brought online again; one that has
-    failed is not. If anything fails, there is no file and the VM is as it was. The file is a fixed VHD that other tools
-    open as well.
+    The file can be restored in any lab, and other tools can open it. A running VM is taken offline (usually saved)
+    during the copy and then brought back online; a failed VM is not. On error, no file is written and the VM returns to
+    its previous state.
 
     \b
-    hvc checkpoint vm D1                  D1.vhd
     hvc checkpoint vm D1 monday.vhd
-    hvc restore vm D1 monday.vhd          and it is Monday again
+    hvc restore vm D1 monday.vhd
     """
-    driver, vm = _meant(vm, selector)
-    wanted = file or Path(f"{vm}.vhd")
+    driver, vm = _find_vm(vm, selector)
+    path = file or Path(f"{vm}.vhd")
 
     async def work() -> Done:
         from orchestrator.disks import checkpoint as checkpoints
         from orchestrator.observe.observer import Observer
 
         async with Observer(driver) as observer:
-            return await checkpoints.checkpoint(observer, vm, wanted, tell, force=force)
+            return await checkpoints.checkpoint(observer, vm, path, show_percent, force=force)
 
     size, absence = asyncio.run(_until_stopped(work()))
     if as_json:
-        click.echo(json.dumps({"vm": vm, "file": str(wanted), "bytes": size, **_numbers(absence)}))
+        click.echo(json.dumps({"vm": vm, "file": str(path), "bytes": size, **_downtime_json(absence)}))
         return
-    click.echo(f"{wanted}: {vm} in one file of {size} bytes; {_wait(absence)}")
+    click.echo(f"saved {vm} to {path} ({size} bytes); {_describe_downtime(absence)}")
 
 
 @click.group()
@@ -72,49 +71,48 @@ def restore() -> None:
 @restore.command("vm")
 @click.argument("vm", shell_complete=complete.groups)
 @click.argument("file", type=FILE)
-@click.option("--json", "as_json", is_flag=True, help="For scripts.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @lab_options
 def restore_vm(vm: str, file: Path, as_json: bool, selector: LabSelector) -> None:
-    """Put a VM back to what a file has of it. What was written to its disk since then is gone.
+    """Restore a VM from a checkpoint file, discarding all later writes.
 
-    This mends what a failover cannot: a fault on the VM's own disk, which goes with it to every host. Hardware does not
-    matter: the file may come from a lab of other nodes. One that is damaged, too large or not of this VM is refused
-    while the VM runs on. Afterwards the VM is online, whatever it was before.
+    This fixes faults on the VM's own disk, which a failover cannot. The file may come from another lab. A file that is
+    damaged, too large or from a different VM is rejected without stopping the VM. Afterwards the VM is online, whatever
+    its previous state.
 
-    A node of a guest cluster has forgotten what it agreed to, and joins the others anew. So those have to run and to
-    hold quorum without it: restore one node after the other.
+    A restored guest cluster node rejoins as a new member, so the other guest nodes must have quorum without it. Restore
+    them one at a time.
 
     \b
-    hvc checkpoint vm D1 monday.vhd
     hvc restore vm D1 monday.vhd
-    hvc restore vm D1 monday.vhd --lab spare     the same VM on other hosts
+    hvc restore vm D1 monday.vhd --lab spare     on other hosts
     """
-    driver, vm = _meant(vm, selector)
+    driver, vm = _find_vm(vm, selector)
 
     async def work() -> Done:
         from orchestrator.disks import checkpoint as checkpoints
         from orchestrator.observe.observer import Observer
 
         async with Observer(driver) as observer:
-            return await checkpoints.restore(observer, vm, file, tell)
+            return await checkpoints.restore(observer, vm, file, show_percent)
 
     size, absence = asyncio.run(_until_stopped(work()))
     if as_json:
-        click.echo(json.dumps({"vm": vm, "file": str(file), "bytes": size, **_numbers(absence)}))
+        click.echo(json.dumps({"vm": vm, "file": str(file), "bytes": size, **_downtime_json(absence)}))
         return
-    click.echo(f"{vm} has the disk of {file}; {_wait(absence)}")
+    click.echo(f"restored {vm} from {file}; {_describe_downtime(absence)}")
     if absence.before is not None and absence.after is not None:
-        click.echo(f"its journal had {absence.before} records, and goes on behind {absence.after}")
+        click.echo(f"its journal had {absence.before} records and now has {absence.after}")
 
 
 @checkpoint.command("settings")
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @lab_options
 def checkpoint_settings(file: Path, selector: LabSelector) -> None:
-    """Write what has been set in a running cluster to a file: policies, owners, rules, votes, what is to be online.
+    """Save the cluster's policies, owners, rules, votes and desired states.
 
     \b
-    hvc backup monday.json
+    hvc checkpoint settings monday.json
     """
 
     async def work() -> str:
@@ -131,44 +129,44 @@ def checkpoint_settings(file: Path, selector: LabSelector) -> None:
 
 @restore.command("settings")
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@click.option("--dry-run", is_flag=True, help="Show what differs, and do nothing.")
+@click.option("--dry-run", is_flag=True, help="List the differences without applying them.")
 @lab_options
 def restore_settings(file: Path, dry_run: bool, selector: LabSelector) -> None:
-    """Put the settings of a backup back, on every node, whatever has been set since (an authoritative restore).
+    """Restore the cluster settings on every node (an authoritative restore).
 
-    Each difference is a request that the cluster may refuse; the first refusal ends it, and says what is left. Where
-    groups run is not changed, and nothing that VMs have written.
+    Differences are applied one at a time. If the cluster refuses one, the command stops and lists the rest. VM
+    placement and VM data do not change.
 
     \b
-    hvc restore monday.json --dry-run
-    hvc restore monday.json
+    hvc restore settings monday.json --dry-run
+    hvc restore settings monday.json
     """
 
     async def work() -> None:
         from orchestrator.observe.observer import Observer
         from orchestrator.operate import backups
 
-        kept = backups.load(file)
+        backup = backups.load(file)
         async with Observer(selector.driver()) as observer:
             if dry_run:
-                steps = backups.differences(kept, await backups.current(observer))
+                steps = backups.differences(backup, await backups.current(observer))
                 click.echo("\n".join(step.text for step in steps) or "nothing differs")
                 return
-            done = await backups.restore(observer, kept, click.echo)
+            done = await backups.restore(observer, backup, click.echo)
         click.echo(f"{done} settings restored" if done else "nothing differs")
 
     asyncio.run(work())
 
 
-def _meant(vm: str, selector: LabSelector) -> tuple[Driver, str]:
+def _find_vm(vm: str, selector: LabSelector) -> tuple[Driver, str]:
     driver = selector.driver()
     return driver, find("VM", vm, [group.name for group in driver.definition.groups if not group.resources])
 
 
 async def _until_stopped(work: Coroutine[Any, Any, Done]) -> Done:
-    """A signal ends the work as a failure would: what it has begun is put right first.
+    """Run `work`, cancelling it on a signal so that it can roll back.
 
-    However many come: `timeout` sends two, and a hard exit at the second would leave the VM offline.
+    Repeated signals are ignored: `timeout` sends two, and exiting on the second would leave the VM offline.
     """
     from runtime.process import loop
 
@@ -181,7 +179,7 @@ async def _until_stopped(work: Coroutine[Any, Any, Done]) -> Done:
     return done
 
 
-def _numbers(absence: Absence) -> dict[str, object]:
+def _downtime_json(absence: Absence) -> dict[str, object]:
     wait = None if absence.seconds is None else round(absence.seconds * 1000, 1)
     return {
         "online": absence.online,
@@ -191,9 +189,9 @@ def _numbers(absence: Absence) -> dict[str, object]:
     }
 
 
-def _wait(absence: Absence) -> str:
+def _describe_downtime(absence: Absence) -> str:
     if not absence.online:
-        return "it did not run before, and does not now"
+        return "it remains offline"
     if absence.seconds is None:
         return "it is online"
-    return f"it is online again, and was offline to its clients for {absence.seconds:.1f} s"
+    return f"it is online again after {absence.seconds:.1f} s of downtime"

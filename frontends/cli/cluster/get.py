@@ -1,8 +1,4 @@
-"""`hvc get`: shows one kind of thing of a lab, such as its nodes, groups or events.
-
-Each noun is a command, imported when it is called. Logs and events are in `logs`. All others take one look at the lab
-and print rows of `orchestrator.observe.inventory` in the form that was asked for.
-"""
+"""`hvc get`: list the objects of a cluster or its array, one subcommand per kind."""
 
 from __future__ import annotations
 
@@ -29,20 +25,20 @@ _OUTPUT = click.option(
 )
 
 
-def _command(noun: str, what: str, cmdlet: str) -> click.Command:
-    @click.command(noun, help=f"{what}\n\nExit status 8: no node answers. Columns are those of {cmdlet}.")
+def _command(noun: str, summary: str, cmdlet: str) -> click.Command:
+    @click.command(noun, help=f"{summary}\n\nThe columns match {cmdlet}. Exit status 8 if no node responds.")
     @click.argument("names", nargs=-1, metavar="[NAME]...")
     @_OUTPUT
-    @click.option("--where", "filters", multiple=True, metavar="COLUMN=VALUE,...", help="Only rows with such a value.")
+    @click.option("--where", "filters", multiple=True, metavar="COLUMN=VALUE,...", help="Show only matching rows.")
     @lab_options
     def command(names: tuple[str, ...], form: str, filters: tuple[str, ...], selector: LabSelector) -> int:
-        snapshot, addresses = asyncio.run(_look(selector.driver()))
+        snapshot, addresses = asyncio.run(_snapshot(selector.driver()))
         return _show(noun, names, filters, form, snapshot, addresses)
 
     return command
 
 
-async def _look(driver: Driver) -> tuple[Snapshot, Addresses]:
+async def _snapshot(driver: Driver) -> tuple[Snapshot, Addresses]:
     from orchestrator.observe.observer import Observer
 
     async with Observer(driver) as observer:
@@ -72,15 +68,15 @@ def _show(
     if text:
         click.echo(text)
     if snapshot.replies and not snapshot.quorum:
-        click.echo("hvc: quorum is not held: this is what was known last", err=True)
+        click.echo("hvc: the cluster has no quorum; showing the last known state", err=True)
     return Exit.OK if snapshot.replies else Exit.UNREACHABLE
 
 
 def _filter(text: str, columns: tuple[str, ...]) -> tuple[str, list[str]]:
-    """A column, and the values that it is to have one of, in lower case. Raises Failure."""
+    """Parse COLUMN=VALUE,... into the column and its lowercase values. Raises Failure if it is invalid."""
     name, equals, values = text.partition("=")
     if not equals:
-        raise Failure(Exit.USAGE, f"{text!r} names no value", "write COLUMN=VALUE, such as State=Up")
+        raise Failure(Exit.USAGE, f"invalid filter {text!r}", "write COLUMN=VALUE, such as State=Up")
     return find("column", name, columns), values.lower().split(",")
 
 

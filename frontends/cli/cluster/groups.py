@@ -1,7 +1,4 @@
-"""`hvc move`, `cancel-move`, `move-csv`, `online`, `offline`, `fail`, `pause`, `resume`, `probe`.
-
-Each hands its arguments to `orchestrator.operate`, and prints what came of it.
-"""
+"""Commands that move groups and take them online or offline."""
 
 from __future__ import annotations
 
@@ -18,7 +15,7 @@ if TYPE_CHECKING:
 
 
 _KIND = click.option(
-    "--kind", type=click.Choice(["group", "resource"]), help="What has that name; whichever does, if left out."
+    "--kind", type=click.Choice(["group", "resource"]), help="Restrict the name to groups or to resources."
 )
 
 
@@ -30,7 +27,7 @@ _KIND = click.option(
     "target",
     metavar="NODE",
     shell_complete=complete.nodes,
-    help="Where to; the best node if left out.",
+    help="Destination. Default: the best available node.",
 )
 @click.option(
     "--type",
@@ -38,10 +35,12 @@ _KIND = click.option(
     type=click.Choice(["live", "quick", "shutdown", "shutdown-force", "turn-off", "offline-action"]),
     default="live",
     show_default=True,
-    help="live: its memory travels while it runs; quick: it is saved and goes on there; after the others it boots. "
-    "offline-action: as its policy says.",
+    help=(
+        "live: copy memory while the VM runs. quick: save the VM and resume it there. offline-action: follow "
+        "the VM's policy. The others reboot it."
+    ),
 )
-@click.option("--ignore-locked", is_flag=True, help="Although its policy locks it from moving.")
+@click.option("--ignore-locked", is_flag=True, help="Move the VM even if its policy locks it.")
 @click.option("--cancel", is_flag=True, help="Cancel the VM's live migration; the VM stays where it is.")
 @click.option("--volume", is_flag=True, help="NAME is a Cluster Shared Volume: move its coordinator role.")
 @WAIT
@@ -56,14 +55,16 @@ def move(
     wait_s: float | None,
     selector: LabSelector,
 ) -> None:
-    """Move a VM to another node, planned. Live: its clients wait for some hundredths of a second, and see no error.
+    """Move a VM, role or shared volume to another node.
 
-    VMs that an affinity rule keeps with it (same-node) go along, and the answer names them.
+    During a live migration, clients see a pause of tens of milliseconds and no errors. VMs that share a same-node
+    affinity rule with the VM move too.
 
     \b
     hvc move D1 --to HyperV-2
-    hvc move D1 --type quick        it is saved on its disk, and goes on from that on the best of the other nodes
-    hvc move D1 --type shutdown     it boots again there
+    hvc move D1 --type quick
+    hvc move D1 --cancel
+    hvc move Volume1 --volume --to HyperV-2
     """
     from orchestrator.operate import groups
 
@@ -83,9 +84,9 @@ def move(
 @WAIT
 @lab_options
 def online(vm: str, kind: Any, wait_s: float | None, selector: LabSelector) -> None:
-    """Bring a VM, a group or a resource online again that an operator took offline.
+    """Bring a VM, role or resource online.
 
-    A resource brings along what it depends on.
+    A resource's dependencies are brought online with it.
     """
     from orchestrator.operate import groups
 
@@ -98,9 +99,10 @@ def online(vm: str, kind: Any, wait_s: float | None, selector: LabSelector) -> N
 @WAIT
 @lab_options
 def offline(vm: str, kind: Any, wait_s: float | None, selector: LabSelector) -> None:
-    """Take a VM offline as its offline_action says (saved, usually), or a group or a resource.
+    """Take a VM, role or resource offline.
 
-    Only `hvc online` brings it back. A resource takes along what depends on it.
+    A VM is stopped according to its offline_action (usually saved). Resources that depend on a resource go offline with
+    it. It stays offline until `hvc online`.
     """
     from orchestrator.operate import groups
 

@@ -1,4 +1,4 @@
-"""The commands that read what nodes have recorded: `hvc get log`, `hvc get events` and `hvc why`."""
+"""Commands that print logs: `hvc log`, `hvc get log`, `hvc get events` and `hvc get journal`."""
 
 from __future__ import annotations
 
@@ -36,13 +36,13 @@ _NODES = click.option(
 
 
 def warn_unreadable(found: Records, driver: Driver) -> None:
-    """A word on standard error for each node whose record could not be read."""
+    """Print a warning for each node whose log could not be read."""
     for node in found.unread:
-        click.echo(f"hvc: nothing {driver.definition.node_name(node)} recorded can be read", err=True)
+        click.echo(f"hvc: cannot read the log of {driver.definition.node_name(node)}", err=True)
 
 
-async def recorded(driver: Driver) -> Records:
-    """The record of every node, and a word on standard error for each that could not be read. Raises Failure."""
+async def _read_records(driver: Driver) -> Records:
+    """Read every node's log. Raises Failure if none is readable."""
     from orchestrator.observe import records
     from orchestrator.observe.observer import Observer
 
@@ -50,12 +50,12 @@ async def recorded(driver: Driver) -> Records:
         found = await records.read(observer)
     warn_unreadable(found, driver)
     if not found.facts and found.unread:
-        raise Failure(Exit.UNREACHABLE, "no node's record can be read", "see `hvc status`")
+        raise Failure(Exit.UNREACHABLE, "cannot read any node's log", "see `hvc status`")
     return found
 
 
-async def numbers(driver: Driver, names: tuple[str, ...]) -> list[NodeId]:
-    """The nodes that are named, each once; all of them when none is. Raises Failure."""
+async def _node_ids(driver: Driver, names: tuple[str, ...]) -> list[NodeId]:
+    """Return the sorted ids of the named nodes, or of all nodes. Raises Failure for an unknown name."""
     from orchestrator.driver.driver import member
     from orchestrator.driver.state import Role
 
@@ -64,15 +64,16 @@ async def numbers(driver: Driver, names: tuple[str, ...]) -> list[NodeId]:
 
 
 def now_us() -> int:
-    """The machine's clock, as facts carry it."""
     return time.time_ns() // 1000
 
 
 @click.command("log")
 @_NODES
-@click.option("--time-span", type=SECONDS, metavar="MINUTES", help="Only the last so many minutes.")
-@click.option("--use-local-time", is_flag=True, help="The machine's own time zone instead of GMT.")
-@click.option("--destination", type=click.Path(path_type=Path), metavar="DIR", help="One NODE_cluster.log per node.")
+@click.option("--time-span", type=SECONDS, metavar="MINUTES", help="Show only the last MINUTES.")
+@click.option("--use-local-time", is_flag=True, help="Use local time instead of GMT.")
+@click.option(
+    "--destination", type=click.Path(path_type=Path), metavar="DIR", help="Write NODE_cluster.log files here."
+)
 @click.option("--level", type=click.IntRange(0, 5), default=3, show_default=True, help="ClusterLogLevel.")
 @lab_options
 def get_log(
@@ -83,9 +84,9 @@ def get_log(
     level: int,
     selector: LabSelector,
 ) -> None:
-    """The cluster log of each node, in the product's form.
+    """Print each node's cluster log in the Get-ClusterLog format.
 
-    Dead nodes are read from their files. Times are GMT, as the product's are.
+    The logs of dead nodes are read from disk. Times are GMT, as in Windows Server.
 
     \b
     hvc get log --node HyperV-2 --time-span 5
@@ -94,8 +95,8 @@ def get_log(
     from orchestrator.observe import logs as cluster_log
 
     async def work(driver: Driver) -> None:
-        wanted = await numbers(driver, nodes)
-        found = await recorded(driver)
+        wanted = await _node_ids(driver, nodes)
+        found = await _read_records(driver)
         begin = 0 if time_span is None else now_us() - int(time_span * 60e6)
         facts = [fact for fact in found.facts if fact.wall_us >= begin]
         logs = {
@@ -130,11 +131,11 @@ def _write(logs: dict[str, list[str]], folder: Path) -> None:
 
 @click.command()
 @_NODES
-@click.option("--id", "ids", multiple=True, type=int, help="Only these event ids.")
-@click.option("--since", metavar="WHEN", help="30s, 90 (minutes), 2h, 1d ago, or a time as the log shows it (GMT).")
-@click.option("--channel", type=click.Choice(["System", "Operational"], case_sensitive=False), help="Only this one.")
-@click.option("--last", type=click.IntRange(min=1), metavar="N", help="Only the newest N.")
-@click.option("--json", "as_json", is_flag=True, help="One JSON object per line.")
+@click.option("--id", "ids", multiple=True, type=int, help="Show only this event id (repeatable).")
+@click.option("--since", metavar="WHEN", help="An age (30s, 90 for minutes, 2h, 1d) or a GMT time.")
+@click.option("--channel", type=click.Choice(["System", "Operational"], case_sensitive=False), help="Event channel.")
+@click.option("--last", type=click.IntRange(min=1), metavar="N", help="Show only the last N events.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 @lab_options
 def events(
     nodes: tuple[str, ...],
@@ -145,7 +146,7 @@ def events(
     as_json: bool,
     selector: LabSelector,
 ) -> None:
-    """The event log: every recorded fact that the product has an event id for, oldest first.
+    """List Windows failover clustering events, oldest first.
 
     \b
     hvc get events --id 1135 --since 1h
@@ -158,14 +159,14 @@ def events(
     for number in ids:
         if number not in EVENTS:
             known = ", ".join(str(each) for each in EVENTS)
-            raise Failure(Exit.NOT_FOUND, f"event {number} is none of a cluster of VMs", f"known are {known}")
+            raise Failure(Exit.NOT_FOUND, f"unknown event id {number}", f"known ids: {known}")
     begin = 0 if since is None else event_log.since_us(since, now_us())
     if begin is None:
-        raise Failure(Exit.USAGE, f"{since!r} is no time", "write 30s, 90, 2h, 1d or 2026-05-31T14:00")
+        raise Failure(Exit.USAGE, f"{since!r} is not a valid time", "write 30s, 90, 2h, 1d or 2026-05-31T14:00")
 
     async def work(driver: Driver) -> None:
-        wanted = await numbers(driver, nodes)
-        found = await recorded(driver)
+        wanted = await _node_ids(driver, nodes)
+        found = await _read_records(driver)
         rows = [
             entry
             for entry in event_log.entries(found.facts, driver.definition)
@@ -184,13 +185,17 @@ def events(
 
 
 @click.command()
-@click.option("-f", "--follow", is_flag=True, help="Then go on with what happens.")
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new entries until Ctrl-C.")
 @_NODES
-@click.option("-k", "--kind", "kinds", multiple=True, metavar="KIND", help="Only these facts, e.g. GROUP_ASSIGNED.")
-@click.option("--json", "as_json", is_flag=True, help="One JSON object per line.")
+@click.option(
+    "-k", "--kind", "kinds", multiple=True, metavar="KIND", help="Show only this kind, such as GROUP_ASSIGNED."
+)
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 @lab_options
 def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: bool, selector: LabSelector) -> None:
-    """The cluster log of all nodes, merged by time; what dead nodes wrote is read from their files.
+    """Print the logs of all nodes, merged by time.
+
+    The logs of dead nodes are read from disk.
 
     \b
     hvc log -f -k GROUP_ASSIGNED -k VM_ONLINE
@@ -202,8 +207,8 @@ def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: b
 
     for kind in kinds:
         if kind.upper() not in FactKind.__members__:
-            remedy = suggest(kind, FactKind.__members__) or "see docs/glossary.md"
-            raise Failure(Exit.NOT_FOUND, f"there is no fact {kind!r}", remedy)
+            remedy = suggest(kind, FactKind.__members__) or "`hvc log --json` shows the kind of each entry"
+            raise Failure(Exit.NOT_FOUND, f"unknown kind of log entry {kind!r}", remedy)
     wanted = {kind.upper() for kind in kinds}
 
     async def work(driver: Driver) -> None:
@@ -214,10 +219,10 @@ def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: b
 
         ids = {(await member(driver, name, Role.NODE)).node for name in nodes}
         async with Observer(driver) as observer:
-            async for told in _facts(observer, driver, follow):
-                if (not ids or told.node in ids) and (not wanted or told.line.kind in wanted):
-                    name = driver.definition.node_name(told.node)
-                    click.echo(json.dumps(as_model(told, driver.definition)) if as_json else _log_line(told, name))
+            async for entry in _facts(observer, driver, follow):
+                if (not ids or entry.node in ids) and (not wanted or entry.line.kind in wanted):
+                    name = driver.definition.node_name(entry.node)
+                    click.echo(json.dumps(as_model(entry, driver.definition)) if as_json else _log_line(entry, name))
 
     asyncio.run(work(selector.driver()))
 
@@ -230,15 +235,15 @@ async def _facts(observer: Observer, driver: Driver, follow: bool) -> AsyncItera
             yield records.as_node_fact(fact)
         return
     addresses = await driver.addresses()
-    waiting: list[NodeFact] = []
+    pending: list[NodeFact] = []
     arrived = asyncio.Event()
 
     async def listen(node: int) -> None:
-        """One node's stream, taken up again when its process returns."""
+        """Follow one node's log, reconnecting after the node restarts."""
         number = next(known for known in addresses.nodes if known == node)
         while True:
-            async for told in observer.facts(number, addresses.nodes[number], follow=True):
-                waiting.append(told)
+            async for entry in observer.facts(number, addresses.nodes[number], follow=True):
+                pending.append(entry)
                 arrived.set()
             await asyncio.sleep(RECONNECT_S)
 
@@ -249,35 +254,35 @@ async def _facts(observer: Observer, driver: Driver, follow: bool) -> AsyncItera
             await arrived.wait()
             arrived.clear()
             await asyncio.sleep(SETTLE_S)
-            ready, waiting[:] = sorted(waiting, key=lambda t: (t.line.monotonic_us, t.node, t.line.sequence)), []
-            for told in ready:
-                yield told
+            ready, pending[:] = sorted(pending, key=lambda t: (t.line.monotonic_us, t.node, t.line.sequence)), []
+            for entry in ready:
+                yield entry
 
 
-def _log_line(told: NodeFact, name: str) -> str:
-    """Date and time, node, level, component, text, event; `hvc get log` writes the product's form."""
+def _log_line(entry: NodeFact, name: str) -> str:
+    """Format the time, node, level, component, text and event id."""
     from model.history.event_ids import level_of
 
-    seconds, micros = divmod(told.line.wall_us, 1_000_000)
+    seconds, micros = divmod(entry.line.wall_us, 1_000_000)
     stamp = time.strftime("%Y/%m/%d-%H:%M:%S", time.gmtime(seconds))
-    event = f" event {told.line.event_id}" if told.line.event_id else ""
-    level = level_of(told.line.kind, told.line.event_id).column
-    return f"{stamp}.{micros // 1000:03d} {name:<12} {level:<5} {told.line.line}{event}"
+    event = f" event {entry.line.event_id}" if entry.line.event_id else ""
+    level = level_of(entry.line.kind, entry.line.event_id).column
+    return f"{stamp}.{micros // 1000:03d} {name:<12} {level:<5} {entry.line.line}{event}"
 
 
 @click.command()
-@click.option("--lun", type=int, help="Only this LUN.")
-@click.option(
-    "--refused", is_flag=True, help="Only what was not GOOD: reservation conflicts, CHECK CONDITION and BUSY."
-)
-@click.option("--conflicts", is_flag=True, help="Only RESERVATION CONFLICT: what a reservation kept from the LUN.")
+@click.option("--lun", type=int, help="Show only this LUN.")
+@click.option("--refused", is_flag=True, help="Show only RESERVATION CONFLICT, CHECK CONDITION and BUSY.")
+@click.option("--conflicts", is_flag=True, help="Show only RESERVATION CONFLICT.")
 @lab_options
 def journal(lun: int | None, refused: bool, conflicts: bool, selector: LabSelector) -> None:
-    """The array's journal: every command that changed something or was refused, with the key it came under.
+    """Print the array's journal of SCSI commands.
+
+    It lists every command that changed something or was refused, with its reservation key.
 
     \b
-    hvc get journal --lun 2 --conflicts       late writes that the array kept out
-    hvc get journal --refused                 these, and whatever else was not GOOD
+    hvc get journal --lun 2 --conflicts       late writes that were fenced
+    hvc get journal --refused                 every status other than GOOD
     """
 
     async def work(driver: Driver) -> None:

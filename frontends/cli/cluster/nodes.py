@@ -1,7 +1,4 @@
-"""`hvc add node`, `hvc remove node|affinityrule`, `hvc clear node|diskreservation`: what belongs to the cluster or not.
-
-`orchestrator.operate` asks the cluster, whose leader decides what may be removed.
-"""
+"""Commands for node maintenance and cluster membership."""
 
 from __future__ import annotations
 
@@ -47,14 +44,14 @@ def drain(
     type=click.Choice(["none", "immediate", "policy"]),
     default="none",
     show_default=True,
-    help="What a drain moved away: stays, returns at once, or as its policy says.",
+    help="Whether drained VMs stay where they are, return immediately, or follow their failback policy.",
 )
 @WAIT
 @lab_options
 def resume(node: str, failback: Any, wait_s: float | None, selector: LabSelector) -> None:
-    """Let a paused node take VMs again.
+    """Let a paused node host VMs again.
 
-    A failback is complete when this returns, however long it takes; with --wait it may not be.
+    Unless you pass --wait, the command returns only when failback is complete.
     """
     from orchestrator.operate import nodes
 
@@ -78,13 +75,13 @@ def stop(node: str, shutdown: bool, selector: LabSelector) -> None:
 
 @click.command()
 @click.argument("nodes", nargs=-1, metavar="[NODE...]")
-@click.option("--dry-run", is_flag=True, help="Show the order and do nothing.")
+@click.option("--dry-run", is_flag=True, help="Print the order of the nodes and exit.")
 @lab_options
 def update(nodes: tuple[str, ...], dry_run: bool, selector: LabSelector) -> None:
-    """Go round the nodes: drain one, restart it as a patch would, resume it and give it its VMs back; then the next.
+    """Drain, restart and resume each node in turn.
 
-    Those with the fewest VMs are first and the leader is last, unless nodes are named. Stops at the first step that
-    fails.
+    This simulates a rolling update; each node gets its VMs back before the next one starts. Unless you name nodes,
+    those with the fewest VMs go first and the leader goes last. The update stops at the first failure.
 
     \b
     hvc update --dry-run
@@ -104,14 +101,16 @@ def update(nodes: tuple[str, ...], dry_run: bool, selector: LabSelector) -> None
 
 @click.group("add")
 def add() -> None:
-    """Put something into the cluster while it runs."""
+    """Add a node to the running cluster."""
 
 
 @add.command("node")
 @click.argument("name")
 @lab_options
 def add_node(name: str, selector: LabSelector) -> None:
-    """Add a node that was evicted, or that the lab file has `outside`; its process is started if it is dead.
+    """Add a node that was evicted or is marked `outside` in the lab file.
+
+    Its process is started if necessary.
 
     \b
     hvc add node HyperV-3
@@ -123,20 +122,21 @@ def add_node(name: str, selector: LabSelector) -> None:
 
 @click.group("remove")
 def remove() -> None:
-    """Take something out of the cluster while it runs."""
+    """Remove a node, affinity rule or foreign reservation."""
 
 
 @remove.command("node")
 @click.argument("name")
-@click.option("--force", is_flag=True, help="Although it has VMs: they are turned off, and start on the others.")
+@click.option("--force", is_flag=True, help="Evict it even if it has VMs; they are turned off and restarted elsewhere.")
 @lab_options
 def remove_node(name: str, force: bool, selector: LabSelector) -> None:
-    """Evict a node, whether it is up or not: it has no vote any more, and does not join until it is added again.
+    """Evict a node, whether it is up or down.
 
-    Refused where quorum would be lost, and while it has VMs: drain it first.
+    The node loses its vote and cannot join until it is added again. The eviction is refused if it would cost quorum, or
+    if the node still has VMs.
 
     \b
-    hvc suspend node HyperV-3 --drain
+    hvc drain HyperV-3
     hvc remove node HyperV-3
     """
     from orchestrator.operate import nodes
@@ -148,7 +148,7 @@ def remove_node(name: str, force: bool, selector: LabSelector) -> None:
 @click.argument("name")
 @lab_options
 def remove_affinityrule(name: str, selector: LabSelector) -> None:
-    """Remove an affinity rule; it binds nobody any more."""
+    """Remove an affinity rule."""
     from orchestrator.operate import settings
 
     operate(selector, lambda observer: settings.remove_affinity_rule(observer, name))
@@ -156,13 +156,13 @@ def remove_affinityrule(name: str, selector: LabSelector) -> None:
 
 @remove.command("config")
 @click.argument("name")
-@click.option("--force", is_flag=True, help="Although nobody can say whether it was evicted.")
+@click.option("--force", is_flag=True, help="Proceed even if the eviction cannot be confirmed.")
 @lab_options
 def remove_config(name: str, force: bool, selector: LabSelector) -> None:
-    """Remove the cluster's configuration from a node that was evicted; it waits with an empty disk to be added.
+    """Erase an evicted node's cluster configuration (Clear-ClusterNode).
 
     \b
-    hvc clear node HyperV-3
+    hvc remove config HyperV-3
     hvc add node HyperV-3
     """
     from orchestrator.operate import nodes
@@ -176,19 +176,19 @@ def remove_config(name: str, force: bool, selector: LabSelector) -> None:
     "--node",
     metavar="NODE",
     shell_complete=complete.nodes,
-    help="Which node does it; its owner if left out, or the leader.",
+    help="The node that sends the commands. Default: the disk's owner, or else the leader.",
 )
 @lab_options
 def remove_reservation(disks: tuple[str, ...], node: str | None, selector: LabSelector) -> None:
-    """Remove from a disk what hosts outside the cluster have registered there: their keys and their reservation.
+    """Clear the keys and reservation of hosts outside the cluster from a disk.
 
-    The cluster's own keys stay, and a VM that runs keeps its disk. Whatever was cleared cannot write there any more: be
-    sure that it is not meant to. A disk is called by its LUN, as in `2`, `LUN2` or `Cluster Disk 2`.
+    Like Clear-ClusterDiskReservation. The cluster's own keys remain, and a running VM keeps its disk. The other hosts
+    lose write access, so make sure that they do not need it. Name a disk as `2`, `LUN2` or `Cluster Disk 2`.
 
     \b
-    hvc get reservations                     who is registered where
-    hvc clear diskreservation 2
-    hvc online D1                            a VM that failed for it is tried again
+    hvc get reservations
+    hvc remove reservation 2
+    hvc online D1                 retry a VM that the reservation blocked
     """
     from orchestrator.operate import settings
 

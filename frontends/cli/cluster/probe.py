@@ -18,24 +18,25 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("vms", nargs=-1)
-@click.option("--seconds", type=SECONDS, default=10.0, show_default=True, help="How long to ask.")
-@click.option("--interval-ms", type=SECONDS, default=20.0, show_default=True, help="Between two requests per VM.")
-@click.option("--read-only", is_flag=True, help="Only GET /; verify nothing.")
-@click.option("--json", "as_json", is_flag=True, help="For scripts.")
+@click.option("--seconds", type=SECONDS, default=10.0, show_default=True, help="How long to send requests.")
+@click.option("--interval-ms", type=SECONDS, default=20.0, show_default=True, help="Pause between requests to a VM.")
+@click.option("--read-only", is_flag=True, help="Send only GET /, and skip verification.")
+@click.option("--json", "as_json", is_flag=True, help="Print one line of JSON per VM.")
 @lab_options
 def probe(
     vms: tuple[str, ...], seconds: float, interval_ms: float, read_only: bool, as_json: bool, selector: LabSelector
 ) -> int:
-    """Be a client of VMs (all if none is named): measure downtime, then verify every acknowledged write.
+    """Measure client downtime and verify acknowledged writes.
 
-    A gap is a time in which requests fail, or one request takes half a second or more. A gap that has not ended when
-    the probe does is reported too. Of the records that were there before the probe, the last 10,000 are verified.
+    The probe sends requests to the named VMs (default: all). A gap is a period in which requests fail, or a single
+    request that takes at least half a second. A gap that is still open at the end is reported too. The last 10,000
+    records from before the probe are also verified.
 
-    Exit status 1 if an acknowledged write is lost, the chain is broken, a generation falls, the journal cannot be read,
-    or no request succeeded.
+    Exit status 1 if an acknowledged write is lost, the record chain is broken, a fencing token decreases, the journal
+    is unreadable, or no request succeeds.
 
     \b
-    hvc probe D1 --seconds 30        and in another terminal: hvc kill HyperV-1
+    hvc probe D1 --seconds 30      in another terminal: hvc kill HyperV-1
     """
 
     async def work() -> int:
@@ -45,12 +46,12 @@ def probe(
         driver = selector.driver()
         addresses = (await driver.addresses()).vms
         names = [group_name(driver.definition, vm) for vm in vms] or list(addresses)
-        silent = [name for name in names if name not in addresses]
-        if silent or not names:
-            text = f"{silent[0]} has no" if silent else "no VM has a"
-            some = ", ".join(list(addresses)[:10])
-            there = f"ask {some}" if some else "ask the roles of a guest cluster, which `hvc labs` names"
-            raise Failure(Exit.REFUSED, f"{text} journal that clients reach", there)
+        unreachable = [name for name in names if name not in addresses]
+        if unreachable or not names:
+            text = f"{unreachable[0]} has no" if unreachable else "no VM has a"
+            candidates = ", ".join(list(addresses)[:10])
+            remedy = f"probe one of: {candidates}" if candidates else "probe a guest cluster with --lab; see `hvc labs`"
+            raise Failure(Exit.REFUSED, f"{text} client endpoint", remedy)
         targets = {name: addresses[name] for name in names}
         async with Probe(targets, interval_ms / 1000, write=not read_only, stall_s=STALL_S) as client:
             await client.run(seconds)
@@ -87,9 +88,9 @@ def _probe_row(seen: Seen, verdict: Verdict | None) -> dict[str, Any]:
 def _probe_line(row: dict[str, Any]) -> str:
     gap = "no gap" if row["longest_gap_ms"] is None else f"longest gap {row['longest_gap_ms']} ms"
     if row["open_gap_ms"] is not None:
-        gap += f", still not served after {row['open_gap_ms']} ms ({row['error']})"
+        gap += f", still down after {row['open_gap_ms']} ms ({row['error']})"
     checked = row["records"] is not None
-    chain = f", {row['records']} records in generations {row['generations']}" if checked else ""
+    chain = f", {row['records']} records with fencing tokens {row['generations']}" if checked else ""
     verdict = f" {'BROKEN' if checked else 'NOT VERIFIED'}: {'; '.join(row['problems'][:5])}" if row["problems"] else ""
-    counts = f"{row['answers']} answers, {row['failures']} failures, {row['acknowledged']} acknowledged"
+    counts = f"{row['answers']} replies, {row['failures']} failures, {row['acknowledged']} acknowledged"
     return f"{row['vm']}: {counts}, {gap}{chain}{verdict}"

@@ -1,4 +1,4 @@
-"""The commands that change the settings of a running cluster, keep them in a file, and put them back."""
+"""`hvc set`: parse settings from the command line and apply them with `orchestrator.operate.settings`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _LISTS: Final = ("anti_affinity_class_names", "monitored_services")
 
 @click.group("set")
 def set_() -> None:
-    """Change a group, a node's vote or the quorum while the cluster runs."""
+    """Change policies, votes, quorum or affinity rules."""
 
 
 @set_.command("group")
@@ -31,28 +31,30 @@ def set_() -> None:
 @click.argument("settings", nargs=-1, required=True, metavar="KEY=VALUE...")
 @lab_options
 def group(vm: str, settings: tuple[str, ...], selector: LabSelector) -> None:
-    """Change the policy of a VM, its preferred or its possible owners; what is not named stays.
+    """Change a VM's policy, preferred owners or possible owners.
 
-    Keys and values are those of [[vm]] in a lab file; "default" is the value of a new VM.
+    The keys and values are the same as in a [[vm]] table of a lab file. The value "default" resets a key.
 
     \b
     hvc set group D1 priority=high
-    hvc set group D1 preferred=HyperV-1,HyperV-2 auto_failback=true failback_window=[22,4]
-    hvc set group D1 anti_affinity_class_names=web restart_threshold=default
+    hvc set group D1 preferred=HyperV-1,HyperV-2 auto_failback=true
+    hvc set group D1 failback_window=[22,4] restart_threshold=default
     hvc set group D1 monitored_services=journal,spooler
     """
     from orchestrator.operate import settings as changes
 
-    asked = {key: _value(key, text) for key, text in map(_split, settings)}
-    operate(selector, lambda observer: changes.set_group(observer, vm, asked))
+    values = {key: _value(key, text) for key, text in map(_split, settings)}
+    operate(selector, lambda observer: changes.set_group(observer, vm, values))
 
 
 @set_.command("node")
 @click.argument("name")
-@click.option("--weight", type=click.IntRange(0, 1), required=True, help="NodeWeight: 1 to vote, 0 not to.")
+@click.option("--weight", type=click.IntRange(0, 1), required=True, help="NodeWeight: 1 for a vote, 0 for none.")
 @lab_options
 def node(name: str, weight: int, selector: LabSelector) -> None:
-    """Give a node a vote or take it away; it stays a member and keeps its VMs.
+    """Give a node a vote, or remove it.
+
+    The node remains a member and keeps its VMs.
 
     \b
     hvc set node HyperV-3 --weight 0
@@ -66,7 +68,9 @@ def node(name: str, weight: int, selector: LabSelector) -> None:
 @click.argument("settings", nargs=-1, required=True, metavar="PROPERTY=VALUE...")
 @lab_options
 def cluster(settings: tuple[str, ...], selector: LabSelector) -> None:
-    """Change properties of the cluster that may change while it runs; `hvc get cluster -o yaml` shows all.
+    """Change cluster properties.
+
+    `hvc get cluster -o yaml` lists them. Some cannot be changed while the cluster runs.
 
     \b
     hvc set cluster lower_quorum_priority_node_id=2
@@ -74,22 +78,24 @@ def cluster(settings: tuple[str, ...], selector: LabSelector) -> None:
     """
     from orchestrator.operate import settings as changes
 
-    asked: dict[str, int | bool] = {}
+    values: dict[str, int | bool] = {}
     for key, text in map(_split, settings):
         (name,) = changes.properties({key: 0})
         words = {"true": 1, "false": 0}
         if text.lower() not in words and not text.lstrip("-").isdecimal():
-            raise Failure(Exit.USAGE, f"{text!r} is no value of {name}", "write a whole number, true or false")
-        asked[name] = words[text.lower()] if text.lower() in words else int(text[:18])
-    operate(selector, lambda observer: changes.set_cluster(observer, asked))
+            raise Failure(
+                Exit.USAGE, f"{text!r} is not a valid value for {name}", "write a whole number, true or false"
+            )
+        values[name] = words[text.lower()] if text.lower() in words else int(text[:18])
+    operate(selector, lambda observer: changes.set_cluster(observer, values))
 
 
 @set_.command("quorum")
-@click.option("--node-majority", is_flag=True, help="The nodes' votes alone count.")
-@click.option("--disk-witness", metavar="DISK", help="The disk witness of the lab is used, such as LUN1.")
-@click.option("--disk-only", metavar="DISK", help="The disk witness of the lab has the only vote, such as LUN1.")
-@click.option("--file-share-witness", is_flag=True, help="The file share witness of the lab is used.")
-@click.option("--cloud-witness", is_flag=True, help="The cloud witness of the lab is used.")
+@click.option("--node-majority", is_flag=True, help="Use no witness.")
+@click.option("--disk-witness", metavar="DISK", help="Use the lab's disk witness, such as LUN1.")
+@click.option("--disk-only", metavar="DISK", help="Give the lab's disk witness the only vote.")
+@click.option("--file-share-witness", is_flag=True, help="Use the lab's file share witness.")
+@click.option("--cloud-witness", is_flag=True, help="Use the lab's cloud witness.")
 @lab_options
 def quorum(
     node_majority: bool,
@@ -99,14 +105,15 @@ def quorum(
     cloud_witness: bool,
     selector: LabSelector,
 ) -> None:
-    """Give up the witness that the lab file names, or use it again; votes follow one at a time.
+    """Change the quorum configuration.
 
-    A disk is called as `hvc get quorum` shows it, or by its LUN.
+    The witness must be defined in the lab file. Votes change one at a time. Name a disk by its LUN, or as `hvc get
+    quorum` shows it.
 
     \b
     hvc set quorum --node-majority
     hvc set quorum --disk-witness LUN1
-    hvc set quorum --disk-only LUN1        as long as one node has the disk there is quorum, and no longer
+    hvc set quorum --disk-only LUN1      quorum depends on that disk alone
     """
     from orchestrator.operate import settings as changes
 
@@ -117,19 +124,19 @@ def quorum(
         "file-share": file_share_witness,
         "cloud": cloud_witness,
     }
-    wanted = [witness for witness, said in given.items() if said]
+    wanted = [witness for witness, selected in given.items() if selected]
     if len(wanted) != 1:
-        raise Failure(Exit.USAGE, "it is not clear which quorum is meant", "give one option of `hvc set quorum`")
+        raise Failure(Exit.USAGE, "exactly one quorum option is required", "see `hvc set quorum --help`")
     operate(selector, lambda observer: changes.set_quorum(observer, wanted[0], disk_witness or disk_only))
 
 
 @set_.command("affinityrule")
 @click.argument("name")
-@click.option("--kind", type=click.Choice(_KINDS, case_sensitive=False), help="What it asks for; a new one needs it.")
-@click.option("--level", type=click.Choice(_LEVELS), help="Of fault domains; a site where nothing is said.")
-@click.option("--add", "added", multiple=True, metavar="VM", help="This VM as well; may be given several times.")
-@click.option("--drop", "dropped", multiple=True, metavar="VM", help="This VM no more.")
-@click.option("--soft/--hard", default=None, help="Whether it gives way where no node fits.")
+@click.option("--kind", type=click.Choice(_KINDS, case_sensitive=False), help="Rule type; required for a new rule.")
+@click.option("--level", type=click.Choice(_LEVELS), help="Fault domain level. Default: site.")
+@click.option("--add", "added", multiple=True, metavar="VM", help="Add a VM to the rule (repeatable).")
+@click.option("--drop", "dropped", multiple=True, metavar="VM", help="Remove a VM from the rule (repeatable).")
+@click.option("--soft/--hard", default=None, help="A soft rule is ignored if no node satisfies it.")
 @lab_options
 def affinityrule(
     name: str,
@@ -140,7 +147,9 @@ def affinityrule(
     soft: bool | None,
     selector: LabSelector,
 ) -> None:
-    """Make an affinity rule or change one. It binds placements to come, and moves nothing by itself.
+    """Create or change an affinity rule.
+
+    The rule applies to future placements; it does not move any VM.
 
     \b
     hvc set affinityrule apart --kind different-node --add D1 --add D2
@@ -155,14 +164,14 @@ def _split(setting: str) -> tuple[str, str]:
     if not equals or not key or not value:
         raise Failure(
             Exit.USAGE,
-            f"{setting!r} is no setting",
-            "write KEY=VALUE, such as priority=high; KEY=default takes it back",
+            f"invalid setting {setting!r}",
+            "write KEY=VALUE, such as priority=high; KEY=default resets it",
         )
     return key.strip().replace("-", "_"), value.strip()
 
 
 def _value(key: str, text: str) -> Any:
-    """A value as a lab file would have it; a bare word is a text, and words with commas are a list of them."""
+    """Parse a value as TOML. Unquoted text is a string or, for list-valued keys, a comma-separated list."""
     words = [word.strip() for word in text.split(",")]
     if key in _OWNERS:
         return text if text == "default" else words

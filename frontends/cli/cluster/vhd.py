@@ -1,4 +1,4 @@
-"""The commands that make a file of a VM, and a VM of a file: `hvc vhd`, `hvc checkpoint vm` and `hvc restore vm`."""
+"""`hvc vhd`: exchange virtual disks with other tools."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ FILE = click.Path(path_type=Path, dir_okay=False)
 
 @click.group("vhd")
 def vhd() -> None:
-    """Virtual disks of VMs."""
+    """Export, import, create and check virtual disks."""
 
 
-def tell(percent: int) -> None:
-    """Show how much is done, if standard error is a terminal."""
+def show_percent(percent: int) -> None:
+    """Show the percentage done, if standard error is a terminal."""
     if sys.stderr.isatty():
         click.echo(f"\r{percent} %", nl=percent == 100, file=safe_output.unfiltered(sys.stderr))
 
@@ -38,7 +38,9 @@ def tell(percent: int) -> None:
 @click.argument("file", type=FILE)
 @lab_options
 def export(vm: str, file: Path, selector: LabSelector) -> None:
-    """Write the disk of a VM that is offline to a file: a fixed VHD of whole MiB, which Hyper-V, clouds and QEMU open.
+    """Export an offline VM's disk as a fixed VHD.
+
+    The size is a whole number of MiB, so Hyper-V, cloud services and QEMU accept it.
 
     \b
     hvc offline D1
@@ -51,7 +53,7 @@ def export(vm: str, file: Path, selector: LabSelector) -> None:
         from orchestrator.observe.observer import Observer
 
         async with Observer(selector.driver()) as observer:
-            return await vhd_copy.export(observer, vm, file, tell)
+            return await vhd_copy.export(observer, vm, file, show_percent)
 
     size = asyncio.run(work())
     click.echo(f"{file}: a fixed VHD of {size} bytes")
@@ -62,13 +64,12 @@ def export(vm: str, file: Path, selector: LabSelector) -> None:
 @click.argument("file", type=FILE)
 @lab_options
 def load(vm: str, file: Path, selector: LabSelector) -> None:
-    """Replace the disk of a VM that is offline by that of a file. What was on it is gone.
+    """Overwrite an offline VM's disk with a file.
 
-    The file is a VHD, fixed or dynamic, or whatever `qemu-img` makes one of, if that is installed: VHDX, VMDK, VDI,
-    QCOW2, a raw disk.
+    FILE is a fixed or dynamic VHD. If qemu-img is installed, it may also be VHDX, VMDK, VDI, QCOW2 or raw.
 
-    A VM goes on where the journal on the disk ends. It starts from a blank disk as well, but not from one that holds
-    anything else. A node of a guest cluster joins the others anew: those have to run, and to hold quorum without it.
+    The VM boots from a blank disk, or continues the journal on a disk that an emulated VM wrote. It cannot boot from
+    other contents. A guest cluster node rejoins as a new member, so the other guest nodes must have quorum without it.
 
     \b
     hvc offline D1
@@ -81,21 +82,21 @@ def load(vm: str, file: Path, selector: LabSelector) -> None:
         from orchestrator.observe.observer import Observer
 
         async with Observer(selector.driver()) as observer:
-            return await vhd_copy.load(observer, vm, file, tell)
+            return await vhd_copy.load(observer, vm, file, show_percent)
 
     size = asyncio.run(work())
-    click.echo(f"{vm} has the disk of {file}: {size} bytes")
+    click.echo(f"imported {file} into {vm}: {size} bytes")
     from orchestrator.disks import vhd_file
 
     if vhd_file.COPIED in vhd_file.problems(file, minor=True):
-        click.echo(f"  left out of it: {vhd_file.COPIED}", err=True)
+        click.echo(f"  not imported: {vhd_file.COPIED}", err=True)
 
 
 @vhd.command("create")
 @click.argument("file", type=FILE)
 @click.argument("size")
 def create(file: Path, size: str) -> None:
-    """Make a new fixed VHD that reads as zeros.
+    """Create a blank fixed VHD.
 
     \b
     hvc vhd create blank.vhd "64 MiB"
@@ -105,7 +106,7 @@ def create(file: Path, size: str) -> None:
 
     count = parse_size(size)
     if count is None:
-        raise Failure(Exit.USAGE, f"{size!r} is no size", 'write a whole number and a unit, such as "64 MiB"')
+        raise Failure(Exit.USAGE, f"{size!r} is not a valid size", 'write a whole number and a unit, such as "64 MiB"')
     vhd_file.create(file, count)
     click.echo(f"{file}: a fixed VHD for a disk of {count} bytes")
 
@@ -114,9 +115,10 @@ def create(file: Path, size: str) -> None:
 @click.argument("file", type=FILE)
 @click.option("-o", "--output", "form", type=click.Choice(FORMS), default="yaml", show_default=True)
 def inspect(file: Path, form: str) -> None:
-    """Tell what a virtual disk says of itself, by the names of Get-VHD; of a VHD, the size that QEMU makes of it.
+    """Show a virtual disk's properties, like Get-VHD.
 
-    Of another format, or a differencing disk: the command that makes a fixed VHD of it.
+    For a VHD, this includes the size that QEMU would report. For other formats and differencing disks, it includes the
+    command that converts the file to a fixed VHD.
     """
     from orchestrator.disks import vhd_file
 
@@ -127,23 +129,24 @@ def inspect(file: Path, form: str) -> None:
 @vhd.command("check")
 @click.argument("file", type=FILE)
 def check(file: Path) -> None:
-    """Check that a VHD file is whole: footer, sizes and, of a dynamic one, header and block table.
+    """Check the integrity of a VHD file.
 
-    Exit status 1: it is not. The parent of a differencing disk is not checked.
+    This checks the footer and sizes, and a dynamic disk's header and block table. The parent of a differencing disk is
+    not checked. Exit status 1 if the file is damaged.
     """
     from orchestrator.disks import vhd_file
 
     found = vhd_file.format_of(file)
     if found.name != "VHD":
-        raise Failure(Exit.FAILED, f"{file} is no VHD, but of format {found.name}", found.remedy(file))
-    wrong = vhd_file.problems(file, minor=True)
-    if wrong == [vhd_file.COPIED]:
+        raise Failure(Exit.FAILED, f"{file} is in {found.name} format, not VHD", found.remedy(file))
+    problems = vhd_file.problems(file, minor=True)
+    if problems == [vhd_file.COPIED]:
         remedy = "convert the original again with `qemu-img convert -f vpc`; `hvc vhd import` accepts it as it is"
         raise Failure(Exit.FAILED, f"{file}: {vhd_file.COPIED}", remedy)
-    if wrong:
-        raise Failure(Exit.FAILED, f"{file}: {'; '.join(wrong)}", "copy it anew from where it came")
+    if problems:
+        raise Failure(Exit.FAILED, f"{file}: {'; '.join(problems)}", "copy it again from the original")
     if found.kind == vhd_file.DIFFERENCING:
         click.echo(f"{file}: an intact differencing VHD; its parent {found.parent or '(not named)'} was not checked")
         click.echo(f"to import it, {found.remedy(file)}")
     else:
-        click.echo(f"{file}: a whole VHD")
+        click.echo(f"{file}: an intact VHD")

@@ -55,20 +55,20 @@ async def _explain_group(driver: Driver, name: str, generation: int, *, as_json:
 
     try:
         async with Observer(driver) as observer:
-            answer = await explanation.why(observer, name, generation)
+            result = await explanation.why(observer, name, generation)
     except explanation.NeverStarted as error:
         document = {"group": name, "now": error.now, "generation": 0, "steps": []}
         click.echo(json.dumps(document, indent=2) if as_json else f"{error.now}\nIt has never been started.")
         return
-    warn_unreadable(answer.records, driver)
+    warn_unreadable(result.records, driver)
     if as_json:
-        click.echo(json.dumps(explanation.as_document(answer, driver.definition), indent=2))
+        click.echo(json.dumps(explanation.as_document(result, driver.definition), indent=2))
         return
-    lines = explanation.format_lines(answer.account, driver.definition, answer.unknown)
-    row = answer.snapshot.group(name)
-    if not generation and (row is None or not answer.snapshot.quorum or row.state not in ("ONLINE", "PENDING")):
-        lines = [f"Its last start: {lines[0]}", *lines[1:], f"Now: {answer.now}"]
-    click.echo("\n".join([answer.now, *lines]))
+    lines = explanation.format_lines(result.account, driver.definition, result.unknown)
+    row = result.snapshot.group(name)
+    if not generation and (row is None or not result.snapshot.quorum or row.state not in ("ONLINE", "PENDING")):
+        lines = [f"Its last start: {lines[0]}", *lines[1:], f"Now: {result.now}"]
+    click.echo("\n".join([result.now, *lines]))
 
 
 async def _explain_node(driver: Driver, name: str, *, as_json: bool) -> None:

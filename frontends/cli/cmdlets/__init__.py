@@ -1,3 +1,1 @@
-"""The product's cmdlets as commands of `hvc`: a table of what each takes and returns, and how what is said becomes our
-own commands.
-"""
+"""Run FailoverClusters cmdlets by translating them into `hvc` commands."""

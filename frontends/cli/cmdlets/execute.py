@@ -1,7 +1,7 @@
-"""Carries out what somebody has said; of a cmdlet also what it asks before, and what it returns.
+"""Execute a parsed cmdlet, including -WhatIf, confirmation and its return value.
 
-A cmdlet puts only the object that it returns on standard output; what our commands print on the way goes to standard
-error. If that object cannot be shown, the exit status is still that of what was done.
+Only the returned object goes to standard output; messages from the underlying commands go to standard error. A failure
+to display that object does not change the exit status.
 """
 
 from __future__ import annotations
@@ -15,59 +15,59 @@ import click
 
 from orchestrator.errors import Exit, Failure
 
-from .parser import Call
+from .parser import Invocation
 
 Run = Callable[[Sequence[str]], int]
-"""Runs one command line of ours. Returns its exit status, or raises as click commands do."""
+"""Runs one `hvc` command line and returns its exit status. Raises what the command raises."""
 
 
-def execute(call: Call, run: Run, helps_of: Callable[[Sequence[str]], Mapping[str, str]]) -> int:
-    """Do what was said; `helps_of` as in `explained`. Returns an exit status. Raises what its commands raise."""
-    if call.helps:
-        from .help import explained
+def execute(invocation: Invocation, run: Run, helps_of: Callable[[Sequence[str]], Mapping[str, str]]) -> int:
+    """Execute a cmdlet and return its exit status. Errors from its commands propagate."""
+    if invocation.show_help:
+        from .help import format_help
 
-        click.echo(explained(call.cmdlet, helps_of))
+        click.echo(format_help(invocation.cmdlet, helps_of))
         return Exit.OK
-    if call.supposes:
-        _suppose(call, run)
+    if invocation.what_if:
+        _what_if(invocation, run)
         return Exit.OK
-    if call.asks:
-        _ask(call)
-    if not call.looks and not call.about:
-        return _each(call, run)
+    if invocation.confirm:
+        _confirm(invocation)
+    if not invocation.query and not invocation.targets:
+        return _run_commands(invocation, run)
     with contextlib.redirect_stdout(sys.stderr):
-        status = _each(call, run)
-    if status == Exit.OK and call.returns:
+        status = _run_commands(invocation, run)
+    if status == Exit.OK and invocation.returns:
         try:
-            run(call.looks)
+            run(invocation.query)
         except Failure as error:
-            click.echo(f"hvc: done, but it cannot be shown: {error.text}", err=True)
+            click.echo(f"hvc: the operation succeeded, but its result cannot be shown: {error.text}", err=True)
     return status
 
 
-def _each(call: Call, run: Run) -> int:
-    """One line after the other, up to the first that does not succeed."""
-    return next((status for line in call.lines if (status := run(line)) != Exit.OK), Exit.OK)
+def _run_commands(invocation: Invocation, run: Run) -> int:
+    """Run the commands in order, stopping at the first failure."""
+    return next((status for line in invocation.lines if (status := run(line)) != Exit.OK), Exit.OK)
 
 
-def _suppose(call: Call, run: Run) -> None:
-    """Say what would be done, to objects that are there."""
-    if call.looks:
+def _what_if(invocation: Invocation, run: Run) -> None:
+    """Check that the targets exist, and print what would be done."""
+    if invocation.query:
         with open(os.devnull, "w", encoding="utf-8") as nowhere, contextlib.redirect_stdout(nowhere):
-            run(call.looks)
-    for target in call.about or ("the cluster",):
-        click.echo(f'What if: Performing the operation "{call.cmdlet}" on target "{target}".')
+            run(invocation.query)
+    for target in invocation.targets or ("the cluster",):
+        click.echo(f'What if: Performing the operation "{invocation.cmdlet}" on target "{target}".')
 
 
-def _ask(call: Call) -> None:
-    """Raises Failure unless somebody agrees."""
-    what = f"{call.cmdlet} {', '.join(call.about)}".rstrip()
+def _confirm(invocation: Invocation) -> None:
+    """Prompt for confirmation. Raises Failure unless the user agrees."""
+    what = f"{invocation.cmdlet} {', '.join(invocation.targets)}".rstrip()
     try:
         agreed = click.confirm(f"Are you sure you want to perform this action? {what}", default=True, err=True)
     except click.Abort:
-        text = f"{call.cmdlet} asks before it acts, and nobody answers"
+        text = f"{invocation.cmdlet} needs confirmation, but there is no input"
         raise Failure(
-            Exit.REFUSED, text, "-Confirm:false does not ask; nor does -Force, where the cmdlet has it"
+            Exit.REFUSED, text, "skip the prompt with -Confirm:false, or -Force if the cmdlet has it"
         ) from None
     if not agreed:
-        raise Failure(Exit.REFUSED, f"{what}: not done, for the answer was no")
+        raise Failure(Exit.REFUSED, f"{what}: cancelled")

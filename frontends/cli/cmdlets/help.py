@@ -1,7 +1,4 @@
-"""Explains what a cmdlet takes, does and returns: as its `--help`, and as a row of docs/cmdlets.md.
-
-Every word comes from the table of cmdlets or from the help of our commands.
-"""
+"""Generate a cmdlet's `--help` and its row in the cmdlet reference, from the cmdlet table and the commands' help."""
 
 from __future__ import annotations
 
@@ -16,27 +13,27 @@ from .cmdlets import CMDLETS
 from .parameters import CONFIRM, IGNORED, PASS_THRU, REFUSED, SUBJECT, WHAT_IF, Cmdlet, Parameter
 
 WIDTH: Final = 110
-_WORDS: Final = {
-    SUBJECT: "What it is about.",
-    WHAT_IF: "Say what would be done, and do nothing.",
-    CONFIRM: "Ask first; -Confirm:false does not.",
-    PASS_THRU: "Return it afterwards.",
+_MARKER_HELP: Final = {
+    SUBJECT: "The object to act on.",
+    WHAT_IF: "Show what would be done, without doing it.",
+    CONFIRM: "Prompt for confirmation; -Confirm:false skips the prompt.",
+    PASS_THRU: "Return the object afterwards.",
 }
-_USUAL: Final = frozenset({"Cluster", "InputObject", "WhatIf", "Confirm"})
-"""Parameters that a row leaves out, for they mean the same everywhere."""
+_COMMON: Final = frozenset({"Cluster", "InputObject", "WhatIf", "Confirm"})
+"""Parameters that mean the same for every cmdlet, and are omitted from the reference."""
 
 
-def explained(name: str, helps_of: Callable[[Sequence[str]], Mapping[str, str]]) -> str:
-    """The help of a cmdlet. `helps_of`: the help of each option of the command that begins with some words."""
+def format_help(name: str, helps_of: Callable[[Sequence[str]], Mapping[str, str]]) -> str:
+    """Return a cmdlet's help. `helps_of` maps the options of an `hvc` command to their help texts."""
     cmdlet = CMDLETS[name]
     helps = helps_of(cmdlet.words)
     out = click.HelpFormatter(width=WIDTH)
     out.write_usage(f"hvc {name}", " ".join(_usage(cmdlet, each) for each in cmdlet.parameters if each.to != REFUSED))
     out.write_paragraph()
-    asks = " It asks before it acts." if cmdlet.asks else ""
+    confirm = " It prompts for confirmation." if cmdlet.confirm else ""
     command = f"`hvc {' '.join((*cmdlet.words, *cmdlet.always))}`"
     until = f" It waits {cmdlet.until}." if cmdlet.until else ""
-    out.write_text(f"The product's cmdlet, as {command}.{asks}{until} It returns {returns(cmdlet)}.")
+    out.write_text(f"Runs {command}.{confirm}{until} It returns {returns(cmdlet)}.")
     with out.section("Parameters"):
         out.write_dl([(f"-{each.name}", _meaning(each, helps)) for each in cmdlet.parameters if each.to != REFUSED])
     refused = [(f"-{each.name}", each.why) for each in cmdlet.parameters if each.to == REFUSED]
@@ -56,9 +53,9 @@ def _usage(cmdlet: Cmdlet, parameter: Parameter) -> str:
 
 def _meaning(parameter: Parameter, helps: Mapping[str, str]) -> str:
     to, why = parameter.to, parameter.why[:1].upper() + parameter.why[1:]
-    parts = [_WORDS.get(to) or helps.get(to.split(" ")[0], "")]
+    parts = [_MARKER_HELP.get(to) or helps.get(to.split(" ")[0], "")]
     if "{}" in to:
-        parts = [f"As `{to.format('VALUE')}`."]
+        parts = [f"Same as `{to.format('VALUE')}`."]
     if why:
         parts.append(f"{why}.")
     if parameter.values:
@@ -69,25 +66,25 @@ def _meaning(parameter: Parameter, helps: Mapping[str, str]) -> str:
 
 
 def returns(cmdlet: Cmdlet) -> str:
-    """What it prints: the columns of an object, or in words; "nothing"."""
-    noun = cmdlet.noun if cmdlet.acts else cmdlet.words[1]
-    return cmdlet.tells or ("nothing" if cmdlet.silent else ", ".join(NOUNS[noun].columns))
+    """Describe the cmdlet's output: its columns, a phrase, or "nothing"."""
+    noun = cmdlet.noun if cmdlet.mutates else cmdlet.words[1]
+    return cmdlet.output or ("nothing" if cmdlet.silent else ", ".join(NOUNS[noun].columns))
 
 
 def waits(cmdlet: Cmdlet) -> str:
-    """Whether it returns when all is done, "" where there is nothing to wait for."""
+    """Describe whether the cmdlet waits for completion. Return "" for a read-only cmdlet."""
     if cmdlet.until:
         return cmdlet.until
-    if any(each.unless for each in cmdlet.parameters):
+    if any(each.if_absent for each in cmdlet.parameters):
         return "**only with -Wait**"
-    return "yes; not with -Wait 0" if any(each.to == "--wait" for each in cmdlet.parameters) else "yes" * cmdlet.acts
+    return "yes; not with -Wait 0" if any(each.to == "--wait" for each in cmdlet.parameters) else "yes" * cmdlet.mutates
 
 
 def row(name: str) -> str:
-    """The cmdlet's row in docs/cmdlets.md: its command, the parameters that it takes, what it waits for and returns."""
+    """Return the cmdlet's Markdown table row: command, parameters, waiting behaviour and output."""
     cmdlet = CMDLETS[name]
-    taken = [each.name for each in cmdlet.parameters if each.to not in (IGNORED, REFUSED) or each.unless]
-    taken = [each for each in taken if each not in _USUAL]
+    taken = [each.name for each in cmdlet.parameters if each.to not in (IGNORED, REFUSED) or each.if_absent]
+    taken = [each for each in taken if each not in _COMMON]
     command = f"`hvc {' '.join((*cmdlet.words, *cmdlet.always))}`"
     cells = (f"`{name}`", command, ", ".join(taken), waits(cmdlet), returns(cmdlet))
     return "".join(f"| {cell} " if cell else "| " for cell in cells) + "|"

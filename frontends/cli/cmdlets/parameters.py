@@ -1,7 +1,4 @@
-"""Describes what a cmdlet and its parameters are to `hvc`, and holds the parameters that many cmdlets have in common.
-
-Data only; `aliases` reads command lines.
-"""
+"""The types of the cmdlet table, and parameters that many cmdlets share."""
 
 from __future__ import annotations
 
@@ -10,13 +7,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 SUBJECT: Final = "(subject)"
-"""What the cmdlet is about: our command takes it as its first argument."""
+"""The object that the cmdlet acts on; it becomes the command's first argument."""
 ARGUMENT: Final = "(argument)"
-"""A further argument of our command."""
+"""An additional positional argument of the command."""
 IGNORED: Final = "(ignored)"
-"""It asks for what is so anyway; `why` says so."""
+"""Accepted, but not passed on; `why` gives the reason."""
 REFUSED: Final = "(refused)"
-"""Nothing here can do it; `why` says so."""
+"""Not emulated; `why` gives the reason."""
 WHAT_IF: Final = "(what if)"
 CONFIRM: Final = "(confirm)"
 PASS_THRU: Final = "(pass through)"
@@ -24,12 +21,16 @@ PASS_THRU: Final = "(pass through)"
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """A parameter of a cmdlet. `to`: an option of ours, words with `{}` for the value, or a mark above.
+    """A cmdlet parameter and its translation.
 
-    `many`: several values with commas. `values`: the only ones it takes, and what they are called here. `unless`: words
-    of ours where it is not given, for the product's default is another than ours. `beside`: a switch without which it
-    means nothing. `unasked`: given, nobody is asked first. `why`: it needs nothing, or is refused; or what there is to
-    know besides.
+    Attributes:
+        to: An `hvc` option, a template with `{}` for the value, or one of the markers above.
+        many: The value is a comma-separated list.
+        values: The allowed values, mapped to their `hvc` equivalents.
+        if_absent: Arguments to add when the parameter is omitted, because the defaults differ.
+        requires: A switch that must be given with this parameter.
+        skips_prompt: The parameter suppresses the confirmation prompt.
+        why: The reason it is ignored or refused, or a note for the help.
     """
 
     name: str
@@ -38,99 +39,105 @@ class Parameter:
     many: bool = False
     aliases: tuple[str, ...] = ()
     values: Mapping[str, str] = field(default_factory=dict)
-    unless: tuple[str, ...] = ()
-    beside: str = ""
-    unasked: bool = False
+    if_absent: tuple[str, ...] = ()
+    requires: str = ""
+    skips_prompt: bool = False
     why: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Cmdlet:
-    """A cmdlet as a command line of ours, which `words` begin and `always` end. `positional`: what needs no name.
+    """A cmdlet and the `hvc` command that implements it.
 
-    `noun`: the kind of object that it returns, as `hvc get` shows it, unless it is `silent`; "" where that shows none
-    of its kind. `tells`: what it prints that is no object. `asks`: before it acts. `until`: what it waits for, where
-    that is not the end of it all.
+    Attributes:
+        words: The command, such as `("get", "node")`.
+        positional: The parameters that may be given without a name, in order.
+        noun: The `hvc get` noun for the returned object, or "".
+        output: A description of the output, if it is not an object.
+        silent: The cmdlet returns nothing without -PassThru.
+        confirm: The cmdlet prompts for confirmation by default.
+        until: What the cmdlet waits for, if it returns before completion.
+        always: Arguments that are always appended.
     """
 
     words: tuple[str, ...]
     parameters: tuple[Parameter, ...]
     positional: tuple[str, ...] = ("Name",)
     noun: str = ""
-    tells: str = ""
+    output: str = ""
     silent: bool = False
-    asks: bool = False
+    confirm: bool = False
     until: str = ""
     always: tuple[str, ...] = ()
 
     @property
-    def acts(self) -> bool:
-        """Whether it does something, to one object after the other; others only show."""
+    def mutates(self) -> bool:
+        """Whether the cmdlet changes something, as opposed to only reporting."""
         return self.words[0] not in ("get", "test")
 
     @property
-    def needs(self) -> str:
-        """The parameter without which it does not know what it is about, "" for none."""
-        return next((each.name for each in self.parameters if self.acts and each.to == SUBJECT), "")
+    def target_parameter(self) -> str:
+        """The name of the required target parameter, or ""."""
+        return next((each.name for each in self.parameters if self.mutates and each.to == SUBJECT), "")
 
 
 def option(name: str, to: str, *aliases: str, many: bool = False) -> Parameter:
-    """A parameter with a value, for which we have an option that takes it."""
+    """Return a parameter that takes a value and maps to an option."""
     return Parameter(name, to, many=many, aliases=aliases)
 
 
 def switch(name: str, to: str, *aliases: str) -> Parameter:
-    """A parameter without a value, for which we have an option or a mark above."""
+    """Return a switch parameter that maps to a flag or a marker."""
     return Parameter(name, to, switch=True, aliases=aliases)
 
 
-def needless(why: str, *names: str) -> tuple[Parameter, ...]:
-    """Parameters with a value that ask for what is so anyway."""
+def ignored(why: str, *names: str) -> tuple[Parameter, ...]:
+    """Return parameters whose values are accepted and ignored."""
     return tuple(Parameter(name, IGNORED, why=why) for name in names)
 
 
 def refused(why: str, *names: str) -> tuple[Parameter, ...]:
-    """Parameters that are refused, for a reason that is true of each."""
+    """Return parameters that are refused with the reason `why`."""
     return tuple(Parameter(name, REFUSED, why=why) for name in names)
 
 
-_SESSION: Final = "it is of a PowerShell session, and hvc runs in none"
+_SESSION: Final = "hvc does not run in a PowerShell session"
 POWERSHELL: Final = (
-    Parameter("Verbose", IGNORED, switch=True, aliases=("vb",), why="what happens is told anyway"),
+    Parameter("Verbose", IGNORED, switch=True, aliases=("vb",), why="progress is always printed"),
     Parameter("Debug", IGNORED, switch=True, aliases=("db",), why="`hvc log` has the details"),
     Parameter("ErrorAction", IGNORED, aliases=("ea",), values={"Stop": "", "Continue": ""},
-              why="an error is told and is the exit status; `2>/dev/null || true` goes on without a word"),
+              why="an error is always printed and sets the exit status; use `2>/dev/null || true` to ignore it"),
     *refused(_SESSION, "ErrorVariable", "InformationAction", "InformationVariable", "OutVariable", "OutBuffer",
               "PipelineVariable", "WarningAction", "WarningVariable"),
 )  # fmt: skip
-"""What every cmdlet takes."""
+"""PowerShell's common parameters, which every cmdlet accepts."""
 
 NAME: Final = Parameter("Name")
 NAMES: Final = Parameter("Name", many=True)
 CLUSTER: Final = option("Cluster", "--lab")
-ITSELF: Final = (Parameter("InputObject", many=True), CLUSTER)
-"""For a cmdlet about one kind of object: a name stands for the object itself."""
+OF_OBJECT: Final = (Parameter("InputObject", many=True), CLUSTER)
+"""For cmdlets whose -InputObject is the target; a name stands in for the object."""
 OF_CLUSTER: Final = (option("InputObject", "--lab"), CLUSTER)
-QUESTIONS: Final = (switch("WhatIf", WHAT_IF, "wi"), switch("Confirm", CONFIRM, "cf"))
+SHOULD_PROCESS: Final = (switch("WhatIf", WHAT_IF, "wi"), switch("Confirm", CONFIRM, "cf"))
 CIM: Final = (
     CLUSTER,
-    *refused("the lab is chosen with -Cluster", "CimSession"),
-    *refused("there is one lab, and nothing to throttle", "ThrottleLimit"),
-    *refused("hvc has no jobs; a shell's & does it", "AsJob"),
+    *refused("select the lab with -Cluster", "CimSession"),
+    *refused("a command acts on only one lab", "ThrottleLimit"),
+    *refused("hvc has no jobs; use the shell's &", "AsJob"),
 )
 HYPER_V: Final = (
-    *needless("the cluster knows on which host the VM is", "ComputerName"),
+    *ignored("the cluster knows which host runs the VM", "ComputerName"),
     *refused("there are no accounts", "Credential"),
-    *refused("the lab is chosen with --lab", "CimSession"),
-    *refused("hvc has no jobs; a shell's & does it", "AsJob"),
-    *refused("a checkpoint is a file: there is no object of it", "Passthru"),
-    *refused("VMs are named", "VM"),
+    *refused("select the lab with --lab", "CimSession"),
+    *refused("hvc has no jobs; use the shell's &", "AsJob"),
+    *refused("a checkpoint is a file, not an object", "Passthru"),
+    *refused("pass the VM's name instead", "VM"),
 )
 WAIT: Final = option("Wait", "--wait")
-ONE_STEP: Final = needless("it is done in one step", "Wait")
-NO_ID: Final = refused("a VM has no other id than its name", "VMId")
-UNLOCKED: Final = Parameter("IgnoreLocked", IGNORED, switch=True, why="a lock keeps a VM from nothing but moving")
-BEST: Final = refused("it starts where it was last, and on the best node where that one cannot", "ChooseBestNode")
+ONE_STEP: Final = ignored("the operation completes in one step", "Wait")
+NO_ID: Final = refused("VMs are identified only by name", "VMId")
+UNLOCKED: Final = Parameter("IgnoreLocked", IGNORED, switch=True, why="a lock only prevents moves")
+BEST: Final = refused("a group starts on its last owner if possible, and otherwise on the best node", "ChooseBestNode")
 _RULES: Final = {
     "SameNode": "same-node",
     "DifferentNode": "different-node",

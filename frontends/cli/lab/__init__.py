@@ -1,1 +1,1 @@
-"""Commands of `hvc` about a lab and its processes: start it, break it, play stories on it."""
+"""Commands that create, start and break labs, and run demos and scenarios."""

@@ -1,7 +1,4 @@
-"""`hvc compose definition`, `switch` and `engine-proxy`: what the compose project itself runs.
-
-Helpers of compose.yaml; a lab of local processes needs none of them.
-"""
+"""`hvc compose`: internal commands that the containers of compose.yaml run."""
 
 from __future__ import annotations
 
@@ -17,7 +14,7 @@ from .lab_files import read_lab
 
 @click.group(hidden=True)
 def compose() -> None:
-    """Helpers of the compose project (see compose.yaml)."""
+    """Internal commands for the Docker Compose containers."""
 
 
 @compose.command()
@@ -25,7 +22,7 @@ def compose() -> None:
 @click.argument("output", type=click.Path(path_type=Path))
 @trust_option
 def definition(lab: Path, output: Path, trust: bool) -> None:
-    """Write the cluster definition of a lab file as the JSON that nodes read."""
+    """Convert a lab file to the JSON cluster definition that nodes read."""
     from model.formats import canonical_json
     from orchestrator.driver.compose import definition_of
     from orchestrator.lab.lab import count
@@ -33,24 +30,24 @@ def definition(lab: Path, output: Path, trust: bool) -> None:
 
     if output.resolve() == lab.resolve():
         raise Failure(Exit.USAGE, f"{output} is the lab file and would be overwritten", "name another file")
-    made = definition_of(read_lab(lab, trusted=trust))
-    durable_files.write(output, canonical_json.dump(made), mode=0o644)
-    sizes = f"{count(len(made.nodes), 'node')}, {count(len(made.groups), 'VM')}"
-    click.echo(f"{output}: cluster {made.name} ({made.id}), {sizes}")
+    cluster = definition_of(read_lab(lab, trusted=trust))
+    durable_files.write(output, canonical_json.dump(cluster), mode=0o644)
+    sizes = f"{count(len(cluster.nodes), 'node')}, {count(len(cluster.groups), 'VM')}"
+    click.echo(f"{output}: cluster {cluster.name} ({cluster.id}), {sizes}")
 
 
 @compose.command()
 @click.argument("definition_file", type=click.Path(path_type=Path))
 def switch(definition_file: Path) -> int:
-    """Run the virtual switch of the project: a port per VM, from 8081 on."""
+    """Run the virtual switch, with one port per VM starting at 8081."""
     from orchestrator.driver.compose import FIRST_VM_PORT, Inside, node_address
     from orchestrator.switch import __main__ as switch_process
 
-    made = Inside(definition_file).definition
-    arguments = ["--cluster-id", made.id, "--bus", "A=bus-a:1883", "--bus", "B=bus-b:1883"]
-    for node in made.nodes:
+    cluster = Inside(definition_file).definition
+    arguments = ["--cluster-id", cluster.id, "--bus", "A=bus-a:1883", "--bus", "B=bus-b:1883"]
+    for node in cluster.nodes:
         arguments += ["--node", f"{node.id}={node_address(node.name)}"]
-    for at, group in enumerate(made.groups):
+    for at, group in enumerate(cluster.groups):
         arguments += ["--port", f"{group.name}=0.0.0.0:{FIRST_VM_PORT + at}"]
     return switch_process.main(arguments)
 

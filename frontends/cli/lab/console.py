@@ -1,7 +1,4 @@
-"""`hvc console`: the pages and the HTTP API of a lab, behind one port.
-
-The only module of `orchestrator` that imports the console, and it does so only when the command is called.
-"""
+"""`hvc console`: serve the web console and the HTTP API on one port."""
 
 from __future__ import annotations
 
@@ -34,10 +31,10 @@ PORT: Final = 8088
 NICENESS: Final = 10
 
 
-def beside(directory: LabDir, *, tied: bool) -> str:
-    """Start a console for a lab that runs; returns its address. It ends with the lab. Raises Failure.
+def start_console(directory: LabDir, *, tied: bool) -> str:
+    """Start a console process for a running lab and return its URL. Raises Failure if it does not start.
 
-    `tied`: it ends with this process as well, however that ends.
+    The console stops with the lab or, if `tied`, when this process exits for any reason.
     """
     from orchestrator.driver import processes
     from runtime.process import parent, ports, python_child
@@ -55,26 +52,28 @@ def beside(directory: LabDir, *, tied: bool) -> str:
             env=processes.environment(directory),
             text=True,
         )
-    assert started.stdout is not None, "it was asked for"
-    with started.stdout as said:
-        line = said.readline()
+    assert started.stdout is not None, "stdout is a pipe"
+    with started.stdout as output:
+        line = output.readline()
     if "http://" not in line:
         raise Failure(Exit.FAILED, "the console did not start", f"its log is {directory.log('console')}")
     return line.split()[4]
 
 
 @click.command()
-@click.option("--port", type=click.IntRange(0, 65535), default=PORT, show_default=True, help="0: any that is free.")
-@click.option("--host", default="127.0.0.1", show_default=True, help="Where it listens; anybody who reaches it rules.")
-@click.option("--name", "names", multiple=True, metavar="HOST", help="By which further name browsers may reach it.")
+@click.option("--port", type=click.IntRange(0, 65535), default=PORT, show_default=True, help="0 picks a free port.")
+@click.option("--host", default="127.0.0.1", show_default=True, help="Listen address. There is no authentication.")
+@click.option("--name", "names", multiple=True, metavar="HOST", help="Also accept this host name (repeatable).")
 @click.option("--metrics-host", default="", metavar="HOST", help="A second address that serves only /metrics.")
-@click.option("--open", "opens", is_flag=True, help="Open it in the browser.")
+@click.option("--open", "open_browser", is_flag=True, help="Open it in the browser.")
 @lab_options
-def console(port: int, host: str, names: tuple[str, ...], metrics_host: str, opens: bool, selector: LabSelector) -> int:
-    """See a lab in the browser, break it there, and read why things are where they are. Until Ctrl-C.
+def console(
+    port: int, host: str, names: tuple[str, ...], metrics_host: str, open_browser: bool, selector: LabSelector
+) -> int:
+    """Serve the web console and HTTP API.
 
-    The same port serves the HTTP API (/docs). The console decides nothing: kill
-    it, and nothing else happens. A lab that is started later appears by itself.
+    The console shows the lab live and lets you inject faults. The API is documented at /docs. The console takes no part
+    in failover, so stopping it (Ctrl-C) does not affect the lab. A lab that starts later appears automatically.
 
     \b
     hvc console --open
@@ -85,45 +84,45 @@ def console(port: int, host: str, names: tuple[str, ...], metrics_host: str, ope
     from frontends.console import server
 
     def ready(address: str) -> None:
-        if "HVC_INSIDE" in os.environ:  # only the published port leads here
+        if "HVC_INSIDE" in os.environ:  # in a container, use the published port
             address = address.replace(host, "127.0.0.1")
-        ends = " (Ctrl-C ends it; the lab goes on)" if sys.stdout.isatty() else ""
-        click.echo(f"The console is at {address}{ends}")
-        if opens:
+        hint = " (Ctrl-C stops the console, not the lab)" if sys.stdout.isatty() else ""
+        click.echo(f"The console is at {address}{hint}")
+        if open_browser:
             webbrowser.open(address)
 
-    def reaching(remedy: str) -> str:
+    def qualify(remedy: str) -> str:
         return selector.qualify(remedy, "docker compose exec console " if "HVC_INSIDE" in os.environ else "")
 
     hosts = (*service.LOCAL, host, *names)
     _serve(
-        lambda: server.application(selector.driver, selector.home(), hosts, reaching), host, port, ready, metrics_host
+        lambda: server.application(selector.driver, selector.home(), hosts, qualify), host, port, ready, metrics_host
     )
     return Exit.OK
 
 
 def show_history(facts: Any, start: Any) -> None:
-    """Show a history until Ctrl-C: what the simulator gives `frontends.cli.sim.run.Show`. Raises Failure."""
+    """Show a simulated history in the console until Ctrl-C."""
     require_extra("console")
     from frontends.console.feed.recordings import History
 
-    _read(History(facts, start))
+    _show_recording(History(facts, start))
 
 
 def show_incident(incident: Incident) -> None:
-    """Show what the logs of a real cluster tell until Ctrl-C. Raises Failure."""
+    """Show an incident from Windows cluster logs in the console until Ctrl-C."""
     require_extra("console")
     from frontends.console.feed.recordings import Logs
 
-    _read(Logs(incident))
+    _show_recording(Logs(incident))
 
 
-def _read(recording: Recording) -> None:
+def _show_recording(recording: Recording) -> None:
     from frontends.console import server
     from runtime.process import ports
 
     def ready(address: str) -> None:
-        click.echo(f"See it at {address} (Ctrl-C ends the console).")
+        click.echo(f"See it at {address} (Ctrl-C to stop).")
 
     port = PORT if ports.is_free(PORT) else 0
     _serve(lambda: server.reading(recording), ports.LOOPBACK, port, ready)
@@ -135,7 +134,7 @@ def _serve(
     from frontends.api import service
     from runtime.process import loop
 
-    _stand_back()
+    _lower_priority()
 
     async def until_stopped() -> None:
         await loop.until_stopped(
@@ -145,18 +144,17 @@ def _serve(
     try:
         asyncio.run(until_stopped())
     except OSError as error:
-        text = f"port {port} of {host} cannot be had: {error.strerror}"
-        raise Failure(Exit.PORT_BUSY, text, "choose another with --port, or 0 for any that is free") from None
+        text = f"cannot listen on {host}:{port}: {error.strerror}"
+        raise Failure(Exit.PORT_BUSY, text, "choose another with --port; 0 picks a free port") from None
     finally:
-        # Python would look for garbage among all that the pages have loaded before it ends. That takes half a second of
-        # a core, for which a process that stands back waits ten times as long.
+        # Skip the final garbage collection. It takes half a second of CPU time, and ten times as long at low priority.
         gc.freeze()
 
 
-def _stand_back() -> None:
-    """Compute only where the lab leaves a core idle.
+def _lower_priority() -> None:
+    """Yield the CPU to the lab's processes.
 
-    Linux weighs whole sessions. So one that is ours alone stands back as well, and never that of somebody's terminal.
+    Linux schedules by session (autogroup), so lower the session's priority too, unless it belongs to a user's terminal.
     """
     with contextlib.suppress(OSError):
         os.nice(NICENESS)

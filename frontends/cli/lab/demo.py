@@ -1,7 +1,4 @@
-"""`hvc demo`: tells a story of failures on real processes.
-
-The stories are in `orchestrator.demos`.
-"""
+"""`hvc demo`: run one of the narrated demos in `orchestrator.demos`."""
 
 from __future__ import annotations
 
@@ -14,58 +11,58 @@ from frontends.cli.terminal.options import state_option
 from orchestrator.demos import catalogue
 from orchestrator.errors import Exit
 
-SHOWN = "\n".join(f"  {name:<17}{entry.shows}" for name, entry in catalogue.DEMOS.items())
+_LISTING = "\n".join(f"  {name:<17}{entry.shows}" for name, entry in catalogue.DEMOS.items())
 
 
-@click.command(epilog=f"\b\nSTORY is one of:\n{SHOWN}")
-@click.argument("story", type=click.Choice(list(catalogue.DEMOS)), default=catalogue.DEFAULT)
-@click.option("--connection-loss", is_flag=True, help="Detect a dead process by its last will and a refused probe.")
-@click.option("--console", is_flag=True, help="Start the story's lab and show it in the browser: break it yourself.")
-@click.option("--show-lab", is_flag=True, help="Print the story's lab file instead, for an `hvc up` of your own.")
+@click.command(epilog=f"\b\nDemos:\n{_LISTING}")
+@click.argument("name", metavar="[DEMO]", type=click.Choice(list(catalogue.DEMOS)), default=catalogue.DEFAULT)
+@click.option("--connection-loss", is_flag=True, help="Detect a dead node by its lost connection, not by heartbeats.")
+@click.option("--console", is_flag=True, help="Open the demo's lab in the console and break it yourself.")
+@click.option("--show-lab", is_flag=True, help="Print the demo's lab file and exit.")
 @state_option
-def demo(story: str, connection_loss: bool, console: bool, show_lab: bool, state: Path | None) -> int:
-    """Failures of real processes, told as they happen, before and after; each under two minutes.
+def demo(name: str, connection_loss: bool, console: bool, show_lab: bool, state: Path | None) -> int:
+    """Run a narrated failure on real processes.
 
-    What is promised is checked: exit status 1 if it did not hold.
+    Each demo takes under two minutes and checks its own result. Exit status 1 if a check fails.
 
     \b
-    hvc demo                          a VM survives its host
-    hvc demo inside-failure           and what no other host mends
-    hvc demo --console                the same lab in the browser, until Ctrl-C
+    hvc demo                   a VM survives the loss of its host
+    hvc demo inside-failure    failures that a failover cannot fix
+    hvc demo --console         the same lab in the browser, until Ctrl-C
     hvc demo both --show-lab > lab.toml && hvc up
     """
     if show_lab:
-        click.echo(catalogue.lab_text(story), nl=False)
+        click.echo(catalogue.lab_text(name), nl=False)
         return Exit.OK
     if console:
-        return _explore(story, state)
+        return _run_with_console(name, state)
 
     async def work() -> int:
         from orchestrator.driver.state import state_home
         from runtime.process import loop
 
         stop = loop.install()
-        playing = catalogue.run(story, state or state_home(), connection_loss)
-        held = await loop.until_stopped(stop, playing, "demo")
-        if held is None:
+        running = catalogue.run(name, state or state_home(), connection_loss)
+        passed = await loop.until_stopped(stop, running, "demo")
+        if passed is None:
             raise KeyboardInterrupt
-        return Exit.OK if held else Exit.FAILED
+        return Exit.OK if passed else Exit.FAILED
 
     return asyncio.run(work())
 
 
-def _explore(story: str, state: Path | None) -> int:
-    """Start the lab of a story with its console, and stay until somebody ends it."""
+def _run_with_console(name: str, state: Path | None) -> int:
+    """Run a demo's lab with a console until interrupted, then remove it."""
     from orchestrator.driver.state import state_home
     from orchestrator.lab import lab_file
     from orchestrator.launch import launcher
 
-    from .setup import HEALTHY_S, bring_up
+    from .setup import STARTUP_TIMEOUT_S, bring_up
 
-    lab = lab_file.parse(catalogue.lab_text(story))
+    lab = lab_file.parse(catalogue.lab_text(name))
     directory = launcher.demo_directory(state or state_home())
     start = launcher.StartOptions(tied=True)
     try:
-        return asyncio.run(bring_up(lab, directory.path, start, HEALTHY_S, console=True))
+        return asyncio.run(bring_up(lab, directory.path, start, STARTUP_TIMEOUT_S, console=True))
     finally:
         asyncio.run(launcher.down(directory, purge=True))

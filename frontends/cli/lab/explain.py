@@ -1,4 +1,4 @@
-"""`hvc explain`: what happened to a real cluster, from the logs that `Get-ClusterLog` has written."""
+"""`hvc explain`: analyse the logs of a real Windows cluster."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ if TYPE_CHECKING:
     from analysis.explain.logs.case import Case
 
 EXPORTED: Final = (".csv", ".xml")
-KINDS: Final = (".log", *EXPORTED)
-WORTH_A_BAR: Final = 10 << 20
-"""Bytes of logs that take more than a moment."""
+SUFFIXES: Final = (".log", *EXPORTED)
+PROGRESS_BAR_BYTES: Final = 10 << 20
+"""Total log size, in bytes, from which a progress bar is shown."""
 
 
 @contextmanager
 def _progress(files: Sequence[Path]) -> Iterator[Callable[[int], object]]:
-    """A bar on a terminal; nothing elsewhere, and for logs that are read at once."""
+    """Yield a callback that advances a progress bar by a number of bytes. Only large logs on a terminal get a bar."""
     size = sum(file.stat().st_size for file in files if file.is_file())
-    if size < WORTH_A_BAR or not sys.stderr.isatty():
+    if size < PROGRESS_BAR_BYTES or not sys.stderr.isatty():
         yield lambda _: None
         return
     with click.progressbar(length=size, label="reading", file=safe_output.unfiltered(sys.stderr)) as bar:
@@ -35,18 +35,18 @@ def _progress(files: Sequence[Path]) -> Iterator[Callable[[int], object]]:
 
 
 def _logs_in(folder: Path) -> list[Path]:
-    """The logs of a folder; where it has none, those of the folders in it, one a node."""
+    """Return the logs in a folder or, if it has none, in its immediate subfolders (one per node)."""
     for pattern in ("*", "*/*"):
-        found = sorted(file for file in folder.glob(pattern) if file.suffix.lower() in KINDS)
+        found = sorted(file for file in folder.glob(pattern) if file.suffix.lower() in SUFFIXES)
         if found:
             return found
     return []
 
 
-def _read(files: Sequence[Path], asked: Sequence[Path], *, unknown: bool) -> Iterable[Case]:
-    """What each log says, those once that say the same.
+def _read(files: Sequence[Path], explicit: Sequence[Path], *, unknown: bool) -> Iterable[Case]:
+    """Parse the logs, skipping duplicates and unreadable files found in folders.
 
-    Raises Failure: a log that was `asked` for cannot be read, or none of a folder can.
+    Raises Failure if a file listed in `explicit` is unreadable, or if all files are.
     """
     from analysis.explain.logs import case, exported_events
 
@@ -60,28 +60,30 @@ def _read(files: Sequence[Path], asked: Sequence[Path], *, unknown: bool) -> Ite
                 else:
                     cases.append(case.read(file, unknown=unknown, seen=seen))
             except Failure as failure:
-                if file in asked:
+                if file in explicit:
                     raise
                 failures.append(failure)
     if not cases:
         raise failures[0]
     for unread in failures:
-        click.echo(f"hvc: {unread.text}; it is left out", err=True)
-    once = {(each.here, each.log.first, each.log.last, each.log.total): each for each in cases}
+        click.echo(f"hvc: {unread.text}; skipped", err=True)
+    unique = {(each.here, each.log.first, each.log.last, each.log.total): each for each in cases}
     for each in cases:
-        if each not in once.values():
-            click.echo(f"hvc: {each.log.name} says the same as another log, and is left out", err=True)
-    return once.values()
+        if each not in unique.values():
+            click.echo(f"hvc: {each.log.name} duplicates another log; skipped", err=True)
+    return unique.values()
 
 
 @click.command()
 @click.argument("logs", nargs=-1, required=True, type=click.Path(path_type=Path))
-@click.option("--evidence", is_flag=True, help="Under each cause, the lines that prove it.")
-@click.option("--unknown", is_flag=True, help="Also the warnings and errors that nothing is known of.")
-@click.option("--html", type=click.Path(path_type=Path, dir_okay=False), help="Write one page of HTML, to send on.")
-@click.option("--scenario", type=click.Path(path_type=Path, dir_okay=False), help="Write a scenario that plays it.")
-@click.option("--console", is_flag=True, help="Open it in the browser: step by step, and what if.")
-@click.option("--json", "as_json", is_flag=True, help="For scripts; keys are added, never renamed.")
+@click.option("--evidence", is_flag=True, help="Show the log lines that support each cause.")
+@click.option("--unknown", is_flag=True, help="Also list unrecognised warnings and errors.")
+@click.option("--html", type=click.Path(path_type=Path, dir_okay=False), help="Write a self-contained HTML report.")
+@click.option(
+    "--scenario", type=click.Path(path_type=Path, dir_okay=False), help="Write a scenario that reproduces it."
+)
+@click.option("--console", is_flag=True, help="Step through the incident in the browser.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def explain(
     logs: tuple[Path, ...],
     evidence: bool,
@@ -91,28 +93,29 @@ def explain(
     console: bool,
     as_json: bool,
 ) -> None:
-    """Tell what happened to a Windows cluster, and why, from its own logs: files, or folders of them.
+    """Explain an incident from Windows cluster logs.
 
-    Events that Event Viewer has saved as CSV or XML are read as well.
+    LOGS are files from Get-ClusterLog, CSV or XML exports from Event Viewer, or folders of them. Nothing leaves this
+    machine.
 
-    Logs of several nodes over the same time are read as one incident: a dead node and one that was cut off look the
-    same to the others, and only its own log can tell. Nothing leaves this machine.
+    Include every node's log if you can. Logs that cover the same period are combined, and only a node's own log shows
+    whether it crashed or was cut off.
 
     \b
-    Get-ClusterLog -Destination . -TimeSpan 60      on a node, in PowerShell
+    Get-ClusterLog -Destination . -TimeSpan 60      in PowerShell, on a node
     hvc explain HV-11_cluster.log HV-12_cluster.log
     hvc explain --evidence .
 
-    The logs of a lab here are explained as well: hvc get log --destination .
+    To try it on a lab, write its logs with `hvc get log --destination .`
     """
     from analysis.explain import html_report, replay, report
     from analysis.explain.correlation import incidents
 
     files = [file for each in logs for file in (_logs_in(each) if each.is_dir() else [each])]
     if not files:
-        kinds = " or ".join(f"*{kind}" for kind in KINDS)
+        kinds = " or ".join(f"*{kind}" for kind in SUFFIXES)
         raise Failure(
-            Exit.NOT_FOUND, f"{logs[0]} has no file {kinds}", "make one on each node: Get-ClusterLog -Destination ."
+            Exit.NOT_FOUND, f"{logs[0]} contains no {kinds} file", "create logs with Get-ClusterLog -Destination ."
         )
     for output in (html, scenario):
         if output is not None and output.resolve() in [file.resolve() for file in files]:
@@ -121,14 +124,14 @@ def explain(
     main = next((each for each in found if each.causes), found[0])
     if html is not None:
         html.write_text(html_report.render(found), encoding="utf-8")
-        click.echo(f"{html} is written", err=True)
-    unplayed: Failure | None = None
+        click.echo(f"wrote {html}", err=True)
+    scenario_error: Failure | None = None
     if scenario is not None:
         try:
             scenario.write_text(replay.scenario(main), encoding="utf-8")
-            click.echo(f"{scenario} is written; play it: hvc sim run {scenario}", err=True)
+            click.echo(f"wrote {scenario}; run it with: hvc sim run {scenario}", err=True)
         except Failure as failure:
-            unplayed = failure  # what happened is told all the same
+            scenario_error = failure  # print the report first
     if as_json:
         click.echo(json.dumps([report.as_document(each) for each in found], indent=2))
     for incident in () if as_json else found:
@@ -136,8 +139,8 @@ def explain(
             click.echo(line)
         for line in report.unknown_lines(incident) if unknown else ():
             click.echo(line)
-    if unplayed is not None:
-        raise unplayed
+    if scenario_error is not None:
+        raise scenario_error
     if console:
         from .console import show_incident
 

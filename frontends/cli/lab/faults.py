@@ -1,7 +1,4 @@
-"""`hvc kill`, `start`, `freeze`, `thaw`, `break`, `stop`, `shutdown`, `wipe`, `cut`, `heal`, `bus`.
-
-Each hands what was named to `orchestrator.operate.faults`, and prints one line that says what was done.
-"""
+"""Commands that inject and repair faults. `orchestrator.operate.faults` does the work."""
 
 from __future__ import annotations
 
@@ -16,17 +13,18 @@ from orchestrator.driver.state import Life, Role
 from orchestrator.errors import Exit, Failure
 from orchestrator.operate import faults
 
-_NAMES = "NAME is a node (HyperV-1, or its number), san, witness, bus-A, bus-B or switch; any case."
+_NAMES = "NAME is a node (by name or number), san, witness, bus-A, bus-B or switch. Case is ignored."
 
 
 @click.command(epilog=_NAMES)
 @click.argument("name", shell_complete=complete.processes)
 @lab_options
 def kill(name: str, selector: LabSelector) -> None:
-    """Kill a process at once, as a power cut would (SIGKILL).
+    """Kill a process, like a power cut (SIGKILL).
 
     \b
     hvc kill HyperV-1
+    hvc kill san
     hvc kill bus-A
     """
     print_result(selector, asyncio.run(faults.kill(selector.driver(), name)))
@@ -34,11 +32,11 @@ def kill(name: str, selector: LabSelector) -> None:
 
 @click.command(epilog=_NAMES)
 @click.argument("name", shell_complete=complete.processes)
-@click.option("--rejoin-empty", is_flag=True, help="A node whose saved state is damaged joins without it.")
-@click.option("--force-quorum", "-fq", is_flag=True, help="A node forms the cluster by itself, whatever the votes say.")
-@click.option("--prevent-quorum", "-pq", is_flag=True, help="A node only joins a cluster, and never forms one.")
-@click.option("--ignore-persistent-state", "-ips", is_flag=True, help="If it forms the cluster, groups stay offline.")
-@click.option("--clear-quarantine", "-cq", is_flag=True, help="Let a quarantined node join, running already or not.")
+@click.option("--rejoin-empty", is_flag=True, help="Discard the node's damaged state and rejoin.")
+@click.option("--force-quorum", "-fq", is_flag=True, help="Form the cluster even without enough votes.")
+@click.option("--prevent-quorum", "-pq", is_flag=True, help="Only join an existing cluster; never form one.")
+@click.option("--ignore-persistent-state", "-ips", is_flag=True, help="Leave groups offline on forming.")
+@click.option("--clear-quarantine", "-cq", is_flag=True, help="End the node's quarantine, even if it is running.")
 @lab_options
 def start(
     name: str,
@@ -49,14 +47,17 @@ def start(
     clear_quarantine: bool,
     selector: LabSelector,
 ) -> None:
-    """Start a dead process again, and return when it serves.
+    """Restart a dead process.
 
-    With --force-quorum the node's database becomes the cluster's: what other nodes agreed on without it is lost, and
-    whoever is on another side yields to it. Start them with --prevent-quorum where they do not by themselves.
+    The command returns when the process accepts requests. A restarted array keeps its data, and keeps its reservations
+    if the last registration set APTPL.
+
+    With --force-quorum, the node's database becomes authoritative: changes that other nodes committed without it are
+    lost, and other partitions yield to it. If they do not yield automatically, start them with --prevent-quorum.
 
     \b
     hvc start HyperV-1
-    hvc start HyperV-1 --force-quorum     the others are gone, and their votes with them
+    hvc start HyperV-1 --force-quorum     after losing a majority of the votes
     """
     chosen = {
         How.REJOIN_EMPTY: rejoin_empty,
@@ -66,8 +67,8 @@ def start(
     }
     wanted = [how for how, given in chosen.items() if given]
     if len(wanted) > 1:
-        words = " and ".join(how.value[0] for how in wanted)
-        raise Failure(Exit.USAGE, f"{words} contradict each other", "give one of them")
+        flags = " and ".join(how.value[0] for how in wanted)
+        raise Failure(Exit.USAGE, f"{flags} contradict each other", "use only one")
     how = wanted[0] if wanted else How.NORMAL
     if clear_quarantine:
         operate(selector, lambda observer: faults.clear_quarantine(observer, name, how))
@@ -79,7 +80,7 @@ def start(
 @click.argument("name", shell_complete=complete.processes)
 @lab_options
 def freeze(name: str, selector: LabSelector) -> None:
-    """Freeze a process in its tracks, as a stalled machine would be (SIGSTOP)."""
+    """Freeze a process, like a stalled machine (SIGSTOP)."""
     print_result(selector, asyncio.run(faults.freeze(selector.driver(), name)))
 
 
@@ -87,31 +88,33 @@ def freeze(name: str, selector: LabSelector) -> None:
 @click.argument("name", shell_complete=complete.processes)
 @lab_options
 def thaw(name: str, selector: LabSelector) -> None:
-    """Let a frozen process go on (SIGCONT)."""
+    """Resume a frozen process (SIGCONT)."""
     print_result(selector, asyncio.run(faults.thaw(selector.driver(), name)))
 
 
 @click.group("break")
 def break_() -> None:
-    """Break what is inside a node: a VM."""
+    """Inject a fault into a VM or a resource."""
 
 
 @break_.command("vm")
 @click.argument("vm", shell_complete=complete.groups)
-@click.option("--crash", "how", flag_value="crash", default="crash", help="Its worker process dies (the default).")
-@click.option("--hang", "how", flag_value="hang", help="Its guest hangs and gives no heartbeat.")
-@click.option("--application", "how", flag_value="application", help="What it serves its clients with crashes.")
-@click.option("--service", metavar="NAME", help="A service in it fails; that counts if it is monitored.")
-@click.option("--os-corruption", "how", flag_value="os-corruption", help="On its disk: it crashes and boots no more.")
-@click.option("--app-corruption", "how", flag_value="app-corruption", help="On its disk: what it serves with fails.")
-@click.option("--virus", "how", flag_value="virus", help="On its disk: it answers wrongly, and infects its network.")
-@click.option("--disk-full", "how", flag_value="disk-full", help="It takes no more records.")
+@click.option("--crash", "how", flag_value="crash", default="crash", help="Kill the VM's worker process (default).")
+@click.option("--hang", "how", flag_value="hang", help="Hang the guest OS, which stops its heartbeat.")
+@click.option("--application", "how", flag_value="application", help="Crash the application in the VM.")
+@click.option("--service", metavar="NAME", help="Fail a guest service. The cluster reacts only if it is monitored.")
+@click.option("--os-corruption", "how", flag_value="os-corruption", help="Corrupt the OS, so the VM cannot boot.")
+@click.option("--app-corruption", "how", flag_value="app-corruption", help="Corrupt the application's files.")
+@click.option(
+    "--virus", "how", flag_value="virus", help="Infect the VM: it gives wrong replies and infects its network."
+)
+@click.option("--disk-full", "how", flag_value="disk-full", help="Fill the VM's disk, so writes fail.")
 @lab_options
 def break_vm(vm: str, how: str, service: str | None, selector: LabSelector) -> None:
-    """Break a VM; its policy says what the cluster makes of it.
+    """Inject a fault into a VM.
 
-    A restart of the VM mends it, unless it is on its disk: that goes with it to every node, and only `hvc restore vm`
-    mends it.
+    The VM's policy determines how the cluster responds. A restart fixes most faults. Corruption and viruses are stored
+    on the VM's disk, so they follow it to every node until you run `hvc restore vm`.
 
     \b
     hvc break vm D1
@@ -127,31 +130,40 @@ def break_vm(vm: str, how: str, service: str | None, selector: LabSelector) -> N
 @click.argument("node", shell_complete=complete.nodes)
 @lab_options
 def wipe(node: str, selector: LabSelector) -> None:
-    """Empty the disk of a dead node: its saved state is gone, it will join as a new one."""
+    """Erase the stored state of a dead node.
+
+    The node rejoins as a new member when it is started.
+    """
     print_result(selector, asyncio.run(faults.wipe(selector.driver(), node)))
 
 
-_WIRES = "WIRE is bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness."
+_LINKS = "LINK is bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness."
 
 
-@click.command(epilog=_WIRES)
+@click.command(epilog=_LINKS)
 @click.argument("node", shell_complete=complete.nodes)
-@click.argument("wires", nargs=-1, required=True, metavar="WIRE...")
-@click.option("--way", type=click.Choice([way.value for way in Way]), default="both", show_default=True)
+@click.argument("links", nargs=-1, required=True, metavar="LINK...")
+@click.option(
+    "--way",
+    type=click.Choice([way.value for way in Way]),
+    default="both",
+    show_default=True,
+    help="Direction to cut: out drops what the node sends, in drops what it receives.",
+)
 @lab_options
-def cut(node: str, wires: tuple[str, ...], way: str, selector: LabSelector) -> None:
-    """Cut a node from wires. `--way out` loses what it sends, `--way in` what is sent to it.
+def cut(node: str, links: tuple[str, ...], way: str, selector: LabSelector) -> None:
+    """Cut a node's network or storage links.
 
     \b
     hvc cut HyperV-1 bus:A                one heartbeat network: nothing moves
-    hvc cut HyperV-1 bus peers            a minority of one: its VMs stop and move
-    hvc cut HyperV-1 array                no path to the LUNs: its VMs move, those on a volume stay
-    hvc cut HyperV-1 network:Production   VMs with a card on it are live-migrated away
+    hvc cut HyperV-1 bus peers            isolate the node: its VMs fail over
+    hvc cut HyperV-1 array                VMs move, except those on a CSV
+    hvc cut HyperV-1 network:Production   VMs on that network migrate away
     """
-    print_result(selector, asyncio.run(faults.cut(selector.driver(), node, wires, Way(way))))
+    print_result(selector, asyncio.run(faults.cut(selector.driver(), node, links, Way(way))))
 
 
-@click.command(epilog=_WIRES)
+@click.command(epilog=_LINKS)
 @click.argument("node", required=False, shell_complete=complete.nodes)
 @click.argument("links", nargs=-1, metavar="[LINK...]")
 @click.option("--all", "all_nodes", is_flag=True, help="Restore every link of every node.")
@@ -190,11 +202,13 @@ async def _heal_all(selector: LabSelector) -> None:
 @click.argument("resource")
 @lab_options
 def break_resource(resource: str, selector: LabSelector) -> None:
-    """Have a resource of a role fail (Test-ClusterResourceFailure); its policies say what follows.
+    """Fail a resource of a role (Test-ClusterResourceFailure).
+
+    The resource's policies determine how the cluster responds.
 
     \b
     hvc break resource "Shop web"
-    hvc get resource                what has become of it
+    hvc get resource
     """
     from orchestrator.operate import groups
 

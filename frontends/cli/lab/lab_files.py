@@ -19,7 +19,7 @@ DEFAULT_LAB = "lab.toml"
 
 @click.group()
 def new() -> None:
-    """Write a commented file to start from."""
+    """Write a starter lab file, or copy the examples."""
 
 
 @new.command("lab")
@@ -27,10 +27,10 @@ def new() -> None:
 @click.option("--name", default="HVCLUSTER", show_default=True, help="The cluster's name.")
 @click.option("--force", is_flag=True, help="Replace an existing file.")
 def new_lab(file: Path, name: str, force: bool) -> None:
-    """Write a lab file: three nodes, a witness on LUN 1, VM D1 on LUN 2.
+    """Write a commented lab file with three nodes, a disk witness and one VM.
 
     \b
-    hvc new lab                   writes lab.toml
+    hvc new lab                       writes lab.toml
     hvc new lab big.toml --name BIG
     """
     from orchestrator.lab.lab import NAME
@@ -38,7 +38,9 @@ def new_lab(file: Path, name: str, force: bool) -> None:
 
     if not NAME.fullmatch(name):
         raise Failure(
-            Exit.USAGE, f"{name!r} is no cluster name", "use a letter, then up to 14 letters, digits or hyphens"
+            Exit.USAGE,
+            f"{name!r} is not a valid cluster name",
+            "use a letter, then up to 14 letters, digits or hyphens",
         )
     try:
         with file.open("w" if force else "x", encoding="utf-8") as output:
@@ -75,9 +77,10 @@ def new_examples(directory: Path) -> None:
 @click.command()
 @click.argument("file", type=FileOrExample("labs", "scenarios"), default=DEFAULT_LAB)
 def check(file: Path) -> None:
-    """Check a lab or scenario file: every problem with its line and its remedy. Nothing is started.
+    """Check a lab or scenario file without starting it.
 
-    Also lists the file's commands, outside paths and outside addresses, for which `hvc up` and `hvc run` need --trust.
+    Reports each problem with its line number and a remedy. Also lists any commands, paths and addresses outside the
+    lab, for which `hvc up` and `hvc run` require --trust.
     """
     from model.cluster.votes import majority
     from orchestrator.lab.host_access import host_access
@@ -85,16 +88,16 @@ def check(file: Path) -> None:
 
     lab = _read_scenario_lab(file) or read_lab(file, trusted=True)
     votes, witness = votes_at_start(lab)
-    tag = lab.file_witness
-    beside = "" if lab.witness_lun is None else "AndDisk"
-    if tag is not None:
-        beside = f"And{''.join(word.capitalize() for word in tag.value.split('-'))}"
-    quorum = f"{majority(votes)} of {votes} votes needed, Node{beside}Majority"
+    file_witness_kind = lab.file_witness
+    witness_mode = "" if lab.witness_lun is None else "AndDisk"
+    if file_witness_kind is not None:
+        witness_mode = f"And{''.join(word.capitalize() for word in file_witness_kind.value.split('-'))}"
+    quorum = f"{majority(votes)} of {votes} votes needed, Node{witness_mode}Majority"
     if lab.witness_lun is not None:
         quorum += f", witness LUN {lab.witness_lun} (vote {witness})"
-    elif tag is not None:
-        quorum += f", {tag.value} witness (vote {witness})"
-    click.echo(f"{file}: good; cluster {lab.name}, {count(len(lab.nodes), 'node')}, {format_contents(lab)}")
+    elif file_witness_kind is not None:
+        quorum += f", {file_witness_kind.value} witness (vote {witness})"
+    click.echo(f"{file}: valid; cluster {lab.name}, {count(len(lab.nodes), 'node')}, {format_contents(lab)}")
     click.echo(f"  {quorum}")
     print_guest_clusters(lab)
     if found := host_access(lab):
@@ -131,7 +134,7 @@ def read_lab(file: Path, *, trusted: bool) -> Lab:
         raise Failure(Exit.NOT_FOUND, f"there is no lab file {file}", f"write one with `hvc new lab {file}`") from None
     except IsADirectoryError:
         remedy = f"name a file in it, such as {file / DEFAULT_LAB}"
-        raise Failure(Exit.NOT_FOUND, f"{file} is a directory and no lab file", remedy) from None
+        raise Failure(Exit.NOT_FOUND, f"{file} is a directory, not a lab file", remedy) from None
     except lab_file.LabInvalid as error:
         head = f"{file} has {count(len(error.problems), 'problem')}; nothing was started"
         raise Failure(Exit.LAB_INVALID, "\n".join([head, *map(str, error.problems)])) from None
@@ -143,11 +146,11 @@ def format_contents(lab: Lab) -> str:
     from orchestrator.lab.lab import count
 
     vms = count(len(lab.vms), "VM")
-    return f"{vms}, {count(len(lab.roles), 'group')} of resources" if lab.roles else vms
+    return f"{vms}, {count(len(lab.roles), 'role')}" if lab.roles else vms
 
 
 def print_guest_clusters(lab: Lab) -> None:
-    """Which guest clusters there are, and what they do not survive."""
+    """Print the lab's guest clusters, with warnings about failures that they would not survive."""
     from orchestrator.lab import guest_clusters
     from orchestrator.lab.lab import count
 

@@ -1,4 +1,4 @@
-"""`hvc run`: plays scenario files on real processes or in containers, and prints verdicts."""
+"""`hvc run`: run scenario files on real processes or in containers."""
 
 from __future__ import annotations
 
@@ -42,18 +42,18 @@ def read_scenario(file: Path) -> Scenario:
 
 @click.command()
 @click.argument("files", nargs=-1, required=True, type=FileOrExample("scenarios"))
-@click.option("--compose", is_flag=True, help="Containers instead of processes: a compose project for each story.")
-@click.option("--image", envvar="HVC_IMAGE", help="What containers are made of; default hvcluster:latest.")
+@click.option("--compose", is_flag=True, help="Run each scenario in its own Docker Compose project.")
+@click.option("--image", envvar="HVC_IMAGE", help="Image for --compose. Default: hvcluster:latest.")
 @click.option(
     "--transport",
     "transports",
     multiple=True,
     type=click.Choice(["fc", "sas", "iscsi"]),
-    help="What carries the hosts' paths to the array; given again, the hosts have one each in turn. Default fc.",
+    help="Storage transport. If repeated, the values are assigned to the hosts in rotation. Default: fc.",
 )
 @state_option
-@click.option("--json", "as_json", is_flag=True, help="One line of JSON for each scenario.")
-@click.option("-v", "--verbose", is_flag=True, help="Say each step.")
+@click.option("--json", "as_json", is_flag=True, help="Print one line of JSON per scenario.")
+@click.option("-v", "--verbose", is_flag=True, help="Print each step.")
 @trust_option
 def run(
     files: tuple[Path, ...],
@@ -65,62 +65,66 @@ def run(
     verbose: bool,
     trust: bool,
 ) -> int:
-    """Run scenario files on real processes, one lab each, ten times faster than Windows.
+    """Run scenarios on real processes.
 
-    The same files run in virtual time with `hvc sim run FILE`, and with --compose in containers, which needs docker and
-    an image (`docker compose build`). Afterwards nothing is left of a lab.
+    Each argument is a scenario file or the name of an example (see `hvc new examples`). Each scenario gets a temporary
+    lab, with timers ten times faster than Windows Server's. --compose needs Docker and the hvcluster image. `hvc sim
+    run` runs the same files in virtual time.
 
-    Exit status 1 if an expectation was not met, an invariant broke or an acknowledged write is lost; 2 if a story has a
-    fault that only the simulator can make; 3 and 6 if a file is missing or bad; 4 if it needs --trust.
+    Exit status: 1 if an expectation fails, an invariant is violated or an acknowledged write is lost; 2 if a fault is
+    available only in the simulator; 3 if a file is missing; 4 if it needs --trust; 6 if it is invalid.
 
     \b
-    hvc run examples/scenarios/node-killed.toml
-    hvc run -v examples/scenarios/*.toml
-    hvc run --transport iscsi --transport fc examples/scenarios/late-write-refused.toml
-    hvc run --compose examples/scenarios/node-frozen.toml
+    hvc run node-killed
+    hvc run -v *.toml
+    hvc run --transport iscsi --transport fc late-write-refused
     """
     from model.storage.scsi import Transport
     from orchestrator.driver.state import state_home
     from orchestrator.lab.host_access import require_trust
     from orchestrator.launch.compose_project import IMAGE
     from orchestrator.scenario.lab import lab_for, require_real
-    from orchestrator.scenario.run import run as play
+    from orchestrator.scenario.run import run as run_scenario
     from runtime.process import loop
 
     scenarios = [read_scenario(file) for file in files]
     require_real(*scenarios)
     for file, scenario in zip(files, scenarios, strict=True):
         require_trust(file, lab_for(scenario), trusted=trust)
-    carried = [Transport(each) for each in transports]
+    host_transports = [Transport(each) for each in transports]
 
-    def tell(text: str) -> None:
+    def print_step(text: str) -> None:
         if verbose:
             click.echo(f"  {text}", err=True)
 
     async def work() -> bool:
-        good = True
+        all_passed = True
         for number, one in enumerate(scenarios, 1):
             if len(scenarios) > 1:
                 click.echo(f"{number} of {len(scenarios)}: {one.name}", err=True)
-            outcome = await play(one, state or state_home(), tell, (image or IMAGE) if compose else None, carried)
-            good = good and not outcome.broken
+            outcome = await run_scenario(
+                one, state or state_home(), print_step, (image or IMAGE) if compose else None, host_transports
+            )
+            all_passed = all_passed and not outcome.broken
             click.echo(_line(outcome, "containers" if compose else "processes", as_json))
-        return good
+        return all_passed
 
     async def until_stopped() -> bool | None:
         return await loop.until_stopped(loop.install(), work(), "scenarios")
 
-    held = asyncio.run(until_stopped())
-    if held is None:
+    passed = asyncio.run(until_stopped())
+    if passed is None:
         raise KeyboardInterrupt
-    return Exit.OK if held else Exit.FAILED
+    return Exit.OK if passed else Exit.FAILED
 
 
 def _line(outcome: Outcome, where: str, as_json: bool) -> str:
     if as_json:
-        told = {"scenario": outcome.name, "on": where, "ok": not outcome.broken, "problem": outcome.broken}
-        return json.dumps({**told, "seconds": round(outcome.seconds, 1), "disturbed": outcome.stalled_s > 0})
-    verdict = f"BROKEN  {outcome.broken}" if outcome.broken else "held"
+        fields = {"scenario": outcome.name, "on": where, "ok": not outcome.broken, "problem": outcome.broken}
+        return json.dumps({**fields, "seconds": round(outcome.seconds, 1), "disturbed": outcome.stalled_s > 0})
+    verdict = f"FAILED  {outcome.broken}" if outcome.broken else "passed"
     if outcome.stalled_s:
-        verdict += f"; but this machine stood still for {outcome.stalled_s:.1f} s, as if nodes had died: run it again"
+        verdict += (
+            f"; this machine stalled for {outcome.stalled_s:.1f} s, which looks like node failures, so run it again"
+        )
     return f"{outcome.name:<32} {outcome.seconds:5.1f} s  {verdict}"

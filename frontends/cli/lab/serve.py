@@ -1,7 +1,4 @@
-"""`hvc serve`: a lab for a program, which talks to its HTTP API and ends it by letting go of it.
-
-`hvcluster-client` starts labs so. Of the console only the API is loaded, while the lab's processes start.
-"""
+"""`hvc serve`: run a lab and its HTTP API for a parent program, such as `hvcluster-client`."""
 
 from __future__ import annotations
 
@@ -21,7 +18,7 @@ from frontends.cli.terminal.options import SECONDS, trust_option
 from orchestrator.errors import Exit
 
 from .lab_files import DEFAULT_LAB, read_lab
-from .setup import HEALTHY_S, healthy, tell
+from .setup import STARTUP_TIMEOUT_S, print_progress, wait_until_healthy
 
 if TYPE_CHECKING:
     from orchestrator.lab.lab import Lab
@@ -30,18 +27,20 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("file", type=FileOrExample("labs"), default=DEFAULT_LAB)
-@click.option("--port", type=click.IntRange(0, 65535), default=0, help="Of the HTTP API; 0: any that is free.  [0]")
-@click.option("--timeout", type=SECONDS, default=HEALTHY_S, show_default=True, help="Seconds to become healthy.")
+@click.option("--port", type=click.IntRange(0, 65535), default=0, help="API port. Default: any free port.")
+@click.option(
+    "--timeout", type=SECONDS, default=STARTUP_TIMEOUT_S, show_default=True, help="Seconds to wait for a healthy lab."
+)
 @trust_option
 def serve(file: Path, port: int, timeout: float, trust: bool) -> int:
-    """Run a lab for a program, until its standard input ends.
+    """Run a lab and its HTTP API until standard input closes.
 
-    When the lab is healthy, one line of JSON on standard output says where its
-    HTTP API is, and where it keeps its state. Whether the program closes its end
-    of the pipe or is killed: nothing is left, neither processes nor files.
+    Once the lab is healthy, one line of JSON on standard output gives the API's URL and the state directory. When the
+    parent program closes the pipe or is killed, all processes and files are removed.
 
     \b
-    hvc serve lab.toml            {"api": "http://127.0.0.1:40123/api/v1", "state": "..."}
+    hvc serve lab.toml
+    {"api": "http://127.0.0.1:40123/api/v1", "state": "..."}
     """
     require_extra("api")
     with tempfile.TemporaryDirectory(prefix="hvcluster-", ignore_cleanup_errors=True) as home:
@@ -55,15 +54,15 @@ async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
 
     directory = LabDir(home / lab.name)
     stop = loop.install()
-    _ends_with_input(stop)
+    _stop_on_stdin_eof(stop)
 
     def ready(address: str) -> None:
         click.echo(json.dumps({"api": f"{address}api/v1", "state": str(home)}))
 
     async def work() -> None:
-        loading = asyncio.create_task(asyncio.to_thread(_load))
-        async with launcher.tied(lab, directory, progress=tell) as driver:
-            await healthy(driver, timeout_s)
+        loading = asyncio.create_task(asyncio.to_thread(_import_api))
+        async with launcher.tied(lab, directory, progress=print_progress) as driver:
+            await wait_until_healthy(driver, timeout_s)
             await loading
             from frontends.api import service
             from frontends.api.feed.watch import Watch
@@ -74,13 +73,13 @@ async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
     return Exit.OK
 
 
-def _load() -> None:
-    """Import what takes long."""
+def _import_api() -> None:
+    """Import the API, which is slow, while the lab's processes start."""
     import frontends.api.service  # noqa: F401
 
 
-def _ends_with_input(stop: Stop) -> None:
-    """Ask for an end when nobody holds the other end of standard input any more."""
+def _stop_on_stdin_eof(stop: Stop) -> None:
+    """Request a stop when standard input closes."""
     events = asyncio.get_running_loop()
 
     def read() -> None:

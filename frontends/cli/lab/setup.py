@@ -1,7 +1,4 @@
-"""`hvc new`, `check`, `up`, `down`, `labs`, `version`.
-
-The work is done by `orchestrator.lab.lab_file` and `orchestrator.launch.launcher`.
-"""
+"""Start, stop and list labs: `hvc up`, `hvc down` and `hvc labs`."""
 
 from __future__ import annotations
 
@@ -27,16 +24,18 @@ if TYPE_CHECKING:
     from orchestrator.launch.launcher import StartOptions
     from orchestrator.observe.snapshot import Snapshot
 
-HEALTHY_S = 60.0
+STARTUP_TIMEOUT_S = 60.0
 
 
 @click.command()
 @click.argument("file", type=FileOrExample("labs"), default=DEFAULT_LAB)
-@click.option("--foreground", is_flag=True, help="Stay; the lab ends with this command, however it ends.")
-@click.option("--fresh", is_flag=True, help="Forget what an earlier run of this lab saved.")
-@click.option("--no-chaos", is_flag=True, help="Processes take no faults (`hvc cut` is refused).")
-@click.option("--console", is_flag=True, help="Show it in the browser as well; the console ends with the lab.")
-@click.option("--timeout", type=SECONDS, default=HEALTHY_S, show_default=True, help="Seconds to become healthy.")
+@click.option("--foreground", is_flag=True, help="Keep running, and stop the lab when this command exits.")
+@click.option("--fresh", is_flag=True, help="Discard the data from earlier runs of this lab.")
+@click.option("--no-chaos", is_flag=True, help="Disable fault injection in the processes, such as `hvc cut`.")
+@click.option("--console", is_flag=True, help="Also start the web console; it stops with the lab.")
+@click.option(
+    "--timeout", type=SECONDS, default=STARTUP_TIMEOUT_S, show_default=True, help="Seconds to wait for a healthy lab."
+)
 @state_option
 @trust_option
 def up(
@@ -49,15 +48,15 @@ def up(
     timeout: float,
     state: Path | None,
 ) -> int:
-    """Start a lab and return when it is healthy: every node up, every VM serving.
+    """Start a lab and wait until it is healthy.
 
-    The lab goes on after this command; end it with `hvc down`, from anywhere.
+    FILE is a lab file (default: lab.toml) or the name of an example: two-nodes, two-sites or guest-cluster. The lab
+    runs in the background until `hvc down`. Labs with different cluster names can run side by side.
 
     \b
-    hvc up                        starts lab.toml
-    hvc up two.toml               a second lab beside it (give its cluster another name)
-    hvc up --foreground           stays, and Ctrl-C ends the lab
-    hvc up --console              and says where to see it in the browser
+    hvc up
+    hvc up two-sites --console
+    hvc up --foreground           Ctrl-C stops the lab
     """
     from orchestrator.driver.state import LabDir
     from orchestrator.launch.launcher import StartOptions
@@ -70,13 +69,16 @@ def up(
 
 
 async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, *, console: bool) -> int:
-    """Start a lab, tell about it, and stay if it is tied to this process; returns the exit status. Raises Failure."""
+    """Start a lab, print a summary and return the exit status. If `start.tied`, run until interrupted.
+
+    Raises Failure if the lab does not start or does not become healthy.
+    """
     from orchestrator.driver.state import LabDir
     from orchestrator.launch import launcher
     from orchestrator.operate.guest_lab import GuestLab
     from runtime.process import loop
 
-    from .console import beside
+    from .console import start_console
 
     if console:
         require_extra("console")
@@ -87,14 +89,14 @@ async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, 
 
     async def work() -> bool:
         nonlocal started
-        driver = await launcher.up(lab, directory, start, tell)
+        driver = await launcher.up(lab, directory, start, print_progress)
         started = True
         try:
-            snapshot = await healthy(driver, timeout_s)
+            snapshot = await wait_until_healthy(driver, timeout_s)
             for guest in lab.guests:
-                await healthy(GuestLab(directory.guest(guest.name)), timeout_s)
+                await wait_until_healthy(GuestLab(directory.guest(guest.name)), timeout_s)
         except asyncio.CancelledError:
-            await launcher.down(directory, progress=tell)
+            await launcher.down(directory, progress=print_progress)
             raise
         except Failure as error:
             if start.tied and error.status is Exit.REFUSED:  # the lab runs without a node
@@ -103,27 +105,29 @@ async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, 
             if start.tied or not directory.runs:
                 raise
             raise Failure(
-                error.status, error.text, "the lab stays up: see `hvc status`, `hvc log`; end it: `hvc down`"
+                error.status,
+                error.text,
+                "the lab is still running: see `hvc status` and `hvc log`, or stop it with `hvc down`",
             ) from None
-        _announce(lab, snapshot, driver)
+        _print_summary(lab, snapshot, driver)
         if console:
-            click.echo(f"See it in the browser: {await asyncio.to_thread(beside, directory, tied=start.tied)}")
+            click.echo(f"See it in the browser: {await asyncio.to_thread(start_console, directory, tied=start.tied)}")
         return True
 
     try:
         if await loop.until_stopped(stop, work(), "up") is None:
-            click.echo("hvc: interrupted; nothing stays started", err=True)
+            click.echo("hvc: interrupted; the lab was stopped", err=True)
             return 130
         if start.tied:
-            click.echo("The lab ends with this command (Ctrl-C).", err=True)
+            click.echo("Press Ctrl-C to stop the lab.", err=True)
             await stop.event.wait()
     finally:
         if start.tied and started:
-            await launcher.down(directory, progress=tell, only_own=True)
+            await launcher.down(directory, progress=print_progress, only_own=True)
     return Exit.OK
 
 
-async def healthy(driver: Driver, timeout_s: float) -> Snapshot:
+async def wait_until_healthy(driver: Driver, timeout_s: float) -> Snapshot:
     """Wait until a lab is healthy, and print what is missing meanwhile.
 
     Raises Failure: TIMEOUT; NOT_FOUND if another command stops the lab; REFUSED if a process has failed, as soon as the
@@ -132,26 +136,26 @@ async def healthy(driver: Driver, timeout_s: float) -> Snapshot:
     from orchestrator.driver.state import Life
     from orchestrator.observe.observer import Observer
 
-    said = ""
+    summary = ""
 
     def show(snapshot: Snapshot) -> None:
-        nonlocal said
-        missing = snapshot.unhealthy()
-        text = "; ".join(missing[:4]) + (f"; and {len(missing) - 4} more" if len(missing) > 4 else "")
-        if text and text != said:
-            tell(f"waiting: {text}")
-        said = text
+        nonlocal summary
+        problems = snapshot.unhealthy()
+        text = "; ".join(problems[:4]) + (f"; and {len(problems) - 4} more" if len(problems) > 4 else "")
+        if text and text != summary:
+            print_progress(f"waiting: {text}")
+        summary = text
         if all(member.life is Life.DEAD for member in snapshot.members):
             raise Failure(Exit.NOT_FOUND, "the lab was stopped before it became healthy", "start it with `hvc up`")
         failed = [f"{member.name} is {member.condition}" for member in snapshot.members if member.reason]
-        if failed and _serves(snapshot):
+        if failed and _all_groups_served(snapshot):
             raise Failure(Exit.REFUSED, "\n".join(failed))
 
     async with Observer(driver) as observer:
         return await observer.until_healthy(timeout_s, show)
 
 
-def _serves(snapshot: Snapshot) -> bool:
+def _all_groups_served(snapshot: Snapshot) -> bool:
     """Return True if every group that should run is online on a node that responds."""
     best = snapshot.best
     if best is None or not snapshot.has_leader:
@@ -159,17 +163,16 @@ def _serves(snapshot: Snapshot) -> bool:
     return all(row.state == "ONLINE" and row.owner in snapshot.replies for row in best.groups if row.desired_online)
 
 
-def tell(text: str) -> None:
-    """Progress, for a person."""
+def print_progress(text: str) -> None:
     safe_output.echo(safe_output.styled(f"  {text}", dim=True), err=True)
 
 
-def _announce(lab: Lab, snapshot: Snapshot, driver: Local) -> None:
+def _print_summary(lab: Lab, snapshot: Snapshot, driver: Local) -> None:
     from orchestrator.lab.lab import count
 
     click.echo(f"{lab.name} is up: {count(len(lab.nodes), 'node')}, {format_contents(lab)} online.")
     addresses = {
-        vm.vm: f", for its clients at http://{vm.host}:{vm.port}/"
+        vm.vm: f", serving http://{vm.host}:{vm.port}/"
         for vm in driver.runtime.ports
         if vm.vm not in driver.guest_nodes
     }
@@ -186,14 +189,14 @@ def _announce(lab: Lab, snapshot: Snapshot, driver: Local) -> None:
 
 
 @click.command()
-@click.option("--purge", is_flag=True, help="Remove its data and logs as well.")
-@click.option("--keep-data", is_flag=True, help="Keep them (the default).")
+@click.option("--purge", is_flag=True, help="Also delete the lab's data and logs.")
+@click.option("--keep-data", is_flag=True, help="Keep the data and logs (default).")
 @lab_options
 def down(purge: bool, keep_data: bool, selector: LabSelector) -> None:
-    """End every process of a lab, wherever it was started from.
+    """Stop all processes of a lab.
 
-    Its data stays, so that the next `hvc up` continues with it; --purge removes it. To purge a stopped lab,
-    name it with --lab, or run the command beside its lab.toml.
+    The lab's data is kept for the next `hvc up` unless you pass --purge. To purge a stopped lab, name it with --lab, or
+    run the command in the directory of its lab.toml.
 
     \b
     hvc down
@@ -204,21 +207,21 @@ def down(purge: bool, keep_data: bool, selector: LabSelector) -> None:
     from orchestrator.launch import launcher
 
     if purge and keep_data:
-        raise Failure(Exit.USAGE, "--purge and --keep-data exclude each other", "choose one")
+        raise Failure(Exit.USAGE, "--purge and --keep-data cannot be combined", "choose one")
     if selector.compose:
-        raise Failure(Exit.USAGE, "a compose project is not ended here", "run `docker compose down`")
+        raise Failure(Exit.USAGE, "hvc does not stop compose projects", "run `docker compose down`")
     directory = selector.directory(stopped=purge)
     if directory.hosts is not None:
-        remedy = f"end that one: `hvc down --lab {directory.hosts.name}`"
+        remedy = f"stop the host lab instead: `hvc down --lab {directory.hosts.name}`"
         raise Failure(Exit.REFUSED, f"{directory.name} runs in VMs of lab {directory.hosts.name!r}", remedy)
     if purge and selector.lab is None:
         _require_intended(directory)
     if not purge and not directory.runs and not marked(directory.path):
         remedy = "remove its data with `hvc down --purge`, or start it with `hvc up`"
         raise Failure(Exit.NOT_FOUND, f"lab {directory.name!r} is not running", remedy)
-    ended = asyncio.run(launcher.down(directory, purge, tell))
+    stopped = asyncio.run(launcher.down(directory, purge, print_progress))
     data = "gone" if purge else f"in {directory.path}"
-    click.echo(f"{directory.name} is down ({count(ended, 'process', 'processes')} ended); its data is {data}.")
+    click.echo(f"{directory.name} is down ({count(stopped, 'process', 'processes')} stopped); its data is {data}.")
 
 
 def _require_intended(directory: LabDir) -> None:
@@ -229,13 +232,13 @@ def _require_intended(directory: LabDir) -> None:
     from orchestrator.driver.state import LabDir
 
     try:
-        here = read_lab(Path(DEFAULT_LAB), trusted=True).name
+        local_name = read_lab(Path(DEFAULT_LAB), trusted=True).name
     except Failure:
-        here = None
-    if here == directory.name:
+        local_name = None
+    if local_name == directory.name:
         return
-    if here is not None and LabDir(directory.path.with_name(here)).has_data:
-        text = f"{DEFAULT_LAB} describes lab {here!r}, but the running lab is {directory.name!r}"
+    if local_name is not None and LabDir(directory.path.with_name(local_name)).has_data:
+        text = f"{DEFAULT_LAB} describes lab {local_name!r}, but the running lab is {directory.name!r}"
         raise Failure(Exit.USAGE, text, "name the lab to remove with --lab NAME")
     if not directory.runs:
         raise Failure(
@@ -248,15 +251,15 @@ def _require_intended(directory: LabDir) -> None:
 @click.command()
 @state_option
 def labs(state: Path | None) -> None:
-    """List the labs of this machine: name, state, processes and lab file.
+    """List the labs on this machine.
 
-    A stopped lab has data for its next `hvc up`; `hvc down --purge --lab NAME` removes it.
+    A stopped lab keeps its data for the next `hvc up`. Remove it with `hvc down --purge --lab NAME`.
     """
     from orchestrator.driver import state as states
 
     for directory in states.labs(state or states.state_home()):
-        name, said = directory.name, _lab_line(directory)
-        click.echo(f"{name:<16} {said}")
+        name, summary = directory.name, _lab_line(directory)
+        click.echo(f"{name:<16} {summary}")
         for guest in directory.guests():
             click.echo(f"  {guest.name:<14} guest cluster in VMs of {name}")
 
@@ -270,7 +273,7 @@ def _lab_line(directory: LabDir) -> str:
         return f"unknown  its record is damaged or from another version; data in {directory.path}"
     if runtime is None:
         return f"stopped  data in {directory.path}"
-    living = sum(life(p, runtime.boot) is not Life.DEAD for p in runtime.processes)
+    alive = sum(life(p, runtime.boot) is not Life.DEAD for p in runtime.processes)
     tied = f"  tied to pid {runtime.tied_to}" if runtime.tied_to else ""
-    state = "running" if living else "stopped"
-    return f"{state}  {living} of {len(runtime.processes)} processes  {runtime.lab_file}{tied}"
+    state = "running" if alive else "stopped"
+    return f"{state}  {alive} of {len(runtime.processes)} processes  {runtime.lab_file}{tied}"

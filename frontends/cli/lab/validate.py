@@ -1,7 +1,4 @@
-"""`hvc test cluster`: validates a running lab, and writes a report.
-
-`orchestrator.validation` decides what is tested and what counts as good.
-"""
+"""`hvc test cluster`: run the checks in `orchestrator.validation` and write a report."""
 
 from __future__ import annotations
 
@@ -26,15 +23,15 @@ _COLOURS = {"Success": "green", "Warning": "yellow", "Failed": "red", "Not appli
 
 @click.group()
 def test() -> None:
-    """Test a running lab."""
+    """Validate a running lab, like Test-Cluster."""
 
 
 @test.command("cluster")
-@click.option("--include", multiple=True, metavar="TEST", help="Only this category or test.")
-@click.option("--ignore", multiple=True, metavar="TEST", help="All but this category or test.")
-@click.option("--report", type=click.Path(path_type=Path), metavar="FILE", help="Where the page goes.")
-@click.option("--list", "only_list", is_flag=True, help="List the tests and run none.")
-@click.option("--json", "as_json", is_flag=True, help="For scripts; keys are added, never renamed.")
+@click.option("--include", multiple=True, metavar="TEST", help="Run only this category or test (repeatable).")
+@click.option("--ignore", multiple=True, metavar="TEST", help="Skip this category or test (repeatable).")
+@click.option("--report", type=click.Path(path_type=Path), metavar="FILE", help="Path of the HTML report.")
+@click.option("--list", "only_list", is_flag=True, help="List the tests without running them.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @lab_options
 def cluster(
     include: tuple[str, ...],
@@ -44,11 +41,10 @@ def cluster(
     as_json: bool,
     selector: LabSelector,
 ) -> int:
-    """Validate a running lab: inventory, configuration, networks, storage, system.
+    """Validate the inventory, configuration, networks, storage and system.
 
-    Storage is tested on LUNs that are made for it and removed again, with sessions of their own; disks in use are
-    left alone. A page of HTML is written into the lab's folder unless --report says where. Exit status 1: a test
-    failed; warnings do not count.
+    Storage tests use temporary LUNs and their own sessions, so disks in use are not touched. By default, the HTML
+    report goes to the lab's directory. Exit status 1 if a test fails; warnings do not count.
 
     \b
     hvc test cluster
@@ -64,19 +60,19 @@ def cluster(
             click.echo(f"{each.category.value:<22} {each.name}")
         return Exit.OK
     driver = selector.driver()
-    found = asyncio.run(run.validate(driver, chosen, _quiet if as_json else _tell))
-    path = report or _default(selector)
+    found = asyncio.run(run.validate(driver, chosen, _quiet if as_json else _print_finding))
+    path = report or _default_report_path(selector)
     if path is not None:
         _write(found, path)
     if as_json:
         click.echo(json.dumps(document(found), indent=2))
     else:
-        _end(found)
+        _print_summary(found)
     return Exit.OK if found.passed else Exit.FAILED
 
 
-def _default(selector: LabSelector) -> Path | None:
-    """Where the report goes: into the lab's folder, under a name like the product's. None for a compose project."""
+def _default_report_path(selector: LabSelector) -> Path | None:
+    """Return a path in the lab's directory, named as Windows Server names it. None for a compose project."""
     if selector.compose or os.environ.get("HVC_INSIDE"):
         return None
     stamp = time.strftime("%Y.%m.%d At %H.%M.%S", time.gmtime())
@@ -95,7 +91,7 @@ def _quiet(_: Finding) -> None:
     """Print nothing while the tests run."""
 
 
-def _tell(finding: Finding) -> None:
+def _print_finding(finding: Finding) -> None:
     from orchestrator.validation.report import problems
 
     outcome = finding.outcome.value
@@ -104,9 +100,9 @@ def _tell(finding: Finding) -> None:
         click.echo(f"{'':16}{line.outcome.value.lower()}: {line.text}")
 
 
-def _end(found: Report) -> None:
+def _print_summary(found: Report) -> None:
     from orchestrator.validation.report import CheckStatus
 
     counts = ", ".join(f"{found.count(outcome)} {outcome.value.lower()}" for outcome in CheckStatus)
-    words = styled("passed", fg="green") if found.passed else styled("failed", fg="red", bold=True)
-    echo("The cluster has ", words, f" validation: {counts}.")
+    verdict = styled("passed", fg="green") if found.passed else styled("failed", fg="red", bold=True)
+    echo("The cluster has ", verdict, f" validation: {counts}.")

@@ -1,9 +1,4 @@
-"""`hvc study compare`, also `hvc sim compare`: which cluster helps against what, played out in the simulator.
-
-Reads arguments and files, prints and writes. `analysis.study.compare` plays the faults,
-`analysis.study.compare_years` lets the
-years pass.
-"""
+"""`hvc study compare`: simulate each fault on each topology, and optionally estimate availability."""
 
 from __future__ import annotations
 
@@ -33,13 +28,13 @@ UNTIL_REPAIRED: Final = "until repaired"
 
 
 def _measure(part: tuple[FaultCase, ServiceTopology]) -> Cell:
-    """One cell, in whatever process this is."""
+    """Measure one cell. Defined at module level so that worker processes can run it."""
     fault, topology = part
     return measure_cell(topology, fault)
 
 
 def expectations(path: Path) -> dict[tuple[FaultCase, ServiceTopology], float | None]:
-    """What a file says: seconds, or None for a service that waits until somebody mends it. Raises ValueError."""
+    """Read the expected downtime of each cell in seconds; None means until repaired. Raises ValueError if invalid."""
     try:
         _, document = parse_toml(path.read_bytes())
     except (OSError, TomlSyntaxError) as error:
@@ -59,15 +54,17 @@ def expectations(path: Path) -> dict[tuple[FaultCase, ServiceTopology], float | 
 
 
 def unmet(cell: Cell, within_s: float | None) -> str:
-    """Why a cell is not as expected; empty when it is. Back in less than half of the time is not as expected either."""
+    """Return why a cell misses its expectation, or "". Recovery in under half the expected time is a miss too."""
     if within_s is None:
-        return "" if cell.downtime_s is None else f"it was back after {cell.downtime_s:g} s by itself"
+        return "" if cell.downtime_s is None else f"the service recovered by itself after {cell.downtime_s:g} s"
     if cell.downtime_s is None:
         return "the service stayed down until it was repaired"
     if cell.downtime_s > within_s:
-        return f"it was away for {cell.downtime_s:g} s"
+        return f"the service was down for {cell.downtime_s:g} s"
     return (
-        "" if cell.downtime_s >= within_s / 2 or within_s <= SHORT_S else f"it was away for {cell.downtime_s:g} s only"
+        ""
+        if cell.downtime_s >= within_s / 2 or within_s <= SHORT_S
+        else f"the service was down for only {cell.downtime_s:g} s"
     )
 
 

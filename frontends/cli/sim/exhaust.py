@@ -1,7 +1,4 @@
-"""`hvc sim exhaust`: every order of events of a tiny lab, from the moment its owner is missed.
-
-Reads arguments, prints progress, a table and the story of what broke; `sim.exhaustive.search` does the search.
-"""
+"""`hvc sim exhaust`: check every order of events in a tiny lab, starting when a VM's owner is lost."""
 
 from __future__ import annotations
 
@@ -102,27 +99,25 @@ def _search(bound: Bound, states: int, depth: int, *, as_json: bool) -> Report:
         print(json.dumps(_report_json(report, took)), flush=True)
         return report
     r = report
-    print(f"{r.name:17}{r.states:9}{r.transitions:13}{r.depth:7}{r.ends:7}{took:8.1f}  {result_of(r)}", flush=True)
+    print(f"{r.name:17}{r.states:9}{r.transitions:13}{r.depth:7}{r.ends:7}{took:8.1f}  {_format_result(r)}", flush=True)
     for line in r.story:
         print(f"  {line}")
     return report
 
 
 def _progress(report: Report) -> None:
-    words = f"{report.name}: depth {report.depth}, {report.states} states, {report.transitions} transitions"
-    status_line.show(words)
+    text = f"{report.name}: depth {report.depth}, {report.states} states, {report.transitions} transitions"
+    status_line.show(text)
 
 
-def result_of(report: Report) -> str:
-    """The verdict in words."""
+def _format_result(report: Report) -> str:
     if report.broken:
-        return f"BROKEN: {report.broken}"
-    holds = f"holds so far, cut off at {report.cut_off}" if report.cut_off else "holds, complete"
-    return f"{holds}; ends with a new owner {report.served}, with a late write refused {report.refused}"
+        return f"FAILED: {report.broken}"
+    verdict = f"no violation so far, cut off at {report.cut_off}" if report.cut_off else "passed, complete"
+    return f"{verdict}; end states with a new owner: {report.served}, with a fenced write: {report.refused}"
 
 
 def _report_json(report: Report, took_s: float) -> dict[str, Any]:
-    """A report as a line of JSON."""
     return {
         "bound": report.name,
         "states": report.states,

@@ -1,8 +1,4 @@
-"""`hvc sim explore`: random disasters by the thousand, a table of what they covered, and small stories of what broke.
-
-Reads arguments, prints progress and verdicts. `sim.explore.campaign` runs the seeds, `sim.explore.shrink` makes
-findings small.
-"""
+"""`hvc sim explore`: run a campaign of random fault schedules, and report its coverage and failures."""
 
 from __future__ import annotations
 
@@ -139,9 +135,9 @@ def _plan(lab: dict[str, Any]) -> Plan:
 
 
 def _interrupted(when: str, journal: Path | None) -> int:
-    again = f"the same command, with --journal {journal}, goes on"
-    without = "nothing was kept; with --journal FILE the same command goes on where it stopped"
-    print(f"\ninterrupted {when}; {again if journal else without}", file=sys.stderr)
+    resume = f"run the same command with --journal {journal} to resume"
+    not_saved = "progress was not saved; use --journal FILE to make a campaign resumable"
+    print(f"\ninterrupted {when}; {resume if journal else not_saved}", file=sys.stderr)
     return 130
 
 
@@ -154,7 +150,7 @@ def _dask_cluster(address: str) -> Workers:
 
 
 class _Screen:
-    """What a person sees while a campaign runs."""
+    """Prints a campaign's progress and summary."""
 
     def __init__(self, assignment: Assignment, as_json: bool) -> None:
         self._assignment = assignment
@@ -163,15 +159,15 @@ class _Screen:
         self._bar = sys.stderr.isatty() and not as_json
         self.count = 0
 
-    def update(self, report: Report, sentence: str) -> None:
-        """After every seed, and when a worker died."""
+    def update(self, report: Report, warning: str) -> None:
+        """Report a finished seed or, if `warning` is set, a worker's death."""
         self.count = len(report.done)
-        if sentence:
+        if warning:
             self._clear()
-            print(sentence, file=sys.stderr)
+            print(warning, file=sys.stderr)
             return
         done = report.newest
-        assert done is not None, "it is told after a seed"
+        assert done is not None, "a seed has finished"
         if self._json:
             print(json.dumps(_seed_json(done)), flush=True)
         elif done.broken:
@@ -189,7 +185,7 @@ class _Screen:
             status_line.show("")
 
     def finish(self, report: Report) -> None:
-        """The verdict over all."""
+        """Print the summary."""
         wall = time.monotonic() - self._began
         values: dict[str, Any] = {
             "seeds": len(report.done),
@@ -208,7 +204,7 @@ class _Screen:
         self._clear()
         rate = report.virtual_s / report.cpu_s if report.cpu_s else 0.0
         print(f"{len(report.done)} seeds from {self._assignment.first}: {len(report.broken)} broke an invariant")
-        print(f"{report.virtual_s:.0f} virtual seconds, {rate:.0f} for each second of one core, {wall:.1f} s in all")
+        print(f"{report.virtual_s:.0f} virtual seconds, {rate:.0f} per CPU second, {wall:.1f} s elapsed")
         for line in table(report.coverage):
             print(line)
 

@@ -23,10 +23,10 @@ from .replay import trace_path
 
 
 def print_seed(assignment: Assignment, as_json: bool) -> int:
-    """One seed with everything that was recorded."""
+    """Run one seed, print its faults and facts, and return the exit status."""
     plan = assignment.plan_of(assignment.first)
     verdict = run_seed(plan, assignment.first, keep_facts=True)
-    ending = verdict.broken or f"every invariant held; healthy {verdict.healed_s:g} s after everything was mended"
+    ending = verdict.broken or f"every invariant held; healthy {verdict.healed_s:g} s after the last repair"
     if as_json:
         for fact in verdict.facts:
             about = {"node": fact.node, "kind": fact.kind.name, "reason": fact.reason, "about": dict(fact.about)}
@@ -40,7 +40,7 @@ def print_seed(assignment: Assignment, as_json: bool) -> int:
 
 
 def shrink(assignment: Assignment, done: Done, directory: Path, as_json: bool) -> None:
-    """Make a finding small, write it, and tell it."""
+    """Shrink a failing seed, write it as a scenario with its trace, and print its timeline."""
     plan = assignment.plan_of(done.seed)
     verdict: Verdict = run_seed(plan, done.seed)
     progress = (
@@ -50,12 +50,13 @@ def shrink(assignment: Assignment, done: Done, directory: Path, as_json: bool) -
         shrinker = Shrinker(History(plan, done.seed, verdict.performed), progress=progress)
     except DoesNotFail as error:
         print(
-            f"{error}; run it as it was: the same command with --first {done.seed} --seeds 1 --facts", file=sys.stderr
+            f"{error}; to see the original run, repeat the command with --first {done.seed} --seeds 1 --facts",
+            file=sys.stderr,
         )
         return
     small = shrinker.shrink()
     name = f"finding-{done.seed}"
-    why = f"Found by chance with seed {done.seed}, then made small: {shrinker.verdict.broken}"
+    why = f"Found with random seed {done.seed} and shrunk: {shrinker.verdict.broken}"
     scenario = as_scenario(small, name, why)
     directory.mkdir(parents=True, exist_ok=True)
     file = directory / f"{name}.toml"
@@ -65,20 +66,20 @@ def shrink(assignment: Assignment, done: Done, directory: Path, as_json: bool) -
     if as_json:
         print(json.dumps({"finding": str(file), "seed": done.seed, "size": small.size(), "problem": outcome.problem}))
         return
-    print(f"\nseed {done.seed}, made small ({small.size()}, {shrinker.runs} runs), in {file}:")
+    print(f"\nseed {done.seed}, shrunk ({small.size()}, {shrinker.runs} runs), in {file}:")
     for line in story(outcome.performed, outcome.facts, outcome.problem):
         print(line)
     print(f"See it step by step: hvc sim run --console {file}")
 
 
 def _nested_timeline(verdict: NestedVerdict) -> Iterator[str]:
-    """Both levels in one order of time; what happened in the guest cluster is set in."""
+    """Merge the host and guest histories by time, indenting the guest cluster's entries."""
     entries = [*_timeline_entries("hosts", "HyperV-", verdict.host_schedule, verdict.host_facts)]
     entries += _timeline_entries("    guests", "    G", verdict.guest_schedule, verdict.guest_facts)
     for at, _, text in sorted(entries, key=lambda line: line[:2]):
         yield f"{at / US_PER_S:11.6f} s {text}"
     result = verdict.verdict
-    yield result.broken or f"every invariant held; healthy {result.healed_s:g} s after everything was mended"
+    yield result.broken or f"every invariant held; healthy {result.healed_s:g} s after the last repair"
 
 
 def _timeline_entries(
@@ -92,7 +93,7 @@ def _timeline_entries(
 
 
 def print_nested_seed(assignment: Assignment, as_json: bool) -> int:
-    """One nested seed with everything that was recorded; returns the exit status."""
+    """Run one nested seed, print its faults and facts, and return the exit status."""
     plan = random_nested(assignment.first, assignment.plan.minutes)
     found = run_nested(plan, assignment.first)
     if as_json:
@@ -110,12 +111,15 @@ def print_nested_seed(assignment: Assignment, as_json: bool) -> int:
 
 
 def shrink_nested(assignment: Assignment, done: Done, directory: Path, as_json: bool) -> None:
-    """Make a finding small, and write its story."""
+    """Shrink a failing nested seed, and write and print its timeline."""
     plan = random_nested(done.seed, assignment.plan.minutes)
     try:
         shrinker = NestedShrinker(plan, run_nested(plan, done.seed))
     except DoesNotFail as error:
-        print(f"{error}; the same command with --first {done.seed} --seeds 1 --facts tells it", file=sys.stderr)
+        print(
+            f"{error}; to see the original run, repeat the command with --first {done.seed} --seeds 1 --facts",
+            file=sys.stderr,
+        )
         return
     small = shrinker.shrink(lambda text: print(f"  shrinking seed {done.seed}: {text}", file=sys.stderr))
     directory.mkdir(parents=True, exist_ok=True)
@@ -125,5 +129,5 @@ def shrink_nested(assignment: Assignment, done: Done, directory: Path, as_json: 
     if as_json:
         print(json.dumps({"finding": str(file), "seed": done.seed, "faults": len(shrinker.schedule)}))
     else:
-        print(f"\nseed {done.seed}, made small ({len(shrinker.schedule)} faults, {shrinker.runs} runs), in {file}:")
+        print(f"\nseed {done.seed}, shrunk ({len(shrinker.schedule)} faults, {shrinker.runs} runs), in {file}:")
         print("\n".join(lines))

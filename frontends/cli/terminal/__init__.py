@@ -1,1 +1,1 @@
-"""What all commands of `hvc` share: which lab is meant, and what they print as tables, JSON or YAML."""
+"""Code shared by the commands: options, lab selection, completion and output formats."""

@@ -1,4 +1,4 @@
-"""What commands share: the options that say which lab is meant, and how an operation on it is carried out."""
+"""Options shared by many commands, and the selection of the lab that a command acts on."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound=Callable[..., Any])
 
 PROJECT: Final = "hvcluster"
-"""The compose project that is meant when none is named."""
+"""The default compose project."""
 _COMMAND: Final = re.compile(
     "`(hvc (?:status|get|why|wait|test|log|kill|start|freeze|thaw|stop|drain|resume|wipe|cut|heal"
     "|move|online|offline|checkpoint|restore|probe|down)[^`]*)`"
 )
-"""Commands in remedies that mean one lab."""
-_NAMES_A_LAB: Final = re.compile(r" (?:-L|--lab) ")
+"""Matches the commands in a remedy that act on one lab."""
+_LAB_OPTION: Final = re.compile(r" (?:-L|--lab) ")
 
 
 class FiniteRange(click.FloatRange):
@@ -45,20 +45,19 @@ class FiniteRange(click.FloatRange):
 
 
 SECONDS: Final = FiniteRange(min=0, min_open=True)
-"""A length of time on a command line, in seconds or milliseconds."""
+"""A positive duration. The option defines the unit."""
 WAIT: Final = click.option(
     "--wait",
     "wait_s",
     type=FiniteRange(min=0, max=1e9),
     metavar="SECONDS",
-    help="Return after that, done or not; 0: as soon as it is under way. Until it is done, if left out.",
+    help="Return after this long, even if unfinished; 0 returns once the operation starts. Default: no limit.",
 )
-"""How long a command waits for what it asks the cluster for."""
 
 
 @dataclass(frozen=True, slots=True)
 class LabSelector:
-    """What the options of a command line said."""
+    """The options that select a lab: `--lab`, `--state`, `--compose` and `--project`."""
 
     lab: str | None
     state: Path | None
@@ -66,50 +65,53 @@ class LabSelector:
     project: str
 
     def home(self) -> Path:
-        """The directory under which labs keep their state."""
+        """Return the directory in which labs store their state."""
         from orchestrator.driver.state import state_home
 
         return self.state or state_home()
 
     def directory(self, stopped: bool = False) -> LabDir:
-        """The directory of the lab that is meant; with `stopped`, also of one that does not run. Raises Failure."""
+        """Return the selected lab's directory; with `stopped`, consider stopped labs too.
+
+        Raises Failure if no lab or several labs match.
+        """
         from orchestrator.driver.state import labs
 
         known = labs(self.home())
         running = [directory for directory in known if directory.runs]
         if self.lab is not None:
             return _named(self.lab, [*known, *(guest for hosts in known for guest in hosts.guests())], stopped)
-        meant = [directory for directory in running if _alive(directory)] or running or (known if stopped else [])
-        if not meant:
+        candidates = [directory for directory in running if _alive(directory)] or running or (known if stopped else [])
+        if not candidates:
             raise Failure(Exit.NOT_FOUND, "no lab is running", "start one with `hvc up`, or see one with `hvc demo`")
-        if len(meant) > 1:
-            names = [directory.name for directory in meant]
-            state = "run" if running else "are stopped"
+        if len(candidates) > 1:
+            names = [directory.name for directory in candidates]
+            state = "are running" if running else "are stopped"
             raise Failure(Exit.USAGE, f"several labs {state}: {', '.join(names)}", "choose one with --lab NAME")
-        return meant[0]
+        return candidates[0]
 
     def options(self, named: bool = False) -> str:
-        """What another command line needs to reach the same lab, with a space before it; usually nothing.
+        """Return the options that select this lab in another command, with a leading space, or "".
 
-        `named`: it says which lab already.
+        If `named`, that command already has `--lab`, so it is omitted.
         """
-        words = ["--compose"] if self.compose else []
-        words += ["--project", self.project] if self.compose and self.project != PROJECT else []
-        words += ["--lab", self.lab] if self.lab is not None and not named else []
-        words += ["--state", str(self.state)] if self.state is not None else []
-        return f" {shlex.join(words)}" if words else ""
+        arguments = ["--compose"] if self.compose else []
+        arguments += ["--project", self.project] if self.compose and self.project != PROJECT else []
+        arguments += ["--lab", self.lab] if self.lab is not None and not named else []
+        arguments += ["--state", str(self.state)] if self.state is not None else []
+        return f" {shlex.join(arguments)}" if arguments else ""
 
-    def qualify(self, remedy: str, before: str = "") -> str:
-        """A remedy whose commands reach the same lab, or the other one that they name.
+    def qualify(self, remedy: str, prefix: str = "") -> str:
+        """Add this lab's options to the commands in a remedy, so that they can be pasted.
 
-        `before`: what whoever reads it has to type first, because `hvc` is elsewhere.
+        `prefix` is a prefix for each command, for when `hvc` runs in a container.
         """
         return _COMMAND.sub(
-            lambda match: f"`{before}{match[1]}{self.options(_NAMES_A_LAB.search(match[1]) is not None)}`", remedy
+            lambda match: f"`{prefix}{match[1]}{self.options(_LAB_OPTION.search(match[1]) is not None)}`", remedy
         )
 
     def driver(self) -> Driver:
-        """The driver of the lab that is meant. Raises Failure."""
+        """Return the selected lab's driver. Raises Failure if no lab or several labs match."""
         if self.compose:
             from orchestrator.driver.compose import Compose
 
@@ -130,16 +132,17 @@ class LabSelector:
 
 
 def _named(name: str, known: list[LabDir], stopped: bool) -> LabDir:
-    """The lab of that name. Guest clusters of several labs may share one: then the one that runs, or LAB/NAME.
+    """Return the lab called `name` or `LAB/NAME`. Raises Failure if there is none or the name is ambiguous.
 
-    A lab of hosts goes first, as nothing else than its name says which it is. Raises Failure.
+    Guest clusters of different labs may share a name; a running one is preferred. A host lab takes precedence over a
+    guest cluster, because it has no longer name to use instead.
     """
     found = [each for each in known if name.lower() in (each.name.lower(), each.title.lower())]
     if not found:
         from model.formats.suggestions import suggest
 
-        there = f"there are: {', '.join(each.title for each in known)}" if known else "start one with `hvc up`"
-        remedy = suggest(name, [each.name for each in known]) or there
+        hint = f"known labs: {', '.join(each.title for each in known)}" if known else "start one with `hvc up`"
+        remedy = suggest(name, [each.name for each in known]) or hint
         raise Failure(Exit.NOT_FOUND, f"there is no lab {name!r}", remedy)
     hosts = [each for each in found if each.hosts is None]
     if len(hosts) > 1:  # earlier versions allowed names that differ only by case
@@ -150,11 +153,11 @@ def _named(name: str, known: list[LabDir], stopped: bool) -> LabDir:
     elif hosts and stopped:
         return hosts[0]
     running = [] if stopped else [each for each in found if each.runs]
-    meant = [each for each in running if _alive(each.hosts or each)] or running or found
-    if len(meant) > 1 and meant[0].hosts is not None:
-        titles = ", ".join(each.title for each in meant)
+    candidates = [each for each in running if _alive(each.hosts or each)] or running or found
+    if len(candidates) > 1 and candidates[0].hosts is not None:
+        titles = ", ".join(each.title for each in candidates)
         raise Failure(Exit.USAGE, f"several labs have a guest cluster {name!r}", f"choose one with --lab: {titles}")
-    return meant[0]
+    return candidates[0]
 
 
 def _alive(directory: LabDir) -> bool:
@@ -168,7 +171,7 @@ def _alive(directory: LabDir) -> bool:
 
 
 def lab_options(command: F) -> F:
-    """Give a command `--lab`, `--state`, `--compose` and `--project`, handed over as one `choice`."""
+    """Add `--lab`, `--state`, `--compose` and `--project` to a command, and pass them to it as `selector`."""
 
     def wrapper(*args: Any, lab: str | None, state: Path | None, compose: bool, project: str, **kwargs: Any) -> Any:
         selector = LabSelector(lab, state, compose, project)
@@ -181,15 +184,15 @@ def lab_options(command: F) -> F:
     wrapper.__doc__ = command.__doc__
     wrapper.__click_params__ = list(getattr(command, "__click_params__", []))  # type: ignore[attr-defined]
     for option in (
-        click.option("--project", default=PROJECT, envvar="HVC_PROJECT", help=f"Compose project; default {PROJECT}."),
-        click.option("--compose", is_flag=True, envvar="HVC_COMPOSE", help="The lab is a compose project."),
+        click.option("--project", default=PROJECT, envvar="HVC_PROJECT", help="Project name for --compose."),
+        click.option("--compose", is_flag=True, envvar="HVC_COMPOSE", help="Act on a Docker Compose lab."),
         state_option,
         click.option(
             "-L",
             "--lab",
             metavar="NAME",
             envvar="HVC_LAB",
-            help="Which lab, when several run; LAB/NAME for a guest cluster.",
+            help="The lab to use if several are running; LAB/NAME for a guest cluster.",
         ),
     ):
         wrapper = option(wrapper)
@@ -197,7 +200,7 @@ def lab_options(command: F) -> F:
 
 
 def operate(selector: LabSelector, work: Callable[[Observer], Awaitable[Done]]) -> None:
-    """Do what `work` does with the observer of the lab. Raises Failure."""
+    """Run an operation on the selected lab and print its result. Raises Failure if it fails."""
     from orchestrator.observe.observer import Observer
 
     async def done() -> Done:
@@ -208,12 +211,12 @@ def operate(selector: LabSelector, work: Callable[[Observer], Awaitable[Done]]) 
 
 
 def print_result(selector: LabSelector, done: Done) -> None:
-    """Print what was done; the command that is named next reaches the same lab."""
+    """Print an operation's result, adding this lab's options to any suggested command."""
     click.echo(done.line(selector.options()))
 
 
 def progress(text: str) -> None:
-    """A step of something that takes a while, on standard error."""
+    """Print a progress message to standard error."""
     click.echo(text, err=True)
 
 

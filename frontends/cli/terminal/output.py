@@ -1,7 +1,4 @@
-"""Prints rows as a table in the product's layout, as JSON, as YAML, or as names alone.
-
-Layout only: the rows are the same in every form.
-"""
+"""Format rows as a PowerShell-style table, JSON, YAML or a list of names."""
 
 from __future__ import annotations
 
@@ -21,7 +18,7 @@ _RESERVED: Final = frozenset({"true", "false", "null", "yes", "no", "on", "off",
 
 
 def render(rows: Sequence[Row], columns: Sequence[str], wide: Sequence[str], form: str) -> str:
-    """The rows in a form of FORMS, without a newline at the end. The first column is the name."""
+    """Format rows in one of FORMS, without a trailing newline. The first column is the name."""
     match form:
         case "json":
             return json.dumps([*rows], indent=2)
@@ -34,7 +31,7 @@ def render(rows: Sequence[Row], columns: Sequence[str], wide: Sequence[str], for
 
 
 def table(rows: Sequence[Row], columns: Sequence[str]) -> str:
-    """Columns as wide as they need to be, under a line of dashes, as PowerShell lays them out."""
+    """Format rows as PowerShell does: aligned columns with dashes under the headings."""
     cells = [
         [*columns],
         ["-" * len(name) for name in columns],
@@ -57,7 +54,7 @@ def _cell(value: Json) -> str:
 
 
 def _yaml(value: Json, depth: int) -> Iterator[str]:
-    """YAML 1.2 of plain values: block style, every text quoted that could be read as something else."""
+    """Yield block-style YAML 1.2, quoting any string that could be read as another type."""
     indent = "  " * depth
     if isinstance(value, dict):
         for key, item in value.items():

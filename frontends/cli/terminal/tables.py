@@ -152,17 +152,17 @@ def _nodes(snapshot: Snapshot) -> Table:
     rows = {row.id: row for row in best.nodes} if best is not None else {}
     for node in snapshot.definition.nodes:
         row = rows.get(node.id)
-        answer = snapshot.replies.get(node.id)
+        reply = snapshot.replies.get(node.id)
         life = next((m.life for m in snapshot.members if m.node == node.id), Life.DEAD)
-        service = answer.service if answer is not None else ("no reply" if life is Life.RUNNING else life.value)
+        service = reply.service if reply is not None else ("no reply" if life is Life.RUNNING else life.value)
         table.add_row(
             node.name,
             _node_state(snapshot, row),
             "-" if row is None else str(row.dynamic_weight),
             _coloured(service),
-            "-" if answer is None else _up_count([up for _, _, up in snapshot.routes(node.id)]),
-            "-" if answer is None else _up_count([path.up for path in answer.paths]),
-            "-" if answer is None else str(len(answer.vms)),
+            "-" if reply is None else _up_count([up for _, _, up in snapshot.routes(node.id)]),
+            "-" if reply is None else _up_count([path.up for path in reply.paths]),
+            "-" if reply is None else str(len(reply.vms)),
         )
     return table
 

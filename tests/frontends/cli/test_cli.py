@@ -1,4 +1,4 @@
-"""`hvc` as scripts use it: exit statuses, where errors go, and how fast it answers."""
+"""Exit statuses, error output and lazy imports of `hvc`, and the `Hvc` helper that other tests use."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from orchestrator.errors import Exit
 from orchestrator.lab.template import render
 
 PATIENCE_S = 60.0
-"""For what takes moments: the machine may be busy."""
+"""Generous, because the machine may be busy."""
 
 
 class Seen(TypedDict):
-    """What a script reads of a probe."""
+    """The fields of `hvc probe --json` that tests use."""
 
     acknowledged: int
     records: int
@@ -32,7 +32,7 @@ class Seen(TypedDict):
 
 
 def until_gone(folder: Path) -> None:
-    """Wait until no process of a lab is left: one that was killed needs a processor once more to end."""
+    """Wait until all processes of a lab have exited. Even a killed process needs CPU time to exit."""
     end = time.monotonic() + PATIENCE_S
     while left := marked(folder):
         assert time.monotonic() < end, left
@@ -50,7 +50,7 @@ class Hvc:
         self._last: tuple[str, ...] = ()
 
     def __call__(self, *arguments: str, timeout: float = 120) -> subprocess.CompletedProcess[str]:
-        if arguments == self._last:  # a test that asks until something holds would take a whole core from its lab
+        if arguments == self._last:  # throttle polling, which would take a whole core from the lab
             time.sleep(0.15)
         self._last = arguments
         return subprocess.run(
@@ -65,13 +65,13 @@ class Hvc:
         )
 
     def probe(self, vm: str, lab: str, seconds: float = 0.5) -> Seen:
-        """Be a client of a VM, for as long as it takes until that serves: its journal is whole."""
+        """Probe a VM until it acknowledges a write, and assert that its journal is intact."""
         end = time.monotonic() + PATIENCE_S
         while True:
             done = self("probe", vm, "--seconds", str(seconds), "--json", "--lab", lab)
             assert done.stdout, done.stderr
             seen = cast("Seen", json.loads(done.stdout))
-            if seen["records"]:  # else nobody could be asked for them
+            if seen["records"]:  # otherwise the journal could not be read
                 assert seen["problems"] == []
                 if seen["acknowledged"]:
                     return seen
@@ -80,12 +80,11 @@ class Hvc:
 
 @pytest.fixture
 def hvc(tmp_path: Path) -> Hvc:
-    """The command in an empty directory."""
     return Hvc(tmp_path)
 
 
-def test_processes_that_a_command_spawns_are_not_the_command_again(hvc: Hvc) -> None:
-    """Python loads the script anew in each of them."""
+def test_worker_processes_do_not_rerun_the_command(hvc: Hvc) -> None:
+    """multiprocessing imports the main script again in each worker."""
     done = hvc("sim", "explore", "--seeds", "2", "--minutes", "0.2", "--nodes", "2", "--vms", "1")
     assert (done.returncode, done.stderr.count("Traceback")) == (Exit.OK, 0)
     assert "2 seeds from 1: 0 broke an invariant" in done.stdout
@@ -109,19 +108,19 @@ def test_processes_that_a_command_spawns_are_not_the_command_again(hvc: Hvc) -> 
         (("check", "."), Exit.NOT_FOUND, "is a directory"),
         (("up", "--timeout", "nan"), Exit.USAGE, "nan is not a finite number"),
         (("probe", "--seconds", "-1"), Exit.USAGE, "-1"),
-        (("new", "lab", "--name", "no good"), Exit.USAGE, "no cluster name"),
+        (("new", "lab", "--name", "no good"), Exit.USAGE, "not a valid cluster name"),
         (("log", "-k", "VM_ONLIN"), Exit.NOT_FOUND, "'VM_ONLINE'"),
     ],
 )
 def test_exit_statuses(hvc: Hvc, arguments: tuple[str, ...], status: Exit, words: str) -> None:
-    """Exit statuses and errors a script can rely on; errors on standard error with a remedy."""
+    """Errors go to standard error, and standard output stays empty."""
     done = hvc(*arguments)
     assert done.returncode == status, done.stderr
     assert words in done.stderr
     assert (done.stdout == "") == (status is not Exit.OK or arguments == ("labs",))
 
 
-def test_a_bad_lab_file_starts_nothing(hvc: Hvc) -> None:
+def test_invalid_lab_file_reports_all_problems_and_starts_nothing(hvc: Hvc) -> None:
     """Bad input: all problems at once, exit status 6, nothing started."""
     (hvc.folder / "lab.toml").write_text('[cluster]\nname = 3\n[[vm]]\nname = "D1"\nlun = 4\n')
     done = hvc("up")
@@ -131,7 +130,7 @@ def test_a_bad_lab_file_starts_nothing(hvc: Hvc) -> None:
     assert not (hvc.folder / "state").exists()
 
 
-def test_a_busy_port_is_named_with_its_holder(hvc: Hvc) -> None:
+def test_busy_port_error_names_the_port_and_its_process(hvc: Hvc) -> None:
     """Bad input: a busy port says which and by whom; nothing stays started."""
     with socket.create_server(("127.0.0.1", 0)) as holder:
         port = holder.getsockname()[1]
@@ -145,13 +144,12 @@ def test_a_busy_port_is_named_with_its_holder(hvc: Hvc) -> None:
 
 
 def test_new_lab_does_not_overwrite(hvc: Hvc) -> None:
-    """A file that exists is somebody's."""
     assert hvc("new", "lab").returncode == Exit.OK
     assert hvc("new", "lab").returncode == Exit.REFUSED
     assert hvc("check").returncode == Exit.OK
 
 
-def test_help_needs_no_grpc(hvc: Hvc) -> None:
+def test_help_does_not_import_heavy_libraries(hvc: Hvc) -> None:
     """A command answers at once: what is heavy is imported by the commands that need it."""
     program = (
         "import sys, json; from frontends.cli import run; run(['--help']); run(['kill', '--help']);"

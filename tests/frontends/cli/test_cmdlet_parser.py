@@ -1,4 +1,4 @@
-"""Cmdlets of the product and verbs with a noun: the same commands in other words, and a reason where there is none."""
+"""Translation of cmdlet lines into `hvc` commands."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ import click
 import pytest
 
 from frontends.cli import options_of
-from frontends.cli.cmdlets.cmdlets import NOT_EMULATED
-from frontends.cli.cmdlets.parser import Call, parse
+from frontends.cli.cmdlets.parser import Invocation, parse
+from frontends.cli.cmdlets.unsupported import NOT_EMULATED
 from orchestrator.errors import Exit, Failure
 
 
-def call(line: str) -> Call:
-    """What a line comes to; an underscore in a word stands for a space."""
-    invocation = parse([word.replace("_", " ") for word in line.split()], options_of)
+def call(line: str) -> Invocation:
+    """Parse a line. An underscore stands for a space within an argument."""
+    invocation = parse([argument.replace("_", " ") for argument in line.split()], options_of)
     assert invocation is not None
     return invocation
 
 
-def said(line: str) -> str:
-    """The plain command lines."""
+def commands(line: str) -> str:
+    """Return the translated command lines, joined by semicolons."""
     return "; ".join(" ".join(words) for words in call(line).lines)
 
 
@@ -70,62 +70,62 @@ def said(line: str) -> str:
         ("Get-ClusterLog --use-local-time A --level 4", "get log --use-local-time --node A --level 4"),
     ],
 )  # fmt: skip
-def test_a_cmdlet_is_a_command(line: str, expected: str) -> None:
-    """Names in any case, parameters with `-Name value`, by a beginning of theirs, by position, several with commas."""
-    assert said(line) == expected
+def test_cmdlet_translates_to_command(line: str, expected: str) -> None:
+    """Covers any case, prefixes, positional parameters and comma-separated lists."""
+    assert commands(line) == expected
 
 
 @pytest.mark.parametrize(
     ("line", "words"),
     [
-        ("Get-ClusterNode -Nmae HyperV-1", "has no -Nmae, in the product either; it has -Name"),
-        ("Stop-ClusterNode HyperV-1 -Force", "has no -Force, in the product either"),
+        ("Get-ClusterNode -Nmae HyperV-1", "has no parameter -Nmae; it accepts -Name"),
+        ("Stop-ClusterNode HyperV-1 -Force", "has no parameter -Force"),
         ("Get-ClusterLog -Node", "needs a value"),
-        ("Get-ClusterQuorum ONE HyperV-1", "no further value"),
-        ("Get-ClusterLog -", "could be several"),
-        ("Suspend-ClusterNode HyperV-1 -TargetNode HyperV-2", "-TargetNode of .* means nothing without -Drain"),
-        ("Suspend-ClusterNode HyperV-1 -Force", "-ForceDrain of .* means nothing without -Drain"),
+        ("Get-ClusterQuorum ONE HyperV-1", "unexpected argument"),
+        ("Get-ClusterLog -", "is ambiguous"),
+        ("Suspend-ClusterNode HyperV-1 -TargetNode HyperV-2", "-TargetNode of .* requires -Drain"),
+        ("Suspend-ClusterNode HyperV-1 -Force", "-ForceDrain of .* requires -Drain"),
         ("Remove-ClusterNode HyperV-1 -Confirm:", "write -Confirm:false or -Confirm:true"),
-        ("Suspend-ClusterNode -Drain", "-Name of Suspend-ClusterNode is missing"),
+        ("Suspend-ClusterNode -Drain", "Suspend-ClusterNode requires -Name"),
         ("Move-ClusterVirtualMachineRole D1 -MigrationType Storage", "one of Live, Quick, Shutdown"),
         ("Suspend-ClusterNode HyperV-1 -o csv", "one of table, wide, json"),
     ],
 )
-def test_a_line_that_cannot_be_read_is_a_usage_error(line: str, words: str) -> None:
+def test_invalid_parameters_are_a_usage_error(line: str, words: str) -> None:
     """Bad input: what is wrong with it is said, with the parameters that are known; nothing is done."""
     with pytest.raises(click.UsageError, match=words):
-        said(line)
+        commands(line)
 
 
 @pytest.mark.parametrize(
     ("line", "words"),
     [
-        ("Stop-ClusterNode HyperV-1 -Wait 0", "hvc ends the process itself"),
-        ("Start-ClusterGroup D1 -ChooseBestNode", "it starts where it was last"),
-        ("Get-ClusterNode -ErrorAction SilentlyContinue", "is the exit status"),
+        ("Stop-ClusterNode HyperV-1 -Wait 0", "hvc must keep running"),
+        ("Start-ClusterGroup D1 -ChooseBestNode", "starts on its last owner"),
+        ("Get-ClusterNode -ErrorAction SilentlyContinue", "sets the exit status"),
         ("Get-ClusterNode -OutVariable x", "PowerShell session"),
     ],
 )
-def test_what_a_parameter_asks_for_and_nothing_here_can_do_is_refused_with_the_reason(line: str, words: str) -> None:
+def test_unsupported_parameter_is_refused_with_a_reason(line: str, words: str) -> None:
     """It is never passed over silently, and what has been said besides is not done."""
     with pytest.raises(Failure, match=words) as refused:
-        said(line)
+        commands(line)
     assert refused.value.status is Exit.REFUSED
 
 
-def test_a_cmdlet_returns_the_object_that_it_was_about() -> None:
+def test_cmdlet_returns_its_targets_unless_silent() -> None:
     """After the commands comes a look at it, in the lab and the form that were asked for; some return nothing."""
     resumed = call("Resume-ClusterNode HyperV-1,HyperV-2 -Cluster TWO -o json")
     assert resumed.lines == tuple(("resume", f"HyperV-{n}", "--wait", "0", "--lab", "TWO") for n in (1, 2))
-    assert (resumed.returns, " ".join(resumed.looks)) == (True, "get node HyperV-1 HyperV-2 --lab TWO -o json")
+    assert (resumed.returns, " ".join(resumed.query)) == (True, "get node HyperV-1 HyperV-2 --lab TWO -o json")
     assert not call("Set-ClusterOwnerNode -Group D1 -Owners HyperV-1").returns
     assert not call("Set-ClusterAffinityRule apart -RuleType SameNode").returns
     assert call("Set-ClusterAffinityRule apart -RuleType SameNode -PassThru").returns
-    assert call("Get-ClusterNode").looks == ()
+    assert call("Get-ClusterNode").query == ()
 
 
 @pytest.mark.parametrize(
-    ("line", "asks"),
+    ("line", "confirm"),
     [
         ("Remove-ClusterNode HyperV-1", True),
         ("Remove-ClusterNode HyperV-1 -Force", False),
@@ -134,23 +134,23 @@ def test_a_cmdlet_returns_the_object_that_it_was_about() -> None:
         ("Suspend-ClusterNode HyperV-1 -Confirm", True),
     ],
 )
-def test_what_asks_in_the_product_asks_here(line: str, asks: bool) -> None:
+def test_confirmation_matches_windows_server(line: str, confirm: bool) -> None:
     """A script that would stop at a question there stops here."""
-    assert call(line).asks is asks
+    assert call(line).confirm is confirm
 
 
 @pytest.mark.parametrize("name", sorted(NOT_EMULATED))
-def test_what_the_product_has_and_we_have_not_is_answered_with_the_reason(name: str) -> None:
+def test_unsupported_cmdlet_is_refused_with_a_reason(name: str) -> None:
     """Nothing pretends: a cmdlet that is not emulated says why, or what to do instead."""
     with pytest.raises(Failure, match=f"{name} is not emulated: ") as refused:
-        said(f"{name.lower()} -Anything goes")
+        commands(f"{name.lower()} -Anything goes")
     assert refused.value.status is Exit.REFUSED
 
 
-def test_a_cmdlet_that_does_not_exist_is_not_found() -> None:
+def test_unknown_cmdlet_suggests_a_similar_name() -> None:
     """A name that only looks like a cmdlet is answered with near ones; what is no cmdlet at all is left alone."""
     with pytest.raises(Failure, match="Get-ClusterNoed") as missing:
-        said("Get-ClusterNoed")
+        commands("Get-ClusterNoed")
     assert missing.value.status is Exit.NOT_FOUND
     assert "Get-ClusterNode" in missing.value.remedy
     assert parse(["get-well", "soon"], options_of) is None

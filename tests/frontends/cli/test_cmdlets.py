@@ -1,4 +1,4 @@
-"""The table of cmdlets: complete by the product's own reference, and true of our commands; what happens around them."""
+"""The cmdlet table matches Windows Server and the `hvc` commands; execution handles output, -WhatIf and prompts."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ import click
 import pytest
 
 from frontends.cli import command_of, helps_of
-from frontends.cli.cmdlets.cmdlets import CMDLETS, NOT_EMULATED
+from frontends.cli.cmdlets.cmdlets import CMDLETS
 from frontends.cli.cmdlets.execute import execute
-from frontends.cli.cmdlets.help import explained, row
+from frontends.cli.cmdlets.help import format_help, row
 from frontends.cli.cmdlets.parameters import ARGUMENT, IGNORED, REFUSED, SUBJECT, Parameter
-from frontends.cli.cmdlets.parser import Call
+from frontends.cli.cmdlets.parser import Invocation
+from frontends.cli.cmdlets.unsupported import NOT_EMULATED
 from orchestrator.errors import Exit, Failure
-from tests.frontends.cli.product_cmdlets import PRODUCT
+from tests.frontends.cli.windows_cmdlets import WINDOWS_CMDLETS
 
 DOCUMENT = Path(__file__).parents[3] / "docs" / "cmdlets.md"
 
@@ -27,21 +28,21 @@ def _marked(parameter: Parameter, positional: Sequence[str]) -> str:
 
 
 @pytest.mark.parametrize("name", sorted(CMDLETS))
-def test_a_cmdlet_has_the_parameters_of_the_product_and_no_others(name: str) -> None:
-    """Each is taken, needs nothing or is refused, and the last two say why; positions and switches are the same."""
+def test_cmdlet_parameters_match_windows_server(name: str) -> None:
+    """Positions and switches match, and ignored or refused parameters have a reason."""
     cmdlet = CMDLETS[name]
-    reference = {each.rstrip("!") for each in PRODUCT[name]}
+    reference = {each.rstrip("!") for each in WINDOWS_CMDLETS[name]}
     assert {_marked(each, cmdlet.positional).rstrip("!") for each in cmdlet.parameters} == reference
     switches = {each.name for each in cmdlet.parameters if each.switch}
-    known = {each.rstrip("!") for each in PRODUCT[name] if each.endswith("!")}
+    known = {each.rstrip("!") for each in WINDOWS_CMDLETS[name] if each.endswith("!")}
     taken = {each.name for each in cmdlet.parameters if each.to != REFUSED}
     assert switches == known & taken
     assert all(each.why for each in cmdlet.parameters if each.to in (IGNORED, REFUSED))
 
 
 @pytest.mark.parametrize("name", sorted(CMDLETS))
-def test_every_parameter_leads_to_something_that_our_command_has(name: str) -> None:
-    """Options exist, those behind switches take no value, and values are among those that the option knows."""
+def test_every_parameter_maps_to_an_existing_option(name: str) -> None:
+    """Switches map to flags, and values to valid choices."""
     cmdlet = CMDLETS[name]
     command = command_of(cmdlet.words)
     options = {opt: param for param in command.params if isinstance(param, click.Option) for opt in param.opts}
@@ -58,35 +59,33 @@ def test_every_parameter_leads_to_something_that_our_command_has(name: str) -> N
     assert len(arguments) >= len({SUBJECT, ARGUMENT} & {each.to for each in cmdlet.parameters})
 
 
-def test_no_cmdlet_is_both_emulated_and_not() -> None:
+def test_supported_and_unsupported_cmdlets_are_disjoint() -> None:
     """One answer for each name."""
     assert not NOT_EMULATED.keys() & CMDLETS.keys()
-    assert PRODUCT.keys() == CMDLETS.keys()
+    assert WINDOWS_CMDLETS.keys() == CMDLETS.keys()
 
 
-def test_the_document_lists_every_cmdlet_as_it_is() -> None:
+def test_cmdlet_reference_is_current() -> None:
     """docs/cmdlets.md: each cmdlet with its command, what it takes and what it returns."""
     rows = [line for line in DOCUMENT.read_text(encoding="utf-8").splitlines() if line.startswith("| `")]
     assert rows == [row(name) for name in CMDLETS]
 
 
-def test_the_help_of_a_cmdlet_says_what_it_waits_for_and_what_it_cannot_do() -> None:
+def test_cmdlet_help_describes_waiting_and_unsupported_parameters() -> None:
     """`hvc Suspend-ClusterNode --help` teaches the product's own parameters, in the words of our command."""
-    text = " ".join(explained("Suspend-ClusterNode", helps_of).split())
+    text = " ".join(format_help("Suspend-ClusterNode", helps_of).split())
     for words in (
         "-Drain Move the node's VMs to other nodes. -",
-        "-Wait Until the node is drained",
+        "-Wait Wait until the node is drained",
         "returns Name, ID, State.",
     ):
         assert words in text
-    assert "Not emulated: -Wait hvc ends the process itself" in " ".join(
-        explained("Stop-ClusterNode", helps_of).split()
-    )
-    assert all(explained(name, helps_of).startswith(f"Usage: hvc {name} ") for name in CMDLETS)
+    assert "Not emulated: -Wait hvc must keep running" in " ".join(format_help("Stop-ClusterNode", helps_of).split())
+    assert all(format_help(name, helps_of).startswith(f"Usage: hvc {name} ") for name in CMDLETS)
 
 
 class Shell:
-    """Runs command lines by writing them down; `status` is what each returns, and `get` shows an object."""
+    """A fake command runner that records each line and returns `status`. `get` prints an object."""
 
     def __init__(self, status: int = Exit.OK) -> None:
         self.lines: list[str] = []
@@ -94,45 +93,50 @@ class Shell:
 
     def __call__(self, line: Sequence[str]) -> int:
         self.lines.append(" ".join(line))
-        click.echo("an object" if line[0] == "get" else "in our words")
+        click.echo("an object" if line[0] == "get" else "a message")
         return Exit.OK if line[0] == "get" else self._status
 
 
 LINES = (("drain", "A"), ("drain", "B"))
-LOOKS = ("get", "node", "A", "B")
+QUERY = ("get", "node", "A", "B")
 
 
-def test_standard_output_is_the_object_alone(capsys: pytest.CaptureFixture[str]) -> None:
+def test_only_the_returned_object_goes_to_stdout(capsys: pytest.CaptureFixture[str]) -> None:
     """Scripts read what the cmdlet returns; people also see what our commands tell."""
     shell = Shell()
-    assert execute(Call(LINES, "Suspend-ClusterNode", ("A", "B"), LOOKS, returns=True), shell, helps_of) == Exit.OK
+    assert (
+        execute(Invocation(LINES, "Suspend-ClusterNode", ("A", "B"), QUERY, returns=True), shell, helps_of) == Exit.OK
+    )
     assert shell.lines == ["drain A", "drain B", "get node A B"]
-    assert capsys.readouterr() == ("an object\n", "in our words\nin our words\n")
+    assert capsys.readouterr() == ("an object\n", "a message\na message\n")
 
 
-def test_a_failure_ends_it_and_shows_nothing(capsys: pytest.CaptureFixture[str]) -> None:
+def test_failure_stops_execution_and_returns_no_object(capsys: pytest.CaptureFixture[str]) -> None:
     """The exit status is the command's own."""
     shell = Shell(Exit.REFUSED)
-    assert execute(Call(LINES, "Suspend-ClusterNode", ("A", "B"), LOOKS, returns=True), shell, helps_of) == Exit.REFUSED
+    assert (
+        execute(Invocation(LINES, "Suspend-ClusterNode", ("A", "B"), QUERY, returns=True), shell, helps_of)
+        == Exit.REFUSED
+    )
     assert shell.lines == ["drain A"]
     assert capsys.readouterr().out == ""
 
 
-def test_what_if_does_nothing_and_says_what_would_be_done(capsys: pytest.CaptureFixture[str]) -> None:
+def test_what_if_only_looks_up_the_targets(capsys: pytest.CaptureFixture[str]) -> None:
     """-WhatIf: the objects are looked up, and stay as they are."""
     shell = Shell()
-    execute(Call(LINES, "Suspend-ClusterNode", ("A", "B"), LOOKS, supposes=True, asks=True), shell, helps_of)
+    execute(Invocation(LINES, "Suspend-ClusterNode", ("A", "B"), QUERY, what_if=True, confirm=True), shell, helps_of)
     assert shell.lines == ["get node A B"]
-    said = capsys.readouterr().out.splitlines()
-    assert said[0] == 'What if: Performing the operation "Suspend-ClusterNode" on target "A".'
-    assert len(said) == 2
+    output_lines = capsys.readouterr().out.splitlines()
+    assert output_lines[0] == 'What if: Performing the operation "Suspend-ClusterNode" on target "A".'
+    assert len(output_lines) == 2
 
 
 @pytest.mark.parametrize(("answer", "done"), [("y\n", True), ("\n", True), ("n\n", False), ("", False)])
-def test_a_question_is_waited_for(monkeypatch: pytest.MonkeyPatch, answer: str, done: bool) -> None:
-    """Remove-ClusterNode without -Force: nothing happens unless somebody says yes, nobody being one who does not."""
+def test_cmdlet_runs_only_if_confirmed(monkeypatch: pytest.MonkeyPatch, answer: str, done: bool) -> None:
+    """End of input counts as no."""
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))
-    shell, call = Shell(), Call(LINES, "Remove-ClusterNode", ("A", "B"), LOOKS, asks=True)
+    shell, call = Shell(), Invocation(LINES, "Remove-ClusterNode", ("A", "B"), QUERY, confirm=True)
     if done:
         assert execute(call, shell, helps_of) == Exit.OK
     else:

@@ -1,4 +1,4 @@
-"""Two hosts with memory for one VM each, on real processes: moves, a failover without room, and what is reported."""
+"""Two hosts with memory for one VM each, on real processes: moves, a failover that finds no memory, and the reports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which lab a command means, and what it says to type next."""
+"""How a command selects its lab, and how its hints select the same lab."""
 
 from __future__ import annotations
 
@@ -27,12 +27,11 @@ from tests.orchestrator.lab.test_lab_file import GOOD
 
 @pytest.fixture
 def hvc(tmp_path: Path) -> Hvc:
-    """The command in an empty directory."""
     return Hvc(tmp_path)
 
 
 def stop(home: Path, name: str) -> LabDir:
-    """A lab that was stopped and has kept its data."""
+    """Create a stopped lab that has kept its data."""
     directory = LabDir(home / name)
     lab = lab_file.parse(GOOD.replace('"C1"', f'"{name}"'))
     directory.make()
@@ -43,7 +42,7 @@ def stop(home: Path, name: str) -> LabDir:
     return directory
 
 
-def test_a_stopped_lab_is_listed_and_purged(hvc: Hvc) -> None:
+def test_stopped_lab_is_listed_and_can_be_purged_by_name(hvc: Hvc) -> None:
     """What a plain `hvc down` leaves can be seen, and removed by name."""
     home = hvc.folder / "state" / "hvcluster"
     one, two = stop(home, "ONE"), stop(home, "TWO")
@@ -51,7 +50,7 @@ def test_a_stopped_lab_is_listed_and_purged(hvc: Hvc) -> None:
     assert [line.split()[:2] for line in listed] == [["ONE", "stopped"], ["TWO", "stopped"]]
     assert str(one.path) in listed[0]
     for command in ("down", "status"):
-        assert hvc(command).returncode == Exit.NOT_FOUND, "none of them runs"
+        assert hvc(command).returncode == Exit.NOT_FOUND, "no lab is running"
     refused = hvc("down", "--lab", "one")
     assert refused.returncode == Exit.NOT_FOUND
     assert "`hvc down --purge --lab one`" in refused.stderr
@@ -68,7 +67,7 @@ def test_a_stopped_lab_is_listed_and_purged(hvc: Hvc) -> None:
     assert hvc("down", "--purge").returncode == Exit.NOT_FOUND
 
 
-def test_guest_clusters_of_one_name_are_told_apart(tmp_path: Path) -> None:
+def test_ambiguous_guest_cluster_name_selects_the_running_one_or_fails(tmp_path: Path) -> None:
     """Labs side by side: `--lab GUESTS` is the one that runs, and never silently one of two."""
     one, two = stop(tmp_path, "ONE"), stop(tmp_path, "TWO")
     for directory in (one, two):
@@ -90,13 +89,13 @@ def test_guest_clusters_of_one_name_are_told_apart(tmp_path: Path) -> None:
     assert chosen("two/guests") == two.guest("GUESTS").path
     with pytest.raises(Failure, match="no lab 'other'") as unknown:
         chosen("other")
-    assert unknown.value.remedy == "there are: ONE, TWO, ONE/GUESTS, TWO/GUESTS"
+    assert unknown.value.remedy == "known labs: ONE, TWO, ONE/GUESTS, TWO/GUESTS"
     stop(tmp_path, "GUESTS")
-    assert chosen("GUESTS", stopped=True) == tmp_path / "GUESTS", "a lab of hosts has no other name"
+    assert chosen("GUESTS", stopped=True) == tmp_path / "GUESTS", "a host lab takes precedence"
 
 
-def test_a_guest_cluster_is_ended_with_its_hosts(hvc: Hvc) -> None:
-    """What a refusal advises is a command that works: it names another lab, and no second one behind that."""
+def test_down_on_guest_cluster_suggests_its_host_lab(hvc: Hvc) -> None:
+    """The suggested command must not get a second --lab."""
     directory = stop(hvc.folder / "state" / "hvcluster", "ONE")
     directory.guest("GUESTS").make()
     refused = hvc("down", "--lab", "GUESTS")
@@ -104,7 +103,7 @@ def test_a_guest_cluster_is_ended_with_its_hosts(hvc: Hvc) -> None:
     assert "`hvc down --lab ONE`" in refused.stderr
 
 
-def test_a_record_of_another_version_is_no_reason_to_fail(hvc: Hvc) -> None:
+def test_lab_with_unreadable_record_can_be_listed_and_purged(hvc: Hvc) -> None:
     """A lab whose record cannot be read is listed all the same, and its data can be removed."""
     directory = stop(hvc.folder / "state" / "hvcluster", "OLD")
     (directory.path / RECORD).write_text('{"version": 99}')
@@ -113,9 +112,10 @@ def test_a_record_of_another_version_is_no_reason_to_fail(hvc: Hvc) -> None:
     assert not directory.path.exists()
 
 
-def test_a_port_belongs_to_its_lab_also_while_its_process_is_dead(tmp_path: Path) -> None:
-    """Labs side by side: a killed node's port is free, and another lab that took it would keep the node from coming
-    back. A stopped lab, one of another version, and a lab's own record keep nothing.
+def test_ports_stay_reserved_while_their_process_is_dead(tmp_path: Path) -> None:
+    """If another lab took a killed node's port, the node could not restart.
+
+    Stopped labs and labs with an unreadable record reserve no ports.
     """
     directories = [LabDir(tmp_path / name) for name in ("ONE", "TWO")]
     for directory in directories:
@@ -135,8 +135,8 @@ def test_a_port_belongs_to_its_lab_also_while_its_process_is_dead(tmp_path: Path
     assert plan.ports_of_other_labs(directories[1]) == set()
 
 
-def test_the_size_of_a_lun_stays(tmp_path: Path) -> None:
-    """A VHD's footer lies in the last block of its LUN: a file that changes a size is refused, one that adds is not."""
+def test_lun_can_be_added_but_not_resized(tmp_path: Path) -> None:
+    """A VHD's footer is stored in the last block of its LUN."""
     directory = stop(tmp_path, "C1")
     more = GOOD + '[[lun]]\nid = 3\nsize = "1 MiB"\n'
     for text in (GOOD, more, GOOD + "port = 5000\n"):
@@ -166,8 +166,8 @@ def test_the_size_of_a_lun_stays(tmp_path: Path) -> None:
     ],
 )
 @pytest.mark.conforms("node-weight", "dynamic-witness")
-def test_votes_are_those_that_status_will_show(change: str, votes: int, witness: int) -> None:
-    """With a dynamic witness the votes are odd; in versions without one, and with static quorum, it always votes."""
+def test_initial_votes_depend_on_dynamic_witness(change: str, votes: int, witness: int) -> None:
+    """A dynamic witness keeps the total odd. In older versions and with static quorum, the witness always votes."""
     text = GOOD
     if change.startswith("weight"):
         text = text.replace('name = "A"', 'name = "A"\nweight = 0')
@@ -180,18 +180,18 @@ def test_votes_are_those_that_status_will_show(change: str, votes: int, witness:
     assert votes_at_start(lab_file.parse(text)) == (votes, witness)
 
 
-def test_check_counts_as_people_do(tmp_path: Path) -> None:
+def test_check_prints_counts_and_quorum(tmp_path: Path) -> None:
     """One VM is no VMs."""
     file = tmp_path / "x.toml"
     file.write_text(GOOD)
-    said = CliRunner().invoke(lab_commands.check, [str(file)]).output
-    assert "2 nodes, 1 VM\n" in said
-    assert "2 of 3 votes needed, NodeAndDiskMajority, witness LUN 1 (vote 1)" in said
+    output = CliRunner().invoke(lab_commands.check, [str(file)]).output
+    assert "2 nodes, 1 VM\n" in output
+    assert "2 of 3 votes needed, NodeAndDiskMajority, witness LUN 1 (vote 1)" in output
     assert (count(0, "VM"), count(1, "process", "processes")) == ("0 VMs", "1 process")
 
 
 class Fake:
-    """A lab of which one process is known, and where everything succeeds."""
+    """A fake driver with one node, on which every operation succeeds."""
 
     async def members(self) -> tuple[Member, ...]:
         return (Member("HyperV-1", Role.NODE, Life.RUNNING, NodeId(1)),)
@@ -209,9 +209,7 @@ class Fake:
         (("--lab", "TWO"), "hvc start HyperV-1 --lab TWO"),
     ],
 )
-def test_a_hint_names_the_command_that_works_there(
-    monkeypatch: pytest.MonkeyPatch, arguments: tuple[str, ...], hint: str
-) -> None:
+def test_hints_select_the_same_lab(monkeypatch: pytest.MonkeyPatch, arguments: tuple[str, ...], hint: str) -> None:
     """Whoever types what a command says to type next reaches the same lab, also where containers are the lab."""
     monkeypatch.setattr(LabSelector, "driver", lambda _: Fake())
     done = CliRunner().invoke(faults.kill, ["1", *arguments])
@@ -228,11 +226,11 @@ def test_a_hint_names_the_command_that_works_there(
 
     failed = CliRunner().invoke(refuse, list(arguments)).exception
     assert isinstance(failed, Failure)
-    there = hint.removeprefix("hvc start HyperV-1")
-    assert failed.remedy == f"try `{hint}`, `hvc resume 1{there}`, or `docker compose up`, or `hvc up`"
+    options = hint.removeprefix("hvc start HyperV-1")
+    assert failed.remedy == f"try `{hint}`, `hvc resume 1{options}`, or `docker compose up`, or `hvc up`"
 
 
-def test_a_hint_for_somebody_elsewhere_begins_with_how_to_get_there() -> None:
-    """The console in a container names commands for people who have no `hvc`, only `docker compose`."""
+def test_hints_from_a_container_get_a_prefix() -> None:
+    """Users of the compose project have `docker compose`, but no local `hvc`."""
     selector = LabSelector(None, None, compose=False, project="hvcluster")
     assert selector.qualify("try `hvc start 1`, or `make`", "there ") == "try `there hvc start 1`, or `make`"

@@ -1,4 +1,4 @@
-"""Cmdlets on a lab: the night of the patches as an administrator types it, and what else returns before it is done."""
+"""Maintenance commands and cmdlets on a real lab, including those that return before completion."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import LAB, Lab
 
 LARGE = 'memory_mb = 4096\ndefault_move_type = "quick"\n'
-"""A VM that is saved for 4 s before it leaves its node: whoever looks meanwhile sees it there."""
+"""Saving this VM takes 4 s, long enough for a test to see it still on its node."""
 
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """A healthy lab of three nodes whose VM D1 is a large one; the tests leave all nodes up."""
+    """A healthy three-node lab with one large VM. Each test must leave all nodes up."""
     made = Lab(Hvc(tmp_path_factory.mktemp("patches")), "PATCHES")
     Path(made.hvc.folder, f"{made.name}.toml").write_text(LAB.format(name=made.name) + LARGE)
     made.up()
@@ -30,14 +30,14 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 
 
 def node(lab: Lab, name: str) -> dict[str, Any]:
-    """A node as Get-ClusterNode has it."""
+    """Return a node's row from Get-ClusterNode."""
     (row,) = json.loads(lab.ok("Get-ClusterNode", name, "-o", "json"))
     assert isinstance(row, dict)
     return row
 
 
 @pytest.mark.conforms("drain")
-def test_a_drain_goes_on_behind_suspend_clusternode_unless_it_is_to_wait(lab: Lab) -> None:
+def test_suspend_clusternode_returns_before_the_drain_unless_wait_is_given(lab: Lab) -> None:
     """Suspend-ClusterNode -Drain returns at once, with VMs still there; who restarts the host then kills them."""
     owner = lab.healthy()["owner"]
     (begun,) = json.loads(lab.ok("Suspend-ClusterNode", "-Name", owner, "-Drain", "-o", "json"))
@@ -50,7 +50,7 @@ def test_a_drain_goes_on_behind_suspend_clusternode_unless_it_is_to_wait(lab: La
     lab.until(lambda d1: d1["owner"] == owner and d1["state"] == "ONLINE")
 
 
-def test_wait_0_returns_while_a_vm_is_on_its_way(lab: Lab) -> None:
+def test_wait_0_returns_before_a_move_or_stop_completes(lab: Lab) -> None:
     """Move-ClusterGroup -Wait 0 and Stop-ClusterGroup -Wait 0; without it, both return when it is done."""
     before = lab.healthy()
     owner = before["owner"]
@@ -63,7 +63,7 @@ def test_wait_0_returns_while_a_vm_is_on_its_way(lab: Lab) -> None:
     assert lab.ok("Start-ClusterGroup", "D1").split()[-1] == "Online"
 
 
-def test_a_drain_has_a_target_and_what_if_has_none_of_it(lab: Lab) -> None:
+def test_drain_honours_target_node_what_if_and_confirmation(lab: Lab) -> None:
     """-TargetNode, -WhatIf, -Confirm: in the lab as in the product."""
     before = lab.healthy()
     owner = before["owner"]
@@ -72,7 +72,7 @@ def test_a_drain_has_a_target_and_what_if_has_none_of_it(lab: Lab) -> None:
     assert what_if == f'What if: Performing the operation "Suspend-ClusterNode" on target "{owner}".\n'
     assert lab.run("Suspend-ClusterNode", "HyperV-9", "-WhatIf").returncode == Exit.NOT_FOUND
     unanswered = lab.run("Remove-ClusterNode", target)
-    assert (unanswered.returncode, "nobody answers" in unanswered.stderr) == (Exit.REFUSED, True)
+    assert (unanswered.returncode, "needs confirmation" in unanswered.stderr) == (Exit.REFUSED, True)
     assert node(lab, owner)["State"] == node(lab, target)["State"] == "Up"
     lab.ok("Suspend-ClusterNode", owner, "-Drain", "-TargetNode", target, "-Wait")
     assert lab.d1()["owner"] == target or lab.fell_silent(before)

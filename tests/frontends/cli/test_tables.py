@@ -1,4 +1,4 @@
-"""What `hvc status` and `hvc get journal` show: nothing cut off, and the routes that should be there."""
+"""The layout of `hvc status` and `hvc get journal`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ LONG = "HYPERV-HOST-001"
 
 
 def answer(node: int, routes: list[tuple[str, int, bool]], down: tuple[int, ...] = ()) -> node_pb2.StatusReply:
-    """What one node of three says."""
+    """Return the status reply of one node in a three-node cluster."""
     rows = [
         node_pb2.NodeRow(id=n, name=f"HyperV-{n}", state="DOWN" if n in down else "UP", dynamic_weight=1)
         for n in (1, 2, 3)
@@ -43,7 +43,7 @@ def answer(node: int, routes: list[tuple[str, int, bool]], down: tuple[int, ...]
 
 
 def snapshot(*answers: node_pb2.StatusReply, name: str = "HyperV-1") -> Snapshot:
-    """A look at the lab of the template."""
+    """Return a snapshot of the template lab."""
     definition = lab_file.parse(render("HVCLUSTER", "x").replace("HyperV-1", name)).definition("c0ffee")
     members = tuple(Member(node.name, Role.NODE, Life.RUNNING, node.id) for node in definition.nodes)
     key = ReservationKey(Generation(2), NodeId(2)).encode()
@@ -54,19 +54,19 @@ def snapshot(*answers: node_pb2.StatusReply, name: str = "HyperV-1") -> Snapshot
     return Snapshot(definition, members, {NodeId(reply.node): reply for reply in answers}, (lun,))
 
 
-def test_a_port_of_iscsi_is_shown_by_the_name_of_its_path() -> None:
-    """In the array's journal as well; what no path of a node is called stays as the array says it."""
+def test_journal_shows_iscsi_port_as_path_name() -> None:
+    """A port that matches no path is printed unchanged."""
     row = san_pb2.SanJournalRow(nexus=san_pb2.ScsiNexus(initiator="x", port="80000000001b,1"), command="WRITE")
     assert " x/A WRITE" in array_status.journal_line(row)
     row.nexus.port = "00023d000001,1"
     assert " x/00023d000001,1 WRITE" in array_status.journal_line(row)
 
 
-def shown(look: Snapshot, width: int) -> str:
-    """The tables as a terminal of that width shows them."""
+def format_status(lab: Snapshot, width: int) -> str:
+    """Render the status for a terminal of the given width."""
     console = Console(file=io.StringIO(), width=width, highlight=False)
     addresses = Addresses(vms={"D1": Address("127.0.0.1", 32243)})
-    console.print(tables.status(look, addresses))
+    console.print(tables.status(lab, addresses))
     file = console.file
     assert isinstance(file, io.StringIO)
     return file.getvalue()
@@ -75,30 +75,30 @@ def shown(look: Snapshot, width: int) -> str:
 ALL = [(bus, peer, True) for bus in ("A", "B") for peer in (1, 3)]
 
 
-def test_routes_are_counted_against_those_that_should_be_there() -> None:
-    """A route that fell silent is no row any more, and a direct call that stands in for it is no route."""
+def test_routes_are_counted_against_the_expected_routes() -> None:
+    """A silent route has no row, and the direct fallback does not count as a route."""
     half = [("B", 1, True), ("B", 3, True), ("direct", 1, True), ("direct", 3, True)]
-    assert " 2/4 " in shown(snapshot(answer(2, half)), 80)
-    assert " 4/4 " in shown(snapshot(answer(2, ALL)), 80)
-    assert " 0/4 " in shown(snapshot(answer(2, [])), 80)
+    assert " 2/4 " in format_status(snapshot(answer(2, half)), 80)
+    assert " 4/4 " in format_status(snapshot(answer(2, ALL)), 80)
+    assert " 0/4 " in format_status(snapshot(answer(2, [])), 80)
     node = snapshot(answer(2, half)).routes(NodeId(2))
     assert [route for route in node if not route[2]] == [("A", 1, False), ("A", 3, False)]
 
 
 @pytest.mark.parametrize(
-    ("drain", "words"),
+    ("drain", "expected"),
     [("NOT_INITIATED", "PAUSED  "), ("IN_PROGRESS", "PAUSED (draining)"), ("COMPLETED", "PAUSED (drained)"),
      ("FAILED", "PAUSED (drain failed)")],
 )  # fmt: skip
-def test_a_paused_node_says_how_far_its_drain_is(drain: str, words: str) -> None:
+def test_paused_node_shows_drain_status(drain: str, expected: str) -> None:
     """Planned work: whoever waits for an empty node reads it beside its state."""
     reply = answer(2, ALL)
     reply.nodes[0].state, reply.nodes[0].drain = "PAUSED", drain
-    assert words in shown(snapshot(reply), 110)
+    assert expected in format_status(snapshot(reply), 110)
 
 
-def test_a_lun_of_another_cluster_is_not_free() -> None:
-    """An array may serve several clusters, such as one whose nodes are VMs of the other: who sees a LUN is told."""
+def test_lun_of_another_cluster_is_not_shown_as_free() -> None:
+    """An array may also serve other clusters, such as a guest cluster."""
     seen = snapshot(answer(2, ALL))
     everyone = [initiator_name(node.name) for node in seen.definition.nodes]
     uses = {1: everyone, 2: everyone, 7: everyone, 8: [initiator_name("D1"), "iqn.2026-01.example:x"], 9: []}
@@ -112,12 +112,12 @@ def test_a_lun_of_another_cluster_is_not_free() -> None:
     ]
 
 
-def test_a_node_that_is_down_is_no_reason_for_a_route() -> None:
+def test_no_route_is_expected_to_a_down_node() -> None:
     """Only peers that are up are expected to be heard."""
-    assert " 2/2 " in shown(snapshot(answer(2, [("A", 3, True), ("B", 3, True)], down=(1,))), 80)
+    assert " 2/2 " in format_status(snapshot(answer(2, [("A", 3, True), ("B", 3, True)], down=(1,))), 80)
 
 
-def test_scripts_see_the_routes_that_are_missing() -> None:
+def test_json_lists_missing_routes() -> None:
     """`routes_down` names bus and peer of each route that should be up and is not."""
     document = json_views.as_json(snapshot(answer(2, [("B", 1, True), ("B", 3, True)])), Addresses())
     nodes = document["nodes"]
@@ -130,8 +130,8 @@ def test_scripts_see_the_routes_that_are_missing() -> None:
 def test_status_fits_80_columns_without_splitting_values() -> None:
     reply = answer(2, ALL)
     reply.nodes[0].state, reply.nodes[0].drain = "PAUSED", "FAILED"
-    text = shown(snapshot(reply, name=LONG), 80)
-    assert text.split() == shown(snapshot(reply, name=LONG), 200).split()
+    text = format_status(snapshot(reply, name=LONG), 80)
+    assert text.split() == format_status(snapshot(reply, name=LONG), 200).split()
     assert text.startswith("HVCLUSTER is degraded: 1 of 3 nodes up, 1 of 1 VMs online\n  ! ")
 
 
@@ -139,33 +139,33 @@ def test_status_lists_only_unhealthy_groups_of_a_large_lab() -> None:
     reply = answer(2, ALL)
     for number in range(2, 31):
         reply.groups.add(name=f"D{number}", state="FAILED" if number == 20 else "ONLINE", owner=2)
-    text = shown(snapshot(reply), 80)
+    text = format_status(snapshot(reply), 80)
     assert [line.split()[0] for line in text.splitlines() if line.startswith("D")] == ["D20"]
     assert "29 more: hvc get group" in text
 
 
 @pytest.mark.parametrize(
-    ("retry_ms", "words"),
+    ("retry_ms", "expected"),
     [(3_599_001, "next retry in 1 h 0 min."), (359_500, "next retry in 6 min 0 s."), (1, "next retry in 1 s."),
      (0, "will retry when that changes."), (None, "no automatic retry.")],
 )  # fmt: skip
-def test_what_is_wrong_now_is_said_with_its_end_and_its_remedy(retry_ms: int | None, words: str) -> None:
-    """The leader knows of groups, the owner of resources; whatever the others say of either is not asked for."""
-    told, owner, other = answer(2, ALL), answer(1, []), answer(3, [])
-    for reply in (told, owner, other):
+def test_problem_shows_reason_retry_time_and_remedy(retry_ms: int | None, expected: str) -> None:
+    """Group problems come from the leader and resource problems from the owner; other nodes are ignored."""
+    leader, owner, other = answer(2, ALL), answer(1, []), answer(3, [])
+    for reply in (leader, owner, other):
         reply.groups[0].owner = 1
         reply.groups[0].resources.add(name="Shop web", type="Generic Service", state="FAILED")
-    told.groups[0].problem = "it failed over 2 times within the failover period"
+    leader.groups[0].problem = "it failed over 2 times within the failover period"
     owner.groups[0].resources[0].problem = "IsAlive failed: exit status 1"
     other.groups[0].problem = other.groups[0].resources[0].problem = "what it believed before"
     if retry_ms is not None:
-        told.groups[0].retry_in_ms = owner.groups[0].resources[0].retry_in_ms = retry_ms
-    look = snapshot(told, owner, other)
-    text = " ".join(shown(look, 80).split())
-    assert f"D1: it failed over 2 times within the failover period; {words} To retry now: hvc online D1" in text
-    assert f"Shop web: IsAlive failed: exit status 1; {words} To retry now: hvc online 'Shop web'" in text
+        leader.groups[0].retry_in_ms = owner.groups[0].resources[0].retry_in_ms = retry_ms
+    lab = snapshot(leader, owner, other)
+    text = " ".join(format_status(lab, 80).split())
+    assert f"D1: it failed over 2 times within the failover period; {expected} To retry now: hvc online D1" in text
+    assert f"Shop web: IsAlive failed: exit status 1; {expected} To retry now: hvc online 'Shop web'" in text
     assert "believed" not in text
-    problems = json_views.as_json(look, Addresses())["waiting"]
+    problems = json_views.as_json(lab, Addresses())["waiting"]
     assert isinstance(problems, list)
     assert problems[0] == {
         "name": "D1",
@@ -173,10 +173,10 @@ def test_what_is_wrong_now_is_said_with_its_end_and_its_remedy(retry_ms: int | N
         "retry_in_s": None if retry_ms is None else retry_ms / 1000,
         "remedy": "hvc online D1",
     }
-    assert "To retry now" not in shown(snapshot(answer(2, ALL)), 200)
+    assert "To retry now" not in format_status(snapshot(answer(2, ALL)), 200)
 
 
-def test_conflicts_are_some_of_what_was_refused() -> None:
+def test_conflicts_are_a_subset_of_refused_commands() -> None:
     """`--conflicts` shows what a reservation kept out; `--refused` all that was not GOOD."""
     rows = [san_pb2.SanJournalRow(sequence=status, status=status) for status in (1, 2, 3, 4)]  # type: ignore[arg-type]
     assert [row.status for row in array_status.refused(rows)] == [2, 3, 4]

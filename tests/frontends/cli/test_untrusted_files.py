@@ -1,4 +1,4 @@
-"""Files from other people: what they may do without --trust, and what of them reaches the terminal."""
+"""Untrusted files: what they may do without --trust, and how their text is escaped on a terminal."""
 
 from __future__ import annotations
 
@@ -179,9 +179,9 @@ def test_control_characters_do_not_reach_a_terminal(tmp_path: Path, command: str
         subprocess.run(
             argv, stdout=output, stderr=output, env={**os.environ, "PYTHONIOENCODING": encoding}, check=False
         )
-        shown = screen.read(4096).decode()
-    assert r"\u001b[31m\u0007\u0008" in shown
-    assert shown.replace("\r\n", "").isprintable()
+        printed = screen.read(4096).decode()
+    assert r"\u001b[31m\u0007\u0008" in printed
+    assert printed.replace("\r\n", "").isprintable()
 
 
 def test_styled_output_escapes_its_text_and_ignores_markup(
@@ -194,6 +194,6 @@ def test_styled_output_escapes_its_text_and_ignores_markup(
     table = Table.grid()
     table.add_row("[/x][link=http://a]\x1b[31m and more text")
     safe_output.rich_console().print(table)
-    shown = capsys.readouterr().out
-    assert r"[/x][link=http://a]\u001b[31m" in shown
-    assert "\x1b" not in shown
+    printed = capsys.readouterr().out
+    assert r"[/x][link=http://a]\u001b[31m" in printed
+    assert "\x1b" not in printed

@@ -126,7 +126,7 @@ def test_verbs_with_nouns_do_what_the_plain_ones_do(lab: Lab) -> None:
     assert lab.d1()["state"] == "ONLINE"
     refused = lab.hvc("Add-ClusterSharedVolume", "x")
     assert refused.returncode == Exit.REFUSED
-    assert "volumes are made with the lab" in refused.stderr
+    assert "volumes are defined in the lab file" in refused.stderr
 
 
 def test_a_shell_completes_commands(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
-"""What the cmdlets of the product take, from their public reference (Windows Server 2016 to 2025).
+"""The parameters of the Windows Server cmdlets, from their public reference (2016 to 2025).
 
-One line each: its parameters, with `@` and a number for those that need no name, and `!` for switches. Common
-parameters of PowerShell are left out. For rules, fault domains and sets the reference has -Cluster in examples alone.
+One line per cmdlet. `@N` marks a positional parameter and `!` a switch. PowerShell's common parameters are omitted. For
+rules, fault domains and sets, the reference shows -Cluster only in its examples.
 """
 
 from __future__ import annotations
@@ -58,5 +58,5 @@ Checkpoint-VM Name@0 SnapshotName@1 {_HYPER_V}
 Restore-VMSnapshot Name@0 VMName@1 VMSnapshot {_HYPER_V}
 """
 
-PRODUCT: Final = {line.split()[0]: line.split()[1:] for line in REFERENCE.strip().splitlines()}
-"""Each cmdlet and its parameters, with their marks."""
+WINDOWS_CMDLETS: Final = {line.split()[0]: line.split()[1:] for line in REFERENCE.strip().splitlines()}
+"""Maps each cmdlet to its marked parameters."""
