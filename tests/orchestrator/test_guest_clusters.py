@@ -201,7 +201,7 @@ def test_guest_nodes_are_no_journals(nest: NestedLab) -> None:
     """Guest clusters: a client of the hosts' VMs is told that these have none, and where there are some."""
     refused = nest.hvc("probe", "G1", "--lab", "HOSTS")
     assert refused.returncode == Exit.REFUSED
-    assert "G1 has no journal that clients reach" in refused.stderr
+    assert "G1 has no client endpoint" in refused.stderr
     assert "`hvc labs`" in refused.stderr
 
 

@@ -16,7 +16,7 @@ import pytest
 from orchestrator.disks import vhd_file
 from orchestrator.driver.state import marked
 from orchestrator.errors import Exit
-from tests.frontends.cli.test_cli import PATIENCE_S, Hvc, Seen
+from tests.frontends.cli.test_cli import TIMEOUT_S, Hvc, Seen
 
 LAB = """[cluster]
 name = "{name}"
@@ -82,12 +82,12 @@ class Lab:
         return groups[0]
 
     def healthy(self) -> Group:
-        self.ok("status", "--wait", str(PATIENCE_S))
+        self.ok("status", "--wait", str(TIMEOUT_S))
         return self.d1()
 
     def until(self, holds: Callable[[Group], bool]) -> Group:
         """D1 as soon as that holds."""
-        end = time.monotonic() + PATIENCE_S
+        end = time.monotonic() + TIMEOUT_S
         while not holds(d1 := self.d1()):
             assert time.monotonic() < end, d1
         return d1

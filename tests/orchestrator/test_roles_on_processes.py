@@ -15,7 +15,7 @@ import pytest
 
 from orchestrator.driver.state import marked
 from orchestrator.errors import Exit
-from tests.frontends.cli.test_cli import PATIENCE_S, Hvc, until_gone
+from tests.frontends.cli.test_cli import TIMEOUT_S, Hvc, until_gone
 
 LAB = """[cluster]
 name = "SHOP"
@@ -101,7 +101,7 @@ class Shop:
 
     def until(self, holds: Callable[[], bool]) -> None:
         """Look until it is so."""
-        end = time.monotonic() + PATIENCE_S
+        end = time.monotonic() + TIMEOUT_S
         while not holds():
             assert time.monotonic() < end, (self.group(), self.states())
             time.sleep(0.1)

@@ -16,7 +16,7 @@ import pytest
 
 from orchestrator.clients.role_probe import RoleProbe
 from orchestrator.errors import Exit
-from tests.frontends.cli.test_cli import PATIENCE_S, Hvc, until_gone
+from tests.frontends.cli.test_cli import TIMEOUT_S, Hvc, until_gone
 from tests.node.rhs.boot_image import boot_image
 
 NODES = ("HyperV-1", "HyperV-2", "HyperV-3")
@@ -88,7 +88,7 @@ class Shop:
 
     def until(self, holds: Callable[[], bool]) -> None:
         """Look until it is so."""
-        end = time.monotonic() + PATIENCE_S
+        end = time.monotonic() + TIMEOUT_S
         while not holds():
             assert time.monotonic() < end, self.groups()
             time.sleep(0.1)
@@ -117,12 +117,12 @@ async def test_clients_of_a_role_go_on_when_its_owner_is_frozen_and_the_next_one
     """A role keeps its data on the shared LUN through two failovers, and loses no acknowledged write."""
     address = shop.groups()["Orders"]["Address"]
     async with RoleProbe("Orders", "Database", address) as probe:
-        assert await probe.until_acknowledged(10, PATIENCE_S)
+        assert await probe.until_acknowledged(10, TIMEOUT_S)
         for break_it, node in (("freeze", NODES[0]), ("kill", "")):
             owner = node or shop.groups()["Orders"]["OwnerNode"]
             await asyncio.to_thread(shop.ok, break_it, owner)
             await asyncio.to_thread(shop.until, partial(shop.away_from, owner))
-            assert await probe.until_acknowledged(10, PATIENCE_S)
+            assert await probe.until_acknowledged(10, TIMEOUT_S)
             if QEMU:
                 more = len(shop.counted()) + 10
                 await asyncio.to_thread(shop.until, partial(shop.has_counted, more))
@@ -130,7 +130,7 @@ async def test_clients_of_a_role_go_on_when_its_owner_is_frozen_and_the_next_one
                 await asyncio.to_thread(shop.ok, "thaw", owner)
                 # If the frozen node held the witness, only two votes count until the witness is won or the node votes
                 # again. Killing one of those two would rightly end quorum.
-                await asyncio.to_thread(shop.ok, "status", "--wait", str(PATIENCE_S))
+                await asyncio.to_thread(shop.ok, "status", "--wait", str(TIMEOUT_S))
         await probe.pause()
         verdict = await probe.verify()
         assert verdict.problems == ()

@@ -103,7 +103,7 @@ _GETS: Final[dict[str, Cmdlet]] = {
             option("ComputerName", "--node"),
             option("MaxEvents", "--last"),
             Parameter("Oldest", IGNORED, switch=True, why="events are listed oldest first"),
-            *refused("filter with `--id`, `--since` and `--node` instead", "FilterHashtable", "FilterXPath", "FilterXml"),
+            *refused("filter with `--id`, `--since` and `--node`", "FilterHashtable", "FilterXPath", "FilterXml"),
             *refused("only cluster events are available", "ListLog", "ListProvider", "ProviderName", "Path",
                       "Force"),
             *refused("there are no accounts", "Credential"),

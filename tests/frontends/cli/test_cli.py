@@ -18,7 +18,7 @@ from orchestrator.driver.state import RECORD, marked
 from orchestrator.errors import Exit
 from orchestrator.lab.template import render
 
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 """Generous, because the machine may be busy."""
 
 
@@ -33,7 +33,7 @@ class Seen(TypedDict):
 
 def until_gone(folder: Path) -> None:
     """Wait until all processes of a lab have exited. Even a killed process needs CPU time to exit."""
-    end = time.monotonic() + PATIENCE_S
+    end = time.monotonic() + TIMEOUT_S
     while left := marked(folder):
         assert time.monotonic() < end, left
         time.sleep(0.05)
@@ -66,7 +66,7 @@ class Hvc:
 
     def probe(self, vm: str, lab: str, seconds: float = 0.5) -> Seen:
         """Probe a VM until it acknowledges a write, and assert that its journal is intact."""
-        end = time.monotonic() + PATIENCE_S
+        end = time.monotonic() + TIMEOUT_S
         while True:
             done = self("probe", vm, "--seconds", str(seconds), "--json", "--lab", lab)
             assert done.stdout, done.stderr

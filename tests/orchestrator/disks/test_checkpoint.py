@@ -56,7 +56,7 @@ def test_a_vm_whose_disk_is_broken_is_recovered_from_one_file(lab: Lab, tmp_path
     while "1254" not in lab.ok("get", "events", "--id", "1254"):
         assert time.monotonic() < end
     assert lab.d1()["state"] == "FAILED"
-    assert "in one file" in lab.ok("checkpoint", "vm", "D1", str(tmp_path / "broken.vhd"))
+    assert "saved D1 to" in lab.ok("checkpoint", "vm", "D1", str(tmp_path / "broken.vhd"))
     assert lab.d1()["state"] == "OFFLINE", "nobody asked for another start"
     refused = lab.run("online", "D1")
     assert (refused.returncode, "no longer boots" in refused.stderr) == (Exit.REFUSED, True), refused.stderr
@@ -126,7 +126,7 @@ def test_what_cannot_be_done_costs_the_vm_nothing(lab: Lab, tmp_path: Path) -> N
     os.close(person)
     assert lab.d1()["state"] == "ONLINE"
     assert sorted(tmp_path.glob("*.vhd*")) == [damaged, large]
-    assert "in one file" in lab.ok("checkpoint", "vm", "D1", str(large), "--force")
+    assert "saved D1 to" in lab.ok("checkpoint", "vm", "D1", str(large), "--force")
     assert vhd_file.problems(large) == []
 
 

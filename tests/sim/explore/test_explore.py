@@ -229,7 +229,7 @@ def test_ctrl_c_ends_a_campaign_of_large_labs_at_once(tmp_path: Path) -> None:
             campaign.kill()
         assert time.monotonic() - began < 10
     assert campaign.returncode == 130
-    assert f"--journal {journal}, goes on" in said
+    assert f"--journal {journal} to resume" in said
 
 
 @pytest.mark.parametrize(
