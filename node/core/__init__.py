@@ -1,3 +1,1 @@
-"""The cluster service's decisions. No I/O, no clock, no asyncio: the time and an event go in, effects come out in
-order.
-"""
+"""The cluster service as a pure state machine: it takes a time and an event, and returns effects. It does no I/O."""

@@ -1,7 +1,6 @@
-"""Compute resiliency on an isolated node: for how long its VMs go on unmonitored when quorum is lost.
+"""Compute resiliency on an isolated node: VMs keep running unmonitored for a while after quorum is lost.
 
-Turns each VM off when its time is over, and decides nothing else. Reservations see to it, as always, that nobody else
-writes to the disks of this node, and that it writes to nobody else's. What the leader does about an isolated node is in
+Each VM is turned off when its resiliency period ends. Reservations protect the disks meanwhile. The leader's side is in
 `leader/resiliency.py`.
 """
 
@@ -20,7 +19,7 @@ from .quorum.lease import Quorum
 
 
 class Isolation:
-    """Since when this node is on its own."""
+    """Tracks how long this node has been running without quorum."""
 
     __slots__ = ("_database", "_groups", "_out", "_properties", "_quorum", "_stopped", "since")
 
@@ -34,12 +33,10 @@ class Isolation:
         self._out = out
         self._stopped: set[tuple[str, Generation]] = set()
         self.since: Instant | None = None
-        """When quorum was lost; None while it is not."""
+        """When quorum was lost, or None if the node is not isolated."""
 
     def look(self) -> None:
-        """Quorum is not lost at this moment: isolation is over once there is evidence of quorum that is newer than its
-        beginning.
-        """
+        """End the isolation if there is evidence of quorum from after it began."""
         if self.since is not None and self._quorum.evidence > self.since:
             self.since = None
             self._groups.isolated = False
@@ -51,13 +48,13 @@ class Isolation:
         return resiliency_us(self._properties, own_ms) - (now - since)
 
     def longest_us(self, now: Instant) -> int:
-        """For how long a VM that runs may still go on here without quorum; 0 or less when none may."""
+        """Return the longest time that any running VM may continue without quorum; 0 or less if none may."""
         since = self.since if self.since is not None else now
         runs = [run for run in self._groups.runs.values() if run.phase not in (Phase.WAITING, Phase.ARBITRATING)]
         return max((self._left_us(now, since, run) for run in runs), default=0)
 
     def endures(self, now: Instant) -> bool:
-        """Quorum is lost: whether the service goes on all the same, with the VMs that have time left."""
+        """Enter or continue isolation and stop the VMs whose period has ended. Return False if no VM has time left."""
         if self.longest_us(now) <= 0:
             return False
         if self.since is None:
@@ -65,12 +62,12 @@ class Isolation:
             self._groups.isolated = True
         roles = False
         for run in tuple(self._groups.runs.values()):
-            life = (run.group, run.generation)
+            key = (run.group, run.generation)
             over = self._left_us(now, self.since, run) <= 0
-            if over and life not in self._stopped and run.phase not in (Phase.WAITING, Phase.ARBITRATING):
-                self._stopped.add(life)
+            if over and key not in self._stopped and run.phase not in (Phase.WAITING, Phase.ARBITRATING):
+                self._stopped.add(key)
                 roles = roles or run.has_resources
-                self._groups.work.stop(now, run, POWER_OFF, "its node is isolated and its resiliency period is over")
+                self._groups.work.stop(now, run, POWER_OFF, "the node is isolated and the resiliency period has ended")
         if roles:
-            self._groups.work.end_monitor("quorum was lost, and nobody waits for resources to end")
+            self._groups.work.end_monitor("quorum was lost, so resources are terminated immediately")
         return True

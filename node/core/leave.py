@@ -1,7 +1,7 @@
-"""How a node leaves the cluster: gracefully, after its groups have moved and its vote is not needed; or immediately,
-because quorum is lost or the others went on without it.
+"""How a node leaves the cluster, which ends the current incarnation of its service.
 
-That ends one life of the cluster service. Once `ended` is true, nothing is handled any more.
+A graceful exit waits until the node's groups have moved and its vote is no longer needed. The exit is immediate if
+quorum is lost or the cluster has removed the node. Once `ended` is set, the core ignores all events.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from .raft.state import RaftState
 
 
 class Leaving:
-    """Whether and how this node is leaving."""
+    """The state of this node's exit from the cluster."""
 
     __slots__ = (
         "_detection_us",
@@ -86,16 +86,16 @@ class Leaving:
         self._restart: str | None = None
         self._until = Instant(0)
         self._stuck_since: Instant | None = None
-        self.ticket: int | None = None  # of the operator who stops this node
+        self.ticket: int | None = None  # the ticket of the pending stop request
         self.ended = False
-        self.host = False  # its host shuts down: this node does not stay, whatever becomes of its VMs
-        self.alone = False  # it ends although the others have not agreed
-        self.rules: Callable[[], str] = lambda: ""  # those that keep its groups where they are
-        self.can_leave: Callable[[], bool] = lambda: True  # whether another node could take any of its groups now
+        self.host = False  # the host is shutting down, so the node leaves whatever happens to its VMs
+        self.alone = False  # the node leaves without the cluster's agreement
+        self.rules: Callable[[], str] = lambda: ""  # describes the affinity rules that pin its groups here
+        self.can_leave: Callable[[], bool] = lambda: True  # whether another node could take any of its groups
 
     @property
     def asked(self) -> bool:
-        """An operator has asked this node to leave."""
+        """Whether an operator has asked this node to stop."""
         return self.ticket is not None
 
     def _stays(self, voter: Voter) -> bool:
@@ -110,7 +110,7 @@ class Leaving:
             return voter.node != node and self._stays(voter)
 
         if not any(m.up and remains(Voter(m.id, m.store)) for m in self._replica.database.members.values()):
-            return f"node {node} is the last one; stop the whole cluster instead (status 5925)"
+            return f"{self._out.name(node)} is the last running node; stop the whole cluster instead (status 5925)"
         configuration = self._state.log.configuration
         # Only the leader knows the witness's state. It checks again before a follower that shuts down is removed.
         witness = not self._state.leads or self._planner.witness_is_available(self._out.now)
@@ -119,32 +119,32 @@ class Leaving:
         left = configuration.count(remains, witness=witness)
         remedy = "restore the witness" if configuration.witness and not witness else "start another node"
         return (
-            f"without node {node} only {left} votes are left of {configuration.quorum} needed; "
-            f"{remedy} first (status 5925)"
+            f"stopping {self._out.name(node)} would leave only {left} of the {configuration.quorum} votes "
+            f"needed; {remedy} first (status 5925)"
         )
 
     def begin(self, now: Instant, ticket: int) -> None:
-        """The leader has agreed: from now on our heartbeats say that we leave."""
+        """Start a graceful stop that the leader has approved."""
         self.ticket = ticket
         self._until = Instant(now + self._patience_us)
-        self._out.fact(FactKind.NODE_LEAVING, "an operator stops it; its groups move first", node=self._me)
+        self._out.fact(FactKind.NODE_LEAVING, "an operator is stopping it; its groups move first", node=self._me)
 
     def shut_down(self, now: Instant, ticket: int, limit_us: int) -> None:
-        """Its host shuts down: nobody is asked. Where the others could not go on without it, only its VMs are ended."""
+        """Start leaving for a host shutdown. If the cluster needs this node's vote, just take its VMs offline."""
         refusal = self.refusal(self._me)
         self.host = True
         self.ticket = ticket
         self._until = Instant(now + limit_us)
         drained = self._settings.now.drain_on_shutdown
-        how = "its VMs are migrated first" if drained else "its VMs are saved, and move"
+        how = "its VMs are migrated first" if drained else "its VMs are saved and moved"
         reason = how if refusal is None else f"its VMs are taken offline: {refusal}"
-        self._out.fact(FactKind.NODE_LEAVING, f"its host shuts down; {reason}", node=self._me)
+        self._out.fact(FactKind.NODE_LEAVING, f"its host is shutting down; {reason}", node=self._me)
         self.alone = refusal is not None
 
     def give_up(self, now: Instant) -> bool:
-        """Stay, and say so: nobody could take over in time, or the others have been lost meanwhile.
+        """Abort the stop if it timed out, is stuck, or would now break quorum. Return True if it was aborted.
 
-        True when that is so now. A host that shuts down ends.
+        A host shutdown is never aborted: the node leaves without the cluster's agreement instead.
         """
         if self.ticket is None:
             return False
@@ -160,14 +160,16 @@ class Leaving:
             return False
         left = ", ".join(group.name for group in self._replica.database.owned_by(self._me) if group.runs)
         rules = self.rules() if left else ""
-        why = f", for {rules}" if rules else ""
-        late = f"nobody could take {left} in time" if left else "the stop timed out: its vote is needed for quorum"
+        why = f" because of {rules}" if rules else ""
+        late = (
+            f"the stop timed out while moving {left}" if left else "the stop timed out: its vote is needed for quorum"
+        )
         reason = f"no other node can take {left}" if stuck else late
-        self._stay("refused" if stuck else "timeout", f"{reason}{why}; it stays in the cluster")
+        self._stay("refused" if stuck else "timeout", f"{reason}{why}; {self._out.name(self._me)} stays in the cluster")
         return True
 
     def _is_stuck(self, now: Instant) -> bool:
-        """Whether nobody could have taken what still runs here, for as long as a failure takes to be detected."""
+        """Return True if no other node has been able to take the remaining groups for a whole detection time."""
         if not self._groups.runs or self.can_leave():
             self._stuck_since = None
         elif self._stuck_since is None:
@@ -175,16 +177,16 @@ class Leaving:
         return self._stuck_since is not None and now - self._stuck_since >= self._detection_us
 
     def _stay(self, code: str, why: str) -> None:
-        assert self.ticket is not None, "only a node that was asked to leaves"
+        assert self.ticket is not None, "no stop request is pending"
         self._out.add(Reply(self.ticket, False, code, why))
         self._out.fact(FactKind.REQUEST_DONE, why, node=self._me)
         self.ticket = None
 
     @property
     def leads_without_vote(self) -> bool:
-        """An operator took away the vote of this node while it leads: somebody else is to lead, and take it away.
+        """Whether this leader must hand over because its vote is to be removed.
 
-        Where no node has a vote, only one that was evicted is to lead no more.
+        If no node has a vote (Disk Only), only an evicted leader must hand over.
         """
         me = self._replica.database.members.get(self._me)
         if me is None:
@@ -192,13 +194,14 @@ class Leaving:
         return not me.has_vote if self._state.log.configuration.voters else me.outside
 
     def successor_needs_witness(self) -> bool:
-        """Whether nobody who is heard has quorum without the witness, which a leader that hands over holds."""
+        """Return True if a successor would need the witness, which this leader holds, for quorum."""
         return needs_witness(self._state.log.quorums, self._nodes.is_present)
 
     def successors(self) -> list[Voter]:
-        """Who could lead in our place: voters that are heard and stay, or anybody who is up where no node has a vote.
+        """Return the nodes that could take over as leader: reachable voters or, with Disk Only, members that are up.
 
-        One whose vote is about to go could only hand over again; one that does not see the array cannot win a disk.
+        This excludes nodes that are leaving or about to lose their vote, and nodes that would need the disk witness but
+        cannot reach the array.
         """
         state, members = self._state, self._replica.database.members
         voters = state.log.configuration.voters
@@ -215,7 +218,7 @@ class Leaving:
         ]
 
     def hand_over(self) -> None:
-        """A leader that leaves, or is to have no vote, asks the most up-to-date voter to stand."""
+        """Transfer leadership to the first successor that has the whole log."""
         state = self._state
         for voter in self.successors():
             if self._replication.match(voter.node, voter.store) == state.log.last_index:
@@ -224,16 +227,16 @@ class Leaving:
                 return
 
     def restart(self, reason: str) -> None:
-        """This life of the service is over; VMs end with it."""
+        """Schedule a restart of the cluster service, which also kills its VMs."""
         self._restart = self._restart or reason
 
     def settle(self, now: Instant) -> None:
-        """Leave, if it is time."""
+        """End or restart the service if the conditions for that are met."""
         if self._state.superseded and not self.ended:
             self._yield()
         if self.host and self._restart is not None and not self.ended:
             self.alone = True
-            self._end()  # it ends anyway, and does not look for the others first
+            self._end()  # the host is going down, so do not restart
             return
         if self._replica.member and self._restart is None and not self.alone:
             return
@@ -241,14 +244,14 @@ class Leaving:
             if self._votes_yet and not self.alone:
                 return
             if self._groups.runs:
-                why = "its host shuts down" if self.host else "this node has left the cluster"
+                why = "its host is shutting down" if self.host else "this node has left the cluster"
                 self._groups.stop_all(now, why)
             else:
                 self._end()
         elif self._restart is None and self._replica.removed:
-            reason = "the others went on without it; it joins again as a new incarnation"
+            reason = "the cluster removed it from membership; it will rejoin as a new incarnation"
             if self._replica.evicted:
-                reason = "it was evicted; it joins again when an operator has added it"
+                reason = "it was evicted and can rejoin only after an operator adds it"
             self._out.fact(FactKind.NODE_REMOVED, reason, runs=len(self._groups.runs))
             self._restart = "removed from membership"
         if self._restart is not None and not self.ended:
@@ -257,27 +260,29 @@ class Leaving:
 
     @property
     def _votes_yet(self) -> bool:
-        """Whether this node still has a vote that is about to be taken away.
+        """Whether this node still has a vote that is about to be removed.
 
-        Until then the others may need it: of two votes, say, both.
+        The others may need the vote until then, for example when there are only two.
         """
         state = self._state
         kept = self._planner.keeps_vote(Voter(self._me, state.store)) and state.log.configuration.witness
         return self._settings.now.dynamic_quorum and state.votes and not kept
 
     def _yield(self) -> None:
-        """A side with a higher force epoch exists: nothing that this life believes counts there."""
+        """Restart because a partition with a higher force epoch exists and overrides this node's state."""
         epoch = format_epoch(epoch_of(self._state.term))
         kind = FactKind.QUORUM_YIELDED if self._replica.member else FactKind.TERM_SEEN
-        reason = f"{self._state.superseded}; its quorum was forced, and it joins that side as a new incarnation"
+        reason = (
+            f"{self._state.superseded}; quorum was forced there, so this node joins that partition as a new incarnation"
+        )
         self._out.fact(kind, reason, epoch=epoch, runs=len(self._groups.runs))
         self.restart(f"quorum was forced elsewhere: {self._state.superseded}")
 
     def _end(self) -> None:
-        assert self.ticket is not None, "only a node that was asked to leaves"
-        who = "its host shuts down" if self.host else "an operator stopped it"
+        assert self.ticket is not None, "no stop request is pending"
+        who = "its host is shutting down" if self.host else "an operator stopped it"
         what = "its VMs were taken offline" if self.alone else "its groups were moved first"
         self._out.fact(FactKind.SERVICE_STOPPED, f"{who}; {what}", node=self._me)
-        self._out.add(Reply(self.ticket, True, "ok", f"node {self._me} has left the cluster"))
+        self._out.add(Reply(self.ticket, True, "ok", f"{self._out.name(self._me)} has left the cluster"))
         self._out.add(EndProcess())
         self.ended = True

@@ -1,7 +1,7 @@
-"""The cluster service of one node: hands each event to the part that it concerns, then works through what follows.
+"""`NodeCore`, the cluster service of one node.
 
-Every decision is made in one of the parts. After an event a node commits, applies, plans and replicates,
-and only then leaves, if it has to. The outbox puts the one Save first.
+It dispatches each event to a component, which makes the decisions. It then commits, applies, plans and replicates until
+nothing changes, and finally leaves the cluster if it has to.
 """
 
 from __future__ import annotations
@@ -44,25 +44,24 @@ from .status import heartbeat_of, view_of
 
 TICK = "tick"
 STANDSTILL_DELAYS = 2
-"""A node that did nothing for so many heartbeats was frozen, or its machine was: nothing else lets a tick wait."""
+"""A gap of this many heartbeat intervals between events means that the process or its machine was frozen."""
 
 MOST_ROUNDS: Final = 5_000
-"""Most rounds of decisions that may follow from one event. Each settles something, and there are some hundred VMs at
-most. A node that plans for ever is worse than one that ends."""
+"""The limit on planning rounds per event, which turns an endless planning loop into a crash."""
 
 
 class NodeCore(Parts):
-    """One life of the cluster service on one node. Events enter it through `handle` alone."""
+    """One incarnation of a node's cluster service. `handle` is the only entry point for events."""
 
     def __init__(
         self, definition: ClusterDefinition, node: NodeId, saved: SavedState, start: Start = Start.NORMAL
     ) -> None:
         super().__init__(definition, node, saved, start, Hooks(self._won, self._look_again, self._leave))
-        self._dirty = False  # something the planner looks at has changed
-        self._reported: set[Command] = set()  # reports that are proposed; owners repeat them until they are committed
+        self._dirty = False  # an input of the planner has changed
+        self._reported: set[Command] = set()  # reports already proposed; owners repeat them until committed
         self._led = False
         self._announced = (0, 0)
-        self._replied: tuple[NodeId, StoreId] | None = None  # whose answer this event was
+        self._replied: tuple[NodeId, StoreId] | None = None  # the sender, if the current event is an AppendReply
         self._identity = (saved.store, self.incarnation)
         self._forced = start is Start.FORCED and refusal(node, saved) is None
         self._handlers: dict[type, Callable[..., None]] = {
@@ -101,17 +100,17 @@ class NodeCore(Parts):
         }
 
     def handle(self, now: Instant, event: ev.Event) -> Sequence[Effect]:
-        """Take in one event; returns what to do, in order, the one Save (if any) first."""
+        """Process one event and return the effects to perform in order. A Save, if any, comes first."""
         if self.leaving.ended:
             return ()
         stood_still = now - self.out.now > STANDSTILL_DELAYS * self.timing.delay
         self.out.now = now
         if stood_still and self.quorum.held:
-            self._check_quorum(now)  # before anything is done that rests on it, such as letting a paused VM go on
+            self._check_quorum(now)  # before acting on stale quorum, for example by resuming a paused VM
             self._settle(now)
             if self.leaving.ended:
                 return self.out.take()
-        if type(event) is ev.HeartbeatReceived:  # by far the most frequent event, and mostly nothing follows from it
+        if type(event) is ev.HeartbeatReceived:  # fast path: the most frequent event, which rarely changes anything
             if self._beat(now, event.bus, event.heartbeat):
                 self._settle(now)
         else:
@@ -121,22 +120,22 @@ class NodeCore(Parts):
 
     @property
     def next_start(self) -> Start:
-        """How the next life of this process begins."""
+        """The start mode for the next incarnation in this process."""
         return self.start.after(self.joined)
 
     def view(self, now: Instant, *, brief: bool = False) -> View:
-        """A copy of what this node shows of itself. `brief`: of the groups, only those that it owns."""
+        """Return a snapshot of this node's state. With `brief`, include only the groups that it owns."""
         return view_of(self, now, brief=brief)
 
-    # events
+    # Events
 
     def _started(self, now: Instant, event: ev.Started) -> None:
         self.group_planner.failbacks.midnight = Instant(now - event.day_us)
         self.out.save_identity(*self._identity)
         wiped = self.state.log.snapshot is None
-        reason = "its disk is empty: it waits to be taken in" if wiped else "it looks for its cluster"
+        reason = "its store is empty; waiting to be admitted" if wiped else "looking for the cluster"
         if self.is_evicted():
-            reason = "it does not belong to the cluster: it waits until an operator adds it"
+            reason = "it is not a cluster member; waiting for an operator to add it"
         self.out.fact(
             FactKind.SERVICE_STARTED, reason, incarnation=self.incarnation, term=self.state.term,
             last_index=self.state.log.last_index,
@@ -159,7 +158,7 @@ class NodeCore(Parts):
             self.beats.timer(now, name)
 
     def _beat(self, now: Instant, route: str, beat: msg.Heartbeat) -> bool:
-        """Take in a heartbeat; False when nothing can follow from it."""
+        """Process a heartbeat. Return True if it may have consequences."""
         known = self.beats.peers.get(beat.node)
         old = known.beat if known is not None else None
         peer = self.beats.heard(now, route, beat)
@@ -170,7 +169,7 @@ class NodeCore(Parts):
         if epoch_of(beat.term) > epoch_of(term):
             return self._steps_down(beat.term, beat.node)
         if beat.term > term:
-            state.see_term(beat.term, f"heartbeat of node {beat.node}")
+            state.see_term(beat.term, f"heartbeat from {self.out.name(beat.node)}")
         if beat.leader == beat.node and beat.term == state.term:
             self._leader_beat(now, beat)
         elif state.followed[0] == beat.node and beat.leader != beat.node and _gave_up(old, beat, state.followed[1]):
@@ -181,20 +180,19 @@ class NodeCore(Parts):
         return state.commit != commit or state.term != term or bool(self.beats.lost)
 
     def _steps_down(self, term: int, sender: NodeId) -> bool:
-        """A peer is in a higher force epoch: nothing that it says concerns this life of the service, which has to end.
+        """Yield to a peer in a higher force epoch, which ends this incarnation. Return False if the peer is ignored.
 
-        The first versions of the product know no force quorum resiliency: a node that has quorum there goes on until it
-        is started again.
+        Early Windows Server versions lack force quorum resiliency: there, a member keeps running until it is restarted.
         """
         bound = self.replica.member and self.start is not Start.PREVENTED
         if bound and not self.definition.properties.force_quorum_resiliency:
             return False
-        self.state.see_term(term, f"node {sender} is in force epoch {format_epoch(epoch_of(term))}")
+        self.state.see_term(term, f"{self.out.name(sender)} is in force epoch {format_epoch(epoch_of(term))}")
         return True
 
     def _leader_beat(self, now: Instant, beat: msg.Heartbeat) -> None:
         if self.state.leads:
-            return  # a peer that breaks the rules: there is one leader in a term, and we won it
+            return  # invalid input: we are the only leader of this term
         self.state.follow(beat.node, now)
         if beat.quorum:
             self.quorum.heard_leader(now, beat.node)
@@ -221,7 +219,7 @@ class NodeCore(Parts):
             case msg.AppendEntries():
                 self.replication.append(now, sender, message)
             case msg.AppendReply():
-                self.state.see_term(message.term, f"answer of node {sender}")
+                self.state.see_term(message.term, f"reply from {self.out.name(sender)}")
                 if self.replication.replied(now, sender, store, message):
                     self._dirty = True
                 if self.state.leads:
@@ -266,13 +264,13 @@ class NodeCore(Parts):
     def _path(self, now: Instant, event: ev.PathChanged) -> None:
         redirected = is_redirected(event.path)
         if redirected and not self.redirection.changed(event.path, event.up):
-            return  # it was given up meanwhile
+            return  # the path has been closed since
         had = bool(self.paths())
         if not redirected:
             self.up_paths[event.path] = event.up
         has = bool(self.paths())
         kind = FactKind.PATH_UP if event.up else FactKind.PATH_DOWN
-        reason = "the array took the login" if event.up else "the array does not answer"
+        reason = "the array accepted the login" if event.up else "the array is not responding"
         self.out.fact(kind, reason, path=event.path)
         if had != has:
             since, self.node_status.storage = self.node_status.storage[1], (has, now)
@@ -281,7 +279,7 @@ class NodeCore(Parts):
                 self.work.array_back(now, since)
         if event.up:
             for lun in dict.fromkeys(g.lun for g in self.definition.groups if g.extent is not None or not redirected):
-                # Takes the unit attention of the new login out of a later takeover's way.
+                # Clear the new login's unit attention now, so that it does not delay a takeover.
                 self.procedures.submit(event.path, lun, TestUnitReady())
             self.groups.path_up(now, event.path, event.login)
         else:
@@ -291,11 +289,11 @@ class NodeCore(Parts):
         self._redirect(now)
 
     def _redirect(self, now: Instant) -> None:
-        """See whether another node is to carry what goes to shared volumes, and say how they are reached."""
-        told = self.node_status.redirected
+        """Start or stop redirected I/O for shared volumes, and record their access state."""
+        before = self.node_status.redirected
         self.redirection.look(now)
         self.volumes.note()
-        self._dirty = self._dirty or told != self.node_status.redirected
+        self._dirty = self._dirty or before != self.node_status.redirected
 
     def _link(self, now: Instant, event: ev.LinkChanged) -> None:
         unlinked = self.node_status.unlinked
@@ -305,8 +303,8 @@ class NodeCore(Parts):
             del unlinked[event.network]
         else:
             unlinked[event.network] = now
-        kind, word = (FactKind.LINK_UP, "plugged in again") if event.up else (FactKind.LINK_DOWN, "out")
-        self.out.fact(kind, f"its cable to network {event.network!r} is {word}", network=event.network)
+        kind, status = (FactKind.LINK_UP, "up again") if event.up else (FactKind.LINK_DOWN, "down")
+        self.out.fact(kind, f"the link to network '{event.network}' is {status}", network=event.network)
         self._dirty = True
 
     def _will(self, now: Instant, event: ev.LastWillReceived) -> None:
@@ -345,7 +343,7 @@ class NodeCore(Parts):
             return
         self._propose(self.requests.requested(now, event.ticket, event.request))
 
-    # timers
+    # Timers
 
     def _tick(self, now: Instant) -> None:
         state = self.state
@@ -366,8 +364,8 @@ class NodeCore(Parts):
                 self._stand_again(now)
             limit = self.timing.detection
             stalled = self.replication.stalled(now, limit) and not self.replication.answered_lately(now, limit)
-            if stalled and self.election.needs_no_witness():  # else nobody could do better
-                state.resign(f"entries after {state.commit} were not taken over, although heartbeats arrive")
+            if stalled and self.election.needs_no_witness():  # otherwise no other leader could do better
+                state.resign(f"followers send heartbeats but have not acknowledged the entries after {state.commit}")
         if self.leaving.give_up(now):
             self.node_status.leaving = False
         if self.beats.sequence % timeout_factor(len(self.beats.peers)) == 0:
@@ -376,12 +374,12 @@ class NodeCore(Parts):
         self._redirect(now)
 
     def _stand_again(self, now: Instant) -> None:
-        """Nobody took over, and this node stays. Lease and witness, given away for that, come with a new term."""
-        self.state.resign("it handed over, and nobody took over; it stands again")
+        """Campaign again after a failed leadership transfer. Only a new term restores the lease and the witness."""
+        self.state.resign("no node took over leadership, so this node campaigns again")
         self.out.timer(ELECTION_TIMER, now)
 
     def _hand_over(self, now: Instant) -> None:
-        """Ask another voter to lead; where it can only win with the witness, that has to be free first."""
+        """Transfer leadership, first releasing the witness if the successor needs it."""
         if not self.leaving.successors():
             return
         if self.witness is not None and self.leaving.successor_needs_witness():
@@ -402,15 +400,15 @@ class NodeCore(Parts):
         endures = not self.leaving.asked and self.isolation.endures(now)
         if endures and again:
             return
-        reason = "no leader with quorum was heard within the lease"
+        reason = "no heartbeat from a leader with quorum arrived before the lease expired"
         if self.state.leads:
-            reason = "too few voters answered within the lease"
+            reason = "too few voters responded before the lease expired"
         if again:
-            self.leaving.restart("no VM may go on without quorum any longer")
+            self.leaving.restart("the resiliency period of every VM ended without quorum")
             return
         configuration = self.state.log.configuration
         if endures:
-            reason += f"; its VMs go on unmonitored for {self.isolation.longest_us(now) // 1000} ms at most"
+            reason += f"; its VMs keep running unmonitored for up to {self.isolation.longest_us(now) // 1000} ms"
         self.out.fact(
             FactKind.QUORUM_LOST,
             reason,
@@ -423,10 +421,10 @@ class NodeCore(Parts):
         elif self.state.leads:
             self.state.resign(reason)
 
-    # what this node tells the others
+    # Heartbeats and reports
 
     def _look_again(self, now: Instant) -> None:
-        """Something has changed on which plans rest, if only the time of day."""
+        """Make the planner run again."""
         self._dirty = True
 
     def _publish(self, now: Instant) -> None:
@@ -436,8 +434,8 @@ class NodeCore(Parts):
     def _resend_reports(self) -> None:
         for report in tuple(self.groups.reports.values()):
             self._send_report(report)
-        for said in tuple(self.migrations.reports.values()):
-            self._send_report(said)
+        for move_report in tuple(self.migrations.reports.values()):
+            self._send_report(move_report)
 
     def _send_report(self, report: msg.GroupReport | msg.MoveReport) -> None:
         leader = self.state.leader
@@ -460,14 +458,14 @@ class NodeCore(Parts):
             if command is not None:
                 self._propose((command,))
 
-    # leading
+    # Leadership
 
     def _propose(self, commands: Sequence[Command]) -> None:
         if commands and self.state.leads:
             self.replication.propose(within_means(commands, self.settings.now))
 
     def _won(self, now: Instant) -> None:
-        """We were elected."""
+        """Take up leadership after an election or a forced start."""
         self.replication.start()
         self._reported.clear()
         self.planner.start(now)
@@ -487,17 +485,16 @@ class NodeCore(Parts):
             self._give_back_witness(now)
 
     def _give_back_witness(self, now: Instant) -> None:
-        """Whoever leads needs it, and would have to challenge for it in vain while we defend it."""
+        """Release the witness. The leader needs it and cannot win it while we defend it."""
         if self.witness is not None and self.witness.hold is HoldState.HELD:
             self.witness.release(now)
 
     def _leave(self, now: Instant, ticket: int) -> None:
-        """The leader agrees that we are stopped politely."""
+        """Start a graceful stop that the leader has approved."""
         self.leaving.begin(now, ticket)
         self._is_leaving(now)
 
     def _shut_down(self, now: Instant, ticket: int) -> None:
-        """Our host shuts down."""
         self.leaving.shut_down(now, ticket, self.timing.shutdown)
         self._is_leaving(now)
 
@@ -506,23 +503,23 @@ class NodeCore(Parts):
         self._dirty = True
         self._publish(now)
 
-    # consequences
+    # Consequences of an event
 
     def _settle(self, now: Instant) -> None:
-        """Let one event's consequences work through: losses, commits, plans, messages."""
+        """Process the consequences of an event: lost peers, commits, plans and messages."""
         state, replica, groups = self.state, self.replica, self.groups
         if self.beats.lost:
             self._dirty = True
             for node in self.beats.take_lost():
                 self.election.peer_lost(now, node)
-            self.quorum.again(now)  # it may have been the node for whose arbitration this one waited
+            self.quorum.again(now)  # the deadline may have been extended for that peer's arbitration
         leads = state.role is Role.LEADER
         if self._led and not leads:
             self._resigned(now)
         if self.requests.handed_on:
             self.requests.leader_changed()
         if state.role is Role.FOLLOWER and state.leader != NO_NODE:
-            self._give_back_witness(now)  # won for a candidacy that somebody else's election ended
+            self._give_back_witness(now)  # we won it for a campaign, but another node was elected
         if leads:
             self._lead(now)
         else:
@@ -533,12 +530,12 @@ class NodeCore(Parts):
         self.leaving.settle(now)
 
     def _lead(self, now: Instant) -> None:
-        """As leader: commit, apply and plan until nothing follows any more, then tell the others."""
+        """Commit, apply and plan until nothing changes, then replicate to the followers."""
         state, replica = self.state, self.replica
         rounds = 0
         while True:
             rounds += 1
-            assert rounds <= MOST_ROUNDS, "the plans of one moment contradict each other, and never come to rest"
+            assert rounds <= MOST_ROUNDS, "planning did not converge"
             if state.commit < state.log.last_index:
                 self.replication.advance()
             if replica.applied < state.commit:
@@ -565,7 +562,7 @@ class NodeCore(Parts):
         self._leader_sends(now)
 
     def _follow_database(self, now: Instant) -> None:
-        """Do at this node what the database says."""
+        """Reconcile the local groups and pending requests with the database."""
         if self.replica.changed or self.groups.look_again:
             self.replica.changed = False
             self.resiliency.observe(now, self.replica.database)
@@ -577,7 +574,7 @@ class NodeCore(Parts):
             self.requests.look()
 
     def _send_fresh(self) -> bool:
-        """Send new reports; True when there were any."""
+        """Send new group reports. Return True if there were any."""
         fresh = tuple(self.groups.fresh)
         self.groups.fresh.clear()
         for report in fresh:
@@ -603,9 +600,10 @@ class NodeCore(Parts):
 
 
 def _gave_up(old: msg.Heartbeat | None, beat: msg.Heartbeat, term: int) -> bool:
-    """Whether a node says that it leads no more in that term.
+    """Return True if `beat` shows that its sender is no longer the leader of `term`.
 
-    It said the same while it was a candidate, and that may arrive late: only after a heartbeat of the leader it counts.
+    Its heartbeats as a candidate look the same and may arrive late, so within the term this requires that its previous
+    heartbeat claimed leadership.
     """
     led = old is not None and old.leader == old.node and old.term == term
     return beat.term > term or (beat.term == term and led)

@@ -1,7 +1,4 @@
-"""Makes the parts of a cluster service and connects them with each other.
-
-Each part is made after those that it needs. What happens to the parts is decided in `node`.
-"""
+"""Creates the components of the cluster service in dependency order and connects them."""
 
 from __future__ import annotations
 
@@ -44,12 +41,12 @@ from .requests.clear_reservation import Clearings
 from .requests.cluster import QuorumRequests
 from .requests.requests import Requests
 
-REQUEST_PATIENCE_DELAYS = 120  # a move with a long boot is done by then; in units of SameSubnetDelay
+REQUEST_PATIENCE_DELAYS = 120  # in units of SameSubnetDelay; enough for a move with a slow boot
 
 
 @value
 class Hooks:
-    """What parts call back: an election was won, the witness has new data, the leader lets us leave (our ticket)."""
+    """Callbacks into `NodeCore`: an election was won, the witness changed, or a stop request was approved."""
 
     won: Callable[[Instant], None]
     witness_progress: Callable[[Instant], None]
@@ -57,7 +54,7 @@ class Hooks:
 
 
 class Parts:
-    """One of each part. Also answers what an election asks about this node (`raft.election.Surroundings`)."""
+    """The components of one node's cluster service. Also implements `raft.election.ElectionContext`."""
 
     def __init__(
         self, definition: ClusterDefinition, node: NodeId, saved: SavedState, start: Start, hooks: Hooks
@@ -65,7 +62,7 @@ class Parts:
         self.definition = definition
         self.start = start
         self.joined = False
-        """This life was a member, now or before."""
+        """This incarnation is or has been a member."""
         self.me = node
         properties = definition.properties
         self.timing = timing = Timing.of(properties)
@@ -138,41 +135,37 @@ class Parts:
         return can_leave(self.me, self.group_planner.candidates(), self.replica.get().groups)
 
     def paths(self) -> tuple[PathName, ...]:
-        """The paths to the array that are up."""
+        """Return the paths to the array that are up."""
         return tuple(path for path, up in self.up_paths.items() if up)
 
     def paths_to_volumes(self) -> tuple[PathName, ...]:
-        """The paths to shared volumes that are up: the redirected one as well, as long as it is needed."""
+        """Return the paths to shared volumes that are up, including any redirected path."""
         return (*self.paths(), *self.redirection.paths)
 
-    # surroundings of an election
+    # ElectionContext
 
     def reachable(self, node: NodeId) -> bool:
-        """Whether any route to a node is up."""
         return self.beats.reachable(node)
 
     def is_present(self, voter: Voter) -> bool:
-        """See `NodeStatus.is_present`."""
         return self.node_status.is_present(voter)
 
     def life(self, node: NodeId) -> Incarnation | None:
-        """Under which incarnation a peer is within reach; None: it is not."""
+        """Return a peer's incarnation, or None if it is unreachable."""
         return self.beats.peers[node].incarnation if self.beats.reachable(node) else None
 
     def known(self) -> tuple[NodeId, ...]:
-        """All peers."""
         return tuple(self.beats.peers)
 
     def lease_stands(self, now: Instant) -> bool:
-        """As leader: no other can have been elected yet."""
         return self.quorum.lease_stands(now)
 
     def may_stand(self) -> bool:
-        """A node that is being stopped or shut down leaves it to others, if there are any who stay and can win. One
-        with prevented quorum joins first.
+        """Return True if this node's circumstances allow it to campaign.
 
-        One that was evicted stands only while it has a vote, or may still have one: the others may need its log. Where
-        only the disk votes, they do not.
+        A stopping node defers to any successor that can win. A node with prevented quorum must join first. An evicted
+        node campaigns only while it may still have a vote, because the others may need its log; with Disk Only they do
+        not.
         """
         state, log = self.state, self.state.log
         may_vote = bool(log.configuration.voters) and log.configuration_at(state.commit).has(self.me, state.store)
@@ -183,9 +176,9 @@ class Parts:
         return self.may_vote()
 
     def is_evicted(self) -> bool:
-        """Whether this node belongs to the cluster no more, by its whole log.
+        """Return True if the whole log shows this node as evicted.
 
-        What is applied does not tell after a start: that begins with the snapshot.
+        The applied database is not enough, because after a restart it reflects only the snapshot.
         """
         log = self.state.log
         if log.snapshot is None:
@@ -193,5 +186,5 @@ class Parts:
         return evicted(self.me, log.snapshot.database, log.entries_from(log.snapshot_index + 1, log.length))
 
     def may_vote(self) -> bool:
-        """A node with prevented quorum helps nobody to form a cluster; once it has joined it is like any other."""
+        """Return False if this node was started with prevented quorum and has not joined yet."""
         return self.start is not Start.PREVENTED or self.joined

@@ -1,7 +1,4 @@
-"""Describes this node: to the other nodes in its heartbeat, to people in its View.
-
-Reads everything, changes nothing.
-"""
+"""Builds this node's heartbeat and its `View` from the state of its components."""
 
 from __future__ import annotations
 
@@ -41,11 +38,11 @@ _RESOURCE = {
 }
 
 PAUSED = "PAUSED"
-"""The phase shown of a VM that is frozen because its disk does not answer."""
+"""The phase shown for a VM that is frozen because its disk is inaccessible."""
 
 
 def heartbeat_of(core: Parts, now: Instant, audience: NodeId) -> Heartbeat:
-    """The next heartbeat of this node, for one peer or for all (NO_NODE)."""
+    """Return the next heartbeat, for one peer or for all (NO_NODE)."""
     state = core.state
     return Heartbeat(
         core.me,
@@ -68,7 +65,7 @@ def heartbeat_of(core: Parts, now: Instant, audience: NodeId) -> Heartbeat:
 
 
 def service_of(core: Parts, now: Instant) -> ServiceState:
-    """Where the cluster service stands."""
+    """Return the state of the cluster service."""
     if core.leaving.ended:
         return ServiceState.STOPPED
     if core.leaving.asked:
@@ -79,13 +76,13 @@ def service_of(core: Parts, now: Instant) -> ServiceState:
 
 
 def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
-    """A copy of what the node knows and does."""
+    """Return a snapshot of the node's state. With `brief`, include only the groups that it owns."""
     state = core.state
     configuration = state.log.configuration
     voting = {voter.node for voter in configuration.voters}
     witness = core.witness
     database = core.replica.database
-    used = database.has_witness or not database.members  # a node that knows nothing yet says what it was made with
+    used = database.has_witness or not database.members  # a node without a database reports its definition
     unmonitored = {member.id for member in core.replica.database.members.values() if member.isolated}
     if core.isolation.since is not None:
         unmonitored.add(core.me)
@@ -164,7 +161,7 @@ def _problem(now: Instant, found: tuple[str, Instant | None] | None) -> ProblemV
 
 
 def _migration(core: Parts, group: Group) -> MigrationState:
-    """How far a migration is, as this node knows it: its source knows most."""
+    """Return the migration's progress. Only the source node knows the exact phase."""
     move = core.migrations.moves.get(group.name)
     if move is None or not group.migrates:
         return group.migration
@@ -206,7 +203,7 @@ def _group(
 
 
 def shown_state(group: Group) -> GroupState:
-    """The state of a group as its resources make it, the disk included."""
+    """Return the group's displayed state, derived from the states of its resources."""
     if group.lacks_memory:
         return GroupState.FAILED
     if not group.resources or group.state is not GroupState.ONLINE:
@@ -222,9 +219,9 @@ def shown_state(group: Group) -> GroupState:
 def _resources(
     group: Group, state: ResourceState, problems: Mapping[str, ProblemView | None]
 ) -> tuple[ResourceView, ...]:
-    """The disk first; then what depends on it. `problems`: of those that have failed here, by name."""
+    """Return the group's resources, disk first. `problems` describes those that failed on this node."""
     name, disk = group.name, disk_name(group.definition.lun)
-    # A Cluster Shared Volume belongs to no VM's group: its owner is the coordinator (`hvc get sharedvolume`).
+    # A Cluster Shared Volume is not part of a VM's group; its coordinator owns it.
     disks = (ResourceView(disk, PHYSICAL_DISK, state),) if group.definition.extent is None else ()
     if not group.definition.resources:
         configuration, machine = "Virtual Machine Configuration", "Virtual Machine"

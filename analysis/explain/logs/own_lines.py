@@ -48,7 +48,7 @@ MEANINGS: Final = (
     _means(FactKind.NODE_LOSS_SEEN, Kind.VIEW, downers="peer"),
     _means(FactKind.NODE_ISOLATED, Kind.VIEW, downers="peer"),
     _means(FactKind.NODE_QUARANTINED, Kind.QUARANTINED, node="peer"),
-    _means(FactKind.NODE_PAUSED, Kind.PAUSED, "an operator drains", node="peer"),
+    _means(FactKind.NODE_PAUSED, Kind.PAUSED, "an operator started a drain", node="peer"),
     _means(FactKind.PATH_DOWN, Kind.PATH_LOST, "the array", path="path"),
     _means(FactKind.WITNESS_CHECK_FAILED, Kind.SHARE_FAILED),
     _means(FactKind.CLOUD_WITNESS_UNREACHABLE, Kind.SHARE_FAILED),

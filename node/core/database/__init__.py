@@ -1,3 +1,1 @@
-"""The cluster database: its records, how a committed command changes them, and how it begins. Nobody proposes anything
-here.
-"""
+"""The cluster database: its records, its initial state, and how committed commands change it."""

@@ -1,7 +1,6 @@
-"""The replicated cluster database: how it begins, and how committed commands change nodes, groups and volumes.
+"""The cluster database: the state machine that Raft replicates.
 
-A pure state machine: equal logs give equal databases on every node. A command whose guard does not hold changes
-nothing.
+It is deterministic, so equal logs produce equal databases. A command whose precondition fails has no effect.
 """
 
 from __future__ import annotations
@@ -70,18 +69,14 @@ from .records import NO_MEMORY, Group, Image, Member, Volume, fresh
 __all__ = ["Database", "Group", "Image", "Member", "Volume"]
 
 
-_FOUNDED: dict[bytes, Image] = {}
-"""The database of the cluster that was founded last: a new node need not read what it has just written."""
-
-
 @lru_cache(maxsize=2)
 def _image(data: bytes) -> Image:
-    """What the bytes say, which is never changed. A node reads its snapshot several times when it starts."""
-    return _FOUNDED.get(data) or load(Image, data)
+    """Parse a snapshot. Cached because a node reads its snapshot several times at startup."""
+    return load(Image, data)
 
 
 class GroupIndex:
-    """The names of groups by what is asked after every change, so that nobody has to read thousands of them."""
+    """Indexes of groups by owner and state, which avoid scanning thousands of groups after every change."""
 
     __slots__ = ("last_move", "owned", "pending", "running", "watched")
 
@@ -89,13 +84,12 @@ class GroupIndex:
         self.owned: dict[NodeId, set[str]] = {}
         self.pending: dict[NodeId, set[str]] = {}
         self.running: dict[NodeId, int] = {}
-        """How many groups each node has online or pending."""
+        """The number of online or pending groups on each node."""
         self.watched: set[str] = set()
-        """Those that are not `Group.at_rest`."""
+        """The groups that are not `Group.at_rest`."""
         self.last_move = 0
 
     def add(self, group: Group) -> None:
-        """Enter a group."""
         name, owner = group.name, group.owner
         self.owned.setdefault(owner, set()).add(name)
         if group.state is GroupState.PENDING:
@@ -107,7 +101,7 @@ class GroupIndex:
         self.last_move = max(self.last_move, group.moves)
 
     def remove(self, group: Group) -> None:
-        """Take a group out, as it was entered."""
+        """Undo `add` for the same record."""
         name, owner = group.name, group.owner
         self.owned[owner].discard(name)
         if group.state is GroupState.PENDING:
@@ -118,7 +112,7 @@ class GroupIndex:
 
 
 class Database:
-    """Nodes and groups by id and name; iterate `members` and `groups`, which are sorted."""
+    """The cluster's nodes, groups and volumes. `members` is sorted by id; `groups` and `volumes` by name."""
 
     __slots__ = (
         "_dynamic_witness",
@@ -140,7 +134,7 @@ class Database:
         self.members: dict[NodeId, Member] = {m.id: m for m in sorted(image.members, key=lambda m: m.id)}
         self.groups: dict[str, Group] = {g.name: g for g in sorted(image.groups, key=lambda g: g.name)}
         self.definitions = tuple(group.definition for group in self.groups.values())
-        """Of all groups: the same tuple until an operator changes one."""
+        """All group definitions. The tuple keeps its identity until an operator changes a group."""
         self.group_index = GroupIndex()
         for group in self.groups.values():
             self.group_index.add(group)
@@ -152,11 +146,11 @@ class Database:
         self.volumes: dict[str, Volume] = {v.name: v for v in sorted(image.volumes, key=lambda v: v.name)}
         self.changes = image.changes
         self.disk_only = image.disk_only
-        self.version = 0  # rises with every change, so that readers can tell whether to look again
+        self.version = 0  # increases with every change, so that readers can cache
 
     @staticmethod
     def created(definition: ClusterDefinition) -> Database:
-        """A new cluster: nobody is up; groups are dealt out to their first preferred owner, or in turn."""
+        """Return a new cluster's database. Groups go to their first preferred owner, or else round-robin."""
         members = tuple(
             Member(
                 n.id, n.name, n.weight, initial_store_id(definition.id, n.id), Incarnation(0), False, False,
@@ -169,7 +163,7 @@ class Database:
         for position, group in enumerate(definition.groups):
             able = tuple(node for node in group.possible if node in inside) or inside
             owner = group.owner or (group.preferred[0] if group.preferred else able[position % len(able)])
-            reason = "first owner when the cluster was created"
+            reason = "initial owner at cluster creation"
             starts = group.policy.priority is not Priority.NO_AUTO_START
             groups.append(
                 Group(
@@ -183,16 +177,16 @@ class Database:
         return Database(image)
 
     def first_configuration(self) -> Configuration:
-        """All nodes with weight vote; the witness does when that makes the votes odd (always, if votes are static)."""
+        """Return the initial voters: all nodes with weight, plus the witness if it is static or makes the total odd."""
         voters = tuple(Voter(m.id, m.store) for m in self.members.values() if m.has_vote)
         return Configuration(voters, self._witness and (len(voters) % 2 == 0 or not self._dynamic_witness))
 
     def encode(self) -> bytes:
-        """Canonical bytes of all of it."""
+        """Serialize the database as canonical JSON."""
         return dump(self.image())
 
     def image(self) -> Image:
-        """All of it as a value."""
+        """Return the database as an immutable value."""
         members, groups = tuple(self.members.values()), tuple(self.groups.values())
         volumes = tuple(self.volumes.values())
         return Image(
@@ -202,29 +196,29 @@ class Database:
 
     @staticmethod
     def decode(data: bytes) -> Database:
-        """Read what encode wrote. Raises Malformed."""
+        """Parse the output of `encode`. Raises Malformed."""
         return Database(_image(data))
 
     @property
     def has_witness(self) -> bool:
-        """Whether the cluster has a witness that belongs to its quorum."""
+        """Whether the quorum configuration uses a witness."""
         return self._witness
 
     def is_member(self, node: NodeId, incarnation: Incarnation) -> bool:
-        """Whether a node is up under this very incarnation."""
+        """Return True if the node is up with exactly this incarnation."""
         member = self.members.get(node)
         return member is not None and member.up and member.incarnation == incarnation
 
     def owned_by(self, node: NodeId) -> list[Group]:
-        """The groups of a node, whatever their state, by name."""
+        """Return the node's groups in any state, sorted by name."""
         return self._named(self.group_index.owned.get(node))
 
     def pending_on(self, node: NodeId) -> list[Group]:
-        """The groups that a node is to bring online, by name."""
+        """Return the groups that the node is bringing online, sorted by name."""
         return self._named(self.group_index.pending.get(node))
 
     def in_question(self, able: Container[NodeId]) -> list[Group]:
-        """The groups about which a leader may have to decide, by name: all but those at rest on nodes that are able."""
+        """Return the groups that may need a decision, sorted by name: all except those at rest on `able` nodes."""
         names = self.group_index.watched
         for node, owned in self.group_index.owned.items():
             if owned and node not in able:
@@ -235,13 +229,13 @@ class Database:
         return [self.groups[name] for name in sorted(names)] if names else []
 
     def _put(self, group: Group) -> None:
-        """The only way in which a group changes."""
+        """Store a changed group and update the index. All changes to groups go through here."""
         self.group_index.remove(self.groups[group.name])
         self.group_index.add(group)
         self.groups[group.name] = group
 
     def apply(self, command: Command) -> bool:
-        """Apply one committed command. False when its guard did not hold, or when it concerns only votes."""
+        """Apply a committed command. Return False if it had no effect on the database."""
         changed: bool
         match command:
             case Noop() | Configure():
@@ -302,7 +296,7 @@ class Database:
         return changed
 
     def with_property(self, name: str, value: int) -> Changes:
-        """What has been changed, with one more; a name that may not change changes nothing."""
+        """Return `changes` with one more property set. Properties that cannot change at run time are ignored."""
         return tuple(sorted({**dict(self.changes), name: value}.items())) if name in CHANGEABLE else self.changes
 
     def _force(self, command: ForceQuorum) -> bool:
@@ -372,7 +366,7 @@ class Database:
         return True
 
     def _ruled(self, command: PutRule | DropRule) -> tuple[AffinityRule, ...]:
-        """The rules as they are afterwards: one that is replaced keeps its place, a new one is the last."""
+        """Return the rules after the command. A replaced rule keeps its position; a new rule goes last."""
         if isinstance(command, DropRule):
             return tuple(rule for rule in self.rules if rule.name != command.name)
         new = command.rule
@@ -388,14 +382,14 @@ class Database:
         return True
 
     def goes_on_without(self, node: NodeId) -> bool:
-        """Whether another node is up and belongs to the cluster, so that this one can be evicted."""
+        """Return True if another member is up, so that `node` can be evicted."""
         return any(other.up and not other.outside for other in self.members.values() if other.id != node)
 
     def _belong(self, command: EvictMember | AddMember) -> bool:
         """Evict or add a node.
 
-        The last node stays, although another could have been evicted when this was asked: the leader may have taken in
-        both requests before either was committed, and nobody would be left who may lead.
+        The last node is never evicted. The leader may have accepted two evictions before either was committed, and
+        applying both would leave no node that can lead.
         """
         member, evicts = self.members.get(command.node), isinstance(command, EvictMember)
         if member is None or member.outside is evicts or (evicts and not self.goes_on_without(member.id)):
@@ -428,7 +422,7 @@ class Database:
         return changed != group
 
     def _handed(self, group: Group, command: AssignGroup) -> bool:
-        """Whether the live move of a group is still the one whose paused VM is handed over."""
+        """Return True if the live migration that `command` completes is still in progress."""
         under_way = group.migrates and group.moves == command.resumes and group.moving_to == command.owner
         return under_way and self.is_member(command.owner, command.holder)
 
@@ -474,7 +468,7 @@ class Database:
             case BeginMove():
                 if not group.may_begin(command):
                     return False
-                # Over all groups, so that it tells their order as well: who migrates first.
+                # Move numbers are cluster-wide, so they also give the order of the migration queue.
                 changed = group.begun(command, 1 + self.group_index.last_move)
             case Preempt():
                 if group.generation != command.seen or not group.runs or group.preempted:
@@ -485,7 +479,7 @@ class Database:
                     return False
                 changed = group.cancelled(command)
             case ReportGroup():
-                # A generation ends once: a late report of a life that is over changes nothing.
+                # Ignore late reports for a run that has already ended.
                 if group.generation != command.seen or not group.runs or not group.news(command):
                     return False
                 changed = group.reported(command)
@@ -493,10 +487,7 @@ class Database:
         return True
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Makes the first saved state of a node: what cluster creation writes, or what a node with a wiped disk begins with.
-#
-# Whether a disk is new or wiped is known to the shell.
+# SPLIT
 
 FIRST_INDEX = 1
 FIRST_TERM = 1
@@ -505,22 +496,19 @@ FIRST_TERM = 1
 @lru_cache(maxsize=1)
 def _first_snapshot(definition: ClusterDefinition) -> Snapshot:
     database = Database.created(definition)
-    data = database.encode()
-    _FOUNDED.clear()
-    _FOUNDED[data] = database.image()
-    return Snapshot(FIRST_INDEX, FIRST_TERM, database.first_configuration(), data)
+    return Snapshot(FIRST_INDEX, FIRST_TERM, database.first_configuration(), database.encode())
 
 
 def founded(definition: ClusterDefinition, node: NodeId) -> SavedState:
-    """What `New-Cluster` writes to the disk of `node`: the same database on every node, nobody a member yet."""
+    """Return the state that `New-Cluster` writes to a node's store: the initial database, with all nodes down."""
     snapshot = _first_snapshot(definition)
     return SavedState(initial_store_id(definition.id, node), Incarnation(0), FIRST_TERM, NO_NODE, snapshot, ())
 
 
 def wiped(store: StoreId, incarnation: Incarnation) -> SavedState:
-    """An empty disk under a new identity: it knows no cluster, votes for nobody that counts, and waits to be taken in.
+    """Return an empty store with a new identity. Its node has no vote until the cluster admits it.
 
-    `incarnation`: higher than any the old disk can have reached (the shell takes the seconds since 1970), so that
-    peers take the newcomer for the newer life of the node.
+    `incarnation` must exceed any that the old store reached, so that peers treat this one as newer. The shell uses the
+    Unix time in seconds.
     """
     return SavedState(store, incarnation, 0, NO_NODE, None, ())

@@ -1,7 +1,7 @@
-"""What the cluster database consists of: nodes, groups and volumes, and the whole of it as one value.
+"""The immutable records of the cluster database: nodes, groups and volumes.
 
-The values are written into snapshots as they are. Their methods return what a value becomes; when it changes is decided
-in `database`.
+Records are serialized into snapshots by field name. Their methods return updated copies; `Database` decides when to
+apply them.
 """
 
 from __future__ import annotations
@@ -48,14 +48,19 @@ NO_MEMORY = "insufficient resources"
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One node of the cluster. `up`: a member under `incarnation`. `force`: its drain turns off what cannot
-    move. `drains`: how many were begun. `isolated`: a member that is not heard and is waited for.
+    """A node of the cluster.
 
-    `quarantined`: not taken in. `losses`: how often it left suddenly, as far as that still counts.
-    `admission`: the number that its key on Cluster Shared Volumes carries. It rises when the node becomes a member, and
-    whenever a VM on a volume that it owned is assigned anew, so that a key never outlives a VM that wrote under it.
-    `outside`: it does not belong to the cluster, because it was evicted or has never been added. `recalls`: it was
-    resumed, and whatever a drain moved away comes back as soon as it can.
+    Attributes:
+        up: The node is an active member with `incarnation`.
+        force: The current drain turns off groups that cannot move.
+        drains: The number of drains started.
+        isolated: The node is unreachable, but the cluster is waiting for it to return.
+        quarantined: The node is not allowed to join.
+        losses: The number of recent ungraceful exits.
+        admission: The number in the node's key on Cluster Shared Volumes. It increases when the node joins and whenever
+            one of its VMs on a volume is reassigned, so a key never outlives a VM run that used it.
+        outside: The node was evicted or has not been added yet.
+        recalls: The node was resumed with immediate failback, so drained groups return as soon as they can.
     """
 
     id: NodeId
@@ -77,30 +82,28 @@ class Member:
 
     @property
     def has_vote(self) -> bool:
-        """Whether it may vote at all."""
+        """Whether the node is eligible to vote."""
         return self.weight > 0 and not self.outside
 
     def evicted(self) -> Member:
-        """The same once it is to leave for good; it goes down when it leads no more and its vote is gone."""
+        """Return a copy marked as evicted. The node goes down once it is neither leader nor voter."""
         return replace(
             self, outside=True, paused=False, drain=DrainStatus.NOT_INITIATED, force=False, quarantined=False, losses=0
         )
 
     def paused_by(self, command: PauseNode) -> Member:
-        """The same paused, drained or resumed."""
+        """Return a copy that is paused, draining or resumed."""
         drain = DrainStatus.IN_PROGRESS if command.paused and command.drain else DrainStatus.NOT_INITIATED
         drains = self.drains + (drain is DrainStatus.IN_PROGRESS)
         recalls = not command.paused and command.failback is Failback.IMMEDIATE
         return replace(self, paused=command.paused, drain=drain, force=command.force, drains=drains, recalls=recalls)
 
     def admitted(self) -> Member:
-        """The same with a new key on volumes."""
+        """Return a copy with a new shared-volume key."""
         return replace(self, admission=Generation(self.admission + 1))
 
     def after(self, command: NodeIsolated | NodeReturned | QuarantineNode | ReleaseNode | ForgetLosses) -> Member:
-        """What it is when its isolation or its quarantine begins or ends; the same if the command's guard does not
-        hold.
-        """
+        """Return the member after an isolation or quarantine command, unchanged if its precondition fails."""
         match command:
             case NodeIsolated():
                 if self.up and not self.isolated and self.incarnation == command.incarnation:
@@ -121,9 +124,9 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class ResourceStatus:
-    """One resource of a role, besides its disk. `wanted`: it is to be online when its group is (PersistentState).
+    """The state of one of a role's resources, other than its disk.
 
-    `tries` and `tests` count how often an administrator had it tried again, or fail.
+    `wanted` is its PersistentState. `tries` and `tests` count an operator's requests to retry it and to fail it.
     """
 
     name: str
@@ -134,19 +137,25 @@ class ResourceStatus:
 
 
 def fresh(definition: GroupDefinition) -> tuple[ResourceStatus, ...]:
-    """The resources of a group that is defined just now."""
+    """Return the initial resource states of a new group."""
     return tuple(ResourceStatus(each.name) for each in definition.resources)
 
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """One role. `waiting`: after the cluster formed, it waits a while for its last owner. `served`: it was online
-    once. `home`: the node that a drain moved it away from. `restarts` and `failovers`: those that count still.
-    `preempted`: it gives up its place to a group of higher priority.
+    """A clustered role.
 
-    `moves`: the number of its latest move, unique in this group. `resumes` and `holder`: this generation goes on with
-    the memory that the owner under that incarnation got in that move; 0: it boots. `revision`: of the newest report on
-    its resources that this generation made.
+    Attributes:
+        generation: The fencing token, which increases with every assignment.
+        waiting: The cluster has just formed, and the group is waiting for its last owner.
+        served: The group has been online at least once.
+        home: The node from which the group was drained.
+        restarts, failovers: The counts within the current policy periods.
+        preempted: The group is making room for one with a higher priority.
+        moves: The number of its latest move.
+        resumes: The move whose migrated memory this run resumes from; 0 to boot.
+        holder: The owner's incarnation that received that memory.
+        revision: The revision of this run's latest resource report.
     """
 
     definition: GroupDefinition
@@ -177,12 +186,12 @@ class Group:
 
     @property
     def runs(self) -> bool:
-        """Whether its owner is to have it online, or is on its way there."""
+        """Whether the group is online or pending."""
         return self.state is GroupState.ONLINE or self.state is GroupState.PENDING
 
     @property
     def arrives(self) -> bool:
-        """Whether a planned move has taken it offline, and it is about to start on the target."""
+        """Whether the group is offline during a planned move and is about to start on the target."""
         return self.moving_to != NO_NODE and self.state is GroupState.OFFLINE and self.desired
 
     @property
@@ -192,7 +201,7 @@ class Group:
 
     @property
     def at_rest(self) -> bool:
-        """Whether a leader has nothing to decide about it, as long as its owner may take groups."""
+        """Whether the group needs no decision from the leader while its owner remains eligible."""
         if self.definition.policy.auto_failback:
             return False
         stays = self.moving_to == NO_NODE and self.home == NO_NODE and self.migration is not MigrationState.FAILURE
@@ -200,22 +209,22 @@ class Group:
 
     @property
     def leaves(self) -> bool:
-        """Whether its owner is to take it offline."""
+        """Whether the owner should take the group offline."""
         return self.moving_to != NO_NODE or not self.desired or self.preempted
 
     @property
     def migrates(self) -> bool:
-        """Whether a live move is under way, and nothing else takes the group offline."""
+        """Whether a live migration is in progress and nothing else is taking the group offline."""
         if self.moving_to == NO_NODE or self.move_kind is not MoveKind.LIVE or self.state is not GroupState.ONLINE:
             return False
         return self.desired and not self.preempted
 
     def _ended(self, outcome: MigrationState) -> MigrationState:
-        """How its last migration ended: one that is under way ends now."""
+        """Return `outcome` if a migration is in progress, otherwise the result of the last one."""
         return outcome if self.migrates else self.migration
 
     def assigned(self, by: AssignGroup) -> Group:
-        """The same with a new life under an owner, who may be the one it has."""
+        """Return a copy that is pending on the new, or same, owner with the next fencing token."""
         generation = Generation(self.generation + 1)
         home = self.home if by.owner in (self.moving_to, self.owner) else NO_NODE
         ended = self._ended(MigrationState.NO_MIGRATION if by.resumes else MigrationState.FAILURE)
@@ -226,28 +235,28 @@ class Group:
         )  # fmt: skip
 
     def may_begin(self, move: BeginMove) -> bool:
-        """Whether a planned move may begin: of the generation that was seen, while it runs, to another node."""
+        """Return True if the group is running with the expected fencing token and can move to the target."""
         if self.generation != move.seen or not self.runs or move.target == self.owner:
             return False
         return move.kind is not MoveKind.LIVE or self.state is GroupState.ONLINE
 
     def begun(self, by: BeginMove, move: int) -> Group:
-        """The same on its way to another node."""
-        kind = MoveKind.SHUTDOWN if self.definition.resources else by.kind  # only a VM has a memory that could travel
+        """Return a copy that is moving to another node."""
+        kind = MoveKind.SHUTDOWN if self.definition.resources else by.kind  # only VMs can live-migrate
         state = MigrationState.SETUP if kind is MoveKind.LIVE else MigrationState.NO_MIGRATION
         return replace(
             self, moving_to=by.target, cause=by.cause, home=by.home, move_kind=kind, moves=move, migration=state
         )
 
     def cancelled(self, by: CancelMove) -> Group:
-        """The same where it is, after a live move that came to nothing."""
+        """Return a copy that stays on its owner after a cancelled or failed live migration."""
         return replace(self, moving_to=NO_NODE, home=NO_NODE, migration=by.outcome)
 
     def reported(self, by: ReportGroup) -> Group:
-        """The same in the state that its owner reports."""
+        """Return a copy in the state that its owner reported."""
         state, cause, reason = by.state, by.cause or self.cause, by.reason or self.reason
-        said = dict(by.resources)
-        resources = tuple(replace(each, state=said.get(each.name, each.state)) for each in self.resources)
+        states = dict(by.resources)
+        resources = tuple(replace(each, state=states.get(each.name, each.state)) for each in self.resources)
         served = self.served or state is GroupState.ONLINE
         return Group(
             self.definition, self.owner, self.generation, state, self.desired, self.moving_to, self.waiting, served,
@@ -256,7 +265,7 @@ class Group:
         )  # fmt: skip
 
     def news(self, by: ReportGroup) -> bool:
-        """Whether a report of this generation says something that is not known yet; one that is late does not."""
+        """Return True if a report for the current run is neither a duplicate nor stale."""
         if by.state is GroupState.PENDING and self.state is not GroupState.PENDING:
             return False
         return by.state is not self.state or by.revision > self.revision
@@ -265,7 +274,7 @@ class Group:
         return tuple(replace(each, state=ResourceState.OFFLINE) for each in self.resources)
 
     def asked(self, by: SetResource | FailNow) -> Group:
-        """The same after a request of an administrator about one of its resources."""
+        """Return a copy that reflects an operator's request for one of its resources."""
         chosen = {by.resource}
         if isinstance(by, SetResource) and by.online:
             chosen = self._with_providers(by.resource)
@@ -282,12 +291,12 @@ class Group:
             ahead.extend(further)
         return found
 
-    def outranking(self, least: Generation) -> Group:
-        """The same, with generations from now on above those that another side may hand out."""
-        return replace(self, generation=max(self.generation, least))
+    def outranking(self, minimum: Generation) -> Group:
+        """Return a copy whose fencing token is at least `minimum`, above any that another partition can issue."""
+        return replace(self, generation=max(self.generation, minimum))
 
     def taken_offline(self, cause: str, reason: str, *, waiting: bool) -> Group:
-        """The same when its owner has it no more. Without auto-start it stays so until an operator wants it."""
+        """Return an offline copy after the owner is lost. A No Auto Start group stays offline until started."""
         desired = self.desired and self.definition.policy.priority is not Priority.NO_AUTO_START
         return Group(
             self.definition, self.owner, self.generation, GroupState.OFFLINE, desired, NO_NODE, waiting,
@@ -297,9 +306,7 @@ class Group:
         )  # fmt: skip
 
     def wanted(self, online: bool) -> Group:
-        """The same as it is to be from now on: online or offline. What has failed runs nowhere, and so is offline; or
-        it is tried at once, and its failures are forgotten.
-        """
+        """Return a copy with a new desired state. A failed group becomes offline; `online` resets failure counts."""
         state = GroupState.OFFLINE if self.state is GroupState.FAILED else self.state
         cause = "" if self.lacks_memory and not online else self.cause
         restarts, failovers = (0, 0) if online else (self.restarts, self.failovers)
@@ -310,7 +317,7 @@ class Group:
         )  # fmt: skip
 
     def _tried(self) -> tuple[ResourceStatus, ...]:
-        """What has failed is tried again."""
+        """Return the resources with a retry requested for each failed one."""
         failed = ResourceState.FAILED
         return tuple(replace(r, tries=r.tries + 1) if r.state is failed else r for r in self.resources)
 
@@ -325,9 +332,10 @@ def _asked(status: ResourceStatus, by: SetResource | FailNow) -> ResourceStatus:
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """One Cluster Shared Volume. `coordinator`: NO_NODE until it has its first; `changes`: how many it has had.
+    """A Cluster Shared Volume.
 
-    `chosen`: an operator put it there.
+    `coordinator` is NO_NODE until the first assignment, `changes` counts the assignments, and `chosen` means that an
+    operator picked the coordinator.
     """
 
     name: str
@@ -339,10 +347,13 @@ class Volume:
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """The whole database as a value, for snapshots. `epoch`: of the last forced quorum; `forced`: quorum is still
-    forced.
+    """The whole database as an immutable value, as stored in snapshots.
 
-    `changes`: properties that operators have changed. `disk_only`: the witness is to have the only vote.
+    Attributes:
+        epoch: The latest force epoch.
+        forced: The cluster is still running with forced quorum.
+        changes: The cluster properties that operators have changed.
+        disk_only: The witness should have the only vote.
     """
 
     members: tuple[Member, ...]

@@ -1,9 +1,6 @@
-"""This node's copy of the cluster database: applies what is committed in the log, in order, and records what was
-decided.
+"""This node's replica of the cluster database, which applies committed entries in order.
 
-The only writer of the database; what follows from a change is decided in `node`. The leader records each decision
-once, with its reason: also what operators want, and what becomes of a node that left suddenly and of its VMs. The
-others record only that a node was lost.
+The leader records each applied decision as a fact, once. Followers record only the loss of a node.
 """
 
 from __future__ import annotations
@@ -55,18 +52,18 @@ from .settings import Settings
 
 
 def note_request(out: Outbox, command: Command) -> None:
-    """Record what an operator wants, if that is what the command says."""
+    """Record a fact if the command is an operator's request."""
     fact = out.fact
     match command:
         case SetResource(group, resource, online):
-            why = "an administrator wants it online" if online else "an administrator wants it offline"
+            why = f"an operator requested that it go {'online' if online else 'offline'}"
             fact(FactKind.RESOURCE_ASKED, why, group=group, resource=resource)
         case FailNow(group, resource):
-            fact(FactKind.RESOURCE_ASKED, "an administrator has it fail", group=group, resource=resource)
+            fact(FactKind.RESOURCE_ASKED, "an operator simulated a failure", group=group, resource=resource)
         case ChangeGroup(group):
-            fact(FactKind.GROUP_CHANGED, "an operator changed its policy or its owners", group=group)
+            fact(FactKind.GROUP_CHANGED, "an operator changed its policy or owners", group=group)
         case PauseNode(node, paused, drain):
-            how = "an operator drains it" if drain else "an operator paused it"
+            how = "an operator started a drain" if drain else "an operator paused it"
             fact(FactKind.NODE_PAUSED, how if paused else "an operator resumed it", peer=node, paused=int(paused))
         case PutRule(rule):
             groups = ",".join(rule.groups)
@@ -75,24 +72,26 @@ def note_request(out: Outbox, command: Command) -> None:
         case DropRule(name):
             fact(FactKind.RULE_CHANGED, f"an operator removed {name}", rule=name)
         case SetWeight(node, weight):
-            fact(FactKind.QUORUM_CHANGED, f"an operator set NodeWeight of node {node}", peer=node, weight=weight)
+            fact(
+                FactKind.QUORUM_CHANGED, f"an operator set the NodeWeight of {out.name(node)}", peer=node, weight=weight
+            )
         case EvictMember(node):
             fact(FactKind.NODE_EVICTED, "an operator evicted it", peer=node)
         case AddMember(node):
-            fact(FactKind.NODE_ADDED, "an operator added it; it is taken in when it is heard", peer=node)
+            fact(FactKind.NODE_ADDED, "an operator added it; it joins as soon as it is reachable", peer=node)
         case SetProperty(name, value):
             fact(FactKind.PROPERTY_CHANGED, f"an operator set {name}", property=name, value=value)
         case UseWitness(used, only):
-            how = "has the witness used" if used else "has votes of nodes alone"
+            how = "enabled the witness" if used else "disabled the witness (Node Majority)"
             if only:
-                how = "has the disk's vote alone (Disk Only)"
+                how = "gave the witness disk the only vote (Disk Only)"
             fact(FactKind.QUORUM_CHANGED, f"an operator {how}", witness=int(used))
         case _:
             pass
 
 
 def note(out: Outbox, database: Database, command: Command) -> None:
-    """Record what the cluster has decided about a node that left suddenly; `database` is as it is afterwards."""
+    """Record the facts for isolation, quarantine, node loss and offline moves. `database` is already updated."""
     fact = out.fact
 
     def groups_of(node: NodeId) -> str:
@@ -101,18 +100,18 @@ def note(out: Outbox, database: Database, command: Command) -> None:
     match command:
         case NodeIsolated(node, incarnation, reason):
             fact(FactKind.NODE_ISOLATED, reason, peer=node, incarnation=incarnation)
-            text = f"node {node} is isolated; they stay with it until its resiliency period is over"
+            text = f"{out.name(node)} is isolated and keeps its VMs until the resiliency period ends"
             fact(FactKind.VMS_UNMONITORED, text, peer=node, groups=groups_of(node))
         case NodeReturned(node, incarnation):
-            text = f"node {node} is heard again under the same incarnation"
+            text = f"{out.name(node)} is reachable again and has not restarted"
             fact(FactKind.NODE_RETURNED, text, peer=node, incarnation=incarnation)
             fact(FactKind.VMS_MONITORED, text, peer=node, groups=groups_of(node))
         case NodeDown(node, _, reason):
             if command.waited:
-                fact(FactKind.VMS_MONITORED, f"{reason}; they fail over", peer=node)
+                fact(FactKind.VMS_MONITORED, f"{reason}; its VMs fail over", peer=node)
             for group in database.owned_by(node):
                 if group.definition.policy.priority is Priority.NO_AUTO_START and group.reason == reason:
-                    text = f"{reason}; its priority is No Auto Start, so only an operator brings it online"
+                    text = f"{reason}; its priority is No Auto Start, so an operator must bring it online"
                     fact(FactKind.GROUP_NOT_STARTED, text, group=group.name, generation=group.generation)
         case MoveOffline(name, seen, target, cause):
             fact(FactKind.GROUP_MOVED_OFFLINE, cause, group=name, generation=seen, owner=target)
@@ -124,12 +123,13 @@ def note(out: Outbox, database: Database, command: Command) -> None:
             pass
 
 
+# These reasons are stored in NodeDown entries and compared, so their text must not change.
 STOPPED_POLITELY = "it was stopped by an operator"
 EVICTED = "it was evicted"
 
 
 class Replica:
-    """The database, and up to which index the log is applied to it. Whoever reads `changed` resets it."""
+    """The database and the index of the last applied entry. The reader of `changed` resets it."""
 
     __slots__ = (
         "_incarnation",
@@ -158,26 +158,26 @@ class Replica:
         settings.follow(self.database.changes)
         self.changed = False
         self.member = False
-        """The database has us up under this very incarnation."""
+        """The database lists this incarnation as up."""
         self.left: list[NodeId] = []
-        """Nodes that left politely since the reader last looked."""
+        """Nodes that have left gracefully. The reader clears the list."""
 
     def get(self) -> Database:
-        """The database as it is now (it is another object after a snapshot was installed)."""
+        """Return the current database. Installing a snapshot replaces the object."""
         return self.database
 
     def install(self, data: bytes) -> bool:
-        """Take over a database from a leader or from the witness. False when the bytes are not one."""
+        """Replace the database with a snapshot from a leader or the witness. Return False if it is malformed."""
         try:
             self.database = Database.decode(data)
         except Malformed:
             return False
-        self.applied = 0  # the log's new snapshot says where this database stands
+        self.applied = 0  # `apply` takes the index from the log's new snapshot
         self._look()
         return True
 
     def apply(self, state: RaftState) -> None:
-        """Apply everything that is committed."""
+        """Apply all committed entries."""
         self.applied = max(self.applied, state.log.snapshot_index)
         while self.applied < state.commit:
             self.applied += 1
@@ -189,7 +189,7 @@ class Replica:
             elif not configures:
                 continue
             if state.leads and (self.member or entry.term == state.term):
-                self._note(state.term, command)  # but not, after a restart, what was decided and recorded long ago
+                self._note(state.term, command)  # skipped for old entries that are replayed after a restart
             elif self.member and not state.leads:
                 self._see_loss(command)
 
@@ -200,18 +200,18 @@ class Replica:
 
     @property
     def removed(self) -> bool:
-        """The database says that this very life of the service is over."""
+        """Whether this incarnation has been removed from the active membership."""
         me = self.database.members.get(self._me)
         return me is not None and not me.up and me.incarnation == self._incarnation
 
     @property
     def evicted(self) -> bool:
-        """This node does not belong to the cluster, as far as it knows."""
+        """Whether this replica lists this node as outside the cluster."""
         me = self.database.members.get(self._me)
         return me is not None and me.outside
 
     def _see_loss(self, command: Command) -> None:
-        """Every survivor keeps the loss of a node in its own event log, as in the product; a polite stop is no loss."""
+        """Record an ungraceful node loss. As in Windows Server, every surviving node logs it."""
         match command:
             case NodeDown(node, incarnation, reason) if reason not in (STOPPED_POLITELY, EVICTED):
                 self._out.fact(FactKind.NODE_LOSS_SEEN, reason, peer=node, incarnation=incarnation)
@@ -219,7 +219,7 @@ class Replica:
                 pass
 
     def _note(self, term: int, command: Command) -> None:
-        """Record what the cluster has decided; the leader does, once."""
+        """Record the fact for an applied command. Only the leader calls this."""
         fact = self._out.fact
         note(self._out, self.database, command)
         note_request(self._out, command)
@@ -232,7 +232,12 @@ class Replica:
             case EndForced(reason):
                 fact(FactKind.FORCED_ENDED, reason, epoch=format_epoch(epoch_of(term)))
             case NodeUp(node, incarnation, _):
-                fact(FactKind.NODE_UP, "it has caught up and hears the leader", peer=node, incarnation=incarnation)
+                fact(
+                    FactKind.NODE_UP,
+                    "it has caught up and is in contact with the leader",
+                    peer=node,
+                    incarnation=incarnation,
+                )
             case NodeDown(node, incarnation, reason):
                 fact(FactKind.NODE_DOWN, reason, peer=node, incarnation=incarnation)
                 if reason == STOPPED_POLITELY:
@@ -260,7 +265,7 @@ class Replica:
                 fact(FactKind.MIGRATION_ENDED, reason, group=group, generation=seen, outcome=outcome.name)
             case ReportGroup(group, seen, group_state, _, reason, revision):
                 if revision and group_state not in (GroupState.OFFLINE, GroupState.FAILED) and not reason:
-                    return  # only the states of its resources, which their owner has recorded
+                    return  # only resource states changed, and the owner has recorded those
                 fact(FactKind.GROUP_REPORTED, reason, group=group, generation=seen, state=group_state.name)
             case EndDrain(node, status, reason):
                 kind = FactKind.DRAIN_FAILED if status is DrainStatus.FAILED else FactKind.DRAIN_COMPLETED

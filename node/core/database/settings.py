@@ -1,7 +1,6 @@
-"""The properties of the cluster as they are now: those it was made with, and what operators have changed since.
+"""The current cluster properties: the initial values plus operators' changes from the database.
 
-Follows the database. Only properties that are looked up each time they are needed may change; whatever a lease, a timer
-or a vote under way rests on stays as it was made.
+Only properties that are read on each use can change. Those that leases, timers or elections depend on are fixed.
 """
 
 from __future__ import annotations
@@ -10,17 +9,17 @@ from model.cluster.properties import Changes, Properties, with_changes
 
 
 class Settings:
-    """`now` is the value to read, each time it is needed."""
+    """Holds the current properties in `now`. Do not cache that value."""
 
-    __slots__ = ("_changes", "_made", "now")
+    __slots__ = ("_changes", "_initial", "now")
 
-    def __init__(self, made: Properties) -> None:
-        self._made = made
+    def __init__(self, initial: Properties) -> None:
+        self._initial = initial
         self._changes: Changes = ()
-        self.now = made
+        self.now = initial
 
     def follow(self, changes: Changes) -> None:
-        """The database says what has been changed."""
+        """Apply the property changes stored in the database."""
         if changes != self._changes:
             self._changes = changes
-            self.now = with_changes(self._made, changes)
+            self.now = with_changes(self._initial, changes)

@@ -6,7 +6,7 @@ the node before the state it depends on is durable.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from model.cluster.vocabulary import Incarnation, Instant, NodeId, StoreId
 from model.history.facts import Fact, FactKind, Value
@@ -23,6 +23,7 @@ class Outbox:
         "_append",
         "_effects",
         "_identity",
+        "_names",
         "_node",
         "_reset",
         "_snapshot",
@@ -32,8 +33,9 @@ class Outbox:
         "now",
     )
 
-    def __init__(self, node: NodeId) -> None:
+    def __init__(self, node: NodeId, names: Mapping[NodeId, str] | None = None) -> None:
         self._node = node
+        self._names = names or {}
         self.now = Instant(0)
         self._effects: list[Effect] = []
         self._clear_save()
@@ -46,6 +48,10 @@ class Outbox:
         self._reset = False
         self._truncate: int | None = None
         self._append: list[Entry] = []
+
+    def name(self, node: NodeId) -> str:
+        """Return a node's name for use in fact reasons and replies."""
+        return self._names.get(node) or f"node {node}"
 
     def add(self, effect: Effect) -> None:
         """Queue an effect. For Save, use the `save_*` methods instead."""

@@ -1,1 +1,1 @@
-"""Who is heard, on which routes, and what that makes of each node. Nothing is decided about groups or votes."""
+"""Failure detection: heartbeats, routes, and the status of each node."""

@@ -1,7 +1,8 @@
-"""Liveness: numbers our heartbeats, knows which routes to a peer are up, and notices when all of them are down.
+"""Heartbeats and failure detection.
 
-Remembers what is heard and since when; nothing here votes, leads or moves a group. A peer is unreachable only when
-every route is down. A last will and a refused probe together mean the same at once; either alone means nothing.
+A route is a bus or the direct connection to a peer. A peer becomes unreachable when all its routes have been silent for
+the detection time. With connection-loss detection, it also does so when its bus connection drops and its port then
+refuses a probe; neither sign is enough alone.
 """
 
 from __future__ import annotations
@@ -19,16 +20,14 @@ DIRECT = "direct"
 NEVER = Instant(-(10**15))
 PEER_TIMER = "peer:"
 PROBE_TIMER = "probe:"
-PROBE_PAUSE_US = 10_000  # doubles; a process that was killed has let go of its port within a few of these
+PROBE_PAUSE_US = 10_000  # doubles with each probe; a killed process closes its port within a few of these
 MAX_PROBES = 5
-QUIET_DELAYS = (
-    2.5  # after so many heartbeats missed in a row a bus is quiet towards a peer; then we also speak directly
-)
-WANTED_DELAYS = 3  # for so long a peer gets our heartbeats directly after one that did not say it hears us on a bus
+QUIET_DELAYS = 2.5  # heartbeat intervals of bus silence after which we also send directly to a peer
+WANTED_DELAYS = 3  # heartbeat intervals of direct sending after a peer reports that it gets none of ours on a bus
 
 
 class Peer:
-    """What is known of one peer's life. Read by others, written only here."""
+    """What this node knows about a peer's current incarnation. Only `Heartbeats` modifies it."""
 
     __slots__ = (
         "beat",
@@ -56,27 +55,27 @@ class Peer:
         self.store = StoreId(0)
         self.beat: Heartbeat | None = None
         self.routes: dict[str, Instant] = {}
-        self.last_beat = NEVER  # when a heartbeat of its own arrived
-        self.last_heard = NEVER  # the same, or when a leader told of a new one
-        self.relayed = 0  # the newest sequence of its that a leader has told of
+        self.last_beat = NEVER  # when its last heartbeat arrived
+        self.last_heard = NEVER  # the same, or when the leader last relayed a newer one
+        self.relayed = 0  # its highest sequence number relayed by the leader
         self.last_bus = NEVER
-        self.echo = 0  # newest sequence of ours that it says it heard
+        self.echo = 0  # our highest sequence number that it has acknowledged
         self.direct_wanted_until = NEVER
         self.unreachable = True
-        self.regrouping: str | None = None  # silent for the detection time; the reason, until the regroup delay is over
-        self.suspected_at = NEVER  # when its last will was heard
-        self.probes = 0  # how often it was probed since, without being refused
-        self.storage_since = NEVER  # since when its storage flag is what it is
-        self.unlinked: dict[str, Instant] = {}  # networks of VMs it has no link to, and since when
+        self.regrouping: str | None = None  # during the regroup delay, the reason why it is considered lost
+        self.suspected_at = NEVER  # when its bus connection dropped
+        self.probes = 0  # the number of probes since then that were not refused
+        self.storage_since = NEVER  # when its storage flag last changed
+        self.unlinked: dict[str, Instant] = {}  # the VM networks whose link is down, and since when
 
     @property
     def storage(self) -> bool:
-        """Whether it last said that it has a path to the array."""
+        """Whether the peer last reported a working path to the array."""
         return self.beat is not None and self.beat.storage
 
 
 class Heartbeats:
-    """Peers, their routes, and our own sequence."""
+    """Sends this node's heartbeats and tracks the routes to each peer."""
 
     __slots__ = (
         "_connection_loss",
@@ -114,10 +113,10 @@ class Heartbeats:
         self.sequence = 0
         self._sent: dict[int, Instant] = {}
         self.lost: list[NodeId] = []
-        """Peers that became unreachable or came back as a new life since `take_lost`."""
+        """Peers that became unreachable or restarted since the last `take_lost`."""
 
     def reachable(self, node: NodeId) -> bool:
-        """Whether any route to a peer is up (always true of oneself)."""
+        """Return True if `node` is this node or any route to it is up."""
         if node == self._me:
             return True
         peer = self.peers.get(node)
@@ -128,22 +127,22 @@ class Heartbeats:
         return lost
 
     def sent_at(self, sequence: int) -> Instant | None:
-        """When our heartbeat of that sequence was sent; None when that is longer ago than matters."""
+        """Return when we sent the heartbeat with this sequence number, or None if it is too old."""
         return self._sent.get(sequence)
 
     def next_sequence(self, now: Instant) -> int:
-        """Number the heartbeat that is about to be sent."""
+        """Allocate the sequence number of the next heartbeat."""
         self.sequence += 1
         self._sent[self.sequence] = now
         self._sent.pop(self.sequence - self._timing.threshold - 4, None)
         return self.sequence
 
     def audience(self, now: Instant, leader: NodeId) -> NodeId:
-        """For whom the next heartbeat is: NO_NODE means everybody."""
+        """Return the recipient of the next heartbeat, or NO_NODE for all nodes."""
         return NO_NODE
 
     def hears(self, now: Instant, audience: NodeId = NO_NODE) -> tuple[Heard, ...]:
-        """What our heartbeat says of every reachable peer; to the leader alone, of those heard at first hand."""
+        """Return the acknowledgements for the next heartbeat. One sent only to the leader omits relayed peers."""
         quiet = now - self._quiet
         since = NEVER if audience == NO_NODE else now - self._detection
         return tuple(
@@ -153,18 +152,18 @@ class Heartbeats:
         )
 
     def send(self, now: Instant, beat: Heartbeat, audience: NodeId) -> None:
-        """Publish our heartbeat, and send it directly where a bus is quiet."""
+        """Publish a heartbeat, and also send it directly to peers that the buses do not reach."""
         self._out.add(Publish(beat, audience))
         for node in self.wants_direct(now):
             self._out.send(node, beat)
 
     def wants_direct(self, now: Instant) -> list[NodeId]:
-        """Peers that must be spoken to directly, because a bus is quiet between us in either direction."""
+        """Return the peers for which the buses are silent in either direction."""
         quiet = now - self._quiet
         return [p.id for p in self.peers.values() if p.last_bus <= quiet or p.direct_wanted_until > now]
 
     def heard(self, now: Instant, route: str, beat: Heartbeat) -> Peer | None:
-        """Take in a heartbeat. None when it says nothing new (older life, or late)."""
+        """Process a heartbeat and return its sender. Return None if the heartbeat is a duplicate or stale."""
         peer = self.peers.get(beat.node)
         if peer is None or beat.incarnation < peer.incarnation:
             return None
@@ -181,7 +180,10 @@ class Heartbeats:
         peer.last_heard = peer.last_beat = now
         if now - peer.routes.get(route, NEVER) >= self._detection:
             self._out.fact(
-                FactKind.ROUTE_UP, f"heartbeats of node {peer.id} arrive on {route}", peer=peer.id, route=route
+                FactKind.ROUTE_UP,
+                f"receiving heartbeats from {self._out.name(peer.id)} on {route}",
+                peer=peer.id,
+                route=route,
             )
         peer.routes[route] = now
         if route != DIRECT:
@@ -206,7 +208,7 @@ class Heartbeats:
             peer.direct_wanted_until = Instant(now + self._wanted)
 
     def _echo(self, peer: Peer, beat: Heartbeat) -> Heard | None:
-        """Take in what a heartbeat says of this life of ours; None: nothing."""
+        """Record and return the heartbeat's acknowledgement of this incarnation, if it has one."""
         for heard in beat.hears:
             if heard.node == self._me:
                 if heard.incarnation != self._incarnation:
@@ -216,7 +218,7 @@ class Heartbeats:
         return None
 
     def detection_due(self, now: Instant, node: NodeId) -> None:
-        """The detection timer of a peer fired: either it was heard meanwhile, or it is unreachable."""
+        """Handle a peer's detection timer: extend it if a heartbeat has arrived, otherwise declare the peer lost."""
         peer = self.peers.get(node)
         if peer is None or peer.unreachable:
             return
@@ -228,10 +230,11 @@ class Heartbeats:
             self._out.timer(f"{PEER_TIMER}{node}", due)
             return
         silence_ms = (now - peer.last_heard) // 1000
-        self._lose(now, peer, f"nothing heard on any route for {silence_ms} ms ({self._timing.threshold} heartbeats)")
+        missed = f"{self._out.name(self._me)} missed {self._timing.threshold} heartbeats from {self._out.name(node)}"
+        self._lose(now, peer, f"{missed} (none on any route for {silence_ms} ms)")
 
     def _lose(self, now: Instant, peer: Peer, reason: str) -> None:
-        """A peer is lost, at once or when the regroup delay is over and nothing was heard meanwhile."""
+        """Mark a peer as unreachable after the regroup delay, unless a heartbeat arrives first."""
         if self._timing.regroup == 0:
             self._unreachable(peer, reason)
             return
@@ -240,7 +243,12 @@ class Heartbeats:
 
     def _unreachable(self, peer: Peer, reason: str) -> None:
         for route in sorted(peer.routes):
-            self._out.fact(FactKind.ROUTE_DOWN, f"no heartbeat of node {peer.id} on {route}", peer=peer.id, route=route)
+            self._out.fact(
+                FactKind.ROUTE_DOWN,
+                f"no heartbeats from {self._out.name(peer.id)} on {route}",
+                peer=peer.id,
+                route=route,
+            )
         peer.routes.clear()
         peer.unreachable = True
         peer.regrouping = None
@@ -248,17 +256,17 @@ class Heartbeats:
         self._out.fact(FactKind.NODE_UNREACHABLE, reason, peer=peer.id, incarnation=peer.incarnation)
 
     def check_routes(self, now: Instant) -> None:
-        """Record routes that went quiet while another still carries heartbeats."""
+        """Record the failure of routes to peers that are still reachable on another route."""
         for peer in self.peers.values():
             if len(peer.routes) > 1 and any(now - at >= self._detection for at in peer.routes.values()):
                 for route, at in tuple(peer.routes.items()):
                     if now - at >= self._detection:
                         del peer.routes[route]
-                        reason = f"no heartbeat of node {peer.id} on {route}; another route is up"
+                        reason = f"no heartbeats from {self._out.name(peer.id)} on {route}; another route is up"
                         self._out.fact(FactKind.ROUTE_DOWN, reason, peer=peer.id, route=route)
 
     def will_heard(self, node: NodeId, incarnation: Incarnation) -> None:
-        """A peer's bus connection broke. With connection-loss detection: probe it."""
+        """Probe a peer whose bus connection dropped, if connection-loss detection is enabled."""
         peer = self.peers.get(node)
         if self._connection_loss and peer is not None and peer.incarnation == incarnation and not peer.unreachable:
             peer.suspected_at = self._out.now
@@ -266,7 +274,7 @@ class Heartbeats:
             self._out.add(ProbePeer(node))
 
     def probed(self, now: Instant, node: NodeId, refused: bool) -> None:
-        """The answer to a probe. A dying process may still hold its port when its bus connection is gone: ask again."""
+        """Handle a probe result. Retry unless it was refused, because a dying process may still have its port open."""
         peer = self.peers.get(node)
         if peer is None:
             return
@@ -279,7 +287,7 @@ class Heartbeats:
         peer.probes += 1
 
     def timer(self, now: Instant, name: str) -> None:
-        """One of our timers fired."""
+        """Handle a detection or probe timer."""
         if name.startswith(PEER_TIMER):
             self.detection_due(now, NodeId(int(name.removeprefix(PEER_TIMER))))
         elif name.startswith(PROBE_TIMER):
@@ -288,56 +296,54 @@ class Heartbeats:
                 self._out.add(ProbePeer(peer.id))
 
     def probe_refused(self, node: NodeId, incarnation: Incarnation) -> None:
-        """After a last will, nothing listens at the peer any more: it is gone."""
+        """Declare a peer lost because its bus connection dropped and its port refuses connections."""
         peer = self.peers.get(node)
         if peer is None or peer.unreachable or peer.incarnation != incarnation:
             return
-        self._out.fact(
-            FactKind.CONNECTION_LOST, "its last will was published and its port refuses connections", peer=node
-        )
-        self._lose(self._out.now, peer, "connection loss: last will and refused probe together")
+        reason = f"{self._out.name(node)} dropped its cluster network connection and its port refuses connections"
+        self._out.fact(FactKind.CONNECTION_LOST, reason, peer=node)
+        self._lose(self._out.now, peer, f"connection lost: {reason}")
 
     def left(self, node: NodeId) -> None:
-        """A peer was taken out of membership politely; do not wait for its silence."""
+        """Mark a peer that left gracefully as unreachable, without waiting for missed heartbeats."""
         peer = self.peers.get(node)
         if peer is not None and not peer.unreachable:
-            self._unreachable(peer, "it left politely")
+            self._unreachable(peer, f"{self._out.name(node)} left the cluster gracefully")
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Large clusters (decision 0026). Heartbeats from all to all grow with the square of the nodes, and followers need each
-# other only to elect. So a follower speaks to its leader, whose own heartbeat tells everybody who is there.
+# SPLIT
 
 SMALL = 8
-"""Up to so many nodes, each hears every heartbeat of each other."""
+"""The largest cluster in which every node receives every heartbeat."""
 LEAST_THRESHOLD = 5
 LATE = 0.4
-"""A leader that is silent for this share of the detection time may be gone: its followers speak to each other."""
+"""Followers broadcast again once the leader has been silent for this fraction of the detection time."""
 FEWEST = 2
-"""Of those heartbeats, at least so many arrive within the detection time."""
+"""The minimum number of those broadcasts per detection time."""
 MOST_PAUSED = 4
 FEW = 3
-"""So many peers are answered one by one, or are called although nothing is heard of them, with one heartbeat."""
+"""The maximum number of peers that get an individual reply, or an unsolicited direct heartbeat, per interval."""
 
 
 def heartbeats_for(
     me: NodeId, incarnation: Incarnation, nodes: Collection[NodeId], timing: Timing, connection_loss: bool, out: Outbox
 ) -> Heartbeats:
-    """The heartbeats of one of some nodes. With a low threshold there is no time to miss the leader first."""
+    """Return the heartbeat implementation for a cluster. A low threshold leaves no time for relaying."""
     if len(nodes) > SMALL and timing.threshold >= LEAST_THRESHOLD:
         return RelayedHeartbeats(me, incarnation, nodes, timing, connection_loss, out)
     return Heartbeats(me, incarnation, nodes, timing, connection_loss, out)
 
 
 def shown(beat: Heartbeat) -> tuple[bool, bool, bool, tuple[str, ...]]:
-    """The parts of a heartbeat on which a leader's plans depend."""
+    """Return the fields of a heartbeat that affect the leader's plans."""
     return beat.storage, beat.redirected, beat.leaving, beat.unlinked
 
 
 class RelayedHeartbeats(Heartbeats):
-    """Heartbeats of which each node sends and reads a few a second, however many nodes there are; the leader reads all.
+    """Heartbeats relayed by the leader, so that a follower's load does not grow with the cluster.
 
-    What a leader tells keeps a peer reachable. It never makes one reachable, and it is no echo: no lease rests on it.
+    A relayed heartbeat keeps a peer reachable but never makes it reachable. It is not an echo, so no lease depends on
+    it.
     """
 
     __slots__ = ("_asking", "_audience", "_misses", "_news", "_pause", "_said", "_told_all", "_unheard")
@@ -353,19 +359,19 @@ class RelayedHeartbeats(Heartbeats):
     ) -> None:
         super().__init__(me, incarnation, peers, timing, connection_loss, out)
         longer = (min(MOST_PAUSED, (timing.threshold - 1) // FEWEST) - 1) * timing.delay
-        self._pause = longer + timing.delay // 2  # between two heartbeats of a follower for all, at least
-        self._quiet = max(self._quiet + longer, timing.detection * 2 // 3)  # a bus that is only slow needs no calls
+        self._pause = longer + timing.delay // 2  # the minimum time between a follower's broadcasts
+        self._quiet = max(self._quiet + longer, timing.detection * 2 // 3)  # tolerate a slow bus
         self._wanted += longer
         self._told_all = NEVER
-        self._audience = NO_NODE  # of our last heartbeat
+        self._audience = NO_NODE  # the recipient of our last heartbeat
         self._said: Heartbeat | None = None
-        self._news = 0  # so many more heartbeats are for all, because they say something new
-        self._misses = False  # the leader hears somebody whom we do not
-        self._unheard: dict[NodeId, Instant] = {}  # peers that say nothing of us, and since when
-        self._asking: set[NodeId] = set()  # peers that have shown since our last heartbeat that they lack it
+        self._news = 0  # the number of broadcasts still due because our status changed
+        self._misses = False  # the leader hears from a peer that we do not
+        self._unheard: dict[NodeId, Instant] = {}  # peers that do not acknowledge us, and since when
+        self._asking: set[NodeId] = set()  # peers found to be missing our heartbeats since we last sent one
 
     def audience(self, now: Instant, leader: NodeId) -> NodeId:
-        """The leader, while we hear each other. Followers take turns to tell all, for news may have been lost."""
+        """Return the leader while it is in contact. Followers also take turns to broadcast, in case one was lost."""
         peer, late = self.peers.get(leader), int(LATE * self._detection)
         if peer is None or peer.unreachable or now - peer.last_beat >= late:
             return NO_NODE
@@ -375,7 +381,7 @@ class RelayedHeartbeats(Heartbeats):
         return NO_NODE if our_turn or self._news or self._misses else leader
 
     def send(self, now: Instant, beat: Heartbeat, audience: NodeId) -> None:
-        """The leader gets every heartbeat, and so does who has missed us; all others some of those for all."""
+        """Send every heartbeat to the leader and to peers that are missing ours, and rate-limit broadcasts."""
         said, self._said, self._audience = self._said, beat, audience
         asking, self._asking = self._asking, set()
         if said is not None and (shown(said) != shown(beat) or said.ignores != beat.ignores):
@@ -395,7 +401,7 @@ class RelayedHeartbeats(Heartbeats):
             self._out.send(node, beat)
 
     def _called(self, now: Instant, leader: NodeId, audience: NodeId, asking: set[NodeId]) -> list[NodeId]:
-        """Who gets a follower's heartbeat directly. When a cluster starts, nobody is heard yet: those take turns."""
+        """Return the peers that get this heartbeat directly. Silent peers, as at cluster start, take turns."""
         wanted = self.wants_direct(now)
         if audience != NO_NODE:
             return [node for node in wanted if node == audience or node in asking]
@@ -404,7 +410,7 @@ class RelayedHeartbeats(Heartbeats):
         seldom = timeout_factor(len(self.peers))
         if self.sequence >= seldom and all(now - peer.last_bus >= self._quiet for peer in self.peers.values()):
             return heard + self._in_turn(silent, FEW)
-        # A bus works here, or may in a moment. Who has none calls us.
+        # A bus works here, or soon may. Peers without a bus will contact us directly.
         some = self._in_turn([node for node in heard if self.peers[node].direct_wanted_until > now], SMALL)
         some += self._in_turn(heard, SMALL // seldom) + self._in_turn(silent, 1, every=seldom**2)
         return [node for node in wanted if node == leader or node in some]
@@ -414,7 +420,7 @@ class RelayedHeartbeats(Heartbeats):
         return [] if between else [nodes[(most * turn + at) % len(nodes)] for at in range(min(most, len(nodes)))]
 
     def _read_echo(self, now: Instant, peer: Peer, beat: Heartbeat) -> None:
-        """A peer that has not heard us yet is answered on the buses first, and directly if that does not help."""
+        """Reply to a peer that has not acknowledged us: on the buses first, then directly if that fails."""
         echo = self._echo(peer, beat)
         if echo is None:
             self._asking.add(peer.id)
@@ -430,14 +436,14 @@ class RelayedHeartbeats(Heartbeats):
             self._asking.add(peer.id)
 
     def _lacks_leader(self, beat: Heartbeat) -> bool:
-        """Whether a peer is without our leader's latest heartbeats, and so is not told of us."""
+        """Return True if a peer is missing our leader's latest heartbeats, and so gets none of ours relayed."""
         newest = self.peers[self._audience].beat
         return newest is not None and not any(
             heard.node == newest.node and heard.sequence >= newest.sequence - 1 for heard in beat.hears
         )
 
     def _relayed(self, now: Instant, leader: Peer, beat: Heartbeat) -> None:
-        """Take a leader's word for the peers of which it has heard something new."""
+        """Refresh the peers from which the leader has received newer heartbeats."""
         self._misses = False
         buses = {route: at for route, at in leader.routes.items() if route != DIRECT}
         for heard in beat.hears:

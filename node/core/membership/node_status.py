@@ -1,8 +1,4 @@
-"""Which nodes are there, as this node hears it: under which incarnation, whether they leave, whether they see the
-array.
-
-Reads heartbeats, and remembers what this node knows of itself; decides nothing.
-"""
+"""The current status of each node: its incarnation, its storage and network links, and whether it is leaving."""
 
 from __future__ import annotations
 
@@ -17,7 +13,7 @@ from .heartbeats import NEVER, Heartbeats
 
 
 class NodeStatus:
-    """The nodes as they are heard now; of this one, what it knows itself."""
+    """The status of peers according to their heartbeats, and of this node according to local state."""
 
     __slots__ = ("_beats", "_incarnation", "_me", "_state", "ignores", "leaving", "redirected", "storage", "unlinked")
 
@@ -26,15 +22,15 @@ class NodeStatus:
         self._incarnation = incarnation
         self._state = state
         self._beats = beats
-        self.storage: tuple[bool, Instant] = (False, NEVER)  # of this node: whether a path is up, and since when
+        self.storage: tuple[bool, Instant] = (False, NEVER)  # whether this node has a path to the array, and since when
         self.redirected = False
-        """This node reaches shared volumes through another one, or is about to."""
+        """This node uses, or is about to use, redirected I/O for shared volumes."""
         self.leaving = False
         self.ignores = False
-        self.unlinked: dict[str, Instant] = {}  # of this node: networks of VMs to which its cable is out, since when
+        self.unlinked: dict[str, Instant] = {}  # this node's VM networks whose link is down, and since when
 
     def alive(self, node: NodeId) -> tuple[Incarnation, StoreId] | None:
-        """The life under which a node is heard now."""
+        """Return the incarnation and store of a reachable node, or None."""
         if node == self._me:
             return self._incarnation, self._state.store
         peer = self._beats.peers.get(node)
@@ -48,14 +44,14 @@ class NodeStatus:
         return alive is not None and alive[1] == voter.store
 
     def lives_on(self, member: Member) -> bool:
-        """Whether a member still lives the life under which it is up."""
+        """Return True if the member is up and reachable with the incarnation that the database records."""
         if member.id == self._me:
             return member.up and member.incarnation == self._incarnation
         peer = self._beats.peers.get(member.id)
         return member.up and peer is not None and not peer.unreachable and peer.incarnation == member.incarnation
 
     def is_leaving(self, node: NodeId) -> bool:
-        """Whether a node was asked to stop."""
+        """Return True if the node is stopping gracefully."""
         if node == self._me:
             return self.leaving
         peer = self._beats.peers.get(node)
@@ -63,12 +59,12 @@ class NodeStatus:
 
     @property
     def ignored(self) -> bool:
-        """Whether a node that is heard was started to ignore persistent state, and has not joined yet."""
+        """Whether any reachable node was started with IgnorePersistentState and has not joined yet."""
         peers = self._beats.peers.values()
         return self.ignores or any(p.beat is not None and p.beat.ignores and not p.unreachable for p in peers)
 
     def eligible_nodes(self, database: Database, without: set[NodeId]) -> dict[NodeId, int]:
-        """Nodes that may take a group now, with how many they have."""
+        """Return the nodes that can accept a group now, each with its number of running groups."""
         able: dict[NodeId, int] = {}
         for member in database.members.values():
             if member.id not in without and self._takes_groups(member) and self.storage_of(member.id)[0]:
@@ -76,7 +72,7 @@ class NodeStatus:
         return able
 
     def _takes_groups(self, member: Member) -> bool:
-        """Whether a member may be given groups, if it sees the array."""
+        """Return True if the member can accept groups, provided that it can reach the array."""
         return not self._exclusion(member)
 
     def _exclusion(self, member: Member) -> str:
@@ -108,10 +104,9 @@ class NodeStatus:
         return found
 
     def without_array(self, database: Database, group: Group, since: Instant) -> dict[NodeId, Instant | None]:
-        """The nodes that may be given a group, if none of them has seen the array without a break from then on.
+        """Return the group's eligible owners if none has had uninterrupted array access since `since`, else {}.
 
-        Each with the instant from which it sees it again, None where it does not. Empty where one has seen it all the
-        time, and where there is no such node.
+        Each node maps to the time at which it regained access, or to None if it still has none.
         """
         found: dict[NodeId, Instant | None] = {}
         for member in database.members.values():
@@ -123,37 +118,37 @@ class NodeStatus:
         return found
 
     def array_away(self, database: Database) -> bool:
-        """Whether there are nodes that take groups, and none of them sees the array."""
+        """Return True if some nodes can accept groups but none of them can reach the array."""
         able = [member.id for member in database.members.values() if self._takes_groups(member)]
         return bool(able) and not any(self.storage_of(node)[0] for node in able)
 
     def array_seen(self, database: Database, since: Instant) -> bool:
-        """Whether another node has seen the array without a break from then on, as far as it is heard."""
+        """Return True if another live member has had uninterrupted array access since `since`."""
         others = [member for member in database.members.values() if member.id != self._me and self.lives_on(member)]
         return any(sees and at <= since for sees, at in (self.storage_of(member.id) for member in others))
 
     def unlinked_since(self, node: NodeId, network: str) -> Instant | None:
-        """Since when a node's cable to a network of VMs is out, as far as it is heard; None where it is not."""
+        """Return when the node's link to a VM network went down, or None if it is up."""
         if node == self._me:
             return self.unlinked.get(network)
         peer = self._beats.peers.get(node)
         return None if peer is None else peer.unlinked.get(network)
 
     def storage_of(self, node: NodeId) -> tuple[bool, Instant]:
-        """Whether a node sees the array, and since when."""
+        """Return whether the node can reach the array, and when that last changed."""
         if node == self._me:
             return self.storage
         peer = self._beats.peers[node]
         return peer.storage, peer.storage_since
 
     def redirected_of(self, node: NodeId) -> bool:
-        """Whether a node reaches shared volumes through another one, or is about to."""
+        """Return True if the node uses, or is about to use, redirected I/O for shared volumes."""
         if node == self._me:
             return self.redirected
         beat = self._beats.peers[node].beat
         return beat is not None and beat.redirected
 
     def disk_of(self, group: Group) -> tuple[bool, Instant]:
-        """Whether the owner of a group sees its disk, and since when; a volume by way of another node as well."""
+        """Return whether the group's owner can reach its disk, directly or redirected, and since when."""
         storage, since = self.storage_of(group.owner)
         return storage or (group.definition.extent is not None and self.redirected_of(group.owner)), since

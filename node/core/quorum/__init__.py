@@ -1,3 +1,1 @@
-"""Whether this node may believe in its cluster: leases, the witness on a disk or in a file, and starts that an
-administrator forces.
-"""
+"""Quorum: the leader's lease, the disk and file witnesses, and forced or prevented quorum."""

@@ -1,7 +1,11 @@
-"""The disk witness: whoever holds its reservation casts its vote and keeps its copy of the log.
+"""The disk witness as a Raft voter.
 
-Wins the LUN, and decides what is written on it: snapshot, log, term and vote. What a vote is worth is decided in the
-room `raft`, how its bytes lie in `disk_witness_layout`.
+The node that holds the LUN's reservation acts for the witness. After winning it (`disk_arbitration`), the node reads
+the stored term and log and adopts them if they are newer. As a candidate it writes the witness's vote to the header. As
+leader it writes a full image once per term and then appends entries, which count towards commitment like a follower's.
+
+Every acquisition uses a new reservation key, so the array rejects writes left over from an earlier one. See
+`disk_witness_layout` for the on-disk format.
 """
 
 from __future__ import annotations
@@ -35,22 +39,16 @@ from .disk_witness_layout import (
 )
 from .witness import TIMER, ArbitrationResult, HoldState, Witness
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Challenge and defence: the steps by which one node comes to hold the disk witness, and keeps it.
-#
-# The reservation decides, by PREEMPT as compare-and-swap. A challenger waits 2 x DiskArbInterval + 1 s, in which a
-# living owner defends by removing the challenger's key; losing is status 170 (ERROR_BUSY). An owner counts on that
-# wait. So where an array has lost the reservation with its power, a node that finds the witness free waits as long.
-# Source: the arbitration model in docs/divergence.md.
+# SPLIT
 
-GIVEN_UP = Generation(0)  # in the key of an owner that no longer leads: whoever needs the witness may preempt it
+GIVEN_UP = Generation(0)  # the key generation of an owner that released the witness; any node may preempt it
 ROUNDS = 8
-IO_BLOCKS = 128  # 64 KiB a command, as disk drivers do
+IO_BLOCKS = 128  # 64 KiB per command, like a typical disk driver
 
 
 @value
 class Content:
-    """What a witness holds: header, and the log it was written with. No snapshot: it was never written."""
+    """The header and log read from a witness. `snapshot` is None if no log was ever written."""
 
     header: Header
     snapshot: Snapshot | None
@@ -61,10 +59,11 @@ class Content:
 def hold(
     out: Outbox, paths: Paths, lun: LunId, key: ReservationKey, challenge_us: int, needed: Callable[[], bool]
 ) -> Steps[tuple[ArbitrationResult, tuple[PathName, ...]]]:
-    """Register; take the witness if nobody ever held it; otherwise challenge its owner and preempt only if it did not
-    defend. Also tells on which paths we are registered: no other can be written through.
+    """Try to acquire the witness. Return the result and the paths on which `key` is registered.
 
-    `needed`: asked before the witness is taken from anybody; once it is not, whoever holds it keeps it.
+    An unused witness is reserved immediately. Otherwise the owner is challenged, and preempted only if it does not
+    defend within `challenge_us`. `needed` is checked before each takeover; if it returns False, the owner keeps the
+    witness. Only the returned paths can be used for writing.
     """
     mine = key.encode()
     registered: tuple[PathName, ...] = ()
@@ -80,7 +79,7 @@ def hold(
         if what is None:
             return ArbitrationResult.NO_PATH, registered
         if mine not in what.keys:
-            return ArbitrationResult.NO, registered  # its owner defended: our registration is gone
+            return ArbitrationResult.NO, registered  # the owner defended by removing our registration
         path = registered[0]
         if what.holder == mine:
             yield from _remove_others(path, lun, mine, what.keys)
@@ -102,38 +101,41 @@ def hold(
             yield Wait(challenge_us)
             if not needed():
                 return ArbitrationResult.NEEDLESS, registered
-            yield from preempt(path, lun, mine, challenged)  # refused: it defended, or gave it back; look which
+            yield from preempt(path, lun, mine, challenged)  # fails if the owner defended or released; reread
         elif challenged != what.holder:
-            return ArbitrationResult.NO, registered  # another challenger was first; it removes our key
+            return ArbitrationResult.NO, registered  # another challenger won and will remove our key
         else:
-            yield from preempt(path, lun, mine, challenged)  # the first answer was UNKNOWN and the owner still stands
+            yield from preempt(path, lun, mine, challenged)  # the first PREEMPT had no effect; retry
         what = None
     return ArbitrationResult.NO, registered
 
 
 def _may_be_taken(holder: int, key: ReservationKey) -> bool:
-    """No challenge is due: the owner gave the witness up, or it is our own older key on a path that does not answer."""
+    """Return True if no challenge is needed: the owner released the witness, or `holder` is our own old key."""
     parts = ReservationKey.decode(holder)
     return parts is not None and (parts.generation == GIVEN_UP or parts.node == key.node)
 
 
 def _was_held(path: PathName, lun: LunId) -> Steps[bool]:
-    """Whether something is written on it, or may be. No owner ever releases the reservation, so if nobody holds it
-    then, the array has lost it.
+    """Return True if the witness has, or may have, been written.
+
+    Owners never release the reservation, so a written witness without a holder means that the array lost it.
     """
     (answer,) = yield from send_scsi(path, lun, Read(0, 1))
     return not isinstance(answer.payload, bytes) or any(answer.payload)
 
 
 def _note_loss(out: Outbox, challenge_us: int) -> None:
-    reason = "nobody holds it: the array did not keep that through a loss of power, or somebody has cleared it"
-    out.fact(FactKind.WITNESS_CHALLENGED, f"{reason}; its last owner has {challenge_us // 1000} ms to notice")
+    reason = "the reservation was cleared, or lost when the array lost power"
+    out.fact(
+        FactKind.WITNESS_CHALLENGED, f"{reason}; waiting {challenge_us // 1000} ms for the previous owner to notice"
+    )
 
 
 def _note_challenge(out: Outbox, holder: int, challenge_us: int) -> None:
     owner = ReservationKey.decode(holder)
-    name = f"node {owner.node}" if owner is not None else f"key {holder:016x}"
-    reason = f"{name} holds it; it has {challenge_us // 1000} ms to defend"
+    name = out.name(owner.node) if owner is not None else f"key {holder:016x}"
+    reason = f"{name} holds the witness and has {challenge_us // 1000} ms to defend it"
     out.fact(FactKind.WITNESS_CHALLENGED, reason, holder=f"{holder:016x}")
 
 
@@ -146,9 +148,9 @@ def _remove_others(path: PathName, lun: LunId, mine: int, keys: tuple[int, ...])
 def defend(
     out: Outbox, paths: Paths, registered: Paths, lun: LunId, key: ReservationKey
 ) -> Steps[tuple[ArbitrationResult, Instant]]:
-    """See, on any path, that we still hold it, and remove every challenger, on one that we are registered on.
+    """Verify that we still hold the reservation, and preempt every challenger.
 
-    The instant is when the proof was asked for.
+    Return the result and the time at which the check started. PREEMPT is sent only on a `registered` path.
     """
     mine = key.encode()
     asked = out.now
@@ -163,16 +165,16 @@ def defend(
         if path is None or (yield from preempt(path, lun, mine, other)) is not Status.GOOD:
             return ArbitrationResult.NO_PATH, asked
         challenger = ReservationKey.decode(other)
-        who = f"node {challenger.node}" if challenger is not None else f"key {other:016x}"
-        out.fact(FactKind.WITNESS_DEFENDED, f"{who} had registered to challenge", challenger=f"{other:016x}")
+        who = out.name(challenger.node) if challenger is not None else f"key {other:016x}"
+        out.fact(FactKind.WITNESS_DEFENDED, f"{who} had registered as a challenger", challenger=f"{other:016x}")
     return ArbitrationResult.YES, asked
 
 
 def write(paths: Paths, lun: LunId, lba: int, data: bytes) -> Steps[Status]:
-    """Write whole blocks to the medium, down one path.
+    """Write whole blocks through to the medium on one path, and return the status.
 
-    A write without an answer is not repeated: it may still be stuck on its path and arrive after a newer one. The
-    caller has to hold the witness anew, under a new key, which makes the array refuse whatever is stuck.
+    A write that times out is not retried, because it could still arrive after a newer one. The caller must reacquire
+    the witness with a new key, which makes the array reject the delayed write.
     """
     step = IO_BLOCKS * BLOCK_BYTES
     up = paths()
@@ -187,7 +189,7 @@ def write(paths: Paths, lun: LunId, lba: int, data: bytes) -> Steps[Status]:
 
 
 def read(paths: Paths, lun: LunId) -> Steps[Content | None]:
-    """Read the whole witness. None when it cannot be read, or is not a witness (and not blank either)."""
+    """Read the whole witness. Return None if the LUN is unreadable, or is neither a valid witness nor blank."""
     answers = yield from send_on_any_path(paths, lun, ReadCapacity(), Read(0, 1))
     capacity, block = answers[0].payload, answers[1].payload
     if not isinstance(capacity, Capacity) or not isinstance(block, bytes):
@@ -239,15 +241,14 @@ def _read_log(paths: Paths, lun: LunId, header: Header, snapshot: Snapshot) -> S
         lba = end
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# The witness as a voter.
+# SPLIT
 
-LAG_DELAYS = 3  # the nodes may commit while a write to the witness is under way; its vote must not flap for that
-HOLDS_A_LIFE = 4096  # each hold of each life has a key of its own: what an older one left stuck on a path is refused
+LAG_DELAYS = 3  # heartbeat intervals that the witness may lag behind the commit index without losing its vote
+HOLDS_A_LIFE = 4096  # spaces out key generations so that every acquisition in every incarnation has its own key
 
 
 class DiskWitness(Witness):
-    """One node's side of the disk witness on one LUN."""
+    """One node's access to the disk witness."""
 
     has_copy: ClassVar[bool] = True
 
@@ -286,15 +287,15 @@ class DiskWitness(Witness):
         self._behind_since: Instant | None = None
         self._key: ReservationKey | None = None
         self._registered: tuple[PathName, ...] = ()
-        self._gone: set[PathName] = set()  # paths that went down since we began to register
+        self._gone: set[PathName] = set()  # paths that have failed since we started to register
         self._content: Content | None = None
         self._cursor = 0
         self._holds = incarnation * HOLDS_A_LIFE
 
     def usable(self, now: Instant) -> bool:
-        """As leader: held, proven recently, and not behind our log for longer than a few writes take."""
+        """Return True if the witness is held, recently verified, and at most a few writes behind the log."""
         if not self._counts(now):
-            self._behind_since = None  # what it lacks by then says nothing of how it follows once it is held again
+            self._behind_since = None  # measure the lag afresh once the witness is held again
             return False
         if self._replication.witness_match >= self._state.commit:
             self._behind_since = None
@@ -304,20 +305,18 @@ class DiskWitness(Witness):
         return now - self._behind_since < LAG_DELAYS * self._timing.delay
 
     def ready(self, now: Instant) -> bool:
-        """As leader: usable, and it holds everything that is committed."""
+        """Return True if the witness is usable and has every committed entry."""
         return self.usable(now) and self._behind_since is None
 
     def _ours(self) -> tuple[PathName, ...]:
-        """The paths that are up and that we are registered on: on one that came later every write is refused."""
+        """Return the paths that are up and registered. The array rejects writes on any other path."""
         return tuple(path for path in self._paths() if path in self._registered and path not in self._gone)
 
     def path_down(self, path: PathName) -> None:
-        """A path went down. Whether we are registered there after its next login is not known: the array may have lost
-        its power meanwhile.
-        """
+        """Stop using a failed path. The array may have lost power, and our registration with it."""
         self._gone.add(path)
 
-    # arbitration
+    # Arbitration
 
     def _begin(self, now: Instant) -> None:
         self.hold = HoldState.ARBITRATING
@@ -353,7 +352,7 @@ class DiskWitness(Witness):
         candidate, self._candidate = self._candidate, False
         if held is not ArbitrationResult.YES or content is None:
             self._content = None
-            reason = "another node holds it and defended it" if held is ArbitrationResult.NO else held.value
+            reason = "another node holds the witness and defended it" if held is ArbitrationResult.NO else held.value
             self._out.fact(FactKind.WITNESS_REFUSED, reason, lun=self._lun)
             self._not_held(now, held, candidate, self.challenge)
             return
@@ -364,25 +363,22 @@ class DiskWitness(Witness):
         self._out.timer(TIMER, now + self._interval)
         if fresh:
             self._written_term = 0
-            reason = "the reservation is ours; its database has been read"
+            reason = "this node reserved the witness disk and read its database"
             self._out.fact(FactKind.WITNESS_HELD, reason, lun=self._lun, term=content.header.term)
         self._adopt(content)
         self._now_held(now, candidate)
 
     def _adopt(self, content: Content) -> None:
-        """Take over the witness's term, and its log where that is newer than ours (it then holds all that was
-        committed).
-        """
+        """Adopt the witness's term and log if they are newer than ours."""
         state = self._state
-        state.see_term(content.header.term, "the witness is in it")
+        state.see_term(content.header.term, "reported by the witness")
         if state.leads or state.superseded or content.snapshot is None:
             return
         self._replication.take_over(content.snapshot, content.entries, "the witness")
 
-    # voting and writing
+    # Voting and replication
 
     def cast(self, now: Instant, term: int) -> None:
-        """Write our vote of `term`; it counts when the array has it."""
         content = self._content
         if self.hold is not HoldState.HELD or content is None or self._procedures.active("witness-write"):
             return
@@ -402,7 +398,6 @@ class DiskWitness(Witness):
         self._procedures.start(now, "witness-write", steps, done)
 
     def replicate(self, now: Instant) -> None:
-        """As leader: bring the witness up to date with our log, one write at a time."""
         state, content = self._state, self._content
         if (
             not state.leads
@@ -436,10 +431,10 @@ class DiskWitness(Witness):
         self._procedures.start(now, "witness-write", steps, done)
 
     def _write_image(self, now: Instant, content: Content) -> None:
-        """Write our whole log beside the old image, then let the header point to it."""
+        """Write the whole log to the spare area, then switch the header to it."""
         state = self._state
         snapshot = state.log.snapshot
-        assert snapshot is not None, "a leader has a snapshot: its cluster was created with one"
+        assert snapshot is not None, "a leader always has a snapshot"
         entries = state.log.entries_from(state.log.snapshot_index + 1, state.log.length)
         image = new_image(content.header, state.term, snapshot, entries)
         if image is None:
@@ -477,15 +472,14 @@ class DiskWitness(Witness):
 
     def _write_failed(self, now: Instant, status: Status) -> None:
         if status is Status.RESERVATION_CONFLICT:
-            self._lost(now, "a write to the witness met RESERVATION CONFLICT")
+            self._lost(now, "a write to the witness failed with RESERVATION CONFLICT")
         else:
             self._anew(now)
 
     def _anew(self, now: Instant) -> None:
-        """It is not known which writes arrived, or no path is left on which we are registered: register again, and
-        read.
+        """Register with a new key and reread the witness, after a write timed out or all registered paths failed.
 
-        A candidate that was about to see whether the witness is still ours does the same.
+        This also restarts a candidate's verification that it still holds the witness.
         """
         waited_for = self.arbitrating
         for name in ("witness-write", "witness-defend", "witness-hold"):
@@ -494,12 +488,11 @@ class DiskWitness(Witness):
         if self.wanted or waited_for:
             self._begin(now)
 
-    # keeping and giving back
+    # Defence and release
 
     def timer(self, now: Instant) -> None:
-        """Time to defend what we hold, or to try again as leader."""
         if self.hold is HoldState.HELD and self._paths() and not self._ours():
-            self._anew(now)  # only paths are left that came later
+            self._anew(now)  # we are not registered on any remaining path
         elif self.hold is HoldState.HELD and self._key is not None:
             if not self._procedures.active("witness-defend"):
                 steps = defend(self._out, self._paths, self._ours, self._lun, self._key)
@@ -531,10 +524,9 @@ class DiskWitness(Witness):
         self._content = None
 
     def look(self, now: Instant) -> None:
-        """Nothing: what is new in the log is written when it is sent to the nodes."""
+        """Do nothing: new entries are written to the disk when they are sent to the followers."""
 
     def release(self, now: Instant) -> None:
-        """We neither lead nor stand: let the leader have it without a challenge."""
         if self.hold is not HoldState.HELD or self._key is None:
             return
         for name in ("witness-write", "witness-defend"):

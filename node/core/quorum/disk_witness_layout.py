@@ -1,8 +1,7 @@
-"""Lays out a disk witness: one header block, and two areas that take turns holding a snapshot and a log.
+"""The on-disk format of the disk witness: a header block and two alternating areas, each a snapshot plus a log.
 
-Bytes only, checked when they are read. The header is one block, so it changes at once or not at all; a new image is
-written beside the old one and counts when the header points to it. A log record counts only when its epoch is the
-header's.
+The header is one block, so it changes atomically. A new image is written to the spare area and takes effect when the
+header points to it. A log record is valid only if its checksums match and its epoch equals the header's.
 """
 
 from __future__ import annotations
@@ -24,15 +23,15 @@ _HEADER = struct.Struct(">8sQQIIQQI")  # magic, epoch, term, vote, area, snapsho
 _RECORD = struct.Struct(">IQQQII")  # magic, epoch, index, term, payload bytes, payload checksum
 MAX_RECORD_BYTES = 1 << 20
 IMAGE_BITS = 16
-"""The epoch of an image is the term of the leader that began it, and these bits to count its images."""
+"""An image's epoch is the writer's term followed by this many bits, which count the images within the term."""
 MAX_EPOCH = 1 << 63
-KEPT = 512
-"""So many commands are remembered with their bytes: who wins the witness reads its whole log and writes it anew."""
+CACHE_SIZE = 512
+"""The size of the command encoding caches. A node that wins the witness reads and rewrites its whole log."""
 
 
 @value
 class Header:
-    """What the witness knows besides its log: its term, whom it voted for, and where the image is."""
+    """The witness's term and vote, and the location of its current image."""
 
     epoch: int
     term: int
@@ -44,7 +43,7 @@ class Header:
 
     @staticmethod
     def blank(lun_blocks: int) -> Header:
-        """A witness that nobody has used: no term, no vote, no image."""
+        """Return the header of an unused witness."""
         return Header(0, 0, NO_NODE, 1, 0, (lun_blocks - 1) // 2, 0)
 
     def encode(self) -> bytes:
@@ -55,7 +54,7 @@ class Header:
 
     @staticmethod
     def decode(block: bytes) -> Header | None:
-        """The header in a block, or None when it is not one."""
+        """Parse a header block. Return None if it is invalid."""
         body = block[: _HEADER.size]
         if len(block) != BLOCK_BYTES or struct.unpack_from(">I", block, _HEADER.size)[0] != zlib.crc32(body):
             return None
@@ -72,41 +71,41 @@ class Header:
 
     @property
     def end(self) -> int:
-        """One past its last block."""
+        """The first block after the area in use."""
         return self.start + self.area_blocks
 
     @property
     def log_start(self) -> int:
-        """Where log records begin."""
+        """The block of the first log record."""
         return self.start + blocks_of(self.snapshot_bytes)
 
     def voted(self, term: int, vote: NodeId) -> Header:
-        """The same image with a vote in a term."""
+        """Return a copy with a new term and vote."""
         return Header(self.epoch, term, vote, self.area, self.snapshot_bytes, self.area_blocks, self.snapshot_crc)
 
 
 def blocks_of(size: int) -> int:
-    """Whole blocks that `size` bytes fill."""
+    """Return the number of blocks needed for `size` bytes."""
     return -(-size // BLOCK_BYTES)
 
 
 def pad(data: bytes) -> bytes:
-    """Filled up to whole blocks."""
+    """Pad with zeros to a whole number of blocks."""
     return data.ljust(blocks_of(len(data)) * BLOCK_BYTES, b"\0")
 
 
-@lru_cache(maxsize=KEPT)
+@lru_cache(maxsize=CACHE_SIZE)
 def _payload(command: Command) -> bytes:
     return dump_tagged(command)
 
 
-@lru_cache(maxsize=KEPT)
+@lru_cache(maxsize=CACHE_SIZE)
 def _command(payload: bytes) -> Command:
     return load_tagged(COMMANDS, payload)
 
 
 def encode_record(epoch: int, entry: Entry) -> bytes:
-    """One log entry as whole blocks."""
+    """Encode a log entry as whole blocks."""
     payload = _payload(entry.command)
     head = _RECORD.pack(RECORD_MAGIC, epoch, entry.index, entry.term, len(payload), zlib.crc32(payload))
     return pad(head + struct.pack(">I", zlib.crc32(head)) + payload)
@@ -114,7 +113,7 @@ def encode_record(epoch: int, entry: Entry) -> bytes:
 
 @value
 class NewImage:
-    """A fresh image for the other area: its bytes, and the header that makes it count."""
+    """An image to write to the spare area, and the header that activates it."""
 
     lba: int
     data: bytes
@@ -122,10 +121,10 @@ class NewImage:
 
 
 def new_image(old: Header, term: int, snapshot: Snapshot, entries: tuple[Entry, ...]) -> NewImage | None:
-    """A whole image of the log of the leader of `term`, next to the one in use; None when it does not fit.
+    """Build an image of the leader's log for the spare area. Return None if it does not fit.
 
-    The epochs of two leaders' images differ: an image that was begun and never came to count leaves records behind,
-    which would seem to go on where a shorter image ends. Those of one leader may be the same, for its log only grows.
+    Images from different terms get different epochs. Otherwise records left by an unfinished image could appear to
+    continue a shorter one. Within a term this is harmless, because the leader's log only grows.
     """
     body = dump(snapshot)
     epoch = max(old.epoch + 1, (term << IMAGE_BITS) % MAX_EPOCH)
@@ -137,7 +136,7 @@ def new_image(old: Header, term: int, snapshot: Snapshot, entries: tuple[Entry, 
 
 
 def decode_snapshot(header: Header, data: bytes) -> Snapshot | None:
-    """The snapshot in the area, or None when the bytes are not the ones the header speaks of."""
+    """Parse the snapshot in an area. Return None if it does not match the header's checksum or is malformed."""
     body = data[: header.snapshot_bytes]
     if zlib.crc32(body) != header.snapshot_crc:
         return None
@@ -148,7 +147,7 @@ def decode_snapshot(header: Header, data: bytes) -> Snapshot | None:
 
 
 def decode_record(header: Header, data: bytes, offset: int, index: int) -> tuple[Entry, int] | None:
-    """The record of log index `index` at a byte offset, and its size in bytes; None when it is not (all) there."""
+    """Parse the record for log `index` at byte `offset`. Return the entry and its size in bytes, or None."""
     if len(data) < offset + _RECORD.size + 4:
         return None
     head = data[offset : offset + _RECORD.size]
@@ -169,7 +168,7 @@ def decode_record(header: Header, data: bytes, offset: int, index: int) -> tuple
 
 
 def record_bytes(data: bytes | memoryview, offset: int) -> int | None:
-    """How many bytes the record at `offset` says it takes; None when there is no record head."""
+    """Return the declared size in bytes of the record at `offset`, or None if no record starts there."""
     if len(data) < offset + _RECORD.size or struct.unpack_from(">I", data, offset)[0] != RECORD_MAGIC:
         return None
     size = int(_RECORD.unpack_from(data, offset)[4])

@@ -1,7 +1,11 @@
-"""The file share and the cloud witness: a voter that has no copy of the log, but knows how new the newest one was.
+"""The file share or cloud witness as a Raft voter (decision 0014).
 
-Decides when its vote and its tag are written (decision 0014). It votes for nobody whose log is older than its tag, and
-an entry counts as known to it once its tag says so.
+This witness stores no log. It stores a tag instead: the term and index of the newest entry that it may have helped to
+commit. It never votes for a node whose log is older than the tag, and it counts as a replica of an entry once the tag
+covers that entry.
+
+The leader raises the tag at the start of a term, after a change of voters, and when the nodes alone cannot commit an
+entry. See `file_arbitration` for how a node acquires the file.
 """
 
 from __future__ import annotations
@@ -28,16 +32,7 @@ from node.core.raft.state import RaftState
 
 from .witness import TIMER, ArbitrationResult, HoldState, Witness
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Challenge and defence on a witness that is a file: the steps by which one node comes to hold it, and keeps it.
-#
-# The file is written only over the version that was read, so the version decides, by compare-and-write. A challenger
-# writes its name, waits ArbitrationDelay, and takes the file only if nothing was written meanwhile; a living owner has
-# removed the name by then. A write without an answer is looked up, never assumed, and may safely be written again: of
-# two writes over one version only one is carried out.
-#
-# The file (`TagRecord`) says who holds the witness, whom it voted for, and a tag in the place of a database: how new
-# the newest log was that the witness helped to commit. The tag never falls.
+# SPLIT
 
 Tag: TypeAlias = tuple[int, int]
 """Term and index of a log entry."""
@@ -45,7 +40,7 @@ Tag: TypeAlias = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """A node in one life of its service. Node NO_NODE: nobody."""
+    """One incarnation of a node. `FREE` stands for no node."""
 
     node: NodeId
     incarnation: Incarnation
@@ -56,7 +51,7 @@ FREE = Owner(NO_NODE, Incarnation(0))
 
 @dataclass(frozen=True, slots=True)
 class TagRecord:
-    """The whole file. `challenger`: who waits to see whether the owner still lives."""
+    """The contents of the witness file. `challenger` is the node waiting to see whether the owner is alive."""
 
     owner: Owner
     challenger: Owner
@@ -67,38 +62,37 @@ class TagRecord:
 
     @staticmethod
     def blank() -> TagRecord:
-        """A witness that nobody has used."""
+        """Return the record of an unused witness."""
         return TagRecord(FREE, FREE, 0, NO_NODE, 0, 0)
 
     def encode(self) -> bytes:
-        """Its bytes."""
         return dump(self)
 
     @staticmethod
     def decode(data: bytes) -> TagRecord | None:
-        """The record in a file, or None when it is not one."""
+        """Parse a witness file. Return None if it is invalid."""
         return _decoded(data)
 
     @property
     def tag(self) -> Tag:
-        """Term and index of the newest entry it may have helped to commit."""
+        """The term and index of the newest entry that the witness may have helped to commit."""
         return self.tag_term, self.tag_index
 
     def defended(self) -> TagRecord:
-        """The same without a challenger."""
+        """Return a copy without a challenger."""
         return replace(self, challenger=FREE)
 
     def voted(self, term: int, vote: NodeId) -> TagRecord:
-        """The same with a vote in a term."""
+        """Return a copy with a new term and vote."""
         return replace(self, term=term, vote=vote)
 
     def raised(self, tag: Tag) -> TagRecord:
-        """The same with a tag that is not lower."""
+        """Return a copy whose tag is at least `tag`."""
         term, index = max(self.tag, tag)
         return replace(self, tag_term=term, tag_index=index)
 
 
-@lru_cache(maxsize=8)  # its owner reads the file every few seconds, and mostly finds what it found before
+@lru_cache(maxsize=8)  # the owner rereads the file every few seconds, and it rarely changes
 def _decoded(data: bytes) -> TagRecord | None:
     try:
         record = load(TagRecord, data)
@@ -113,14 +107,14 @@ ROUNDS = 8
 
 @value
 class Seen:
-    """A record and the version it stands under."""
+    """A record and the file version at which it was read or written."""
 
     record: TagRecord
     version: str
 
 
 def look() -> ShareSteps[Seen | ArbitrationResult]:
-    """Read the file; the reason in the place of a record when it cannot be read."""
+    """Read the witness file. Return its record, or the reason why it could not be read."""
     return _seen((yield ShareCall(ReadFile())))
 
 
@@ -138,10 +132,10 @@ def _seen(answer: ShareReply) -> Seen | ArbitrationResult:
 def change(
     out: Outbox, seen: Seen, to: Callable[[TagRecord], TagRecord | None]
 ) -> ShareSteps[Seen | ArbitrationResult]:
-    """Write what `to` makes of the record that stands there, looking again when it has changed.
+    """Write `to(record)` with compare-and-swap, rereading and retrying after a conflict.
 
-    Whatever an owner writes removes a challenger. NO when `to` gives None: what stands there is not ours to change (any
-    more).
+    Return the stored record or the reason for failure. The result is NO if `to` returns None, which means that the
+    record is not ours to change.
     """
     for _ in range(ROUNDS):
         new = to(seen.record)
@@ -163,17 +157,21 @@ def change(
 def _note_defence(out: Outbox, before: TagRecord, after: TagRecord) -> None:
     challenger = before.challenger
     if challenger != FREE and after.challenger == FREE and after.owner == before.owner:
-        out.fact(FactKind.WITNESS_DEFENDED, f"node {challenger.node} challenged for it", challenger=challenger.node)
+        out.fact(
+            FactKind.WITNESS_DEFENDED,
+            f"{out.name(challenger.node)} challenged for the witness",
+            challenger=challenger.node,
+        )
 
 
 def hold(
     out: Outbox, me: Owner, delay_us: int, may_form: Callable[[Tag], bool], needed: Callable[[], bool]
 ) -> ShareSteps[tuple[ArbitrationResult, Seen | None, Instant]]:
-    """Take the file if nobody holds it; otherwise challenge its owner, and take it only if it did not defend.
+    """Try to acquire the witness. Return the result, the record, and the time at which the proving write began.
 
-    It is written even if it is ours already. That changes its version, so a write of an older hold that is still under
-    way, and may give the witness up, comes to nothing. `may_form`: whether our log is as new as the tag. The instant is
-    when the proof that it is ours was asked for.
+    A free witness is taken immediately. Otherwise the owner is challenged and has `delay_us` to defend. `may_form`
+    tests whether our log is as new as a tag. The file is written even if we already own it: the new version invalidates
+    any delayed write, such as a release, from an earlier acquisition.
     """
     challenged, told = NO_FILE, False
     for _ in range(ROUNDS):
@@ -189,12 +187,12 @@ def hold(
             answer = yield ShareCall(WriteFile(replace(record, owner=me, challenger=FREE).encode(), found.version))
             if answer.outcome is ShareOutcome.DONE:
                 return ArbitrationResult.YES, Seen(replace(record, owner=me, challenger=FREE), answer.version), asked
-            continue  # changed: somebody was first, or lives; unknown: look what became of it
+            continue  # a conflict or a timeout: reread to find out who owns the file
         if challenged != NO_FILE:
-            return ArbitrationResult.NO, found, asked  # its owner defended, or another challenger was first
+            return ArbitrationResult.NO, found, asked  # the owner defended, or another challenger won
         if not told:
             told = True
-            reason = f"node {record.owner.node} holds it; it has {delay_us // 1000} ms to defend"
+            reason = f"{out.name(record.owner.node)} holds the witness and has {delay_us // 1000} ms to defend it"
             out.fact(FactKind.WITNESS_CHALLENGED, reason, holder=record.owner.node)
         if record.challenger == FREE:
             answer = yield ShareCall(WriteFile(replace(record, challenger=me).encode(), found.version))
@@ -202,13 +200,13 @@ def hold(
                 continue
             challenged = answer.version
         else:
-            challenged = found.version  # somebody waits already; whoever has waited long enough takes it
+            challenged = found.version  # join the existing challenge; the first to finish waiting wins
         yield Wait(delay_us)
     return ArbitrationResult.NO_PATH, None, out.now
 
 
 def defend(out: Outbox, me: Owner) -> ShareSteps[tuple[ArbitrationResult, Seen | None, Instant]]:
-    """See that we still hold it, and remove a challenger. The instant is when the proof was asked for."""
+    """Verify that we still own the file and remove any challenger. Also return when the check started."""
     asked = out.now
     found = yield from look()
     if isinstance(found, ArbitrationResult):
@@ -220,7 +218,7 @@ def defend(out: Outbox, me: Owner) -> ShareSteps[tuple[ArbitrationResult, Seen |
 
 
 def give_up(out: Outbox, seen: Seen, me: Owner) -> ShareSteps[None]:
-    """Let whoever needs the witness have it at once."""
+    """Release the witness so that another node can take it without a challenge."""
 
     def free(record: TagRecord) -> TagRecord | None:
         return replace(record, owner=FREE, challenger=FREE) if record.owner == me else None
@@ -228,20 +226,19 @@ def give_up(out: Outbox, seen: Seen, me: Owner) -> ShareSteps[None]:
     yield from change(out, seen, free)
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# The witness as a voter.
+# SPLIT
 
-PATIENCE_DELAYS = 3  # entries wait that long for a node that is heard before the witness stands in for it
-RETRIES_A_LOOK = 4  # a failed check is repeated so many times as often: one lost message is no failed witness
+PATIENCE_DELAYS = 3  # heartbeat intervals to wait for reachable followers before using the witness to commit
+RETRIES_A_LOOK = 4  # retry a failed check this much faster, so that one lost message does not fail the witness
 
 
 def _silence(held: ArbitrationResult) -> FactKind:
-    """Why a cloud witness gives no answer that can be used."""
+    """Return the fact kind for a failed call to a cloud witness."""
     return FactKind.CLOUD_WITNESS_BARRED if held is ArbitrationResult.BARRED else FactKind.CLOUD_WITNESS_UNREACHABLE
 
 
 class FileWitness(Witness):
-    """One node's side of a witness that is a file."""
+    """One node's access to a file share or cloud witness."""
 
     __slots__ = (
         "_failing", "_is_present", "_kind", "_me", "_pause_until", "_refused_tag", "_restart", "_seen", "_stands_in",
@@ -270,22 +267,22 @@ class FileWitness(Witness):
         self._timing = timing
         self._restart = timing.witness_restart
         self._seen: Seen | None = None
-        self._told: Configuration | None = None  # the votes in force when the tag was last raised
+        self._told: Configuration | None = None  # the configuration in effect when the tag was last raised
         self._refused_tag: Tag = (0, 0)
         self._tried = NEVER
         self._failing = False
-        self._stands_in = False  # entries have waited in vain for nodes that are heard: they wait no more
-        self._pause_until = NEVER  # a write had no answer: not again with every event
+        self._stands_in = False  # reachable followers are too slow, so the witness helps to commit
+        self._pause_until = NEVER  # back off after a failed write
 
     def usable(self, now: Instant) -> bool:
-        """As leader: held, written in our term and proven recently; it has no log that could be behind."""
+        """Return True if the witness is held, recently verified, and written in this term. It cannot lag."""
         return self._counts(now)
 
     def ready(self, now: Instant) -> bool:
-        """As leader: the same, for what is committed needs no copy there before its vote is added."""
+        """Return `usable(now)`: this witness has no log to catch up on."""
         return self._counts(now)
 
-    # arbitration
+    # Arbitration
 
     def _begin(self, now: Instant) -> None:
         self.hold = HoldState.ARBITRATING
@@ -318,13 +315,13 @@ class FileWitness(Witness):
         record = seen.record
         if fresh:
             self._written_term = 0
-            reason = f"its lock is ours; its tag is {record.tag_term}:{record.tag_index}"
+            reason = f"this node locked the witness; its tag is {record.tag_term}:{record.tag_index}"
             self._out.fact(FactKind.WITNESS_HELD, reason, term=record.term)
-        self._state.see_term(record.term, "the witness is in it")
+        self._state.see_term(record.term, "reported by the witness")
         self._now_held(now, candidate)
 
     def _tell(self, held: ArbitrationResult, seen: Seen | None, candidate: bool) -> None:
-        """Say once why the witness is not ours, under the id of the product."""
+        """Record why arbitration failed, using the matching Windows Server event. Repeats are suppressed."""
         cloud = self._kind is FileWitnessKind.CLOUD
         fact = self._out.fact
         if held is ArbitrationResult.BEHIND and seen is not None:
@@ -332,23 +329,26 @@ class FileWitness(Witness):
                 self._refused_tag = seen.record.tag
                 log, (term, index) = self._state.log, seen.record.tag
                 ours = f"{log.last_term}:{log.last_index}"
-                reason = f"it knows of a database up to {term}:{index}, ours ends at {ours}; start a node that has it"
+                reason = (
+                    f"the witness has seen log entry {term}:{index}, but this node's log ends at {ours}; start "
+                    "a node with a newer database"
+                )
                 fact(FactKind.WITNESS_NEWER, reason, term=term, index=index)
         elif held is ArbitrationResult.NO:
-            reason = "another node holds it and defended it"
+            reason = "another node holds the witness and defended it"
             fact(FactKind.WITNESS_REFUSED if cloud else FactKind.WITNESS_NOT_WON, reason)
         elif held is ArbitrationResult.NEEDLESS:
             fact(FactKind.WITNESS_REFUSED, held.value)
         elif candidate:
-            fact(FactKind.WITNESS_MISSING, f"{held.value}, and no quorum without its vote")
+            fact(FactKind.WITNESS_MISSING, f"{held.value}, and its vote is needed for quorum")
         elif not self._failing:
             self._failing = True
             fact(_silence(held) if cloud else FactKind.WITNESS_NOT_ONLINE, held.value)
 
-    # voting and writing
+    # Voting and raising the tag
 
     def cast(self, now: Instant, term: int) -> None:
-        """Write our vote of `term`; it counts when it stands there, and only for a log as new as the tag."""
+        """Write the witness's vote for this node in `term`, if our log is at least as new as the tag."""
         if self.hold is not HoldState.HELD or self._seen is None or self._procedures.active("witness-write"):
             return
 
@@ -368,7 +368,7 @@ class FileWitness(Witness):
         self._procedures.start(now, "witness-write", change(self._out, self._seen, voted), done)
 
     def replicate(self, now: Instant) -> None:
-        """As leader: raise the tag when an entry needs it, when votes have changed, and at the beginning of a term."""
+        """Raise the tag at the start of a term, after a change of voters, or when an entry needs it to commit."""
         state, seen = self._state, self._seen
         if (
             not state.leads
@@ -400,8 +400,9 @@ class FileWitness(Witness):
         self._procedures.start(now, "witness-write", change(self._out, seen, raised), done)
 
     def _due(self, now: Instant) -> Tag:
-        """What the tag should say: what is committed, when votes or the term have changed; more only if that alone
-        commits an entry.
+        """Return the tag that the witness should have.
+
+        This is the commit index after a change of term or voters. It is higher only if that would commit an entry.
         """
         state = self._state
         index = 0
@@ -415,9 +416,9 @@ class FileWitness(Witness):
         return state.log.term_at(index) or 0, index
 
     def _short(self, now: Instant) -> bool:
-        """Whether the nodes alone cannot commit: too few are heard, or entries wait although they are.
+        """Return True if the nodes cannot commit without the witness, because too few are reachable or they are slow.
 
-        Patience is lost once, not for each entry: until the nodes alone hold what is committed, the witness stands in.
+        Once they have been slow, the witness keeps helping until they hold every committed entry.
         """
         quorums, replication = self._state.log.quorums, self._replication
         if not any(configuration.witness for configuration in quorums):
@@ -440,16 +441,14 @@ class FileWitness(Witness):
         self.replicate(now)
 
     def look(self, now: Instant) -> None:
-        """As leader, after every event: raise the tag if an entry needs it; try again if the vote is needed."""
+        """Raise the tag if an entry needs it, or arbitrate again if the witness's vote is needed."""
         if self.hold is HoldState.HELD:
             self.replicate(now)
         elif self.hold is HoldState.NONE and self.wanted and now - self._tried >= self.challenge and self._short(now):
             self._begin(now)
 
     def _write_failed(self, now: Instant, why: ArbitrationResult) -> None:
-        """NO: the file is not ours any more. No answer: the next look tells, and whoever waits for the write tries
-        again.
-        """
+        """Back off after a failed write. After NO, check who owns the file; after a timeout, the next check does."""
         self._pause_until = Instant(now + self._timing.delay)
         if why is ArbitrationResult.NO:
             self._procedures.cancel("witness-defend")
@@ -457,13 +456,12 @@ class FileWitness(Witness):
                 self._procedures.start(now, "witness-defend", defend(self._out, self._me), self._defended)
         elif (
             why is ArbitrationResult.UNREADABLE and self.hold is HoldState.HELD
-        ):  # a candidate is looking again, and will find out
+        ):  # a candidate finds out through its own verification
             self._offline(now, why)
 
-    # keeping and giving back
+    # Defence and release
 
     def timer(self, now: Instant) -> None:
-        """Time to look whether somebody challenges, or to try again as leader."""
         if self.hold is HoldState.HELD:
             if not self._procedures.active("witness-defend"):
                 steps = defend(self._out, self._me)
@@ -485,13 +483,13 @@ class FileWitness(Witness):
             self.replicate(now)
         elif held is ArbitrationResult.NO:
             self._end_hold()
-            self._out.fact(FactKind.WITNESS_LOST, "another node holds its lock")
+            self._out.fact(FactKind.WITNESS_LOST, "another node holds the witness's lock")
             self._out.timer(TIMER, now + self.challenge)
         else:
             self._check_failed(now, held)
 
     def _check_failed(self, now: Instant, why: ArbitrationResult) -> None:
-        """It did not answer: once nothing proves any more that it is ours, it is offline."""
+        """Retry a failed check, or take the witness offline once our lease on it has expired."""
         if not self._failing:
             self._failing = True
             cloud = self._kind is FileWitnessKind.CLOUD
@@ -503,9 +501,9 @@ class FileWitness(Witness):
             self._out.timer(TIMER, now + self._interval // RETRIES_A_LOOK)
 
     def _offline(self, now: Instant, why: ArbitrationResult) -> None:
-        """The witness has failed: it is tried again after WitnessRestartInterval, or when its vote is needed."""
+        """Mark the witness as failed. It is retried after WitnessRestartInterval, or when its vote is needed."""
         self._end_hold()
-        self._out.fact(FactKind.WITNESS_OFFLINE, f"{why.value}; it is tried again in {self._restart // 1_000_000} s")
+        self._out.fact(FactKind.WITNESS_OFFLINE, f"{why.value}; retrying in {self._restart // 1_000_000} s")
         self._tried = now
         self._out.timer(TIMER, now + self._restart)
         self._on_progress(now)
@@ -522,7 +520,6 @@ class FileWitness(Witness):
         self._told = None
 
     def release(self, now: Instant) -> None:
-        """We neither lead nor stand: let the leader have it without a challenge."""
         seen = self._seen
         if self.hold is not HoldState.HELD or seen is None:
             return

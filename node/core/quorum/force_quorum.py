@@ -1,8 +1,7 @@
-"""Forced and prevented quorum: how an administrator starts a node, and what a forced start begins.
+"""Start modes of the cluster service, and forced quorum.
 
-Says which node may begin a force epoch, and begins it. That the epoch outranks all others follows from its terms and
-generations (`model.cluster.force_epochs`). When the forced state ends is decided in `planner`, and which node yields in
-`node`.
+A forced start begins a new force epoch, whose terms and fencing tokens exceed all earlier ones (see
+`model.cluster.force_epochs`). The planner ends the forced state, and `NodeCore` makes nodes of older epochs yield.
 """
 
 from __future__ import annotations
@@ -24,38 +23,36 @@ from node.core.raft.state import RaftState
 class Start(Enum):
     """How the cluster service is started."""
 
-    NORMAL = "joins the cluster, or forms it with others that hold quorum"
-    FORCED = "forms the cluster by itself, whatever the votes say; its database is the cluster's from now on"
-    PREVENTED = "joins the cluster, and never helps to form one"
-    IGNORING = "joins the cluster, or helps to form one of which all groups stay offline"
+    NORMAL = "join the cluster, or form it if a quorum is present"
+    FORCED = "form the cluster without a quorum; this node's database becomes authoritative"
+    PREVENTED = "join the cluster, but never help to form it"
+    IGNORING = "join the cluster, or form it with all groups offline"
 
     def after(self, joined: bool) -> Start:
-        """How the next life of the same process starts: nobody is forced twice, and a node that has joined starts like
-        any other.
-        """
+        """Return the mode for the next incarnation in this process. FORCED applies once; the others until joined."""
         lasts = self in (Start.PREVENTED, Start.IGNORING) and not joined
         return self if lasts else Start.NORMAL
 
 
 def refusal(node: NodeId, saved: SavedState) -> str | None:
-    """Why a node with this disk cannot be forced, with the way out; None when it can."""
+    """Return why this node cannot be started with forced quorum and what to do instead, or None if it can."""
     if saved.snapshot is None:
         return (
-            "its disk is empty: it has no cluster database that the others could take over; "
-            "force a node that has one, and start this one without --force-quorum to let it join"
+            "its store is empty, so it has no cluster database; force quorum on a node that has one, then "
+            "start this one without --force-quorum to let it join"
         )
     if evicted(node, saved.snapshot.database, saved.entries):
         return (
-            "it does not belong to the cluster, as far as it knows; "
-            "force a node that does, and add this one afterwards (`hvc add node`)"
+            "it is not a member according to its own database; force quorum on a member, then add this "
+            "node with `hvc add node`"
         )
     if round_of(epoch_of(saved.term)) >= MAX_ROUND:
-        return f"this cluster's quorum was forced {MAX_ROUND} times, which is the most; make a new cluster"
+        return f"quorum has already been forced the maximum of {MAX_ROUND} times; create a new cluster"
     return None
 
 
 def evicted(node: NodeId, snapshot: bytes, entries: tuple[Entry, ...]) -> bool:
-    """Whether a node belongs to the cluster no more, by all that is written down, committed or not."""
+    """Return True if the node is outside the cluster according to the whole log, including uncommitted entries."""
     database = Database.decode(snapshot)
     if any(isinstance(entry.command, EvictMember | AddMember) for entry in entries):
         for entry in entries:
@@ -65,14 +62,14 @@ def evicted(node: NodeId, snapshot: bytes, entries: tuple[Entry, ...]) -> bool:
 
 
 def force(state: RaftState, out: Outbox) -> None:
-    """Begin an epoch: this node leads its first term, and its own vote is all there is.
+    """Begin a new force epoch with this node as its leader and only voter.
 
-    The new votes are the first entry of the epoch, so whatever log has any entry of the epoch has the new votes too.
-    Everything before them becomes the cluster's database, whatever was known to be committed.
+    The new configuration is the epoch's first entry, so any log with an entry from the epoch also has its voters. All
+    earlier entries become part of the database, whether or not they were committed.
     """
     epoch = next_epoch(epoch_of(state.term), state.me)
     term = first_term(epoch)
-    reason = f"an administrator started node {state.me} with forced quorum"
+    reason = f"an operator started {out.name(state.me)} with forced quorum"
     state.force(term)
     votes = Configure(Configuration((Voter(state.me, state.store),), False), reason)
     first = state.log.last_index + 1

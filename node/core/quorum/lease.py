@@ -1,7 +1,18 @@
-"""Says whether this node stands on a side with quorum: the leader's lease, and when a node must stop its VMs.
+"""The leader's lease, and the deadline after which a node has lost quorum.
 
-Looks at evidence and its age; nothing is voted here. A leader's evidence is its followers' echoes of its own
-heartbeats, and its hold on the witness. A follower's is a leader that says its evidence stands.
+Theory of operation:
+
+A node's *evidence* is the latest time at which it is known to have been part of a quorum. For the leader, that is the
+latest time such that a quorum of voters has echoed a heartbeat sent then; the witness counts from its last successful
+defence. A follower gets evidence from leader heartbeats that have the `quorum` flag set.
+
+Two deadlines follow:
+
+- The *lease* is strict. Voters reject other candidates for the sticky time after hearing from the leader, so no other
+  leader can exist for that time, less clock drift.
+- The *quorum deadline* is generous. When it passes, the node stops its VMs or becomes isolated. It allows for failure
+  detection and one election, and is extended during witness arbitration or a slow election. Disk safety does not depend
+  on it, because reservations fence the disks.
 """
 
 from __future__ import annotations
@@ -20,13 +31,13 @@ from node.core.raft.state import RaftState
 from .witness import HoldState, Witness
 
 TIMER = "quorum"
-GRACE_DELAYS = 3  # an election after detection takes less; losing VMs to an election that succeeds would be worse
+GRACE_DELAYS = 3  # heartbeat intervals allowed for an election after detection, so that it does not cost any VMs
 SLOW_ELECTION = 4
-"""Where answers are slow, candidacies follow each other for so many detection times until one is long enough."""
+"""Detection times allowed for repeated campaigns on a slow network."""
 
 
 class Quorum:
-    """One node's evidence of quorum."""
+    """Tracks whether this node is part of a quorum."""
 
     __slots__ = (
         "_beats",
@@ -52,31 +63,32 @@ class Quorum:
         self._election = election
         self._beats = beats
         self._timing = timing
-        self._lasts = timing.detection + timing.regroup + GRACE_DELAYS * timing.delay  # evidence does so long at least
+        # the minimum lifetime of evidence
+        self._lasts = timing.detection + timing.regroup + GRACE_DELAYS * timing.delay
         self._out = out
         self.witness: Witness | None = None
         self._evidence = NEVER
-        self._counted: Quorums = ()  # the votes by which the evidence was found while we led
+        self._counted: Quorums = ()  # the configurations under which we collected the evidence as leader
         self._elected_at = NEVER
         self._held = False
-        self._handed_over = 0  # the term in which we asked another node to lead: our lease of it is void
+        self._handed_over = 0  # the term in which we transferred leadership, which voids our lease
 
     @property
     def held(self) -> bool:
-        """Evidence stands, as far as was known when it was last looked at."""
+        """Whether this incarnation has ever had quorum. Use `has_expired` to test whether it still does."""
         return self._held
 
     def elected(self, now: Instant) -> None:
-        """A quorum has just voted for us."""
+        """Count the election that this node just won as evidence."""
         self._elected_at = now
 
     def hand_over(self) -> None:
-        """We are about to ask another node to lead."""
+        """Give up the lease before transferring leadership."""
         self._handed_over = self._state.term
 
     @property
     def handed_over(self) -> bool:
-        """As leader: we asked another node to lead, and have no lease any more while this term lasts."""
+        """Whether this leader has started a leadership transfer, and so has no lease for the rest of the term."""
         return self._state.leads and self._handed_over == self._state.term
 
     def _echoed_at(self, voter: Voter) -> int:
@@ -92,7 +104,7 @@ class Quorum:
         return self._beats.sent_at(peer.echo) or NEVER
 
     def lease_stands(self, now: Instant) -> bool:
-        """As leader: no other leader can have been elected yet. Strict; shortened by the clocks' drift."""
+        """Return True if this node is the leader and no other leader can have been elected, allowing for drift."""
         if self.handed_over or not self._state.leads:
             return False
         witness = self.witness is not None and self.witness.hold is HoldState.HELD and now < self.witness.lease_until()
@@ -121,38 +133,38 @@ class Quorum:
         return newest
 
     def _evidence_by(self, configuration: Configuration) -> Instant:
-        """Up to when a quorum of some votes is known to have followed us."""
+        """Return the latest time at which a quorum of `configuration` is known to have followed us."""
         witness = self.witness
         defended_at = witness.defended_at if witness is not None and witness.hold is HoldState.HELD else NEVER
         return Instant(configuration.quorum_value(self._echoed_at, witness=defended_at, default=NEVER))
 
     def would_stand(self, now: Instant, configuration: Configuration) -> bool:
-        """As leader: whether our evidence would stand by these votes as well.
+        """Return True if this leader would still have recent evidence under `configuration`.
 
-        A change of votes counts from the moment it is appended: with new ones that have echoed nothing yet, the oldest
-        evidence would be all there is, and quorum lost in that moment.
+        A configuration takes effect when it is appended. If its voters have not echoed any heartbeat yet, the leader
+        would lose quorum at that moment.
         """
         return now - self._evidence_by(configuration) < self._timing.sticky
 
     def leader_says(self, now: Instant) -> bool:
-        """As leader: whether our heartbeat may tell followers that quorum stands."""
+        """Save the leader's evidence, and return True if it is recent enough to set `Heartbeat.quorum`."""
         self._remember()
         return now - self._evidence < self._timing.sticky
 
     def _remember(self) -> None:
-        """Keep the evidence of a leader: it is still good when the node leads no more, or has to win the witness again.
+        """Save the leader's evidence, which stays valid after it steps down or has to win the witness again.
 
-        It says nothing once other votes count.
+        A change of configuration invalidates the saved evidence.
         """
         if self._state.leads:
             self._evidence = self.evidence
             self._counted = self._state.log.quorums
 
     def heard_leader(self, now: Instant, leader: NodeId) -> None:
-        """As follower: the leader of our term says that its evidence stands.
+        """Take evidence from a leader heartbeat that has the `quorum` flag set.
 
-        What it says is hardly newer than the newest heartbeat of ours that it had heard by then: a node that was frozen
-        finds many that waited for it. A leader that has heard nothing of us yet is believed.
+        The evidence is dated by the last of our heartbeats that the leader had echoed, because a node that was frozen
+        receives a backlog of old heartbeats. A leader that has not heard from us yet is trusted.
         """
         echo = self._beats.peers[leader].echo
         answered = self._beats.sent_at(echo) if echo else now
@@ -161,10 +173,9 @@ class Quorum:
             self._evidence = Instant(max(self._evidence, said))
 
     def acts(self, now: Instant) -> None:
-        """This node runs something because the database says so: a quorum has committed that.
+        """Count a committed assignment to this node as evidence.
 
-        That counts as hearing a leader, for evidence has to run out also where none was heard before the node was cut
-        off.
+        This starts the quorum deadline even if the node is cut off before it receives a leader heartbeat.
         """
         if not self._held:
             self._evidence = max(self._evidence, now)
@@ -172,14 +183,14 @@ class Quorum:
 
     @property
     def evidence(self) -> Instant:
-        """How new the evidence is."""
+        """The latest time at which this node is known to have been part of a quorum."""
         if not self._state.leads:
             return self._evidence
         now = self._leader_evidence()
         return max(self._evidence, now) if self._counted == self._state.log.quorums else now
 
     def due(self) -> Instant:
-        """When evidence runs out if nothing more is heard."""
+        """Return the time at which quorum is lost unless new evidence arrives."""
         timing, longer = self._timing, 0
         if self.witness is not None and (self._won_the_witness or self._somebody_arbitrates):
             longer = self.witness.challenge + ELECTION_DELAYS * timing.delay
@@ -188,15 +199,15 @@ class Quorum:
         return Instant(self.evidence + self._lasts + longer)
 
     def _can_elect(self, now: Instant) -> bool:
-        """Whether enough voters to elect somebody without the witness hear us, and we hear them.
+        """Return True if a quorum of nodes, without the witness, has recently echoed our heartbeats.
 
-        What they echo tells: heartbeats that waited for a frozen node are no sign that somebody is there now.
+        Received heartbeats alone prove nothing, because they may be the backlog of a frozen node.
         """
         recent = now - self._timing.detection
         return has_quorum(self._state.log.quorums, lambda voter: self._hears_us(recent, voter), witness=False)
 
     def _hears_us(self, since: int, voter: Voter) -> bool:
-        """Whether a voter has echoed what we sent after that instant."""
+        """Return True if the voter has echoed a heartbeat that we sent after `since`."""
         if not self._nodes.is_present(voter):
             return False
         if voter.node == self._state.me:
@@ -205,15 +216,13 @@ class Quorum:
 
     @property
     def _somebody_arbitrates(self) -> bool:
-        """Whether this node, as a candidate or as the leader, its leader, or one that has its word may be winning the
-        witness.
-        """
+        """Whether this node, its leader, or the candidate it pre-voted for may be arbitrating for the witness."""
         arbitrates = self.witness is not None and self.witness.hold is HoldState.ARBITRATING
         return arbitrates or self._leader_needs_witness or self._election.backs_a_challenger(self._out.now)
 
     @property
     def _leader_needs_witness(self) -> bool:
-        """As follower: whether a leader that is heard has quorum with the witness, and only with it."""
+        """Whether we follow a reachable leader that needs the witness for quorum."""
         state = self._state
         if state.leads or not self._beats.reachable(state.leader):
             return False
@@ -221,11 +230,11 @@ class Quorum:
 
     @property
     def _won_the_witness(self) -> bool:
-        """The witness is ours, and the election that it was won for is still to come."""
+        """Whether we hold the witness but have not been elected yet."""
         return self.witness is not None and self.witness.hold is HoldState.HELD and not self._state.leads
 
     def lost(self, now: Instant) -> bool:
-        """Look at the evidence; True at the moment when held quorum has run out."""
+        """Save the current evidence. When quorum is first gained, record a fact and start the timer."""
         self._remember()
         if self._held and now < self._evidence + self._lasts:
             return False
@@ -241,6 +250,6 @@ class Quorum:
         return self._held
 
     def again(self, now: Instant) -> None:
-        """The timer fired and quorum still stands: look again when it may have run out."""
+        """Set the timer for the quorum deadline."""
         if self._held:
             self._out.timer(TIMER, max(self.due(), now + self._timing.delay // 4))

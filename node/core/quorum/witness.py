@@ -1,7 +1,15 @@
-"""The witness, a voter without a CPU: what is the same for every kind of it. Whoever holds it casts its vote.
+"""The base class of the disk witness and the file witness.
 
-Follows this node's hold on the witness: arbitrate, vote, write, defend, release; and says when its vote counts. What is
-written on it, and how it is won, depends on its kind: a LUN in `disk_witness`, a file or a blob in `file_witness`.
+Theory of operation:
+
+A witness is storage that has a vote but runs no code. At most one node holds it, and that node casts its vote and
+writes to it on its behalf. A node arbitrates for the witness when it needs the vote to be elected, and whenever it is
+the leader (NONE -> ARBITRATING -> HELD).
+
+A challenger must wait `challenge` microseconds before it takes a witness that has an owner. A live owner checks more
+often than that and removes challengers. Each successful check therefore gives the owner a lease, and the witness's vote
+counts only during that lease. A node that is neither leader nor candidate releases the witness (RELEASING -> NONE), so
+that the next leader need not wait.
 """
 
 from __future__ import annotations
@@ -24,31 +32,31 @@ TIMER = "witness"
 
 
 class HoldState(Enum):
-    """How this node stands to the witness."""
+    """Whether this node holds the witness."""
 
     NONE = "not held"
-    ARBITRATING = "trying to hold it"
-    HELD = "held and read"
-    RELEASING = "giving it back"
+    ARBITRATING = "arbitrating"
+    HELD = "held"
+    RELEASING = "releasing"
 
 
 class ArbitrationResult(Enum):
-    """How arbitration or a defence ended."""
+    """The result of acquiring or defending the witness."""
 
     YES = "this node holds the witness"
-    NO = "another node holds it (status 170)"
-    NO_PATH = "it did not answer"
-    BARRED = "its service refuses our account or key"
-    UNREADABLE = "what is on it is not a witness, or not all of it"
-    NEEDLESS = "a leader was heard meanwhile: its vote is needed no more"
-    BEHIND = "it knows of a newer database"
+    NO = "another node holds the witness (status 170)"
+    NO_PATH = "the witness did not respond"
+    BARRED = "the witness service rejected the account or key"
+    UNREADABLE = "the witness's contents are invalid or incomplete"
+    NEEDLESS = "a leader appeared, so the witness's vote is no longer needed"
+    BEHIND = "the witness has seen a newer database"
 
 
 class Steadiness:
-    """Whether the leader counts on the witness: a slow answer is no failure, and one good answer no recovery.
+    """The leader's debounced view of whether the witness is usable.
 
-    Nothing is known when a leader begins. After that it changes only when the witness has been otherwise for longer
-    than a failure takes to be detected, so votes do not come and go with every answer of a busy array.
+    `healthy` is None at the start of a term. It flips only after the witness has been in the opposite state for
+    `debounce_us`, so a busy array does not make the witness's vote flap.
     """
 
     __slots__ = ("_otherwise_since", "_patience_us", "counted_on")
@@ -59,17 +67,17 @@ class Steadiness:
         self.counted_on: bool | None = None
 
     def begin(self) -> None:
-        """We lead a new term."""
+        """Forget the state at the start of a term."""
         self.counted_on = self._otherwise_since = None
 
     def keeps_its_vote(self) -> None:
-        """It can be used again before its vote was taken away: the next slow answer is no failure either."""
+        """Mark the witness as healthy because it recovered before its vote was removed."""
         self.counted_on, self._otherwise_since = True, None
 
     def look(self, now: Instant, usable: bool, coming: bool) -> bool:
-        """See how the witness is now; one that is being won or written for the first time has not failed yet.
+        """Debounce the witness's state. Return True if it just stopped being usable.
 
-        True when it can no longer be used, and could until now.
+        While `pending` (arbitration or the first write is in progress), the state does not flip.
         """
         certain = self._otherwise_since is None
         if usable is self.counted_on:
@@ -84,9 +92,9 @@ class Steadiness:
 
 
 class Witness(ABC):
-    """One node's side of the witness. `challenge`: how long an owner has to defend it; `interval`: how often it looks.
+    """One node's access to the witness.
 
-    Both in microseconds.
+    `challenge_us` is how long an owner has to defend the witness, and `interval_us` is how often it checks.
     """
 
     __slots__ = (
@@ -128,52 +136,52 @@ class Witness(ABC):
         self._interval = interval_us
         self.hold = HoldState.NONE
         self.defended_at = NEVER
-        self._then: Callable[[], None] | None = None  # what waits for the witness to be free
-        self._given_in = 0  # the term in which we gave it to a successor
+        self._then: Callable[[], None] | None = None  # called once the witness is released
+        self._given_in = 0  # the term in which we released it to a successor
         self._candidate = False
         self._written_term = 0
-        self._proves_again = False  # it was won, or first written, so slowly that the proof is old
+        self._proves_again = False  # arbitration or the first write was so slow that ownership is being verified again
 
     has_copy: ClassVar[bool] = False
-    """Whether the whole database stands on it, so that it can do without any node's log."""
+    """Whether the witness stores the whole database, and so does not depend on any node's log."""
 
     @property
     def arbitrating(self) -> bool:
-        """A candidate of this node waits for the witness."""
+        """Whether this node is arbitrating as a candidate."""
         return self._candidate and self.hold is HoldState.ARBITRATING
 
     @property
     def writing(self) -> bool:
-        """Something is on its way to it."""
+        """Whether a write to the witness is in progress."""
         return self._procedures.active("witness-write")
 
     def lease_until(self) -> Instant:
-        """Until when nobody can have taken it from us: a challenger waits at least that long after our last proof."""
+        """Return the earliest time at which a challenger could take the witness, allowing for clock drift."""
         return Instant(self.defended_at + int(self.challenge * (1 - 2 * MAX_CLOCK_DRIFT)))
 
     def _counts(self, now: Instant) -> bool:
-        """As leader: held, written in our term and proven recently."""
+        """Return True if the witness is held, written in this term, and within its lease."""
         return self.hold is HoldState.HELD and self._written_term == self._state.term and now < self.lease_until()
 
     @abstractmethod
     def usable(self, now: Instant) -> bool:
-        """As leader: its vote counts, and it can follow what we commit."""
+        """Return True if the leader can count the witness's vote and the witness keeps up with commits."""
 
     @abstractmethod
     def ready(self, now: Instant) -> bool:
-        """As leader: usable, and nothing that is committed is missing for its vote to be added."""
+        """Return True if the witness is usable and up to date, so that it can be given a vote."""
 
     @property
     def coming(self) -> bool:
-        """As leader: about to be usable, unless arbitration or the first write fails."""
+        """Whether the witness will be usable once arbitration, verification or the first write succeeds."""
         if self.hold is HoldState.HELD:
             return self._proves_again or self._written_term != self._state.term
         return self.hold is HoldState.ARBITRATING
 
-    # arbitration
+    # Arbitration
 
     def arbitrate(self, now: Instant) -> None:
-        """A candidate needs the witness's vote."""
+        """Acquire the witness for a candidate, or verify that this node still holds it."""
         if self.hold is HoldState.HELD and not self._procedures.active("witness-defend"):
             self._candidate = True
             self.hold = HoldState.ARBITRATING
@@ -185,7 +193,7 @@ class Witness(ABC):
             self._election.witness_answered(now, False)
 
     def lead(self, now: Instant) -> None:
-        """We lead: the witness should be ours."""
+        """Acquire or update the witness after this node becomes leader."""
         self._written_term = 0
         if self.hold is HoldState.HELD:
             self.replicate(now)
@@ -194,18 +202,18 @@ class Witness(ABC):
 
     @abstractmethod
     def _begin(self, now: Instant) -> None:
-        """Try to hold it."""
+        """Start arbitration."""
 
     @abstractmethod
     def _prove_again(self, now: Instant) -> None:
-        """A candidate holds it already: see that this is still so."""
+        """Verify on behalf of a candidate that this node still holds the witness."""
 
     def _needed(self, began: Instant) -> bool:
-        """Whoever leads wants the witness; a candidate only until it hears a leader."""
+        """Return True if we are the leader, or have not heard from a leader since arbitration `began`."""
         return self._state.leads or self._state.leader_heard <= began
 
     def _not_held(self, now: Instant, why: ArbitrationResult, candidate: bool, again_us: int) -> None:
-        """Arbitration failed."""
+        """Handle failed arbitration."""
         self.hold = HoldState.NONE
         self._out.timer(TIMER, now + again_us)
         if candidate:
@@ -213,13 +221,14 @@ class Witness(ABC):
             self._election.witness_answered(now, False, another_may=another_may)
 
     def _now_held(self, now: Instant, candidate: bool) -> None:
-        """It is ours and has been read."""
+        """Handle successful arbitration."""
         if candidate:
             self._election.witness_answered(now, True)
-        if self._state.leads:  # a candidate, too, if enough voters came back meanwhile
+        if self._state.leads:  # a candidate may have won meanwhile with the votes of returning nodes
             self.replicate(now)
             took = now - self.defended_at
-            if now + self._interval + took >= self.lease_until():  # else the proof runs out before the next one is here
+            # the lease would expire before the next check completes
+            if now + self._interval + took >= self.lease_until():
                 self._prove_at_once(now)
         elif not candidate:
             self.release(now)
@@ -228,25 +237,25 @@ class Witness(ABC):
         self._proves_again = True
         self.timer(now)
 
-    # voting and writing
+    # Voting and replication
 
     @abstractmethod
     def cast(self, now: Instant, term: int) -> None:
-        """Write our vote of `term`; it counts once it stands there."""
+        """Write the witness's vote for this node in `term`. The vote counts once it is stored."""
 
     @abstractmethod
     def replicate(self, now: Instant) -> None:
-        """As leader: bring the witness up to date with our log, one write at a time."""
+        """Bring the witness up to date with the leader's log, one write at a time."""
 
     @abstractmethod
     def look(self, now: Instant) -> None:
-        """As leader, after every event: whether the witness must be written, or tried again."""
+        """Start any write or arbitration that is due. The leader calls this after every event."""
 
-    # keeping and giving back
+    # Defence and release
 
     @abstractmethod
     def timer(self, now: Instant) -> None:
-        """Time to defend what we hold, or to try again as leader."""
+        """Defend the witness if we hold it, or retry arbitration if we are the leader."""
 
     def _forget(self) -> None:
         self.hold = HoldState.NONE
@@ -257,20 +266,20 @@ class Witness(ABC):
 
     @abstractmethod
     def release(self, now: Instant) -> None:
-        """We neither lead nor stand: let the leader have it without a challenge."""
+        """Release the witness so that the next leader can take it without a challenge."""
 
     @property
     def wanted(self) -> bool:
-        """As leader: whether it is for us to hold it; not once it was given to a successor."""
+        """Whether we are the leader and have not released the witness to a successor."""
         return self._state.leads and self._given_in != self._state.term
 
     @property
     def given(self) -> bool:
-        """As leader: it was given to a successor."""
+        """Whether we are the leader and have released the witness to a successor."""
         return self._state.leads and not self.wanted
 
     def give_to_successor(self, now: Instant, then: Callable[[], None]) -> None:
-        """As leader that hands over: give it up first; `then` is called once it is free, at once when it is."""
+        """Release the witness for a leadership transfer, and call `then` once it is free."""
         if self.hold is HoldState.HELD:
             self._then, self._given_in = then, self._state.term
             self.release(now)

@@ -1,4 +1,4 @@
-"""Consensus: Raft (Ongaro and Ousterhout 2014) with pre-vote, and with the witness as a voter without a CPU.
+"""Raft consensus (Ongaro and Ousterhout, 2014) with pre-vote, and with the witness as a passive voter.
 
-Terms, votes, the log and what is committed. What the entries mean is known to the room `database`.
+This package handles terms, votes, the log and the commit index. The `database` package interprets the entries.
 """

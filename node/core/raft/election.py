@@ -1,8 +1,20 @@
-"""Elections: pre-vote, votes, and the witness when nodes alone are not enough.
+"""Leader election: Raft with pre-vote, extended with a witness.
 
-Decides who may lead. A voter that heard a leader within the sticky time refuses everybody else, which is what leases
-rest on. A restarted voter refuses everybody for that time too, because it has forgotten whom it heard. Sources: Raft
-5.2 and 5.4.1, Ongaro's dissertation 4.2.3 (disruptive servers), 6.4.1 (leases) and 9.6 (pre-vote).
+Theory of operation:
+
+1. A follower that has lost its leader waits for its turn (reachable voters are staggered by node id), then sends
+   PreVote to all reachable nodes.
+2. If the granted pre-votes are a quorum, it increments its term and sends RequestVote.
+3. If they are a quorum only together with the witness, and every reachable voter has granted or abstained, it first
+   arbitrates for the witness. It then campaigns and writes the witness's vote on its behalf.
+4. If the witness is unreachable from this node or has a newer tag, the node sends its log to the nodes that replied and
+   nominates them instead.
+
+Leases depend on one rule: a voter that has heard from a leader within `Timing.sticky` rejects every other candidate,
+unless the leader itself is transferring leadership. A restarted voter has forgotten its leader, so it rejects all
+candidates for the same period.
+
+Sources: Raft 5.2 and 5.4.1; Ongaro's dissertation 4.2.3 (disruptive servers), 6.4.1 (leases) and 9.6 (pre-vote).
 """
 
 from __future__ import annotations
@@ -22,45 +34,45 @@ from .replication import Replication
 from .state import TIMER, RaftState, Role
 
 ELECTION_DELAYS = 4
-"""Once the witness is won, an election takes less."""
+"""An upper bound on the duration of an election after the witness is won, in heartbeat intervals."""
 CANDIDACY_DELAYS = 2
-"""So many heartbeats after it stood, a candidate asks again, or asks whether it could win the next term."""
+"""Heartbeat intervals after which a candidate resends RequestVote or starts a new pre-vote."""
 ASKS_DELAYS = 3
-"""A voter among many that has not asked again for so many heartbeats has given up."""
+"""Heartbeat intervals without a PreVote after which a pre-candidate in a large cluster is assumed to have given up."""
 
 
 class WitnessVote(Protocol):
-    """What an election asks of the witness."""
+    """The part of the witness that an election uses."""
 
     @property
     def arbitrating(self) -> bool:
-        """Arbitration is under way on behalf of a candidate."""
+        """Whether this node is arbitrating for the witness as a candidate."""
         ...
 
     def arbitrate(self, now: Instant) -> None:
-        """Try to hold the witness; ends in Election.witness_answered."""
+        """Try to acquire the witness, then call `Election.on_arbitration_done`."""
         ...
 
     def cast(self, now: Instant, term: int) -> None:
-        """Write our vote of `term` to the witness we hold; ends in Election.witness_voted."""
+        """Write the vote for `term` to the witness that this node holds, then call `Election.on_witness_vote`."""
 
     @property
     def writing(self) -> bool:
-        """Something is on its way to the witness, such as our vote."""
+        """Whether a write to the witness is in progress."""
         ...
 
     @property
     def challenge(self) -> int:
-        """How long it takes at most to win it, in microseconds."""
+        """How long a challenger must wait for the owner to defend the witness, in microseconds."""
         ...
 
     def release(self, now: Instant) -> None:
-        """Let others have the witness, if we hold it."""
+        """Release the witness if this node holds it."""
         ...
 
 
 class Surroundings(Protocol):
-    """What an election must know of this node's surroundings."""
+    """What an election needs to know about this node and its peers. Implemented by `Parts`."""
 
     def reachable(self, node: NodeId) -> bool: ...
     def is_present(self, voter: Voter) -> bool: ...
@@ -72,7 +84,7 @@ class Surroundings(Protocol):
 
 
 class Election:
-    """Standing and voting of one node."""
+    """One node's side of elections, as a candidate and as a voter."""
 
     __slots__ = (
         "_answered",
@@ -119,36 +131,36 @@ class Election:
         self.witness: WitnessVote | None = None
         self.granted: set[Voter] = set()
         """The voters that granted this candidacy their pre-vote or vote."""
-        self._witness_granted = False  # our vote of this term is written on the witness
+        self._witness_granted = False  # the witness has stored its vote for us in this term
         self._answered: set[NodeId] = set()
-        self._ends: dict[NodeId, tuple[int, int]] = {}  # of whoever answered our pre-vote
+        self._ends: dict[NodeId, tuple[int, int]] = {}  # (last index, last term) from each pre-vote reply
         self.asks_beside = False
-        """Enough voters came back during arbitration: this node asks them, and does not wait for its end."""
-        self._nominates = False  # the witness does not answer us: whoever answers our pre-vote is to stand
+        """Enough voters returned during arbitration, so a pre-vote runs in parallel with it."""
+        self._nominates = False  # we cannot win the witness, so we nominate every node that replies to our pre-vote
         self._refused: dict[NodeId, str] = {}
-        self._takes_over = 0  # the term in which the leader asked us to follow it: nobody need wait for its silence
-        self._yielded = 0  # the last term in which we let a voter before us stand first
+        self._takes_over = 0  # the term in which the leader sent us TimeoutNow
+        self._yielded = 0  # the last term in which we deferred to a voter with a lower id
         self._backed: tuple[NodeId, Incarnation | None, Instant] = (NO_NODE, None, Instant(0))
-        """Who has our word for the next term, in which life, and since when somebody has it."""
-        self._before_us = Instant(0)  # until when a voter with a lower id and a log as new as ours is taken to ask
+        """The candidate that has our pre-vote, its incarnation, and when we first granted one since the last leader."""
+        self._before_us = Instant(0)  # until then, an up-to-date voter with a lower id is assumed to be campaigning
         self._holds_back_since: Instant | None = None
         self._quiet_until = Instant(0)
-        self._patience = 0  # how long our last candidacy lasted at most, in microseconds; 0: somebody has led since
-        self._asked_at = Instant(0)  # when we began to ask whether we could win
+        self._patience = 0  # the time limit of our last campaign; 0 once a leader has been elected
+        self._asked_at = Instant(0)
         self._stood_at = Instant(0)
-        self._newer_than = Instant(0)  # when we last refused a candidate for its older log
+        self._newer_than = Instant(0)  # when we last rejected a candidate for its outdated log
 
     def start(self, now: Instant) -> None:
-        """The service starts: listen first, and vote for nobody until any promise we may have forgotten has run out."""
+        """Start the election timer, and reject all candidates until any lease granted before the restart has expired."""
         self._quiet_until = Instant(now + self._timing.sticky)
         self._out.timer(TIMER, now + self._timing.detection + self._stagger())
 
     def _voters(self) -> list[NodeId]:
-        """The nodes that vote, in order of their ids."""
+        """Return the ids of the voting nodes, sorted."""
         return sorted({voter.node for configuration in self.state.log.quorums for voter in configuration.voters})
 
     def _stagger(self) -> int:
-        """Voters that can be reached stand one after the other, in order of their ids."""
+        """Return this node's campaign delay in microseconds. Reachable voters campaign in order of their ids."""
         state = self.state
         voters = self._voters()
         ahead = sum(
@@ -159,16 +171,14 @@ class Election:
         return ahead * self._timing.stagger
 
     def peer_lost(self, now: Instant, node: NodeId) -> None:
-        """A peer is out of reach, or has begun a new life."""
+        """Handle a peer that became unreachable or restarted."""
         backed, life, since = self._backed
         if backed not in (NO_NODE, node) and since > self.state.leader_heard:
-            self._backed = backed, life, now  # it may have learned only now that it needs the witness
+            self._backed = backed, life, now  # the candidate may only now find that it needs the witness
         self.leader_lost(now, node)
 
     def leader_lost(self, now: Instant, node: NodeId) -> None:
-        """A node is known to lead no more, if it ever did. If we followed it: stand in turn, without waiting for the
-        timer.
-        """
+        """Note that `node` is not the leader. If we followed it, campaign without waiting for the election timeout."""
         state = self.state
         if state.followed[0] == node:
             state.followed = (NO_NODE, 0)
@@ -178,10 +188,10 @@ class Election:
             self._out.timer(TIMER, now + stagger)
 
     def _counts_on_us(self, now: Instant, stands: NodeId) -> NodeId:
-        """The leader whose lease may rest on our refusing to elect `stands`, such as ourselves; NO_NODE: there is none.
+        """Return the leader whose lease may depend on our rejecting `candidate`, or NO_NODE.
 
-        It does for the sticky time after it was heard, also when a newer term has begun meanwhile: whoever stands in
-        that may have won its pre-vote while we did not hear the leader.
+        The obligation lasts for the sticky time after the leader's last message, even if a newer term has begun: that
+        term's candidate may have won its pre-vote while we were cut off from the leader.
         """
         leader = self.state.followed[0]
         if leader in (NO_NODE, stands, self.state.me) or not self._around.reachable(leader):
@@ -190,20 +200,20 @@ class Election:
 
     @property
     def log_is_needed(self) -> bool:
-        """Whether, since a leader was heard, somebody could not win because our log is newer."""
+        """Whether we have rejected a candidate for its outdated log since we last heard from a leader."""
         return self._newer_than > self.state.leader_heard
 
     def timer(self, now: Instant) -> None:
-        """The election timer fired."""
+        """Handle the election timeout."""
         state = self.state
         if state.leads:
             return
         if self._waits_for_witness():
-            self._out.timer(TIMER, now + self._timing.delay)  # arbitration ends by itself and calls us
+            self._out.timer(TIMER, now + self._timing.delay)  # arbitration calls back when it ends
             return
         self.asks_beside = self.witness is not None and self.witness.arbitrating
         if state.role is Role.CANDIDATE and self.witness is not None and self.witness.writing:
-            self._out.timer(TIMER, now + self._timing.delay)  # a vote that a slow witness is still writing may count
+            self._out.timer(TIMER, now + self._timing.delay)  # the witness's vote may still arrive
             return
         if state.role is Role.FOLLOWER and state.leader != NO_NODE:
             due = state.leader_heard + self._timing.detection + self._timing.regroup
@@ -212,7 +222,7 @@ class Election:
                 return
             state.leader = NO_NODE
         if state.role is Role.CANDIDATE and now < self._stood_at + self._patience and not self._has_lost():
-            self._ask_for_votes()  # a question or an answer was lost, or is slow
+            self._ask_for_votes()  # a request or reply was lost or is slow
             self._out.timer(TIMER, now + CANDIDACY_DELAYS * self._timing.delay)
             return
         if state.role is Role.FOLLOWER and self._counts_on_us(now, state.me) != NO_NODE:
@@ -220,7 +230,7 @@ class Election:
             return
         state.nominated = False
         if not state.may_stand or not self._around.may_stand():
-            self._stand_aside(now, self._timing.delay)  # whoever could stand instead may be lost as well
+            self._stand_aside(now, self._timing.delay)  # check again soon: the other candidates may fail too
             return
         if self._holds_back(now):
             self._out.timer(TIMER, now + self._timing.delay + self._stagger())
@@ -228,10 +238,10 @@ class Election:
         self._ask(now)
 
     def _holds_back(self, now: Instant) -> bool:
-        """Among many nodes: whether asking is of no use yet, or it is the turn of another voter.
+        """In a large cluster, wait while no quorum is reachable or a voter with a lower id is campaigning.
 
-        Were all to ask all, none would be answered in time. The other voter has two detection times, for its questions
-        may arrive and its requests for votes not.
+        This prevents a flood of pre-votes in which none is answered in time. The other voter gets at most two detection
+        times, because its PreVote may get through while its RequestVote does not.
         """
         if timeout_factor(len(self._around.known())) == 1 or self.state.role is Role.CANDIDATE:
             return False
@@ -241,30 +251,30 @@ class Election:
         asks_us = now - self._asked_at
         unanswered = self.state.role is Role.PRE_CANDIDATE and not self._ends
         if unanswered and ASKS_DELAYS * self._timing.delay <= asks_us < self._timing.detection * 2:
-            return True  # perhaps no answer can reach it, and the others hold back for it in vain
+            return True  # replies may be unable to reach us, so stop making the others wait
         since = self._holds_back_since
         if since is None or since < self.state.leader_heard:
             since = self._holds_back_since = now
             if not self.state.leader_heard and self._stagger():
-                return True  # its first timer was set before it knew who else is there
+                return True  # the first timer was set before any peers were known
         return now < self._before_us and now - since < 2 * self._timing.detection
 
     def _stand_aside(self, now: Instant, pause: int) -> None:
-        """This node may not lead, as it may have learned from the database on the witness: it leaves that to others."""
+        """Leave the election to other nodes, for example because the witness's log shows that we may not lead."""
         self.state.role = Role.FOLLOWER
         if self.witness is not None:
             self.witness.release(now)
         self._out.timer(TIMER, now + pause)
 
     def _waits_for_witness(self) -> bool:
-        """Whether arbitration is under way, and the voters within reach cannot elect anybody without it.
+        """Return True if arbitration is in progress and the reachable voters are no quorum without the witness.
 
-        On a slow array it takes long, and voters that were cut off may come back meanwhile: then nobody waits for it.
+        Arbitration on a slow array takes long. If enough voters return meanwhile, the election proceeds without it.
         """
         return self.witness is not None and self.witness.arbitrating and not self.needs_no_witness()
 
     def needs_no_witness(self) -> bool:
-        """Whether the voters within reach, this node among them, can elect somebody by themselves."""
+        """Return True if this node and the reachable voters are a quorum without the witness."""
         return has_quorum(self.state.log.quorums, self._around.is_present, witness=False)
 
     def _reset_votes(self) -> None:
@@ -276,8 +286,7 @@ class Election:
     def _has_granted(self, voter: Voter) -> bool:
         return voter in self.granted
 
-    def _ask(self, now: Instant, reason: str = "no leader is heard") -> None:
-        """Begin a round of pre-votes."""
+    def _ask(self, now: Instant, reason: str = "no leader is reachable") -> None:
         state = self.state
         first = state.role is not Role.PRE_CANDIDATE
         state.role = Role.PRE_CANDIDATE
@@ -299,31 +308,30 @@ class Election:
         self._count_pre_votes(now)
 
     def transfer(self, now: Instant, sender: NodeId, message: TimeoutNow) -> None:
-        """The leader hands over to us: stand at once."""
+        """Handle a leadership transfer by campaigning immediately."""
         state = self.state
         if message.term != state.term or state.leader != sender or not state.may_stand:
             return
         if not self._around.may_vote():
             return
         self._takes_over = state.term
-        state.followed = (NO_NODE, 0)  # its lease is void
+        state.followed = (NO_NODE, 0)  # the leader has given up its lease
         if self._needs_witness():
-            state.leader = NO_NODE  # the witness has to be won first, as before any election
+            state.leader = NO_NODE  # arbitrate for the witness first, as in any election
             self._ask(now)
         else:
             self._stand(now)
 
     def nominated(self, now: Instant, sender: NodeId, message: Nominate) -> None:
-        """A voter that cannot win with the witness asks us to stand, and gives us its log: the witness does not answer
-        it, or knows of a newer database.
+        """Adopt the sender's log and campaign in its place, because it cannot win the witness.
 
-        Our own vote may count or not: with the sender's vote and the witness's we may have quorum.
+        This node need not be a voter: the votes of the sender and the witness may be a quorum.
         """
         state = self.state
-        state.see_term(message.entries.term, f"node {sender} asks this node to stand")
+        state.see_term(message.entries.term, f"{self._out.name(sender)} nominated this node")
         has_log = state.log.snapshot is not None
         if state.superseded or (has_log and epoch_of(state.log.last_term) != epoch_of(state.term)):
-            return  # this log belongs to another side than the one whose quorum was forced
+            return  # our log is from the side whose quorum was not forced
         arbitrates = self.witness is None or self.witness.arbitrating
         if arbitrates or state.role in (Role.CANDIDATE, Role.LEADER) or self._refusal(now, sender, False) is not None:
             return
@@ -331,20 +339,20 @@ class Election:
         self._replication.take_from(sender, message)
         state.role, state.nominated = Role.FOLLOWER, True
         if state.may_stand and self._around.may_stand():
-            self._ask(now, f"node {sender} cannot win the witness and asks this node to stand")
+            self._ask(now, f"{self._out.name(sender)} cannot win the witness and nominated this node")
 
     def _nominate(self, node: NodeId) -> None:
-        """The witness does not answer this node: another one is to stand."""
+        """Ask `node` to campaign instead of this node, which cannot win the witness."""
         self._out.send(node, self._replication.nomination(*self._ends[node]))
 
     def _needs_witness(self) -> bool:
-        """Whether all voters within reach are a quorum together with the witness's vote, and only with it."""
+        """Return True if the reachable voters are a quorum with the witness but not without it."""
         return needs_witness(self.state.log.quorums, self._around.is_present)
 
     def backs_a_challenger(self, now: Instant) -> bool:
-        """Whether a node that has our word may be winning the witness, and would have quorum with it.
+        """Return True if the candidate we pre-voted for may be arbitrating for the witness and would then have quorum.
 
-        What this node runs has to outlast that. It waits once for as long as the witness takes, whoever tries.
+        Local VMs must keep running meanwhile. The extension covers one arbitration, however many candidates try.
         """
         node, life, since = self._backed
         if node == NO_NODE or self.state.leads or self.state.leader_heard > since or self.witness is None:
@@ -357,38 +365,37 @@ class Election:
             return False
         return has_quorum(self.state.log.quorums, self._around.is_present, witness=True)
 
-    # answering
+    # Voting
 
     def _refusal(self, now: Instant, sender: NodeId, transfer: bool, *, stands: bool = False) -> str | None:
-        """Why nobody but the leader may have our vote now, or None.
+        """Return why this node cannot vote for `sender` now, or None.
 
-        Who stands already has won the witness where it needs it: then our own arbitration for it is in vain.
+        A sender that is already `campaigning` has won the witness if it needed it, so our own arbitration is moot.
         """
         state = self.state
         if self._waits_for_witness() and not stands:
-            return "this node arbitrates for the witness"
+            return "this node is arbitrating for the witness"
         if not self._around.may_vote():
-            return "this node was started with prevented quorum, and has not joined"
+            return "this node was started with prevented quorum and has not joined yet"
         if transfer:
             return None
         if state.leads and self._around.lease_stands(now):
-            return "this node leads and its lease stands"
+            return "this node is the leader and its lease is valid"
         if now < self._quiet_until:
             return "this node restarted too recently to vote"
         leader = self._counts_on_us(now, sender)
         if leader != NO_NODE:
-            return f"node {leader} leads and was heard {(now - state.leader_heard) // 1000} ms ago"
+            return f"{self._out.name(leader)} is the leader and was active {(now - state.leader_heard) // 1000} ms ago"
         return None
 
     def pre_vote(self, now: Instant, sender: NodeId, message: PreVote) -> None:
-        """Somebody asks whether it could win."""
         state, log = self.state, self.state.log
         if sender < state.me and message.term > state.term and log.is_behind(message.last_term, message.last_index):
             self._before_us = Instant(now + ASKS_DELAYS * self._timing.delay)
         abstains = not self._around.may_vote() or (now < self._quiet_until and not message.transfer)
         reason = self._refusal(now, sender, message.transfer)
         if reason is None and message.term <= state.term:
-            reason = f"term {format_term(state.term)} has begun"
+            reason = f"term {format_term(state.term)} has already begun"
         if reason is None and not state.log.is_behind(message.last_term, message.last_index):
             reason = "this node's log is newer"
             self._newer_than = now
@@ -401,11 +408,10 @@ class Election:
         self._out.send(sender, reply)
 
     def _let_stand(self, now: Instant, sender: NodeId, term: int) -> None:
-        """A voter with a lower id asks, and gets our pre-vote: let it stand first, for two that stand at once would
-        both lose.
+        """After granting a pre-vote to a voter with a lower id, let it campaign first to avoid a split vote.
 
-        That happens where an answer takes longer than the gap between candidacies. We wait once a term only: a node
-        whose questions arrive, and whose requests for votes do not, must not keep others from standing.
+        Split votes occur when a round trip takes longer than the stagger. We defer only once per term, so that a node
+        whose PreVote gets through but whose RequestVote does not cannot block the others.
         """
         state = self.state
         waits = self.witness is not None and self.witness.arbitrating
@@ -416,32 +422,31 @@ class Election:
             self._out.timer(TIMER, now + self._timing.delay + self._stagger())
 
     def request_vote(self, now: Instant, sender: NodeId, message: RequestVote) -> None:
-        """Somebody stands for election."""
         state = self.state
         reason, newer = self._refusal(now, sender, message.transfer, stands=True), False
         if reason is None and message.term < state.term:
-            reason = f"term {format_term(state.term)} has begun"
+            reason = f"term {format_term(state.term)} has already begun"
         if reason is None:
-            state.see_term(message.term, f"node {sender} stands for election")
+            state.see_term(message.term, f"{self._out.name(sender)} is a candidate")
             if state.voted_for not in (NO_NODE, sender):
-                reason = f"this node voted for node {state.voted_for} in term {format_term(state.term)}"
+                reason = f"this node voted for {self._out.name(state.voted_for)} in term {format_term(state.term)}"
             elif state.role is not Role.FOLLOWER:
-                reason = "this node stands itself"
+                reason = "this node is a candidate itself"
             elif not state.log.is_behind(message.last_term, message.last_index):
                 reason, newer = "this node's log is newer", True
                 self._newer_than = now
         if reason is None and state.voted_for == NO_NODE:
             state.vote_for(sender)
-            # Should the candidate die now, the next one must have won before the leases of all others run out.
+            # If the candidate dies now, the next one must win before the other nodes lose quorum.
             self._out.timer(TIMER, now + self._timing.detection // 2 + self._stagger())
-        elif newer and state.leader == NO_NODE:  # it cannot win; a leader that hands over may have taken in more since
+        # the sender cannot win; the old leader may have appended more after TimeoutNow
+        elif newer and state.leader == NO_NODE:
             self._out.timer(TIMER, now + self._stagger())
         self._out.send(sender, VoteReply(message.term, reason is None, state.term, reason or ""))
 
-    # counting
+    # Counting votes
 
     def pre_vote_replied(self, now: Instant, sender: NodeId, store: StoreId, reply: PreVoteReply) -> None:
-        """An answer to our pre-vote."""
         state = self.state
         if reply.term != state.term + 1:
             return
@@ -451,17 +456,17 @@ class Election:
                 self._nominate(sender)
             return
         if reply.own_term > state.term:
-            state.see_term(reply.own_term, f"node {sender} is in it")
+            state.see_term(reply.own_term, f"reported by {self._out.name(sender)}")
             self._out.timer(TIMER, now + self._timing.stagger)
             return
-        if reply.abstains:  # it counts like a dead node: if its vote is needed, the witness has to be won
+        if reply.abstains:  # treat it like a dead node: if its vote is needed, arbitrate for the witness
             self._answered.add(sender)
             self._count_pre_votes(now)
             return
         if not reply.granted:
             self._refused[sender] = reply.reason
             if self.witness is not None:
-                self.witness.release(now)  # won for a candidacy that failed; whoever refuses may be waiting for it
+                self.witness.release(now)  # our campaign failed, and the rejecting node may need the witness
             return
         self._answered.add(sender)
         if state.may_count(sender, store):
@@ -483,9 +488,9 @@ class Election:
             self.witness.arbitrate(now)
 
     def witness_answered(self, now: Instant, held: bool, *, another_may: bool = False) -> None:
-        """Arbitration ended. Held: the witness's newer database, if it had one, is already ours.
+        """Continue the election after arbitration. If `held`, any newer log on the witness has been adopted.
 
-        `another_may`: what keeps us from winning it need not keep others.
+        `another_may` means that another node might win the witness although this one cannot.
         """
         state = self.state
         beside, self.asks_beside = self.asks_beside, False
@@ -493,7 +498,7 @@ class Election:
         if state.leads:
             return
         if held and state.role is Role.CANDIDATE and self.witness is not None:
-            self.witness.cast(now, state.term)  # it stands already, by the votes of those who came back
+            self.witness.cast(now, state.term)  # already a candidate, thanks to voters that returned
         elif held and state.leader == NO_NODE and fit and self._counts_on_us(now, state.me) == NO_NODE:
             self._stand(now)
         elif held or not beside:
@@ -507,7 +512,7 @@ class Election:
             self._out.timer(TIMER, now + self._timing.detection)
 
     def _stand(self, now: Instant) -> None:
-        """Stand for election in the next term."""
+        """Become a candidate in the next term."""
         state = self.state
         if not state.may_stand:
             self._stand_aside(now, self._timing.detection)
@@ -515,7 +520,7 @@ class Election:
         asked = self._takes_over == state.term
         state.stand()
         log = state.log
-        reason = "the leader handed over" if asked else "the pre-vote was won"
+        reason = "the leader transferred leadership" if asked else "it won the pre-vote"
         self._out.fact(FactKind.ELECTION_STARTED, reason, term=state.term, last_index=log.last_index)
         self._reset_votes()
         self._refused = {}
@@ -527,7 +532,7 @@ class Election:
         self._count_votes(now)
 
     def _ask_for_votes(self) -> None:
-        """Ask every voter that has not answered this candidacy."""
+        """Send RequestVote to every voter that has not replied in this term."""
         state, log = self.state, self.state.log
         granted = {voter.node for voter in self.granted}
         for node in self._voters():
@@ -536,11 +541,10 @@ class Election:
                 self._out.send(node, RequestVote(state.term, log.last_index, log.last_term, asked))
 
     def _be_patient(self, now: Instant) -> None:
-        """Give each candidacy twice the time of the one before, or of the pre-vote that it won, up to the detection
-        time, until somebody leads.
+        """Set this campaign's time limit to twice that of the previous campaign or the duration of the pre-vote.
 
-        On a network or a machine where an answer takes longer than the candidacy lasts, nobody would ever win (Raft
-        5.6: the time of a candidacy has to be well above that of an exchange).
+        The limit is capped at the detection time and resets once there is a leader. Without this backoff, no candidate
+        could win on a network whose round trip exceeds the limit (Raft 5.6).
         """
         if self.state.leader_heard > self._stood_at:
             self._patience = 0
@@ -549,10 +553,9 @@ class Election:
         self._stood_at = now
 
     def vote_replied(self, now: Instant, sender: NodeId, store: StoreId, reply: VoteReply) -> None:
-        """An answer to our RequestVote."""
         state = self.state
         if reply.own_term > state.term:
-            state.see_term(reply.own_term, f"node {sender} is in it")
+            state.see_term(reply.own_term, f"reported by {self._out.name(sender)}")
             return
         if state.role is not Role.CANDIDATE or reply.term != state.term:
             return
@@ -566,7 +569,7 @@ class Election:
             self._count_votes(now)
 
     def _has_lost(self) -> bool:
-        """Whether too many voters have refused this candidate. One that has won the witness keeps it for its time."""
+        """Return True if too many voters rejected us. A candidate that has the witness waits out its time limit."""
         if self.witness is not None and (self.witness.writing or self._witness_granted):
             return False
         return not has_quorum(
@@ -576,7 +579,7 @@ class Election:
         )
 
     def witness_voted(self, now: Instant, term: int) -> None:
-        """The witness has our vote of `term` written on it."""
+        """Count the witness's vote, now that it is stored for `term`."""
         if self.state.role is Role.CANDIDATE and term == self.state.term:
             self._witness_granted = True
             self._count_votes(now)
@@ -589,7 +592,7 @@ class Election:
         else:
             return
         votes = configuration.count(self._has_granted, witness=self._witness_granted)
-        names = [f"node {voter.node}" for voter in sorted(self.granted)]
+        names = [self._out.name(voter.node) for voter in sorted(self.granted)]
         voters = ", ".join(["the witness", *names] if self._witness_granted else names)
         state.lead()
         self._patience = 0

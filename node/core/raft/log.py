@@ -1,7 +1,6 @@
-"""The log of one node: a snapshot and the entries after it, and which votes count at each of them.
+"""The Raft log: a snapshot, the entries after it, and the voter configuration at each index.
 
-The log only remembers. Its callers decide what is appended or truncated: `replication`, the disk witness and a forced
-start. Every change goes through the outbox, so that memory and disk change together.
+Callers decide what to append or truncate. Every change also goes to the outbox, which keeps the store in sync.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ NO_CONFIGURATION = Configuration((), False)
 
 
 class Log:
-    """Entries are counted from `snapshot_index` + 1. Index 0 with term 0 is the empty beginning."""
+    """Entries start at `snapshot_index` + 1. An empty log ends at index 0, term 0."""
 
     __slots__ = ("_configurations", "_entries", "_out", "snapshot")
 
@@ -35,7 +34,7 @@ class Log:
         self._take_in(self._entries)
 
     def _take_in(self, entries: Iterable[Entry]) -> None:
-        """See which votes count from each of these entries on."""
+        """Record the configuration changes in `entries`."""
         for entry in entries:
             command = entry.command
             if isinstance(command, Configure):
@@ -60,7 +59,7 @@ class Log:
 
     @property
     def length(self) -> int:
-        """Entries kept after the snapshot."""
+        """The number of entries after the snapshot."""
         return len(self._entries)
 
     @property
@@ -70,16 +69,16 @@ class Log:
 
     @property
     def quorums(self) -> Quorums:
-        """Which votes count now."""
+        """The configurations in effect. A majority of any one of them is a quorum."""
         return self._configurations[-1][1]
 
     @property
     def configured_at(self) -> int:
-        """The index of the newest change of votes, or of the snapshot."""
+        """The index of the latest configuration change, or of the snapshot."""
         return self._configurations[-1][0]
 
     def quorums_at(self, index: int) -> Quorums:
-        """Which votes count at `index`, which is not before the snapshot."""
+        """Return the configurations in effect at `index`, which must not precede the snapshot."""
         found = self._configurations[0][1]
         for at, quorums in self._configurations:
             if at <= index:
@@ -87,11 +86,11 @@ class Log:
         return found
 
     def configuration_at(self, index: int) -> Configuration:
-        """The newest configuration at `index`, which is not before the snapshot."""
+        """Return the latest configuration at `index`, which must not precede the snapshot."""
         return self.quorums_at(index)[0]
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`; None when it is not (or no longer) in the log."""
+        """Return the term of the entry at `index`, or None if it is compacted or does not exist."""
         if index == self.snapshot_index:
             return self.snapshot_term
         offset = index - self.snapshot_index - 1
@@ -100,45 +99,45 @@ class Log:
         return None
 
     def entry(self, index: int) -> Entry:
-        """The entry at `index`, which must be in the log."""
+        """Return the entry at `index`, which must be in the log."""
         return self._entries[index - self.snapshot_index - 1]
 
     def entries_from(self, index: int, limit: int) -> tuple[Entry, ...]:
-        """At most `limit` entries from `index` on; `index` is after the snapshot."""
+        """Return up to `limit` entries starting at `index`, which must follow the snapshot."""
         offset = index - self.snapshot_index - 1
-        assert offset >= 0, "entries before the snapshot are gone"
+        assert offset >= 0, "the entries were compacted"
         return tuple(self._entries[offset : offset + limit])
 
     def is_behind(self, last_term: int, last_index: int) -> bool:
-        """Whether a log that ends there is at least as new as ours (Raft 5.4.1)."""
+        """Return True if the candidate's log is at least as new as ours (Raft 5.4.1)."""
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
     def append(self, entries: tuple[Entry, ...]) -> None:
-        """Add entries that follow the last one."""
+        """Append entries, which must directly follow the last one."""
         if not entries:
             return
-        assert entries[0].index == self.last_index + 1, "the log has no gaps"
+        assert entries[0].index == self.last_index + 1, "the log must not have gaps"
         self._entries.extend(entries)
         self._take_in(entries)
         self._out.save_append(entries)
 
     def truncate_from(self, index: int) -> None:
-        """Forget entries from `index` on: they were never committed."""
-        assert index > self.snapshot_index, "a snapshot is never undone"
+        """Drop the uncommitted entries from `index` on."""
+        assert index > self.snapshot_index, "cannot truncate into the snapshot"
         del self._entries[index - self.snapshot_index - 1 :]
         while len(self._configurations) > 1 and self._configurations[-1][0] >= index:
             self._configurations.pop()
         self._out.save_truncate(index)
 
     def compact(self, snapshot: Snapshot) -> None:
-        """Replace everything up to `snapshot.index`, which is applied, by the snapshot."""
+        """Replace the applied entries up to `snapshot.index` with the snapshot."""
         del self._entries[: snapshot.index - self.snapshot_index]
         self.snapshot = snapshot
         self._find_configurations()
         self._out.save_snapshot(snapshot, reset_log=False)
 
     def replace(self, snapshot: Snapshot | None, entries: tuple[Entry, ...]) -> None:
-        """Take over another log whole: from a leader's snapshot, or from the witness."""
+        """Replace the whole log with one from a leader or the witness."""
         self.snapshot = snapshot
         self._entries = list(entries)
         self._find_configurations()

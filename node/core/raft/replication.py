@@ -1,9 +1,8 @@
-"""Log replication: a leader sends entries and counts copies; a follower checks and appends (Raft sections 5.3 and 7).
+"""Log replication and commitment (Raft sections 5.3 and 7).
 
-Without a leader, a node may take over a newer log whole: from the witness it has won, or from a node that nominates it.
-
-A copy counts when its store is a voter, and an entry commits only if it is of the leader's own term (5.4.2). The commit
-index moves only here.
+A replica counts only if its store is a voter, and the leader commits only entries of its own term (5.4.2). While there
+is no leader, a node may adopt a newer log from the witness or from a node that nominates it. Only this module advances
+the commit index.
 """
 
 from __future__ import annotations
@@ -22,11 +21,11 @@ from node.core.interface.saved_state import Snapshot
 
 from .state import RaftState
 
-MAX_ENTRIES = 512  # one message stays well under the wire's 4 MiB even with long reasons in every entry
+MAX_ENTRIES = 512  # keeps a message well below gRPC's 4 MiB limit, even if every entry has a long reason
 
 
 class Progress:
-    """What a leader knows of one follower's log."""
+    """The leader's view of one follower's log."""
 
     __slots__ = (
         "answered_at", "commit_sent", "heard_at", "in_flight_since", "match", "next", "probe", "sent_at", "store",
@@ -38,14 +37,14 @@ class Progress:
         self.match = 0
         self.probe = 0
         self.commit_sent = 0
-        self.answered_at = Instant(0)  # when the exchange that was answered last began
-        self.heard_at = Instant(0)  # when it last answered anything
+        self.answered_at = Instant(0)  # when the last acknowledged request was first sent
+        self.heard_at = Instant(0)  # when the last reply of any kind arrived
         self.in_flight_since: Instant | None = None
-        self.sent_at = Instant(0)  # when the exchange under way was last sent
+        self.sent_at = Instant(0)  # when the request in flight was last sent
 
 
 class Replication:
-    """One node's side of replication, leading or following."""
+    """One node's side of replication, as leader or follower."""
 
     __slots__ = ("_delay", "_out", "_probe", "_stuck", "install_database", "progress", "state", "witness_match")
 
@@ -53,54 +52,54 @@ class Replication:
         self.state = state
         self._out = out
         self._delay = timing.delay
-        self.install_database = install  # take over a database; False when the bytes are not one
+        self.install_database = install  # returns False if the bytes are not a valid database
         self.progress: dict[NodeId, Progress] = {}
-        self.witness_match = 0  # how much of our log the witness holds, while we hold the witness
+        self.witness_match = 0  # the witness's match index, while we hold the witness
         self._probe = 0
-        self._stuck = (-1, Instant(0))  # the commit index, and since when it stands there with entries after it
+        self._stuck = (-1, Instant(0))  # the commit index, and since when it has been stuck with entries pending
 
-    # leading
+    # As leader
 
     def start(self) -> None:
-        """We lead a new term: know nothing of the followers' logs."""
+        """Reset all progress at the start of a term as leader."""
         self.progress = {}
         self.witness_match = 0
         self._stuck = (-1, Instant(0))
 
     def propose(self, commands: Sequence[Command]) -> int:
-        """Append commands in our term; returns the index of the last. Only a leader may."""
-        assert self.state.leads, "only a leader proposes"
+        """Append commands to the leader's log and return the index of the last one."""
+        assert self.state.leads, "only the leader can propose"
         index = self.state.log.last_index
         term = self.state.term
         self.state.log.append(tuple(Entry(index + n, term, command) for n, command in enumerate(commands, 1)))
         return self.state.log.last_index
 
     def follower(self, node: NodeId, store: StoreId) -> Progress:
-        """The progress of a follower; starts anew when its saved state is another one."""
+        """Return a follower's progress, resetting it if the follower has a different store."""
         progress = self.progress.get(node)
         if progress is None or progress.store != store:
             progress = self.progress[node] = Progress(store, self.state.log.last_index + 1)
         return progress
 
     def answers_since(self, node: NodeId, store: StoreId, since: Instant) -> bool:
-        """Whether this saved state of a node answered something that was sent at `since` or later."""
+        """Return True if this store of the node has replied to a request sent at or after `since`."""
         if node == self.state.me:
             return store == self.state.store
         progress = self.progress.get(node)
         return progress is not None and progress.store == store and progress.answered_at >= since
 
     def match(self, node: NodeId, store: StoreId) -> int:
-        """Up to where this saved state of a node is known to hold our log; one that we have lost holds nothing."""
+        """Return the match index of this store of the node, or 0 if it is unknown."""
         if node == self.state.me:
             return self.state.log.last_index if store == self.state.store else 0
         progress = self.progress.get(node)
         return progress.match if progress is not None and progress.store == store else 0
 
     def send(self, now: Instant, node: NodeId, store: StoreId) -> None:
-        """Send what the follower lacks (or only the commit index), unless an exchange is under way.
+        """Send a follower its missing entries and the commit index, unless a request is in flight.
 
-        One that is not answered soon is sent again, and remains the same exchange: where an answer always takes longer
-        than that, the one to the first message counts.
+        An unanswered request is resent with the same probe number. On a slow link, the reply to the first copy
+        therefore still counts.
         """
         progress = self.follower(node, store)
         if progress.in_flight_since is None:
@@ -122,13 +121,13 @@ class Replication:
 
     def _whole_database(self, probe: int) -> InstallSnapshot:
         snapshot = self.state.log.snapshot
-        assert snapshot is not None, "what is not in the log is in the snapshot"
+        assert snapshot is not None, "compacted entries require a snapshot"
         return InstallSnapshot(
             self.state.term, snapshot.index, snapshot.term, snapshot.configuration, snapshot.database, probe
         )
 
     def replied(self, now: Instant, sender: NodeId, store: StoreId, reply: AppendReply) -> bool:
-        """Take in a follower's answer. True when there may be something to commit or to send."""
+        """Update a follower's progress from its reply. Return True if the reply reported success."""
         progress = self.progress.get(sender)
         if not self.state.leads or reply.term != self.state.term or progress is None or progress.store != store:
             return False
@@ -145,10 +144,10 @@ class Replication:
         return reply.success
 
     def follow_up(self, now: Instant, node: NodeId, store: StoreId) -> None:
-        """After an answer was taken in and committed what it allowed: send what the follower still lacks.
+        """Send a follower what it still lacks, after its reply has been processed.
 
-        An answer from a disk that the node no longer has is followed by nothing: two disks taking turns in one
-        `Progress` would each begin an exchange of its own, and each answer two more.
+        Replies from a node's previous store are ignored. Otherwise two stores would keep resetting one `Progress`, and
+        each reply would trigger two more requests.
         """
         progress = self.progress.get(node)
         if progress is None or progress.store != store:
@@ -157,14 +156,14 @@ class Replication:
             self.send(now, node, store)
 
     def stalled(self, now: Instant, limit_us: int) -> bool:
-        """Whether entries wait for their commit for so long that somebody whose calls get through should lead."""
+        """Track the commit index, and return True if entries have been pending for `limit_us` without progress."""
         state = self.state
         if state.commit == state.log.last_index or state.commit != self._stuck[0]:
             self._stuck = (state.commit, now)
         return now - self._stuck[1] >= limit_us
 
     def answered_lately(self, now: Instant, limit_us: int) -> bool:
-        """Whether a quorum of nodes has answered something within that time, however late: its calls get through."""
+        """Return True if a quorum of nodes has sent any reply within `limit_us`, however delayed."""
         recent = now - limit_us
         return has_quorum(self.state.log.quorums, lambda voter: self._heard_since(voter, recent), witness=False)
 
@@ -183,7 +182,7 @@ class Replication:
         return configuration.quorum_value(lambda voter: self.match(voter.node, voter.store), witness=witness)
 
     def advance(self) -> bool:
-        """Commit what a quorum holds. True when the commit index moved."""
+        """Commit the entries that a quorum holds. Return True if the commit index advanced."""
         state = self.state
         index = max(self.held_by_quorum(configuration) for configuration in state.log.quorums)
         if index <= state.commit or state.log.term_at(index) != state.term:
@@ -191,22 +190,22 @@ class Replication:
         state.commit = index
         return True
 
-    # following
+    # As follower
 
     def append(self, now: Instant, sender: NodeId, message: AppendEntries) -> None:
-        """AppendEntries from a leader."""
+        """Handle AppendEntries."""
         state, log = self.state, self.state.log
         if message.term < state.term:
             self._out.send(sender, AppendReply(state.term, False, log.last_index, message.probe))
             return
         if not self._rooted(message):
-            state.see_term(message.term, f"entries of node {sender}")
+            state.see_term(message.term, f"AppendEntries from {self._out.name(sender)}")
             state.follow(sender, now)
             self._out.send(sender, AppendReply(state.term, False, 0, message.probe))
             return
         if not self._plausible(message):
             return
-        state.see_term(message.term, f"entries of node {sender}")
+        state.see_term(message.term, f"AppendEntries from {self._out.name(sender)}")
         state.follow(sender, now)
         entries = message.entries
         previous = message.prev_index
@@ -224,7 +223,7 @@ class Replication:
             if term == entry.term:
                 continue
             if term is not None:
-                assert entry.index > state.commit, "a committed entry never changes"
+                assert entry.index > state.commit, "a committed entry must not change"
                 log.truncate_from(entry.index)
             log.append(entries[at:])
             break
@@ -234,11 +233,11 @@ class Replication:
         self._out.send(sender, AppendReply(state.term, True, match, message.probe))
 
     def _rooted(self, message: AppendEntries) -> bool:
-        """Whether our snapshot is known to be part of the leader's log.
+        """Return True if our snapshot is known to be a prefix of the leader's log.
 
-        It is if our log has entries of the leader's force epoch: what is committed is never undone within one. A log of
-        an older epoch may hold what the forced side never had, and then nothing of it counts; an entry that both logs
-        have proves the opposite.
+        That holds if our log has entries from the leader's force epoch, because commits are never undone within an
+        epoch. A log from an older epoch may contain entries that the forced side never had, so it counts only if a
+        common entry proves otherwise.
         """
         log, root = self.state.log, self.state.log.snapshot_index
         if self._of_its_epoch(message.term):
@@ -248,13 +247,13 @@ class Replication:
             return False
         if at > 0:
             return message.entries[at - 1].term == log.snapshot_term
-        return at < 0 or message.prev_term == log.snapshot_term  # behind our snapshot, entries are compared anyway
+        return at < 0 or message.prev_term == log.snapshot_term  # entries after our snapshot are compared anyway
 
     def _plausible(self, message: AppendEntries) -> bool:
-        """Whether a peer that keeps to the rules can have said that; what breaks them is ignored."""
+        """Return False if a correct leader cannot have sent this message."""
         state = self.state
         if state.leads and message.term == state.term:
-            return False  # there is one leader in a term, and we won it
+            return False  # we are the only leader of this term
         for at, entry in enumerate(message.entries, message.prev_index + 1):
             if entry.index != at or entry.term > message.term:
                 return False
@@ -273,7 +272,7 @@ class Replication:
         return max(previous, log.snapshot_index)
 
     def commit_to(self, leader_commit: int) -> bool:
-        """A leader of our term has committed up to here; we follow as far as our log is known to match the leader's."""
+        """Advance the commit index to the leader's, as far as our log is known to match. Return True if it moved."""
         index = min(leader_commit, self.state.verified, self.state.log.last_index)
         if index <= self.state.commit:
             return False
@@ -281,14 +280,14 @@ class Replication:
         return True
 
     def install(self, now: Instant, sender: NodeId, message: InstallSnapshot) -> None:
-        """InstallSnapshot from a leader."""
+        """Handle InstallSnapshot."""
         state, log = self.state, self.state.log
         if message.term < state.term:
             self._out.send(sender, AppendReply(state.term, False, log.last_index, message.probe))
             return
         if state.leads and message.term == state.term:
             return
-        state.see_term(message.term, f"snapshot of node {sender}")
+        state.see_term(message.term, f"InstallSnapshot from {self._out.name(sender)}")
         state.follow(sender, now)
         index = message.last_index
         if index > state.commit or not self._extends_ours(message):
@@ -300,17 +299,17 @@ class Replication:
                 keep = log.entries_from(index + 1, log.length)
             log.replace(snapshot, keep)
             state.commit = index
-            reason = f"node {sender} leads and no longer has the entries we lack"
+            reason = f"the leader, {self._out.name(sender)}, has compacted the entries that this node lacks"
             self._out.fact(FactKind.SNAPSHOT_INSTALLED, reason, index=index, term=message.last_term)
         state.verified = max(state.verified, index)
         self._out.send(sender, AppendReply(state.term, True, max(index, 0), message.probe))
 
-    # without a leader
+    # Without a leader
 
     def nomination(self, last_index: int, last_term: int) -> Nominate:
-        """Our log for a node whose own log ends there: what it lacks, or as much of that as one message takes.
+        """Build a Nominate with the entries missing from a log that ends at (last_index, last_term).
 
-        Where the two logs differ, they do so in a few entries that were never committed.
+        At most MAX_ENTRIES are included. If the logs diverge, they differ only in a few uncommitted entries.
         """
         log = self.state.log
         previous = last_index
@@ -323,20 +322,20 @@ class Replication:
         return Nominate(lacks, self._whole_database(0) if whole else None)
 
     def take_from(self, sender: NodeId, message: Nominate) -> None:
-        """Take over the log that came with a nomination, if it is newer than ours."""
+        """Adopt the log in a nomination if it is newer than ours."""
         log, theirs, whole = self.state.log, message.entries, message.snapshot
         if whole is not None:
             snapshot = Snapshot(whole.last_index, whole.last_term, whole.configuration, whole.database)
             if (theirs.prev_index, theirs.prev_term) == (snapshot.index, snapshot.term):
-                self.take_over(snapshot, theirs.entries, f"node {sender}")
+                self.take_over(snapshot, theirs.entries, self._out.name(sender))
         elif log.snapshot is not None and log.term_at(theirs.prev_index) == theirs.prev_term:
-            self.take_over(log.snapshot, theirs.entries, f"node {sender}")
+            self.take_over(log.snapshot, theirs.entries, self._out.name(sender))
 
-    def take_over(self, snapshot: Snapshot, entries: tuple[Entry, ...], whose: str) -> None:
-        """Take over another log where it is newer than ours: everything that was committed is then in it too.
+    def take_over(self, snapshot: Snapshot, entries: tuple[Entry, ...], source: str) -> None:
+        """Adopt another log if it is newer than ours, in which case it contains every committed entry.
 
-        `entries` follow the snapshot, or one that both logs have. A leader of our term may come back: how far our log
-        matches its log is not known any more.
+        `entries` follow `snapshot`, or an entry that both logs have. `source` names the log's origin. `verified` is
+        reset because the leader of our term may return, and our log may no longer match its log.
         """
         state, log = self.state, self.state.log
         last = entries[-1] if entries else snapshot
@@ -346,9 +345,9 @@ class Replication:
             if not self.install_database(snapshot.database):
                 return
         elif any(log.snapshot_index < e.index <= state.commit and log.term_at(e.index) != e.term for e in entries):
-            return  # whoever says that breaks the rules: a committed entry never changes
+            return  # invalid input: a committed entry never changes
         ours = f"{log.last_term}:{log.last_index}"
-        reason = f"{whose} has entries up to {last.term}:{last.index}, ours end at {ours}"
+        reason = f"the log of {source} ends at {last.term}:{last.index}; this node's ends at {ours}"
         self._out.fact(FactKind.SNAPSHOT_INSTALLED, reason, index=last.index, term=last.term)
         state.verified = 0
         if snapshot.index > state.commit:
@@ -364,9 +363,7 @@ class Replication:
             return
 
     def _extends_ours(self, message: InstallSnapshot) -> bool:
-        """Whether a snapshot that does not go beyond what we know to be committed agrees with our log; see
-        `_rooted`.
-        """
+        """Return True if a snapshot within our committed range agrees with our log. See `_snapshot_matches`."""
         return self._of_its_epoch(message.term) or self.state.log.term_at(message.last_index) == message.last_term
 
     def _of_its_epoch(self, term: int) -> bool:
@@ -375,17 +372,17 @@ class Replication:
         return log.snapshot is None or known
 
     def compact(self, database: Callable[[], bytes], limit: int) -> None:
-        """Write a snapshot of what is applied (the commit index) once the log is longer than `limit`."""
+        """Snapshot the database at the commit index if the log has more than `limit` entries."""
         log = self.state.log
         if log.length <= limit or self.state.commit <= log.snapshot_index:
             return
         index = self.state.commit
         if len(log.quorums_at(index)) > 1:
-            return  # a snapshot names one configuration; the change of votes is over in a moment
+            return  # a snapshot holds only one configuration; wait for the change to finish
         if self._out.is_unsaved(index):
-            return  # the only voter commits at once; an entry that no log on a disk ever had could be checked by nobody
+            return  # a sole voter commits before saving; let the entry reach the store so that it can be verified
         term = log.term_at(index)
-        assert term is not None, "what is committed is in the log"
+        assert term is not None, "the committed entry must be in the log"
         log.compact(Snapshot(index, term, log.configuration_at(index), database()))
         self._out.fact(FactKind.SNAPSHOT_TAKEN, f"the log had more than {limit} entries", index=index)
 

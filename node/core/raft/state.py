@@ -1,7 +1,6 @@
-"""The part of Raft that election and replication share: term, vote, role, leader, commit index.
+"""The Raft state shared by election and replication: term, vote, role, leader and commit index.
 
-Every change of term or vote goes through the outbox, so it is saved before anything that rests on it leaves the node. A
-node becomes a candidate or a leader only by the methods here.
+Every change of term or vote goes through the outbox, so it is saved before any message that depends on it is sent.
 """
 
 from __future__ import annotations
@@ -17,16 +16,16 @@ from node.core.interface.saved_state import SavedState
 from .log import Log
 
 TIMER = "election"
-"""When it runs out, a node that hears no leader may stand. It is set anew when a leader stops leading."""
+"""The election timer. When it fires, a node without a leader may campaign."""
 
 
 class Role(Enum):
-    """What a node is in its term."""
+    """A node's Raft role."""
 
-    FOLLOWER = "follows a leader, or waits for one"
-    PRE_CANDIDATE = "asks whether it could win"
-    CANDIDATE = "stands for election"
-    LEADER = "leads"
+    FOLLOWER = "follower"
+    PRE_CANDIDATE = "pre-candidate"
+    CANDIDATE = "candidate"
+    LEADER = "leader"
 
 
 class RaftState:
@@ -34,7 +33,7 @@ class RaftState:
 
     __slots__ = (
         "_out",
-        "_patience",
+        "_timeout_us",
         "commit",
         "followed",
         "leader",
@@ -50,7 +49,7 @@ class RaftState:
         "voted_for",
     )
 
-    def __init__(self, me: NodeId, saved: SavedState, patience: int, out: Outbox) -> None:
+    def __init__(self, me: NodeId, saved: SavedState, timeout_us: int, out: Outbox) -> None:
         self.me = me
         self.store: StoreId = saved.store
         self.term = saved.term
@@ -60,14 +59,14 @@ class RaftState:
         self.leader = NO_NODE
         self.leader_heard = Instant(0)
         self.followed: tuple[NodeId, int] = (NO_NODE, 0)
-        """The leader that counts on us to refuse others, and its term. A newer term does not end that."""
+        """The leader whose lease depends on our rejecting other candidates, and its term. Survives term changes."""
         self.nominated = False
-        """A voter that cannot win the witness has asked this node to stand."""
+        """A voter that cannot win the witness has asked this node to campaign."""
         self.commit = self.log.snapshot_index
-        self.verified = 0  # our log is known to match the leader's of this term up to here
+        self.verified = 0  # our log is known to match the current leader's up to this index
         self.superseded = ""
-        """Why this life of the service is over: a side with a higher force epoch exists."""
-        self._patience = patience  # how long a node that led listens for another leader, in microseconds
+        """If not empty, why this incarnation must end: a partition with a higher force epoch exists."""
+        self._timeout_us = timeout_us  # how long a former leader waits for a new one before it campaigns
         self._out = out
 
     @property
@@ -76,32 +75,32 @@ class RaftState:
 
     @property
     def votes(self) -> bool:
-        """Whether this saved state is a voter."""
+        """Whether this node's store is a voter."""
         return self.may_count(self.me, self.store)
 
     def may_count(self, node: NodeId, store: StoreId) -> bool:
-        """Whether the vote of a node with this saved state counts, in one of the configurations at least."""
+        """Return True if this store of the node is a voter in any configuration in effect."""
         return any(configuration.has(node, store) for configuration in self.log.quorums)
 
     @property
     def may_stand(self) -> bool:
-        """Whether this node may stand for election. A voter may; so may a node whose vote is taken away by a change
-        that is not known to be committed, one that a voter nominates, and any node where the witness has the only vote.
+        """Whether Raft allows this node to campaign.
 
-        The node that loses its vote may be the only one with the newest log, and is needed until the change is
-        committed (Ongaro's dissertation, 4.2.2). Its own vote counts only in a configuration that has it.
+        Voters and nominated nodes may campaign, and so may any node if the witness has the only vote. A node whose
+        removal is not known to be committed may too, because it may have the only up-to-date log (Ongaro's dissertation
+        4.2.2); its own vote counts only in a configuration that includes it.
 
-        Nobody stands in a force epoch of which its log has no entry: the votes it knows of are not those of the epoch.
+        No node may campaign in a force epoch from which it has no entry, as it does not know that epoch's voters.
         """
         if epoch_of(self.log.last_term) != epoch_of(self.term):
             return False
         newest = self.log.configuration
         if newest.witness and not newest.voters:
-            return True  # whoever has the witness
+            return True  # Disk Only: any node that wins the witness may lead
         return self.votes or self.nominated or self.log.configuration_at(self.commit).has(self.me, self.store)
 
     def see_term(self, term: int, reason: str) -> None:
-        """A newer term exists: follow it. Nothing happens for our own or an older term."""
+        """Become a follower in `term` if it is newer than ours."""
         if term <= self.term:
             return
         if epoch_of(term) > epoch_of(self.term) and self.log.snapshot is not None:
@@ -115,14 +114,14 @@ class RaftState:
         self._out.save_vote(term, NO_NODE)
 
     def vote_for(self, node: NodeId) -> None:
-        """Give our vote in this term; never twice to different nodes."""
-        assert self.voted_for in (NO_NODE, node), "one vote in a term"
+        """Vote for `node` in the current term."""
+        assert self.voted_for in (NO_NODE, node), "already voted for another node in this term"
         if self.voted_for != node:
             self.voted_for = node
             self._out.save_vote(self.term, node)
 
     def stand(self) -> None:
-        """Become candidate of the next term, with our own vote."""
+        """Start the next term as a candidate and vote for ourselves."""
         self.term += 1
         self.voted_for = self.me
         self.leader = NO_NODE
@@ -131,8 +130,8 @@ class RaftState:
         self._out.save_vote(self.term, self.me)
 
     def force(self, term: int) -> None:
-        """Lead the first term of a new force epoch, by an administrator's word instead of votes."""
-        assert epoch_of(term) > epoch_of(self.term), "a forced node outranks whatever it has heard of"
+        """Become leader of the first term of a new force epoch, without an election."""
+        assert epoch_of(term) > epoch_of(self.term), "a forced term must be in a higher epoch"
         self.term = term
         self.voted_for = self.leader = self.me
         self.verified = 0
@@ -140,24 +139,23 @@ class RaftState:
         self._out.save_vote(term, self.me)
 
     def lead(self) -> None:
-        """The votes are there."""
-        assert self.role is Role.CANDIDATE, "only a candidate can win"
+        assert self.role is Role.CANDIDATE, "only a candidate can become leader"
         self.role = Role.LEADER
         self.leader = self.me
 
     def follow(self, leader: NodeId, now: Instant) -> None:
-        """A leader of our term was heard."""
+        """Record a message from the leader of the current term."""
         assert self.role is not Role.LEADER or leader == self.me, "two leaders in one term"
         if self.role is not Role.FOLLOWER:
-            self.resign(f"node {leader} leads term {format_term(self.term)}")
+            self.resign(f"{self._out.name(leader)} is the leader of term {format_term(self.term)}")
         self.leader = leader
         self.leader_heard = now
         self.followed = (leader, self.term)
 
     def resign(self, reason: str) -> None:
-        """Stop leading or standing."""
+        """Step down to follower."""
         if self.role is Role.LEADER:
             self._out.fact(FactKind.LEADER_RESIGNED, reason, term=self.term)
             self.leader = NO_NODE
-            self._out.timer(TIMER, self._out.now + self._patience)
+            self._out.timer(TIMER, self._out.now + self._timeout_us)
         self.role = Role.FOLLOWER
