@@ -35,14 +35,14 @@ class Isolation:
         self.since: Instant | None = None
         """When quorum was lost, or None if the node is not isolated."""
 
-    def look(self) -> None:
+    def update(self) -> None:
         """End the isolation if there is evidence of quorum from after it began."""
         if self.since is not None and self._quorum.evidence > self.since:
             self.since = None
             self._groups.isolated = False
             self._stopped &= {(run.group, run.generation) for run in self._groups.runs.values()}
 
-    def _left_us(self, now: Instant, since: Instant, run: Run) -> int:
+    def _remaining_us(self, now: Instant, since: Instant, run: Run) -> int:
         group = self._database().groups.get(run.group)
         own_ms = group.definition.resiliency_period_ms if group is not None else None
         return resiliency_us(self._properties, own_ms) - (now - since)
@@ -51,9 +51,9 @@ class Isolation:
         """Return the longest time that any running VM may continue without quorum; 0 or less if none may."""
         since = self.since if self.since is not None else now
         runs = [run for run in self._groups.runs.values() if run.phase not in (Phase.WAITING, Phase.ARBITRATING)]
-        return max((self._left_us(now, since, run) for run in runs), default=0)
+        return max((self._remaining_us(now, since, run) for run in runs), default=0)
 
-    def endures(self, now: Instant) -> bool:
+    def keep_running(self, now: Instant) -> bool:
         """Enter or continue isolation and stop the VMs whose period has ended. Return False if no VM has time left."""
         if self.longest_us(now) <= 0:
             return False
@@ -63,7 +63,7 @@ class Isolation:
         roles = False
         for run in tuple(self._groups.runs.values()):
             key = (run.group, run.generation)
-            over = self._left_us(now, self.since, run) <= 0
+            over = self._remaining_us(now, self.since, run) <= 0
             if over and key not in self._stopped and run.phase not in (Phase.WAITING, Phase.ARBITRATING):
                 self._stopped.add(key)
                 roles = roles or run.has_resources

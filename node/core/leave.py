@@ -36,7 +36,6 @@ class Leaving:
         "_me",
         "_nodes",
         "_out",
-        "_patience_us",
         "_planner",
         "_quorum",
         "_replica",
@@ -45,6 +44,7 @@ class Leaving:
         "_settings",
         "_state",
         "_stuck_since",
+        "_timeout_us",
         "_until",
         "alone",
         "can_leave",
@@ -65,12 +65,12 @@ class Leaving:
         quorum: Quorum,
         planner: Planner,
         settings: Settings,
-        patience_us: int,
+        timeout_us: int,
         detection_us: int,
         has_disk: bool,
         out: Outbox,
     ) -> None:
-        self._patience_us = patience_us
+        self._timeout_us = timeout_us
         self._detection_us = detection_us
         self._has_disk = has_disk  # whether the witness is a disk
         self._me = me
@@ -94,13 +94,13 @@ class Leaving:
         self.can_leave: Callable[[], bool] = lambda: True  # whether another node could take any of its groups
 
     @property
-    def asked(self) -> bool:
+    def requested(self) -> bool:
         """Whether an operator has asked this node to stop."""
         return self.ticket is not None
 
     def _stays(self, voter: Voter) -> bool:
         """Return True if a voter is present and is not leaving too."""
-        leaving = self.asked if voter.node == self._me else self._nodes.is_leaving(voter.node)
+        leaving = self.requested if voter.node == self._me else self._nodes.is_leaving(voter.node)
         return self._nodes.is_present(voter) and not leaving
 
     def refusal(self, node: NodeId) -> str | None:
@@ -126,7 +126,7 @@ class Leaving:
     def begin(self, now: Instant, ticket: int) -> None:
         """Start a graceful stop that the leader has approved."""
         self.ticket = ticket
-        self._until = Instant(now + self._patience_us)
+        self._until = Instant(now + self._timeout_us)
         self._out.fact(FactKind.NODE_LEAVING, "an operator is stopping it; its groups move first", node=self._me)
 
     def shut_down(self, now: Instant, ticket: int, limit_us: int) -> None:
@@ -240,8 +240,8 @@ class Leaving:
             return
         if self._replica.member and self._restart is None and not self.alone:
             return
-        if self.asked and (self.alone or not self._replica.member):
-            if self._votes_yet and not self.alone:
+        if self.requested and (self.alone or not self._replica.member):
+            if self._vote_removal_pending and not self.alone:
                 return
             if self._groups.runs:
                 why = "its host is shutting down" if self.host else "this node has left the cluster"
@@ -259,7 +259,7 @@ class Leaving:
             self.ended = True
 
     @property
-    def _votes_yet(self) -> bool:
+    def _vote_removal_pending(self) -> bool:
         """Whether this node still has a vote that is about to be removed.
 
         The others may need the vote until then, for example when there are only two.
@@ -280,9 +280,9 @@ class Leaving:
 
     def _end(self) -> None:
         assert self.ticket is not None, "no stop request is pending"
-        who = "its host is shutting down" if self.host else "an operator stopped it"
-        what = "its VMs were taken offline" if self.alone else "its groups were moved first"
-        self._out.fact(FactKind.SERVICE_STOPPED, f"{who}; {what}", node=self._me)
+        cause = "its host is shutting down" if self.host else "an operator stopped it"
+        outcome = "its VMs were taken offline" if self.alone else "its groups were moved first"
+        self._out.fact(FactKind.SERVICE_STOPPED, f"{cause}; {outcome}", node=self._me)
         self._out.add(Reply(self.ticket, True, "ok", f"{self._out.name(self._me)} has left the cluster"))
         self._out.add(EndProcess())
         self.ended = True

@@ -24,7 +24,8 @@ from .interface.procedure import PREFIX
 from .interface.saved_state import SavedState
 from .interface.view import View
 from .leader.waits import TIMER as GROUPS_TIMER
-from .membership.heartbeats import DIRECT, Peer, shown
+from .membership.heartbeats import DIRECT, Peer
+from .membership.relayed_heartbeats import planning_inputs
 from .migration import handover
 from .migration.offline import within_means
 from .migration.source import TIMER as MIGRATION_TIMER
@@ -43,10 +44,10 @@ from .requests.requests import TIMER as REQUEST_TIMER
 from .status import heartbeat_of, view_of
 
 TICK = "tick"
-STANDSTILL_DELAYS = 2
+STALL_DELAYS = 2
 """A gap of this many heartbeat intervals between events means that the process or its machine was frozen."""
 
-MOST_ROUNDS: Final = 5_000
+MAX_ROUNDS: Final = 5_000
 """The limit on planning rounds per event, which turns an endless planning loop into a crash."""
 
 
@@ -56,7 +57,7 @@ class NodeCore(Parts):
     def __init__(
         self, definition: ClusterDefinition, node: NodeId, saved: SavedState, start: Start = Start.NORMAL
     ) -> None:
-        super().__init__(definition, node, saved, start, Hooks(self._won, self._look_again, self._leave))
+        super().__init__(definition, node, saved, start, Hooks(self._won, self._mark_dirty, self._leave))
         self._dirty = False  # an input of the planner has changed
         self._reported: set[Command] = set()  # reports already proposed; owners repeat them until committed
         self._led = False
@@ -69,17 +70,17 @@ class NodeCore(Parts):
             ev.TimerFired: self._timer,
             ev.MessageReceived: self._message,
             ev.ScsiCompleted: self._scsi,
-            ev.WitnessReplied: self._witness_answered,
+            ev.WitnessReplied: self._witness_replied,
             ev.PathChanged: self._path,
             ev.LinkChanged: self._link,
-            ev.LastWillReceived: self._will,
+            ev.LastWillReceived: self._last_will,
             ev.PeerProbed: self._probed,
             ev.VmStarted: self.groups.vm_started,
             ev.VmPaused: self.migrations.vm_paused,
             ev.MemorySent: self.migrations.memory_sent,
             ev.VmStopped: self._vm_stopped,
             ev.VmChecked: self._vm_checked,
-            ev.ResourceReplied: self._resource_answered,
+            ev.ResourceReplied: self._resource_replied,
             ev.MonitorDied: self._monitor_died,
             ev.VmFrozen: self._vm_frozen,
             ev.VmThawed: self._vm_thawed,
@@ -96,16 +97,16 @@ class NodeCore(Parts):
             RESOURCES_TIMER: self.work.timer,
             MIGRATION_TIMER: self.migrations.timer,
             REQUEST_TIMER: self.requests.timer,
-            GROUPS_TIMER: self._look_again,
+            GROUPS_TIMER: self._mark_dirty,
         }
 
     def handle(self, now: Instant, event: ev.Event) -> Sequence[Effect]:
         """Process one event and return the effects to perform in order. A Save, if any, comes first."""
         if self.leaving.ended:
             return ()
-        stood_still = now - self.out.now > STANDSTILL_DELAYS * self.timing.delay
+        was_frozen = now - self.out.now > STALL_DELAYS * self.timing.delay
         self.out.now = now
-        if stood_still and self.quorum.held:
+        if was_frozen and self.quorum.held:
             self._check_quorum(now)  # before acting on stale quorum, for example by resuming a paused VM
             self._settle(now)
             if self.leaving.ended:
@@ -161,7 +162,7 @@ class NodeCore(Parts):
         """Process a heartbeat. Return True if it may have consequences."""
         known = self.beats.peers.get(beat.node)
         old = known.beat if known is not None else None
-        peer = self.beats.heard(now, route, beat)
+        peer = self.beats.receive(now, route, beat)
         if peer is None:
             return False
         state = self.state
@@ -195,14 +196,14 @@ class NodeCore(Parts):
             return  # invalid input: we are the only leader of this term
         self.state.follow(beat.node, now)
         if beat.quorum:
-            self.quorum.heard_leader(now, beat.node)
-            self.quorum.lost(now)
+            self.quorum.on_leader_heartbeat(now, beat.node)
+            self.quorum.update(now)
         self.replication.commit_to(beat.commit)
 
     def _follower_beat(self, now: Instant, peer: Peer, old: msg.Heartbeat | None, beat: msg.Heartbeat) -> None:
         if beat.last_index < self.state.log.last_index or old is None:
             self.replication.send(now, peer.id, peer.store)
-        if old is None or not beat.member or shown(old) != shown(beat):
+        if old is None or not beat.member or planning_inputs(old) != planning_inputs(beat):
             self._dirty = True
 
     def _message(self, now: Instant, event: ev.MessageReceived) -> None:
@@ -227,17 +228,17 @@ class NodeCore(Parts):
             case msg.InstallSnapshot():
                 self.replication.install(now, sender, message)
             case msg.PreVote():
-                self.election.pre_vote(now, sender, message)
+                self.election.on_pre_vote(now, sender, message)
             case msg.PreVoteReply():
-                self.election.pre_vote_replied(now, sender, store, message)
+                self.election.on_pre_vote_reply(now, sender, store, message)
             case msg.RequestVote():
-                self.election.request_vote(now, sender, message)
+                self.election.on_request_vote(now, sender, message)
             case msg.VoteReply():
-                self.election.vote_replied(now, sender, store, message)
+                self.election.on_vote_reply(now, sender, store, message)
             case msg.TimeoutNow():
-                self.election.transfer(now, sender, message)
+                self.election.on_timeout_now(now, sender, message)
             case msg.Nominate():
-                self.election.nominated(now, sender, message)
+                self.election.on_nominate(now, sender, message)
             case msg.OfferVm():
                 self.incoming.offered(sender, message, busy=message.group in self.groups.runs)
             case msg.VmTaken():
@@ -258,7 +259,7 @@ class NodeCore(Parts):
     def _scsi(self, now: Instant, event: ev.ScsiCompleted) -> None:
         self.procedures.scsi_completed(now, event.token, event.result)
 
-    def _witness_answered(self, now: Instant, event: ev.WitnessReplied) -> None:
+    def _witness_replied(self, now: Instant, event: ev.WitnessReplied) -> None:
         self.procedures.share_replied(now, event.token, event.answer)
 
     def _path(self, now: Instant, event: ev.PathChanged) -> None:
@@ -307,8 +308,8 @@ class NodeCore(Parts):
         self.out.fact(kind, f"the link to network '{event.network}' is {status}", network=event.network)
         self._dirty = True
 
-    def _will(self, now: Instant, event: ev.LastWillReceived) -> None:
-        self.beats.will_heard(event.node, event.incarnation)
+    def _last_will(self, now: Instant, event: ev.LastWillReceived) -> None:
+        self.beats.on_last_will(event.node, event.incarnation)
 
     def _probed(self, now: Instant, event: ev.PeerProbed) -> None:
         self.beats.probed(now, event.node, event.outcome is ev.ProbeOutcome.REFUSED)
@@ -319,7 +320,7 @@ class NodeCore(Parts):
     def _vm_checked(self, now: Instant, event: ev.VmChecked) -> None:
         self.groups.vm_checked(event)
 
-    def _resource_answered(self, now: Instant, event: ev.ResourceReplied) -> None:
+    def _resource_replied(self, now: Instant, event: ev.ResourceReplied) -> None:
         self.work.answered(now, event)
 
     def _monitor_died(self, now: Instant, event: ev.MonitorDied) -> None:
@@ -332,7 +333,7 @@ class NodeCore(Parts):
         self.groups.vm_paused(event.group, event.generation, None)
 
     def _requested(self, now: Instant, event: ev.Requested) -> None:
-        if isinstance(event.request, ev.StopNode) and self.leaving.asked:
+        if isinstance(event.request, ev.StopNode) and self.leaving.requested:
             self.out.add(Reply(event.ticket, False, "busy", "this node is already being stopped"))
             return
         if event.request == ev.StopNode(self.state.me, shutdown=True):
@@ -358,12 +359,12 @@ class NodeCore(Parts):
             for peer in self.beats.peers.values():
                 if not peer.unreachable and self.replication.match(peer.id, peer.store) < state.log.last_index:
                     self.replication.send(now, peer.id, peer.store)
-            if self.leaving.asked or self.leaving.leads_without_vote or self.planner.steps_down:
+            if self.leaving.requested or self.leaving.leads_without_vote or self.planner.steps_down:
                 self._hand_over(now)
             elif self.quorum.handed_over or (self.witness is not None and self.witness.given):
-                self._stand_again(now)
+                self._campaign_again(now)
             limit = self.timing.detection
-            stalled = self.replication.stalled(now, limit) and not self.replication.answered_lately(now, limit)
+            stalled = self.replication.stalled(now, limit) and not self.replication.quorum_replied_within(now, limit)
             if stalled and self.election.needs_no_witness():  # otherwise no other leader could do better
                 state.resign(f"followers send heartbeats but have not acknowledged the entries after {state.commit}")
         if self.leaving.give_up(now):
@@ -373,7 +374,7 @@ class NodeCore(Parts):
         self.groups.check_pending(now)
         self._redirect(now)
 
-    def _stand_again(self, now: Instant) -> None:
+    def _campaign_again(self, now: Instant) -> None:
         """Campaign again after a failed leadership transfer. Only a new term restores the lease and the witness."""
         self.state.resign("no node took over leadership, so this node campaigns again")
         self.out.timer(ELECTION_TIMER, now)
@@ -392,22 +393,23 @@ class NodeCore(Parts):
             self.witness.timer(now)
 
     def _check_quorum(self, now: Instant) -> None:
-        if not self.quorum.lost(now):
-            self.isolation.look()
-            self.quorum.again(now)
+        self.quorum.update(now)
+        if not self.quorum.has_expired(now):
+            self.isolation.update()
+            self.quorum.reset_timer(now)
             return
-        again = self.isolation.since is not None
-        endures = not self.leaving.asked and self.isolation.endures(now)
-        if endures and again:
+        was_isolated = self.isolation.since is not None
+        keeps_running = not self.leaving.requested and self.isolation.keep_running(now)
+        if keeps_running and was_isolated:
             return
         reason = "no heartbeat from a leader with quorum arrived before the lease expired"
         if self.state.leads:
             reason = "too few voters responded before the lease expired"
-        if again:
+        if was_isolated:
             self.leaving.restart("the resiliency period of every VM ended without quorum")
             return
         configuration = self.state.log.configuration
-        if endures:
+        if keeps_running:
             reason += f"; its VMs keep running unmonitored for up to {self.isolation.longest_us(now) // 1000} ms"
         self.out.fact(
             FactKind.QUORUM_LOST,
@@ -416,14 +418,14 @@ class NodeCore(Parts):
             needed=configuration.quorum,
             runs=len(self.groups.runs),
         )
-        if not endures:
+        if not keeps_running:
             self.leaving.restart(f"quorum was lost: {reason}")
         elif self.state.leads:
             self.state.resign(reason)
 
     # Heartbeats and reports
 
-    def _look_again(self, now: Instant) -> None:
+    def _mark_dirty(self, now: Instant) -> None:
         """Make the planner run again."""
         self._dirty = True
 
@@ -470,7 +472,7 @@ class NodeCore(Parts):
         self._reported.clear()
         self.planner.start(now)
         self.quorum.elected(now)
-        self.quorum.lost(now)
+        self.quorum.update(now)
         self._led = True
         self._dirty = True
         self.replication.propose((Noop(),))
@@ -512,7 +514,7 @@ class NodeCore(Parts):
             self._dirty = True
             for node in self.beats.take_lost():
                 self.election.peer_lost(now, node)
-            self.quorum.again(now)  # the deadline may have been extended for that peer's arbitration
+            self.quorum.reset_timer(now)  # the deadline may have been extended for that peer's arbitration
         leads = state.role is Role.LEADER
         if self._led and not leads:
             self._resigned(now)
@@ -535,7 +537,7 @@ class NodeCore(Parts):
         rounds = 0
         while True:
             rounds += 1
-            assert rounds <= MOST_ROUNDS, "planning did not converge"
+            assert rounds <= MAX_ROUNDS, "planning did not converge"
             if state.commit < state.log.last_index:
                 self.replication.advance()
             if replica.applied < state.commit:
@@ -570,7 +572,7 @@ class NodeCore(Parts):
             self.node_status.ignores = self.node_status.ignores and not self.joined
             self.groups.reconcile(now)
             if self.groups.runs:
-                self.quorum.acts(now)
+                self.quorum.on_assignment(now)
             self.requests.look()
 
     def _send_fresh(self) -> bool:
@@ -587,7 +589,7 @@ class NodeCore(Parts):
             self.replication.follow_up(now, *self._replied)
             self._replied = None
         if self.witness is not None:
-            self.witness.look(now)
+            self.witness.poll(now)
         at = (state.log.last_index, state.commit)
         if at == self._announced:
             return

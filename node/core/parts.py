@@ -20,8 +20,8 @@ from .leader.groups import GroupPlanner
 from .leader.planner import Planner
 from .leader.resiliency import Resiliency
 from .leave import Leaving
-from .membership.heartbeats import heartbeats_for
 from .membership.node_status import NodeStatus
+from .membership.relayed_heartbeats import heartbeats_for
 from .migration.source import Migrations
 from .migration.target import Incoming
 from .owner.groups import Groups
@@ -41,7 +41,7 @@ from .requests.clear_reservation import Clearings
 from .requests.cluster import QuorumRequests
 from .requests.requests import Requests
 
-REQUEST_PATIENCE_DELAYS = 120  # in units of SameSubnetDelay; enough for a move with a slow boot
+REQUEST_TIMEOUT_DELAYS = 120  # in units of SameSubnetDelay; enough for a move with a slow boot
 
 
 @value
@@ -67,7 +67,7 @@ class Parts:
         properties = definition.properties
         self.timing = timing = Timing.of(properties)
         self.incarnation = incarnation = Incarnation(saved.incarnation + 1)
-        self.out = out = Outbox(node)
+        self.out = out = Outbox(node, {each.id: each.name for each in definition.nodes})
         self.up_paths: dict[PathName, bool] = dict.fromkeys(definition.paths, False)
         self.procedures = Procedures(out)
         self.state = state = RaftState(node, saved, timing.detection, out)
@@ -78,21 +78,45 @@ class Parts:
         self.replication = replication = Replication(state, timing, out, replica.install)
         self.election = Election(state, replication, timing, self, out, hooks.won)
         self.node_status = node_status = NodeStatus(node, incarnation, state, beats)
-        self.quorum = quorum = Quorum(state, beats, node_status, self.election, timing, out)
+        self.quorum = Quorum(state, beats, node_status, self.election, timing, out)
         node_status.ignores = start is Start.IGNORING
+        self.witness = self.election.witness = self.quorum.witness = self._create_witness(hooks)
+        self._create_planners()
+        self._create_group_owner()
+        self._create_request_handlers(hooks)
+
+    def _create_witness(self, hooks: Hooks) -> Witness | None:
+        lun, kind = self.definition.witness_lun, self.definition.file_witness
+        raft = (self.incarnation, self.state, self.replication, self.election, self.procedures)
+        if lun is not None:
+            return DiskWitness(lun, *raft, self.paths, self.timing, self.out, hooks.witness_progress)
+        if kind is not None:
+            return FileWitness(kind, *raft, self.node_status.is_present, self.timing, self.out, hooks.witness_progress)
+        return None
+
+    def _create_planners(self) -> None:
+        """Create the components that make decisions while this node is the leader."""
+        node, definition, settings, timing, out = self.me, self.definition, self.settings, self.timing, self.out
+        node_status, beats, replica = self.node_status, self.beats, self.replica
         self.group_planner = group_planner = GroupPlanner(node_status, replica.get, definition, settings, timing, out)
         self.resiliency = resiliency = Resiliency(node, settings, timing, node_status, beats, out)
         group_planner.unmonitored = resiliency.unmonitored
         self.planner = Planner(
-            node, incarnation, state, replication, beats, quorum, replica.get, definition, settings, timing,
-            node_status, group_planner, resiliency,
+            node, self.incarnation, self.state, self.replication, beats, self.quorum, replica.get, definition,
+            settings, timing, node_status, group_planner, resiliency,
         )  # fmt: skip
+        self.planner.witness = self.witness
+
+    def _create_group_owner(self) -> None:
+        """Create the components that run this node's groups and access their disks."""
+        node, incarnation, definition, timing, out = self.me, self.incarnation, self.definition, self.timing, self.out
+        properties, replica, quorum = definition.properties, self.replica, self.quorum
         initiator = initiator_name(definition.node_name(node))
-        self.migrations = Migrations(replica.get, settings, timing, out)
+        self.migrations = Migrations(replica.get, self.settings, timing, out)
         self.incoming = Incoming(node, incarnation, replica.get, self.paths, out)
         self.work = Workloads(timing, out)
         has_volumes = bool(definition.volumes)
-        self.redirection = Redirection(node, has_volumes, replica.get, node_status, self.paths, timing, out)
+        self.redirection = Redirection(node, has_volumes, replica.get, self.node_status, self.paths, timing, out)
         self.volumes = Volumes(
             definition.volumes, node, incarnation, initiator, replica.get, self.procedures, self.paths_to_volumes, out
         )
@@ -103,30 +127,24 @@ class Parts:
         )  # fmt: skip
         self.redirection.join(self.volumes.all_direct, self.volumes.any_redirected, self.groups.path_down)
         self.isolation = Isolation(properties, quorum, self.groups, replica.get, out)
-        patience_us = REQUEST_PATIENCE_DELAYS * timing.delay
+
+    def _create_request_handlers(self, hooks: Hooks) -> None:
+        """Create the components that execute operators' requests."""
+        node, definition, timing, out = self.me, self.definition, self.timing, self.out
+        state, replica, node_status, group_planner = self.state, self.replica, self.node_status, self.group_planner
+        timeout_us = REQUEST_TIMEOUT_DELAYS * timing.delay
         self.leaving = Leaving(
-            node, state, replication, replica, node_status, self.groups, quorum, self.planner, settings, patience_us,
-            timing.detection, definition.witness_lun is not None, out,
+            node, state, self.replication, replica, node_status, self.groups, self.quorum, self.planner,
+            self.settings, timeout_us, timing.detection, definition.witness_lun is not None, out,
         )  # fmt: skip
         self.leaving.rules, self.leaving.can_leave = self._rules, self._can_leave
         votes = QuorumRequests(state, node_status, replica.get)
-        self.requests = Requests(node, state, replica.get, patience_us, out, votes, properties)
+        self.requests = Requests(node, state, replica.get, timeout_us, out, votes, definition.properties)
         self.requests.candidates = group_planner.candidates
         self.requests.blocked = group_planner.waits.blocked
         self.requests.may_leave = self.leaving.refusal
         self.requests.leave = hooks.leave
-        self.witness: Witness | None = None
-        if definition.witness_lun is not None:
-            self.witness = DiskWitness(
-                definition.witness_lun, incarnation, state, replication, self.election, self.procedures, self.paths,
-                timing, out, hooks.witness_progress,
-            )  # fmt: skip
-        elif definition.file_witness is not None:
-            self.witness = FileWitness(
-                definition.file_witness, incarnation, state, replication, self.election, self.procedures,
-                node_status.is_present, timing, out, hooks.witness_progress,
-            )  # fmt: skip
-        self.election.witness = quorum.witness = self.planner.witness = votes.witness = self.witness
+        votes.witness = self.witness
 
     def _rules(self) -> str:
         return rules_that_keep(self.me, self.group_planner.candidates(), self.replica.get().groups)
@@ -150,17 +168,17 @@ class Parts:
     def is_present(self, voter: Voter) -> bool:
         return self.node_status.is_present(voter)
 
-    def life(self, node: NodeId) -> Incarnation | None:
+    def incarnation_of(self, node: NodeId) -> Incarnation | None:
         """Return a peer's incarnation, or None if it is unreachable."""
         return self.beats.peers[node].incarnation if self.beats.reachable(node) else None
 
-    def known(self) -> tuple[NodeId, ...]:
+    def peer_ids(self) -> tuple[NodeId, ...]:
         return tuple(self.beats.peers)
 
-    def lease_stands(self, now: Instant) -> bool:
-        return self.quorum.lease_stands(now)
+    def has_lease(self, now: Instant) -> bool:
+        return self.quorum.has_lease(now)
 
-    def may_stand(self) -> bool:
+    def may_campaign(self) -> bool:
         """Return True if this node's circumstances allow it to campaign.
 
         A stopping node defers to any successor that can win. A node with prevented quorum must join first. An evicted
@@ -171,7 +189,7 @@ class Parts:
         may_vote = bool(log.configuration.voters) and log.configuration_at(state.commit).has(self.me, state.store)
         if not state.votes and not may_vote and self.is_evicted():
             return False
-        if self.leaving.asked and self.leaving.successors() and not self.election.log_is_needed:
+        if self.leaving.requested and self.leaving.successors() and not self.election.log_is_needed:
             return False
         return self.may_vote()
 

@@ -52,12 +52,12 @@ def heartbeat_of(core: Parts, now: Instant, audience: NodeId) -> Heartbeat:
         core.replica.member,
         state.term,
         state.leader,
-        state.leads and core.quorum.leader_says(now),
+        state.leads and core.quorum.confirm_quorum(now),
         state.log.last_index,
         state.commit,
         any(core.up_paths.values()),
-        core.leaving.asked,
-        core.beats.hears(now, audience),
+        core.leaving.requested,
+        core.beats.acknowledgements(now, audience),
         tuple(sorted(core.node_status.unlinked)),
         core.node_status.ignores,
         core.node_status.redirected,
@@ -68,11 +68,11 @@ def service_of(core: Parts, now: Instant) -> ServiceState:
     """Return the state of the cluster service."""
     if core.leaving.ended:
         return ServiceState.STOPPED
-    if core.leaving.asked:
+    if core.leaving.requested:
         return ServiceState.STOPPING
     if not core.replica.member:
         return ServiceState.JOINING
-    return ServiceState.UP if now < core.quorum.due() else ServiceState.ISOLATED
+    return ServiceState.UP if now < core.quorum.deadline() else ServiceState.ISOLATED
 
 
 def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
@@ -91,7 +91,7 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
         incarnation=core.incarnation,
         term=state.term,
         leader=state.leader,
-        quorum=now < core.quorum.due(),
+        quorum=now < core.quorum.deadline(),
         commit=state.commit,
         last_index=state.log.last_index,
         nodes=tuple(_node(member, member.id in voting, database.forced) for member in database.members.values()),

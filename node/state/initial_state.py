@@ -14,7 +14,7 @@ from pathlib import Path
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import Incarnation, NodeId, StoreId
-from node.core.database import database
+from node.core.database import bootstrap
 from node.core.interface.saved_state import SavedState
 from runtime.process import durable_files
 
@@ -97,10 +97,10 @@ def _first(marker: Path, definition: ClusterDefinition, node: NodeId, rejoin_emp
     """The first state of a disk that has none; the marker is there before it."""
     if rejoin_empty or marker.exists():
         # Seconds since 1970: above any count of starts that the lost disk can have reached.
-        state = database.wiped(StoreId(secrets.randbits(STORE_BITS)), Incarnation(int(time.time())))
+        state = bootstrap.wiped(StoreId(secrets.randbits(STORE_BITS)), Incarnation(int(time.time())))
         origin = Origin.REJOINED if rejoin_empty else Origin.WIPED
     else:
-        state, origin = database.founded(definition, node), Origin.FOUNDED
+        state, origin = bootstrap.founded(definition, node), Origin.FOUNDED
     _mark(marker, definition, node)
     return state, origin
 

@@ -102,7 +102,7 @@ class Joining:
         """The leader of the newest term, if no other one can have been elected."""
         machines = [m for m in self._world.machines.values() if m.alive and not m.frozen and m.core.state.leads]
         leader = max(machines, key=lambda m: m.core.state.term, default=None)
-        if leader is None or not leader.core.quorum.lease_stands(leader.clock()):
+        if leader is None or not leader.core.quorum.has_lease(leader.clock()):
             return None
         return leader if any(map(partial(self._answered, leader), leader.core.state.log.quorums)) else None
 
@@ -117,7 +117,7 @@ class Joining:
 
     def _waits(self, machine: Machine, leader: Machine) -> bool:
         """Whether a node is no member although nothing is in its way."""
-        if not machine.alive or machine.frozen or machine.core.replica.member or machine.core.leaving.asked:
+        if not machine.alive or machine.frozen or machine.core.replica.member or machine.core.leaving.requested:
             return False
         member = leader.core.replica.database.members.get(machine.node)
         if member is None or member.outside or member.quarantined:

@@ -330,7 +330,7 @@ class Consensus:
         for other in self._world.machines.values():
             if other is machine or not other.alive or other.frozen or epoch_of(other.core.state.term) != epoch:
                 continue  # what a lease promises, it promises within a force epoch
-            if other.core.state.leads and other.core.quorum.lease_stands(other.clock()):
+            if other.core.state.leads and other.core.quorum.has_lease(other.clock()):
                 raise self._broken(f"node {fact.node} was elected while the lease of node {other.node} stands")
 
     def _won(self, machine: NodeProcess, term: int, quorums: Quorums) -> None:
@@ -382,7 +382,7 @@ class PreVotes:
         """
         if transfer:
             self._takes_over[machine.node] = term
-        if machine.core.election.asks_beside:
+        if machine.core.election.parallel_pre_vote:
             return
         self._asked[machine.node, machine.life] = (term, self._world.now)
 
@@ -404,10 +404,10 @@ class PreVotes:
         leader, sticky = core.state.leader, machine.timing.sticky
         if now < self._began[machine.node, machine.life] + sticky and not transfer:
             raise self._broken(f"node {machine.node} would vote for node {asker} right after it started")
-        if core.state.leads and core.quorum.lease_stands(now):
+        if core.state.leads and core.quorum.has_lease(now):
             raise self._broken(f"node {machine.node} leads under its lease and would vote for node {asker}")
         heard = leader not in (NO_NODE, asker, machine.node) and core.reachable(leader)
-        if heard and now - core.state.leader_heard < sticky and not transfer:
+        if heard and now - core.state.leader_contact_at < sticky and not transfer:
             raise self._broken(f"node {machine.node} hears node {leader} lead and would vote for node {asker}")
 
     def route_up(self, fact: Fact) -> None:

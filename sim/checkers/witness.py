@@ -15,7 +15,7 @@ from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, NodeId
 from model.storage.scsi import Nexus
 from node.core.quorum.disk_witness_layout import RECORD_MAGIC, Header, decode_snapshot, record_bytes
-from node.core.quorum.file_witness import Tag, TagRecord
+from node.core.quorum.file_arbitration import Tag, TagRecord
 
 if TYPE_CHECKING:
     from collections.abc import Callable

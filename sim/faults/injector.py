@@ -207,7 +207,9 @@ class FaultInjector:
 
     def quorum(self) -> bool:
         """Return True if some running node has evidence of quorum."""
-        return any(m.alive and not m.frozen and m.clock() < m.core.quorum.due() for m in self._world.machines.values())
+        return any(
+            m.alive and not m.frozen and m.clock() < m.core.quorum.deadline() for m in self._world.machines.values()
+        )
 
     def waits_for(self, fault: Fault | None) -> str:
         """Return what the injector for real processes would wait for before it makes `fault`; "" for nothing.
@@ -416,7 +418,7 @@ class FaultInjector:
         """Return True if a node runs, and a request to stop it or to shut it down has not finished."""
         if not machine.alive:
             return False
-        if machine.core.leaving.asked:
+        if machine.core.leaving.requested:
             return True
         if machine.node not in self._stops:
             return False
@@ -533,7 +535,7 @@ class FaultInjector:
         forced quorum; no protocol mends that, only an operator who forces quorum.
         """
         machines, leader = self._world.machines, self.leader()
-        if leader is None or not leader.core.quorum.lease_stands(leader.clock()):
+        if leader is None or not leader.core.quorum.has_lease(leader.clock()):
             return False
         others = [m for m in machines.values() if m.node != node]
         if epoch_of(machines[node].saved.term) > max((epoch_of(m.saved.term) for m in others), default=0):

@@ -13,7 +13,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NO_NODE, US_PER_MS, Generation, NodeId, PathName
 from model.cluster.votes import Quorums
 from model.storage.scsi import FullStatus, Nexus, Registration, Result
-from node.core.database.database import founded
+from node.core.database.bootstrap import founded
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
 from node.core.interface.effects import saved_after

@@ -11,7 +11,7 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId, VmHealth
 from model.storage.damage import Damage
-from node.core.database.database import founded
+from node.core.database.bootstrap import founded
 from node.core.guest import interface as gio
 from node.core.guest.health import InjectedFaults
 from node.core.interface import effects as ef

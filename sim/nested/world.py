@@ -14,7 +14,7 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition, GroupDefinition
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.storage.journal import JOURNAL_LBA, decode
-from node.core.database.database import founded
+from node.core.database.bootstrap import founded
 from node.core.guest import interface as gio
 from node.core.interface import effects as ef
 from node.core.interface.saved_state import SavedState

@@ -14,7 +14,7 @@ from model.cluster.vocabulary import Incarnation, Instant, NodeId, PathName, Sto
 from model.cluster.votes import Quorums
 from model.history.facts import Fact
 from model.storage.scsi import UNKNOWN, Result
-from node.core.database.database import wiped
+from node.core.database.bootstrap import wiped
 from node.core.guest import interface as gio
 from node.core.interface import effects as ef
 from node.core.interface import events as ev

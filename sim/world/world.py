@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S, NodeId
-from node.core.database.database import founded
+from node.core.database.bootstrap import founded
 
 from .array import SimArray
 from .interface import Watcher

@@ -236,19 +236,13 @@ def a_removed_life_is_taken_in_again(patch: Patch) -> None:
 @breaks("no quorum, no VMs")
 def the_loss_of_quorum_is_not_noticed(patch: Patch) -> None:
     """A node without quorum goes on."""
-    real = Quorum.lost
-
-    def lost(self: Quorum, now: Instant) -> bool:
-        real(self, now)
-        return False
-
-    patch.set(Quorum, "lost", lost)
+    patch.set(Quorum, "has_expired", lambda *_: False)
 
 
 @breaks("a leader vouches for quorum only while it has it")
 def a_leader_always_vouches_for_quorum(patch: Patch) -> None:
     """A leader tells its followers that quorum stands, whether it does or not."""
-    patch.set(Quorum, "leader_says", lambda *_: True)
+    patch.set(Quorum, "confirm_quorum", lambda *_: True)
 
 
 # the guest

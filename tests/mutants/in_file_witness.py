@@ -12,8 +12,9 @@ from model.storage import witness_file as model_share
 from model.storage.witness_file import ReadFile, ShareOutcome, ShareReply, ShareRequest, StoredFile, WriteFile
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import ShareCall, ShareSteps
-from node.core.quorum import file_witness
-from node.core.quorum.file_witness import FileWitness, Owner, Seen, Tag, TagRecord, look
+from node.core.quorum import file_arbitration, file_witness
+from node.core.quorum.file_arbitration import Owner, Tag, TagRecord, VersionedRecord, read_record
+from node.core.quorum.file_witness import FileWitness
 from node.core.quorum.witness import ArbitrationResult, HoldState
 from sim.world import witness_file as sim_share
 from tests.mutants.patching import Patch, breaks
@@ -41,31 +42,32 @@ def the_tag_is_not_looked_at(patch: Patch) -> None:
 @breaks("an UNKNOWN is never taken for DONE")
 def an_unknown_write_to_the_file_is_taken_for_done(patch: Patch) -> None:
     """A vote or a tag that had no answer counts as written."""
-    real = file_witness.change
+    real = file_arbitration.change
 
     def change(
-        out: Outbox, seen: Seen, to: Callable[[TagRecord], TagRecord | None]
-    ) -> ShareSteps[Seen | ArbitrationResult]:
+        out: Outbox, seen: VersionedRecord, to: Callable[[TagRecord], TagRecord | None]
+    ) -> ShareSteps[VersionedRecord | ArbitrationResult]:
         new = to(seen.record)
         if new is None or new == seen.record:
             return ArbitrationResult.NO if new is None else seen
         answer = yield ShareCall(WriteFile(new.encode(), seen.version))
         if answer.outcome is not ShareOutcome.CHANGED:
-            return Seen(new, answer.version)
-        found = yield from look()
+            return VersionedRecord(new, answer.version)
+        found = yield from read_record()
         return found if isinstance(found, ArbitrationResult) else (yield from real(out, found, to))
 
+    patch.set(file_arbitration, "change", change)
     patch.set(file_witness, "change", change)
 
 
 @breaks("a challenger gives the owner time to defend")
 def a_challenger_of_the_file_does_not_wait(patch: Patch) -> None:
     """A challenger takes the file as soon as its name stands in it."""
-    real = file_witness.hold
+    real = file_arbitration.hold
 
     def hold(
         out: Outbox, me: Owner, _: int, may_form: Callable[[Tag], bool], needed: Callable[[], bool]
-    ) -> ShareSteps[tuple[ArbitrationResult, Seen | None, Instant]]:
+    ) -> ShareSteps[tuple[ArbitrationResult, VersionedRecord | None, Instant]]:
         return real(out, me, 1, may_form, needed)
 
     patch.set(file_witness, "hold", hold)
@@ -95,7 +97,7 @@ def the_file_votes_again(patch: Patch) -> None:
         record = real(data)
         return record and record.voted(min(record.term, record.tag_term), record.vote)
 
-    patch.set(file_witness, "TagRecord", type("Forgetful", (TagRecord,), {"decode": staticmethod(decode)}))
+    patch.set(file_arbitration, "TagRecord", type("Forgetful", (TagRecord,), {"decode": staticmethod(decode)}))
 
 
 FILE_WITNESS = (

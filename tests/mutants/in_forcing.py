@@ -86,17 +86,17 @@ def a_forced_node_keeps_the_old_voters(patch: Patch) -> None:
 @breaks("what another side committed is thrown away when it joins the forced one")
 def an_older_epochs_log_is_taken_for_a_part(patch: Patch) -> None:
     """A follower believes that its snapshot is part of the leader's log, whichever epoch it is from."""
-    patch.set(Replication, "_of_its_epoch", lambda *_: True)
+    patch.set(Replication, "_shares_epoch", lambda *_: True)
 
 
 @breaks("nobody stands in an epoch of which its log has nothing")
 def old_votes_elect_in_a_new_epoch(patch: Patch) -> None:
     """Nodes that yielded hold an election among themselves, by the votes of their old side."""
 
-    def may_stand(self: RaftState) -> bool:
+    def may_campaign(self: RaftState) -> bool:
         return self.votes or self.log.configuration_at(self.commit).has(self.me, self.store)
 
-    patch.set(RaftState, "may_stand", property(may_stand))
+    patch.set(RaftState, "may_campaign", property(may_campaign))
 
 
 @breaks("a start is forced once")

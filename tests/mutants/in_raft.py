@@ -70,24 +70,24 @@ def a_vote_can_be_given_twice(patch: Patch) -> None:
 @breaks("a leader has everything that was committed")
 def any_log_may_lead(patch: Patch) -> None:
     """Votes are given without looking at the candidate's log."""
-    patch.set(Log, "is_behind", lambda *_: True)
+    patch.set(Log, "candidate_is_up_to_date", lambda *_: True)
 
 
 @breaks("a vote counts in the term it was given in")
 def votes_of_any_term_count(patch: Patch) -> None:
     """A candidate counts late votes of its earlier candidacies."""
-    real = Election.vote_replied
+    real = Election.on_vote_reply
 
     def vote_replied(self: Election, now: Instant, sender: NodeId, store: StoreId, reply: VoteReply) -> None:
         real(self, now, sender, store, replace(reply, term=self.state.term))
 
-    patch.set(Election, "vote_replied", vote_replied)
+    patch.set(Election, "on_vote_reply", vote_replied)
 
 
 @breaks("a pre-vote promises nothing")
 def pre_votes_are_counted_as_votes(patch: Patch) -> None:
     """A candidate leads as soon as its pre-vote is won."""
-    real = Election._stand
+    real = Election._campaign
 
     def stand(self: Election, now: Instant) -> None:
         would = set(self.granted)
@@ -96,7 +96,7 @@ def pre_votes_are_counted_as_votes(patch: Patch) -> None:
             self.granted |= would
             self._count_votes(now)
 
-    patch.set(Election, "_stand", stand)
+    patch.set(Election, "_campaign", stand)
 
 
 @breaks("quorum is more than half of the votes")
@@ -269,7 +269,7 @@ def a_restarted_voter_votes_at_once(patch: Patch) -> None:
 
     def start(self: Election, now: Instant) -> None:
         real(self, now)
-        self._quiet_until = now
+        self._no_votes_until = now
 
     patch.set(Election, "start", start)
 
@@ -277,9 +277,9 @@ def a_restarted_voter_votes_at_once(patch: Patch) -> None:
 @breaks("a lease ends before anybody else can be elected")
 def the_lease_is_longer_than_the_election(patch: Patch) -> None:
     """A leader counts on its followers for three times as long."""
-    real = Quorum.lease_stands
+    real = Quorum.has_lease
 
-    def lease_stands(self: Quorum, now: Instant) -> bool:
+    def has_lease(self: Quorum, now: Instant) -> bool:
         timing = self._timing
         self._timing = replace(timing, lease=3 * timing.lease)
         try:
@@ -287,7 +287,7 @@ def the_lease_is_longer_than_the_election(patch: Patch) -> None:
         finally:
             self._timing = timing
 
-    patch.set(Quorum, "lease_stands", lease_stands)
+    patch.set(Quorum, "has_lease", has_lease)
 
 
 @breaks("a lease counts from when the heartbeat was sent (decision 0007)")
@@ -298,7 +298,7 @@ def the_lease_counts_from_the_answer(patch: Patch) -> None:
         peer = self._beats.peers.get(voter.node)
         if voter.node == self._state.me:
             return self._out.now
-        return NEVER if peer is None or peer.store != voter.store else peer.last_heard
+        return NEVER if peer is None or peer.store != voter.store else peer.last_seen
 
     patch.set(Quorum, "_echoed_at", echoed_at)
 
@@ -356,7 +356,7 @@ def votes_change_before_the_last_change_is_committed(patch: Patch) -> None:
 @breaks("votes change only where the evidence for quorum goes on (decision 0011)")
 def votes_count_before_there_is_evidence(patch: Patch) -> None:
     """A leader lets new votes count that have echoed nothing yet, and loses quorum by its own plan."""
-    patch.set(Quorum, "would_stand", lambda *_: True)
+    patch.set(Quorum, "would_keep_quorum", lambda *_: True)
 
 
 @breaks("every life of a node's service has an incarnation of its own")
@@ -374,13 +374,13 @@ def the_incarnation_does_not_rise(patch: Patch) -> None:
 @breaks("only the leader can ask a node to stand while others still hear it")
 def everybody_claims_that_the_leader_asked(patch: Patch) -> None:
     """Every candidate says that the leader has handed over to it."""
-    real = Election._stand
+    real = Election._campaign
 
     def stand(self: Election, now: Instant) -> None:
-        self._takes_over = self.state.term
+        self._transfer_term = self.state.term
         real(self, now)
 
-    patch.set(Election, "_stand", stand)
+    patch.set(Election, "_campaign", stand)
 
 
 RAFT = (

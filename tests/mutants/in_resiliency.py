@@ -23,7 +23,7 @@ def an_isolated_node_runs_its_vms_for_ever(patch: Patch) -> None:
             self.since = now
         return self.since is not None
 
-    patch.set(Isolation, "endures", endures)
+    patch.set(Isolation, "keep_running", endures)
 
 
 @breaks("quarantine ends")

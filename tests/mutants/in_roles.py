@@ -77,7 +77,7 @@ def late_reports_count(patch: Patch) -> None:
             return False
         return by.state is not self.state or by.resources != tuple((r.name, r.state) for r in self.resources)
 
-    patch.set(Group, "news", news)
+    patch.set(Group, "is_new_report", news)
 
 
 @breaks("a role that its node does not own any more is ended")

@@ -15,7 +15,7 @@ from node.core.interface.messages import Entry
 from node.core.interface.outbox import Outbox
 from node.core.interface.saved_state import SavedState
 from node.core.leader.planner import Planner
-from node.core.quorum.witness import Steadiness
+from node.core.quorum.witness import WitnessHealth
 from node.core.raft.log import Log
 from node.core.raft.replication import Replication
 from tests.mutants.patching import Patch, breaks
@@ -43,11 +43,11 @@ def node_weights_become_votes_at_once(patch: Patch) -> None:
 def a_slow_answer_takes_the_vote(patch: Patch) -> None:
     """The witness has its vote taken as soon as one answer is late."""
 
-    def look(self: Steadiness, now: Instant, usable: bool, coming: bool) -> bool:
-        self.counted_on = None if coming and not usable else usable
+    def look(self: WitnessHealth, now: Instant, usable: bool, coming: bool) -> bool:
+        self.healthy = None if coming and not usable else usable
         return False
 
-    patch.set(Steadiness, "look", look)
+    patch.set(WitnessHealth, "update", look)
 
 
 @breaks("while a change of votes is provisional, a majority of the votes before is a quorum (decision 0021)")
@@ -59,7 +59,7 @@ def new_votes_count_alone_at_once(patch: Patch) -> None:
             if isinstance(entry.command, Configure):
                 self._configurations.append((entry.index, (entry.command.configuration,)))
 
-    patch.set(Log, "_take_in", take_in)
+    patch.set(Log, "_track_configurations", take_in)
 
 
 @breaks("new votes count alone once a majority of them has the change (decision 0021)")

@@ -15,8 +15,9 @@ from node.core.fencing.reservation import look
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps, Wait
 from node.core.node import NodeCore
-from node.core.quorum import disk_witness
-from node.core.quorum.disk_witness import Content, DiskWitness
+from node.core.quorum import disk_arbitration, disk_witness
+from node.core.quorum.disk_arbitration import Content
+from node.core.quorum.disk_witness import DiskWitness
 from node.core.quorum.disk_witness_layout import blocks_of, new_image
 from node.core.quorum.witness import ArbitrationResult, HoldState
 from node.core.raft.election import Election
@@ -39,7 +40,7 @@ def two_challengers_on_one_side(patch: Patch) -> None:
         if self.state.role is not Role.PRE_CANDIDATE:
             return
         if len(self.granted) >= configuration.quorum:
-            self._stand(now)
+            self._campaign(now)
             return
         wanted = configuration.witness and len(self.granted) + 1 >= configuration.quorum
         if wanted and self.witness is not None and not self.witness.arbitrating:
@@ -87,7 +88,7 @@ def the_witness_vote_counts_before_it_is_written(patch: Patch) -> None:
 
     def cast(self: DiskWitness, now: Instant, term: int) -> None:
         if self.hold is HoldState.HELD and not self._procedures.active("witness-write"):
-            voted = partial(self._election.witness_voted, term=term)
+            voted = partial(self._election.on_witness_vote, term=term)
             self._procedures.start(now, "witness-write", nothing(), lambda at, _: voted(at))
 
     patch.set(DiskWitness, "cast", cast)
@@ -96,7 +97,7 @@ def the_witness_vote_counts_before_it_is_written(patch: Patch) -> None:
 @breaks("a challenger gives the owner time to defend")
 def a_challenger_does_not_wait(patch: Patch) -> None:
     """A challenger preempts the owner of the witness at once."""
-    real = disk_witness.hold
+    real = disk_arbitration.hold
 
     def hold(
         out: Outbox, paths: Paths, lun: LunId, key: ReservationKey, _: int, needed: Callable[[], bool]
@@ -177,7 +178,7 @@ def the_witness_copy_counts_before_it_is_written(patch: Patch) -> None:
 @breaks("an UNKNOWN is never taken for GOOD")
 def an_unknown_write_to_the_witness_is_taken_for_good(patch: Patch) -> None:
     """A write to the witness that had no answer counts as written."""
-    real = disk_witness.write
+    real = disk_arbitration.write
 
     def write(paths: Paths, lun: LunId, lba: int, data: bytes) -> Steps[Status]:
         status = yield from real(paths, lun, lba, data)
@@ -202,9 +203,9 @@ def the_header_is_written_before_the_image(patch: Patch) -> None:
         term, last = state.term, state.log.last_index
 
         def steps() -> Steps[Status]:
-            status = yield from disk_witness.write(self._paths, self._lun, 0, header.encode())
+            status = yield from disk_arbitration.write(self._paths, self._lun, 0, header.encode())
             if status is Status.GOOD:
-                status = yield from disk_witness.write(self._paths, self._lun, image.lba, image.data)
+                status = yield from disk_arbitration.write(self._paths, self._lun, image.lba, image.data)
             return status
 
         def done(at: Instant, status: Status) -> None:

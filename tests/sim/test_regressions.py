@@ -132,7 +132,7 @@ def disk_only_with_evicted_node(*properties: tuple[str, int]) -> tuple[Lab, Mach
 # Elections
 
 
-@fails_with(Parts, "may_stand", "self.leaving.successors()", "(self.leaving.host or self.leaving.successors())")
+@fails_with(Parts, "may_campaign", "self.leaving.successors()", "(self.leaving.host or self.leaving.successors())")
 def test_voters_that_all_shut_down_still_campaign() -> None:
     """Each left it to the other, and both lost quorum."""
     host_shutdown.test_hosts_that_shut_down_elect_a_leader_where_no_other_voter_stays()
@@ -150,7 +150,7 @@ def test_arbitrating_node_votes_for_a_candidate() -> None:
     assert desk.vote(2, 2).granted
 
 
-@fails_with(Election, "_counts_on_us", "self.state.followed[0]", "self.state.leader")
+@fails_with(Election, "_lease_holder", "self.state.followed[0]", "self.state.leader")
 def test_newer_term_does_not_release_a_voter_from_the_leaders_lease() -> None:
     """The voter forgot its leader when it saw a newer term, and helped to elect another under that leader's lease."""
     desk = Desk(cluster(3))
@@ -160,7 +160,7 @@ def test_newer_term_does_not_release_a_voter_from_the_leaders_lease() -> None:
     assert not desk.pre_vote(3, 3).granted
 
 
-@fails_with(Election, "_stand_aside", "self.witness.release(now)", "pass")
+@fails_with(Election, "_withdraw", "self.witness.release(now)", "pass")
 def test_node_releases_the_witness_after_reading_that_it_has_no_vote() -> None:
     """It kept the witness from the voters that needed it."""
     world = running(Plan(nodes=3, vms=0, properties=SHORT_LOG))
@@ -190,7 +190,7 @@ def test_stale_voter_nominates_the_non_voter_that_has_the_last_entry() -> None:
     assert anyone_leads(world)
 
 
-@fails_with(Parts, "may_stand", "self.is_evicted()", "self.replica.evicted")
+@fails_with(Parts, "may_campaign", "self.is_evicted()", "self.replica.evicted")
 def test_node_that_was_added_again_campaigns_although_its_snapshot_has_it_evicted() -> None:
     """After a restart only the snapshot is applied; the entry that added the node is later in the log."""
     world, node = disk_only_with_evicted_node(*SHORT_LOG)
@@ -270,7 +270,7 @@ def test_leader_has_no_evidence_of_quorum_from_its_lost_store() -> None:
     """The same for the lease."""
     desk = Desk(cluster(3))
     configuration = lost_store_of(desk)
-    assert not desk.core.quorum.would_stand(desk.now, configuration)
+    assert not desk.core.quorum.would_keep_quorum(desk.now, configuration)
 
 
 @fails_with(Electorate, "was_wiped", "return ", "return voter.node != self.leader and ")
@@ -330,7 +330,7 @@ def test_stop_does_not_count_a_witness_that_has_just_died() -> None:
     voters_and_witness.test_stop_with_dynamic_quorum_succeeds_without_the_witness(dead_for_s=0)
 
 
-@fails_with(DiskWitness, "_anew", " or waited_for", "")
+@fails_with(DiskWitness, "_reacquire", " or waited_for", "")
 def test_candidate_arbitrates_again_when_a_witness_write_times_out() -> None:
     """The election waits for the arbitration, so the failed write must not end it silently."""
     machine = leader(running(Plan(nodes=2, vms=0)))
@@ -350,16 +350,16 @@ def test_witness_that_returns_with_its_vote_starts_with_a_clean_record() -> None
     assert witness is not None
     inject(world, FaultKind.SAN_KILL)
     wait(world, 40)
-    health = [planner._counts_on_witness.counted_on]
+    health = [planner._counts_on_witness.healthy]
     inject(world, FaultKind.SAN_START)
     for _ in range(60):
         if not witness.usable(leader(world).clock()):
             wait(world, 1)
     wait(world, 2)
-    assert [*health, planner._counts_on_witness.counted_on] == [False, True]
+    assert [*health, planner._counts_on_witness.healthy] == [False, True]
 
 
-@fails_with(Witness, "coming", "!= self._state.term", "!= self._state.term and self._out.now < self.lease_until()")
+@fails_with(Witness, "pending", "!= self._state.term", "!= self._state.term and self._out.now < self.lease_until()")
 def test_witness_has_not_failed_while_its_first_write_is_slow() -> None:
     """The proof of ownership may expire before a slow array completes the first write of a term."""
     machine = leader(running(Plan(nodes=2, vms=0)))
@@ -367,13 +367,13 @@ def test_witness_has_not_failed_while_its_first_write_is_slow() -> None:
     assert witness is not None
     witness._written_term = 0
     witness.defended_at = Instant(machine.core.out.now - witness.challenge)
-    assert witness.coming
+    assert witness.pending
 
 
 # Groups and volumes
 
 
-@fails_with(Isolation, "endures", "(Phase.WAITING, Phase.ARBITRATING)", "(Phase.STOPPING,)")
+@fails_with(Isolation, "keep_running", "(Phase.WAITING, Phase.ARBITRATING)", "(Phase.STOPPING,)")
 def test_isolated_node_ends_a_role_that_was_going_offline() -> None:
     """The role has no resiliency period, although the VM beside it keeps the cluster service running."""
     world = running(Plan(nodes=3, vms=1, witness=False, profile="ws2016", roles=1), 3, 3)

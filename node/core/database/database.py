@@ -21,7 +21,6 @@ from model.cluster.vocabulary import (
     GroupState,
     Incarnation,
     NodeId,
-    StoreId,
 )
 from model.cluster.votes import Configuration, Voter
 from model.formats.canonical_json import dump, load
@@ -62,7 +61,6 @@ from node.core.interface.commands import (
     SetWeight,
     UseWitness,
 )
-from node.core.interface.saved_state import SavedState, Snapshot
 
 from .records import NO_MEMORY, Group, Image, Member, Volume, fresh
 
@@ -217,7 +215,7 @@ class Database:
         """Return the groups that the node is bringing online, sorted by name."""
         return self._named(self.group_index.pending.get(node))
 
-    def in_question(self, able: Container[NodeId]) -> list[Group]:
+    def needing_attention(self, able: Container[NodeId]) -> list[Group]:
         """Return the groups that may need a decision, sorted by name: all except those at rest on `able` nodes."""
         names = self.group_index.watched
         for node, owned in self.group_index.owned.items():
@@ -254,17 +252,17 @@ class Database:
             case PauseNode():
                 changed = self._pause(command)
             case ChangeGroup():
-                changed = self._rewrite(command)
+                changed = self._change_definition(command)
             case EndDrain():
                 changed = self._end_drain(command)
             case PutRule() | DropRule():
                 before = self.rules
-                self.rules = self._ruled(command)
+                self.rules = self._rules_after(command)
                 changed = self.rules != before
             case SetWeight():
-                changed = self._weigh(command)
+                changed = self._set_weight(command)
             case EvictMember() | AddMember():
-                changed = self._belong(command)
+                changed = self._evict_or_add(command)
             case SetProperty(name, value):
                 before_changes, self.changes = self.changes, self.with_property(name, value)
                 changed = self.changes != before_changes
@@ -279,9 +277,9 @@ class Database:
                 if after is not None:
                     self.members[after.id] = after
             case AssignVolume():
-                changed = self._coordinate(command)
+                changed = self._assign_coordinator(command)
             case SetResource() | FailNow():
-                changed = self._ask(command)
+                changed = self._apply_resource_request(command)
             case MoveOffline() | FailPlacement():
                 changed = self._change_offline_group(command)
             case MoveTogether(moves):
@@ -302,11 +300,11 @@ class Database:
     def _force(self, command: ForceQuorum) -> bool:
         self.epoch = command.epoch
         self.forced = True
-        least = first_generation(command.epoch)
+        minimum = first_generation(command.epoch)
         for group in tuple(self.groups.values()):
-            self._put(group.outranking(least))
+            self._put(group.outranking(minimum))
         for member in tuple(self.members.values()):
-            self.members[member.id] = replace(member, admission=max(member.admission, least))
+            self.members[member.id] = replace(member, admission=max(member.admission, minimum))
         return self._form(command.reason)
 
     def _form(self, reason: str, *, offline: bool = False) -> bool:
@@ -340,7 +338,7 @@ class Database:
                 self._put(group.taken_offline("node", command.reason, waiting=group.waiting))
         return True
 
-    def _rewrite(self, command: ChangeGroup) -> bool:
+    def _change_definition(self, command: ChangeGroup) -> bool:
         group = self.groups.get(command.group)
         if group is None:
             return False
@@ -355,8 +353,8 @@ class Database:
 
     def _pause(self, command: PauseNode) -> bool:
         member = self.members.get(command.node)
-        asked_again = member is not None and member.paused == command.paused and not command.drain
-        if member is None or (asked_again and (command.paused or command.failback is not Failback.IMMEDIATE)):
+        unchanged = member is not None and member.paused == command.paused and not command.drain
+        if member is None or (unchanged and (command.paused or command.failback is not Failback.IMMEDIATE)):
             return False
         self.members[member.id] = member.paused_by(command)
         if not command.paused and command.failback is Failback.NO_FAILBACK:
@@ -365,7 +363,7 @@ class Database:
                     self._put(replace(group, home=NO_NODE))
         return True
 
-    def _ruled(self, command: PutRule | DropRule) -> tuple[AffinityRule, ...]:
+    def _rules_after(self, command: PutRule | DropRule) -> tuple[AffinityRule, ...]:
         """Return the rules after the command. A replaced rule keeps its position; a new rule goes last."""
         if isinstance(command, DropRule):
             return tuple(rule for rule in self.rules if rule.name != command.name)
@@ -374,25 +372,25 @@ class Database:
             return tuple(new if rule.name == new.name else rule for rule in self.rules)
         return (*self.rules, new)
 
-    def _weigh(self, command: SetWeight) -> bool:
+    def _set_weight(self, command: SetWeight) -> bool:
         member = self.members.get(command.node)
         if member is None or member.weight == command.weight or command.weight not in (0, 1):
             return False
         self.members[member.id] = replace(member, weight=command.weight)
         return True
 
-    def goes_on_without(self, node: NodeId) -> bool:
+    def has_other_member(self, node: NodeId) -> bool:
         """Return True if another member is up, so that `node` can be evicted."""
         return any(other.up and not other.outside for other in self.members.values() if other.id != node)
 
-    def _belong(self, command: EvictMember | AddMember) -> bool:
+    def _evict_or_add(self, command: EvictMember | AddMember) -> bool:
         """Evict or add a node.
 
         The last node is never evicted. The leader may have accepted two evictions before either was committed, and
         applying both would leave no node that can lead.
         """
         member, evicts = self.members.get(command.node), isinstance(command, EvictMember)
-        if member is None or member.outside is evicts or (evicts and not self.goes_on_without(member.id)):
+        if member is None or member.outside is evicts or (evicts and not self.has_other_member(member.id)):
             return False
         self.members[member.id] = replace(member, outside=False) if member.outside else member.evicted()
         return True
@@ -404,7 +402,7 @@ class Database:
         self.members[member.id] = replace(member, drain=command.status)
         return True
 
-    def _coordinate(self, command: AssignVolume) -> bool:
+    def _assign_coordinator(self, command: AssignVolume) -> bool:
         volume, member = self.volumes.get(command.volume), self.members.get(command.owner)
         if volume is None or member is None or not member.up or volume.changes != command.seen:
             return False
@@ -413,15 +411,15 @@ class Database:
         )
         return True
 
-    def _ask(self, command: SetResource | FailNow) -> bool:
+    def _apply_resource_request(self, command: SetResource | FailNow) -> bool:
         group = self.groups.get(command.group)
         if group is None:
             return False
-        changed = group.asked(command)
+        changed = group.with_resource_request(command)
         self._put(changed)
         return changed != group
 
-    def _handed(self, group: Group, command: AssignGroup) -> bool:
+    def _completes_migration(self, group: Group, command: AssignGroup) -> bool:
         """Return True if the live migration that `command` completes is still in progress."""
         under_way = group.migrates and group.moves == command.resumes and group.moving_to == command.owner
         return under_way and self.is_member(command.owner, command.holder)
@@ -461,7 +459,7 @@ class Database:
                 member = self.members.get(command.owner)
                 if group.generation != command.seen or member is None or not member.up:
                     return False
-                if command.resumes and not self._handed(group, command):
+                if command.resumes and not self._completes_migration(group, command):
                     return False
                 changed = group.assigned(command)
                 self._retire_volume_key(group)
@@ -480,35 +478,8 @@ class Database:
                 changed = group.cancelled(command)
             case ReportGroup():
                 # Ignore late reports for a run that has already ended.
-                if group.generation != command.seen or not group.runs or not group.news(command):
+                if group.generation != command.seen or not group.runs or not group.is_new_report(command):
                     return False
                 changed = group.reported(command)
         self._put(changed)
         return True
-
-
-# SPLIT
-
-FIRST_INDEX = 1
-FIRST_TERM = 1
-
-
-@lru_cache(maxsize=1)
-def _first_snapshot(definition: ClusterDefinition) -> Snapshot:
-    database = Database.created(definition)
-    return Snapshot(FIRST_INDEX, FIRST_TERM, database.first_configuration(), database.encode())
-
-
-def founded(definition: ClusterDefinition, node: NodeId) -> SavedState:
-    """Return the state that `New-Cluster` writes to a node's store: the initial database, with all nodes down."""
-    snapshot = _first_snapshot(definition)
-    return SavedState(initial_store_id(definition.id, node), Incarnation(0), FIRST_TERM, NO_NODE, snapshot, ())
-
-
-def wiped(store: StoreId, incarnation: Incarnation) -> SavedState:
-    """Return an empty store with a new identity. Its node has no vote until the cluster admits it.
-
-    `incarnation` must exceed any that the old store reached, so that peers treat this one as newer. The shell uses the
-    Unix time in seconds.
-    """
-    return SavedState(store, incarnation, 0, NO_NODE, None, ())

@@ -264,7 +264,7 @@ class Group:
             self._ended(MigrationState.FAILURE), self.resumes, self.holder, resources, max(self.revision, by.revision),
         )  # fmt: skip
 
-    def news(self, by: ReportGroup) -> bool:
+    def is_new_report(self, by: ReportGroup) -> bool:
         """Return True if a report for the current run is neither a duplicate nor stale."""
         if by.state is GroupState.PENDING and self.state is not GroupState.PENDING:
             return False
@@ -273,13 +273,13 @@ class Group:
     def _offline(self) -> tuple[ResourceStatus, ...]:
         return tuple(replace(each, state=ResourceState.OFFLINE) for each in self.resources)
 
-    def asked(self, by: SetResource | FailNow) -> Group:
+    def with_resource_request(self, by: SetResource | FailNow) -> Group:
         """Return a copy that reflects an operator's request for one of its resources."""
         chosen = {by.resource}
         if isinstance(by, SetResource) and by.online:
             chosen = self._with_providers(by.resource)
         return replace(
-            self, resources=tuple(_asked(each, by) if each.name in chosen else each for each in self.resources)
+            self, resources=tuple(_with_request(each, by) if each.name in chosen else each for each in self.resources)
         )
 
     def _with_providers(self, name: str) -> set[str]:
@@ -313,16 +313,16 @@ class Group:
         return Group(
             self.definition, self.owner, self.generation, state, online, self.moving_to, self.waiting, self.served,
             cause, self.reason, self.home, restarts, failovers, self.preempted, self.move_kind, self.moves,
-            self.migration, self.resumes, self.holder, self._tried() if online else self.resources, self.revision,
+            self.migration, self.resumes, self.holder, self._retried() if online else self.resources, self.revision,
         )  # fmt: skip
 
-    def _tried(self) -> tuple[ResourceStatus, ...]:
+    def _retried(self) -> tuple[ResourceStatus, ...]:
         """Return the resources with a retry requested for each failed one."""
         failed = ResourceState.FAILED
         return tuple(replace(r, tries=r.tries + 1) if r.state is failed else r for r in self.resources)
 
 
-def _asked(status: ResourceStatus, by: SetResource | FailNow) -> ResourceStatus:
+def _with_request(status: ResourceStatus, by: SetResource | FailNow) -> ResourceStatus:
     if isinstance(by, FailNow):
         return replace(status, tests=status.tests + 1)
     if not by.online:

@@ -124,7 +124,7 @@ def note(out: Outbox, database: Database, command: Command) -> None:
 
 
 # These reasons are stored in NodeDown entries and compared, so their text must not change.
-STOPPED_POLITELY = "it was stopped by an operator"
+STOPPED_GRACEFULLY = "it was stopped by an operator"
 EVICTED = "it was evicted"
 
 
@@ -173,7 +173,7 @@ class Replica:
         except Malformed:
             return False
         self.applied = 0  # `apply` takes the index from the log's new snapshot
-        self._look()
+        self._on_change()
         return True
 
     def apply(self, state: RaftState) -> None:
@@ -185,15 +185,15 @@ class Replica:
             command = entry.command
             configures = isinstance(command, Configure)
             if self.database.apply(command):
-                self._look()
+                self._on_change()
             elif not configures:
                 continue
             if state.leads and (self.member or entry.term == state.term):
                 self._note(state.term, command)  # skipped for old entries that are replayed after a restart
             elif self.member and not state.leads:
-                self._see_loss(command)
+                self._record_loss(command)
 
-    def _look(self) -> None:
+    def _on_change(self) -> None:
         self._settings.follow(self.database.changes)
         self.changed = True
         self.member = self.database.is_member(self._me, self._incarnation)
@@ -210,10 +210,10 @@ class Replica:
         me = self.database.members.get(self._me)
         return me is not None and me.outside
 
-    def _see_loss(self, command: Command) -> None:
+    def _record_loss(self, command: Command) -> None:
         """Record an ungraceful node loss. As in Windows Server, every surviving node logs it."""
         match command:
-            case NodeDown(node, incarnation, reason) if reason not in (STOPPED_POLITELY, EVICTED):
+            case NodeDown(node, incarnation, reason) if reason not in (STOPPED_GRACEFULLY, EVICTED):
                 self._out.fact(FactKind.NODE_LOSS_SEEN, reason, peer=node, incarnation=incarnation)
             case _:
                 pass
@@ -240,7 +240,7 @@ class Replica:
                 )
             case NodeDown(node, incarnation, reason):
                 fact(FactKind.NODE_DOWN, reason, peer=node, incarnation=incarnation)
-                if reason == STOPPED_POLITELY:
+                if reason == STOPPED_GRACEFULLY:
                     self.left.append(node)
             case Configure(configuration, reason, provisional=False):
                 nodes = ",".join(str(voter.node) for voter in configuration.voters)

@@ -199,7 +199,7 @@ class GroupPlanner:
             self._failures.array_away(now)
         self._preempted = []
         self._order.look(now, database)
-        groups = database.in_question(nodes.groups)
+        groups = database.needing_attention(nodes.groups)
         self.failbacks.look(now, nodes.groups, groups)
         for group in _by_priority(groups):
             planned = group.desired and not self.unmonitored(now, group)
@@ -448,7 +448,7 @@ class GroupPlanner:
         said = ReportGroup(
             group.name, group.generation, state, report.cause, report.reason, report.revision, report.resources
         )
-        return said if group.news(said) and database.is_member(sender, incarnation) else None
+        return said if group.is_new_report(said) and database.is_member(sender, incarnation) else None
 
 
 _HIGHEST_FIRST: Final = tuple(sorted(Priority, reverse=True))

@@ -15,7 +15,7 @@ from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, Stor
 from model.cluster.votes import Configuration, Electorate, Voter, is_tie, keeps_vote, next_vote_change
 from node.core.database.database import Database
 from node.core.database.records import Member
-from node.core.database.replica import EVICTED, STOPPED_POLITELY
+from node.core.database.replica import EVICTED, STOPPED_GRACEFULLY
 from node.core.database.settings import Settings
 from node.core.interface.commands import (
     Command,
@@ -30,7 +30,7 @@ from node.core.membership.heartbeats import Heartbeats, Peer
 from node.core.membership.node_status import NodeStatus
 from node.core.placement.balancer import coordinators
 from node.core.quorum.lease import Quorum
-from node.core.quorum.witness import Steadiness, Witness
+from node.core.quorum.witness import Witness, WitnessHealth
 from node.core.raft.replication import Replication
 from node.core.raft.state import RaftState
 
@@ -97,7 +97,7 @@ class Planner:
         self._group_planner = group_planner
         self._resiliency = resiliency
         self.witness: Witness | None = None
-        self._counts_on_witness = Steadiness(timing.detection)
+        self._counts_on_witness = WitnessHealth(timing.detection)
         self._asked: tuple[Configuration, Instant] | None = None  # votes being confirmed, and since when
         self._drained_at: dict[NodeId, Instant] = {}  # for each leaving node: since when it has been drained
         self._formed = False
@@ -108,7 +108,7 @@ class Planner:
         """We lead a new term."""
         self._asked = None
         self._drained_at = {}
-        self._counts_on_witness.begin()
+        self._counts_on_witness.reset()
         self._formed = False
         self.steps_down = False
         self._group_planner.start(now)
@@ -119,7 +119,7 @@ class Planner:
         self.steps_down = False
         if not self._formed:
             self._formed = True
-            if not any(self._node_status.lives_on(member) for member in database.members.values()):
+            if not any(self._node_status.is_alive(member) for member in database.members.values()):
                 reason = "no node of the last membership is still running"
                 if self._node_status.ignored:
                     reason += "; an administrator has persistent state ignored, and groups stay offline"
@@ -130,7 +130,7 @@ class Planner:
         settled = not commands
         commands.extend(down.values())
         commands.extend(self._joiners(now, database, down))
-        if settled and not down and self._quorum.lease_stands(now):
+        if settled and not down and self._quorum.has_lease(now):
             commands.extend(self._votes(now, database))
         commands.extend(self._group_planner.plan(now, database, {**down, **self._resiliency.waited_for}))
         if database.volumes:
@@ -143,7 +143,7 @@ class Planner:
     def _lost_members(self, now: Instant, database: Database) -> dict[NodeId, NodeDown]:
         lost: dict[NodeId, NodeDown] = {}
         for member in database.members.values():
-            if not member.up or self._node_status.lives_on(member):
+            if not member.up or self._node_status.is_alive(member):
                 continue
             alive = self._node_status.alive(member.id)
             if alive is None:
@@ -155,7 +155,7 @@ class Planner:
             lost[member.id] = NodeDown(member.id, member.incarnation, reason)
         for member in database.members.values():
             if member.id not in lost and self._has_left(now, database, member, lost):
-                lost[member.id] = NodeDown(member.id, member.incarnation, STOPPED_POLITELY)
+                lost[member.id] = NodeDown(member.id, member.incarnation, STOPPED_GRACEFULLY)
             elif member.id not in lost and self._has_been_evicted(member):
                 lost[member.id] = NodeDown(member.id, member.incarnation, EVICTED)
         return lost
@@ -197,7 +197,7 @@ class Planner:
         witness = self.witness
         if witness is None:
             return False
-        return witness.usable(now) or witness.given or (witness.coming and self._counts_on_witness.counted_on is None)
+        return witness.usable(now) or witness.given or (witness.pending and self._counts_on_witness.healthy is None)
 
     def _has_been_evicted(self, member: Member) -> bool:
         """An evicted node is out once it leads no more, and has no vote that might be needed to take it away."""
@@ -263,14 +263,14 @@ class Planner:
         hands_over = mine is not None and not mine.has_vote
         witness = self.witness if database.has_witness else None
         steady = self._counts_on_witness
-        if witness is not None and steady.look(now, witness.usable(now), witness.coming):
+        if witness is not None and steady.update(now, witness.usable(now), witness.pending):
             return [Noop()]  # shows early whether we can commit without the witness, and save at all
         entitled = tuple(Voter(m.id, m.store) for m in members if self._is_kept(m) or self._is_active(database, m))
         ready = tuple(voter for voter in entitled if self._is_ready(now, voter))
         if self._state.log.configuration.witness and witness is not None and witness.usable(now):
-            steady.keeps_its_vote()
-        usable = witness is not None and steady.counted_on is True
-        coming = witness is not None and steady.counted_on is None
+            steady.mark_healthy()
+        usable = witness is not None and steady.healthy is True
+        coming = witness is not None and steady.healthy is None
         lower_priority = self._lower_priority(entitled)
         tie = is_tie(len(entitled), dynamic_witness=properties.dynamic_witness, witness=witness is not None)
         self.steps_down = tie and lower_priority == self._me and not (usable or coming or database.disk_only)
@@ -295,7 +295,7 @@ class Planner:
         step = next_vote_change(self._state.log.configuration, electorate)
         if step is None or not self._confirmed(now, step.configuration):
             return []
-        if not self._quorum.would_stand(now, step.configuration):
+        if not self._quorum.would_keep_quorum(now, step.configuration):
             return []
         return [Configure(step.configuration, step.reason, provisional=True)]
 
@@ -309,7 +309,7 @@ class Planner:
             command = self._state.log.entry(self._state.log.configured_at).command
             assert isinstance(command, Configure), "a provisional change of votes is in the log, not in a snapshot"
             return [Configure(new, command.reason)]
-        if self._quorum.would_stand(now, new) or not self._quorum.would_stand(now, old):
+        if self._quorum.would_keep_quorum(now, new) or not self._quorum.would_keep_quorum(now, old):
             return []
         return [Configure(old, "too few of the new votes answer; those before them count", provisional=True)]
 
@@ -335,7 +335,7 @@ class Planner:
         configured, witness = Configuration(voters, database.has_witness), self._witness_is_usable(now)
 
         def joined(voter: Voter) -> bool:
-            return self._node_status.lives_on(database.members[voter.node])
+            return self._node_status.is_alive(database.members[voter.node])
 
         if not configured.is_quorum(joined, witness=witness):
             return None
@@ -351,7 +351,7 @@ class Planner:
         if self._asked is None or self._asked[0] != configuration:
             self._asked = (configuration, now)
         since = self._asked[1]
-        answered = {v for v in configuration.voters if self._replication.answers_since(v.node, v.store, since)}
+        answered = {v for v in configuration.voters if self._replication.replied_since(v.node, v.store, since)}
         for voter in configuration.voters:
             if voter not in answered and self._node_status.is_present(voter):
                 self._replication.send(now, voter.node, voter.store)
@@ -362,7 +362,7 @@ class Planner:
         if voter.node == self._me:
             return True
         peer = self._beats.peers.get(voter.node)
-        fresh = peer is not None and now - peer.last_heard < FRESH_DELAYS * self._timing.delay
+        fresh = peer is not None and now - peer.last_seen < FRESH_DELAYS * self._timing.delay
         return fresh and self._caught_up(voter.node, voter.store)
 
     def _is_active(self, database: Database, member: Member) -> bool:
@@ -388,7 +388,7 @@ class Planner:
 
     def _is_kept(self, member: Member) -> bool:
         """As leader: return True if a member keeps its vote and the witness has not failed."""
-        return self._counts_on_witness.counted_on is not False and self.keeps_vote(Voter(member.id, member.store))
+        return self._counts_on_witness.healthy is not False and self.keeps_vote(Voter(member.id, member.store))
 
     def _drained_and_leaving(self, database: Database, member: Member) -> bool:
         return self._node_status.is_leaving(member.id) and self._drained(database, member.id)

@@ -14,7 +14,7 @@ from model.cluster.properties import Timing, resiliency_us
 from model.cluster.vocabulary import Incarnation, Instant, NodeId
 from model.history.facts import FactKind
 from node.core.database.database import Database, Group, Member
-from node.core.database.replica import EVICTED, STOPPED_POLITELY
+from node.core.database.replica import EVICTED, STOPPED_GRACEFULLY
 from node.core.database.settings import Settings
 from node.core.interface.commands import (
     Command,
@@ -103,13 +103,13 @@ class Resiliency:
                 commands.extend(self._lost(now, database, member, down))
             elif member.id == self._me and member.quarantined:
                 commands.append(ReleaseNode(member.id, "the others elected it: it leads"))
-            elif member.quarantined and self._node_status.lives_on(member) and self._drains(now, database, member):
+            elif member.quarantined and self._node_status.is_alive(member) and self._drains(now, database, member):
                 if member.isolated:
                     commands.append(NodeReturned(member.id, member.incarnation))
-            elif member.up and member.quarantined and self._node_status.lives_on(member):
+            elif member.up and member.quarantined and self._node_status.is_alive(member):
                 reason = f"node {member.id} is back and quarantined"
                 down[member.id] = NodeDown(member.id, member.incarnation, reason, waited=member.isolated)
-            elif member.isolated and self._node_status.lives_on(member):
+            elif member.isolated and self._node_status.is_alive(member):
                 commands.append(NodeReturned(member.id, member.incarnation))
         commands.extend(self._quarantine(now, database))
         return commands
@@ -125,7 +125,7 @@ class Resiliency:
 
     def _lost(self, now: Instant, database: Database, member: Member, down: dict[NodeId, NodeDown]) -> list[Command]:
         command = down[member.id]
-        if command.reason in (STOPPED_POLITELY, EVICTED):
+        if command.reason in (STOPPED_GRACEFULLY, EVICTED):
             return []
         counts = self._settings.now.quarantine_threshold > 0 and not member.isolated and not member.outside
         command = down[member.id] = replace(command, sudden=counts, waited=member.isolated)

@@ -7,9 +7,9 @@ refuses a probe; neither sign is enough alone.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 
-from model.cluster.properties import Timing, timeout_factor
+from model.cluster.properties import Timing
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from node.core.interface.effects import ProbePeer, Publish
@@ -37,7 +37,7 @@ class Peer:
         "incarnation",
         "last_beat",
         "last_bus",
-        "last_heard",
+        "last_seen",
         "probes",
         "regrouping",
         "relayed",
@@ -56,7 +56,7 @@ class Peer:
         self.beat: Heartbeat | None = None
         self.routes: dict[str, Instant] = {}
         self.last_beat = NEVER  # when its last heartbeat arrived
-        self.last_heard = NEVER  # the same, or when the leader last relayed a newer one
+        self.last_seen = NEVER  # the same, or when the leader last relayed a newer one
         self.relayed = 0  # its highest sequence number relayed by the leader
         self.last_bus = NEVER
         self.echo = 0  # our highest sequence number that it has acknowledged
@@ -141,7 +141,7 @@ class Heartbeats:
         """Return the recipient of the next heartbeat, or NO_NODE for all nodes."""
         return NO_NODE
 
-    def hears(self, now: Instant, audience: NodeId = NO_NODE) -> tuple[Heard, ...]:
+    def acknowledgements(self, now: Instant, audience: NodeId = NO_NODE) -> tuple[Heard, ...]:
         """Return the acknowledgements for the next heartbeat. One sent only to the leader omits relayed peers."""
         quiet = now - self._quiet
         since = NEVER if audience == NO_NODE else now - self._detection
@@ -162,7 +162,7 @@ class Heartbeats:
         quiet = now - self._quiet
         return [p.id for p in self.peers.values() if p.last_bus <= quiet or p.direct_wanted_until > now]
 
-    def heard(self, now: Instant, route: str, beat: Heartbeat) -> Peer | None:
+    def receive(self, now: Instant, route: str, beat: Heartbeat) -> Peer | None:
         """Process a heartbeat and return its sender. Return None if the heartbeat is a duplicate or stale."""
         peer = self.peers.get(beat.node)
         if peer is None or beat.incarnation < peer.incarnation:
@@ -177,7 +177,7 @@ class Heartbeats:
             peer.routes.clear()
             peer.unlinked = {}
         peer.store = beat.store
-        peer.last_heard = peer.last_beat = now
+        peer.last_seen = peer.last_beat = now
         if now - peer.routes.get(route, NEVER) >= self._detection:
             self._out.fact(
                 FactKind.ROUTE_UP,
@@ -225,11 +225,11 @@ class Heartbeats:
         if peer.regrouping is not None:
             self._unreachable(peer, peer.regrouping)
             return
-        due = peer.last_heard + self._detection
+        due = peer.last_seen + self._detection
         if now < due:
             self._out.timer(f"{PEER_TIMER}{node}", due)
             return
-        silence_ms = (now - peer.last_heard) // 1000
+        silence_ms = (now - peer.last_seen) // 1000
         missed = f"{self._out.name(self._me)} missed {self._timing.threshold} heartbeats from {self._out.name(node)}"
         self._lose(now, peer, f"{missed} (none on any route for {silence_ms} ms)")
 
@@ -265,7 +265,7 @@ class Heartbeats:
                         reason = f"no heartbeats from {self._out.name(peer.id)} on {route}; another route is up"
                         self._out.fact(FactKind.ROUTE_DOWN, reason, peer=peer.id, route=route)
 
-    def will_heard(self, node: NodeId, incarnation: Incarnation) -> None:
+    def on_last_will(self, node: NodeId, incarnation: Incarnation) -> None:
         """Probe a peer whose bus connection dropped, if connection-loss detection is enabled."""
         peer = self.peers.get(node)
         if self._connection_loss and peer is not None and peer.incarnation == incarnation and not peer.unreachable:
@@ -281,7 +281,7 @@ class Heartbeats:
         if refused:
             self.probe_refused(node, peer.incarnation)
             return
-        if peer.unreachable or peer.last_heard > peer.suspected_at or peer.probes >= MAX_PROBES:
+        if peer.unreachable or peer.last_seen > peer.suspected_at or peer.probes >= MAX_PROBES:
             return
         self._out.timer(f"{PROBE_TIMER}{node}", now + (PROBE_PAUSE_US << peer.probes))
         peer.probes += 1
@@ -292,7 +292,7 @@ class Heartbeats:
             self.detection_due(now, NodeId(int(name.removeprefix(PEER_TIMER))))
         elif name.startswith(PROBE_TIMER):
             peer = self.peers.get(NodeId(int(name.removeprefix(PROBE_TIMER))))
-            if peer is not None and not peer.unreachable and peer.last_heard <= peer.suspected_at:
+            if peer is not None and not peer.unreachable and peer.last_seen <= peer.suspected_at:
                 self._out.add(ProbePeer(peer.id))
 
     def probe_refused(self, node: NodeId, incarnation: Incarnation) -> None:
@@ -309,158 +309,3 @@ class Heartbeats:
         peer = self.peers.get(node)
         if peer is not None and not peer.unreachable:
             self._unreachable(peer, f"{self._out.name(node)} left the cluster gracefully")
-
-
-# SPLIT
-
-SMALL = 8
-"""The largest cluster in which every node receives every heartbeat."""
-LEAST_THRESHOLD = 5
-LATE = 0.4
-"""Followers broadcast again once the leader has been silent for this fraction of the detection time."""
-FEWEST = 2
-"""The minimum number of those broadcasts per detection time."""
-MOST_PAUSED = 4
-FEW = 3
-"""The maximum number of peers that get an individual reply, or an unsolicited direct heartbeat, per interval."""
-
-
-def heartbeats_for(
-    me: NodeId, incarnation: Incarnation, nodes: Collection[NodeId], timing: Timing, connection_loss: bool, out: Outbox
-) -> Heartbeats:
-    """Return the heartbeat implementation for a cluster. A low threshold leaves no time for relaying."""
-    if len(nodes) > SMALL and timing.threshold >= LEAST_THRESHOLD:
-        return RelayedHeartbeats(me, incarnation, nodes, timing, connection_loss, out)
-    return Heartbeats(me, incarnation, nodes, timing, connection_loss, out)
-
-
-def shown(beat: Heartbeat) -> tuple[bool, bool, bool, tuple[str, ...]]:
-    """Return the fields of a heartbeat that affect the leader's plans."""
-    return beat.storage, beat.redirected, beat.leaving, beat.unlinked
-
-
-class RelayedHeartbeats(Heartbeats):
-    """Heartbeats relayed by the leader, so that a follower's load does not grow with the cluster.
-
-    A relayed heartbeat keeps a peer reachable but never makes it reachable. It is not an echo, so no lease depends on
-    it.
-    """
-
-    __slots__ = ("_asking", "_audience", "_misses", "_news", "_pause", "_said", "_told_all", "_unheard")
-
-    def __init__(
-        self,
-        me: NodeId,
-        incarnation: Incarnation,
-        peers: Iterable[NodeId],
-        timing: Timing,
-        connection_loss: bool,
-        out: Outbox,
-    ) -> None:
-        super().__init__(me, incarnation, peers, timing, connection_loss, out)
-        longer = (min(MOST_PAUSED, (timing.threshold - 1) // FEWEST) - 1) * timing.delay
-        self._pause = longer + timing.delay // 2  # the minimum time between a follower's broadcasts
-        self._quiet = max(self._quiet + longer, timing.detection * 2 // 3)  # tolerate a slow bus
-        self._wanted += longer
-        self._told_all = NEVER
-        self._audience = NO_NODE  # the recipient of our last heartbeat
-        self._said: Heartbeat | None = None
-        self._news = 0  # the number of broadcasts still due because our status changed
-        self._misses = False  # the leader hears from a peer that we do not
-        self._unheard: dict[NodeId, Instant] = {}  # peers that do not acknowledge us, and since when
-        self._asking: set[NodeId] = set()  # peers found to be missing our heartbeats since we last sent one
-
-    def audience(self, now: Instant, leader: NodeId) -> NodeId:
-        """Return the leader while it is in contact. Followers also take turns to broadcast, in case one was lost."""
-        peer, late = self.peers.get(leader), int(LATE * self._detection)
-        if peer is None or peer.unreachable or now - peer.last_beat >= late:
-            return NO_NODE
-        if peer.last_beat - (self.sent_at(peer.echo) or NEVER) >= late:
-            return NO_NODE
-        our_turn = (self.sequence + self._me) % (2 * len(self.peers)) == 0
-        return NO_NODE if our_turn or self._news or self._misses else leader
-
-    def send(self, now: Instant, beat: Heartbeat, audience: NodeId) -> None:
-        """Send every heartbeat to the leader and to peers that are missing ours, and rate-limit broadcasts."""
-        said, self._said, self._audience = self._said, beat, audience
-        asking, self._asking = self._asking, set()
-        if said is not None and (shown(said) != shown(beat) or said.ignores != beat.ignores):
-            self._news = FEWEST
-        if beat.leader == self._me:
-            super().send(now, beat, NO_NODE)
-            return
-        if audience == NO_NODE and now - self._told_all >= self._pause:
-            self._told_all, self._news = now, max(0, self._news - 1)
-            self._out.add(Publish(beat, NO_NODE))
-        else:
-            if len(asking) > FEW:
-                self._news = max(1, self._news)
-            for node in sorted({beat.leader, *(asking if len(asking) <= FEW else ())} - {NO_NODE}):
-                self._out.add(Publish(beat, node))
-        for node in self._called(now, beat.leader, audience, asking):
-            self._out.send(node, beat)
-
-    def _called(self, now: Instant, leader: NodeId, audience: NodeId, asking: set[NodeId]) -> list[NodeId]:
-        """Return the peers that get this heartbeat directly. Silent peers, as at cluster start, take turns."""
-        wanted = self.wants_direct(now)
-        if audience != NO_NODE:
-            return [node for node in wanted if node == audience or node in asking]
-        silent = [node for node in wanted if self.peers[node].unreachable]
-        heard = [node for node in wanted if not self.peers[node].unreachable]
-        seldom = timeout_factor(len(self.peers))
-        if self.sequence >= seldom and all(now - peer.last_bus >= self._quiet for peer in self.peers.values()):
-            return heard + self._in_turn(silent, FEW)
-        # A bus works here, or soon may. Peers without a bus will contact us directly.
-        some = self._in_turn([node for node in heard if self.peers[node].direct_wanted_until > now], SMALL)
-        some += self._in_turn(heard, SMALL // seldom) + self._in_turn(silent, 1, every=seldom**2)
-        return [node for node in wanted if node == leader or node in some]
-
-    def _in_turn(self, nodes: list[NodeId], most: int, every: int = 1) -> list[NodeId]:
-        turn, between = divmod(self.sequence + self._me, every)
-        return [] if between else [nodes[(most * turn + at) % len(nodes)] for at in range(min(most, len(nodes)))]
-
-    def _read_echo(self, now: Instant, peer: Peer, beat: Heartbeat) -> None:
-        """Reply to a peer that has not acknowledged us: on the buses first, then directly if that fails."""
-        echo = self._echo(peer, beat)
-        if echo is None:
-            self._asking.add(peer.id)
-            needs_call = now - self._unheard.setdefault(peer.id, now) >= self._quiet
-        else:
-            self._unheard.pop(peer.id, None)
-            needs_call = not echo.on_bus
-        if needs_call:
-            peer.direct_wanted_until = Instant(now + self._wanted)
-        if beat.leader == beat.node:
-            self._relayed(now, peer, beat)
-        elif self._audience != NO_NODE and self._lacks_leader(beat):
-            self._asking.add(peer.id)
-
-    def _lacks_leader(self, beat: Heartbeat) -> bool:
-        """Return True if a peer is missing our leader's latest heartbeats, and so gets none of ours relayed."""
-        newest = self.peers[self._audience].beat
-        return newest is not None and not any(
-            heard.node == newest.node and heard.sequence >= newest.sequence - 1 for heard in beat.hears
-        )
-
-    def _relayed(self, now: Instant, leader: Peer, beat: Heartbeat) -> None:
-        """Refresh the peers from which the leader has received newer heartbeats."""
-        self._misses = False
-        buses = {route: at for route, at in leader.routes.items() if route != DIRECT}
-        for heard in beat.hears:
-            peer = self.peers.get(heard.node)
-            if peer is None or heard.incarnation < peer.incarnation:
-                continue
-            if peer.beat is None or heard.incarnation > peer.incarnation:
-                self._misses = True
-                continue
-            if heard.sequence > max(peer.relayed, peer.beat.sequence):
-                peer.relayed = heard.sequence
-                if peer.unreachable:
-                    self._misses = True
-                else:
-                    peer.last_heard, peer.regrouping = now, None
-            if heard.on_bus and not peer.unreachable:
-                peer.last_bus = max(peer.last_bus, leader.last_bus)
-                for route, at in buses.items():
-                    if at > peer.routes.get(route, at):
-                        peer.routes[route] = at

@@ -43,7 +43,7 @@ class NodeStatus:
         alive = self.alive(voter.node)
         return alive is not None and alive[1] == voter.store
 
-    def lives_on(self, member: Member) -> bool:
+    def is_alive(self, member: Member) -> bool:
         """Return True if the member is up and reachable with the incarnation that the database records."""
         if member.id == self._me:
             return member.up and member.incarnation == self._incarnation
@@ -81,7 +81,7 @@ class NodeStatus:
             return "is not in the cluster"
         if member.quarantined:
             return "is quarantined"
-        if not self.lives_on(member):
+        if not self.is_alive(member):
             return "is isolated" if member.isolated else "is down"
         if member.paused:
             return "is paused"
@@ -124,7 +124,7 @@ class NodeStatus:
 
     def array_seen(self, database: Database, since: Instant) -> bool:
         """Return True if another live member has had uninterrupted array access since `since`."""
-        others = [member for member in database.members.values() if member.id != self._me and self.lives_on(member)]
+        others = [member for member in database.members.values() if member.id != self._me and self.is_alive(member)]
         return any(sees and at <= since for sees, at in (self.storage_of(member.id) for member in others))
 
     def unlinked_since(self, node: NodeId, network: str) -> Instant | None:

@@ -138,7 +138,7 @@ class Redirection:
     def _wanted(self, now: Instant) -> NodeId:
         database = self._database()
         member = database.members.get(self._me)
-        if member is None or not self._node_status.lives_on(member):
+        if member is None or not self._node_status.is_alive(member):
             return NO_NODE
         direct = self._direct()
         if direct and self._settled():
@@ -160,7 +160,7 @@ class Redirection:
             m.id
             for m in database.members.values()
             if m.id != self._me
-            and self._node_status.lives_on(m)
+            and self._node_status.is_alive(m)
             and not m.isolated
             and self._node_status.storage_of(m.id)[0]
         ]

@@ -45,9 +45,9 @@ class Quorum:
         "_elected_at",
         "_election",
         "_evidence",
+        "_evidence_lifetime_us",
         "_handed_over",
         "_held",
-        "_lasts",
         "_nodes",
         "_out",
         "_state",
@@ -64,7 +64,7 @@ class Quorum:
         self._beats = beats
         self._timing = timing
         # the minimum lifetime of evidence
-        self._lasts = timing.detection + timing.regroup + GRACE_DELAYS * timing.delay
+        self._evidence_lifetime_us = timing.detection + timing.regroup + GRACE_DELAYS * timing.delay
         self._out = out
         self.witness: Witness | None = None
         self._evidence = NEVER
@@ -103,7 +103,7 @@ class Quorum:
             return NEVER
         return self._beats.sent_at(peer.echo) or NEVER
 
-    def lease_stands(self, now: Instant) -> bool:
+    def has_lease(self, now: Instant) -> bool:
         """Return True if this node is the leader and no other leader can have been elected, allowing for drift."""
         if self.handed_over or not self._state.leads:
             return False
@@ -120,7 +120,7 @@ class Quorum:
         if state.log.term_at(state.commit) != state.term:
             return False
         if state.leads:
-            return self.lease_stands(self._out.now)
+            return self.has_lease(self._out.now)
         peer = self._beats.peers.get(state.leader)
         if peer is None or peer.beat is None or not peer.beat.quorum or peer.beat.term != state.term:
             return False
@@ -138,7 +138,7 @@ class Quorum:
         defended_at = witness.defended_at if witness is not None and witness.hold is HoldState.HELD else NEVER
         return Instant(configuration.quorum_value(self._echoed_at, witness=defended_at, default=NEVER))
 
-    def would_stand(self, now: Instant, configuration: Configuration) -> bool:
+    def would_keep_quorum(self, now: Instant, configuration: Configuration) -> bool:
         """Return True if this leader would still have recent evidence under `configuration`.
 
         A configuration takes effect when it is appended. If its voters have not echoed any heartbeat yet, the leader
@@ -146,12 +146,12 @@ class Quorum:
         """
         return now - self._evidence_by(configuration) < self._timing.sticky
 
-    def leader_says(self, now: Instant) -> bool:
+    def confirm_quorum(self, now: Instant) -> bool:
         """Save the leader's evidence, and return True if it is recent enough to set `Heartbeat.quorum`."""
-        self._remember()
+        self._save_evidence()
         return now - self._evidence < self._timing.sticky
 
-    def _remember(self) -> None:
+    def _save_evidence(self) -> None:
         """Save the leader's evidence, which stays valid after it steps down or has to win the witness again.
 
         A change of configuration invalidates the saved evidence.
@@ -160,26 +160,26 @@ class Quorum:
             self._evidence = self.evidence
             self._counted = self._state.log.quorums
 
-    def heard_leader(self, now: Instant, leader: NodeId) -> None:
+    def on_leader_heartbeat(self, now: Instant, leader: NodeId) -> None:
         """Take evidence from a leader heartbeat that has the `quorum` flag set.
 
         The evidence is dated by the last of our heartbeats that the leader had echoed, because a node that was frozen
         receives a backlog of old heartbeats. A leader that has not heard from us yet is trusted.
         """
         echo = self._beats.peers[leader].echo
-        answered = self._beats.sent_at(echo) if echo else now
-        if answered is not None:
-            said = min(now, answered + self._timing.detection // 2)
-            self._evidence = Instant(max(self._evidence, said))
+        echoed_at = self._beats.sent_at(echo) if echo else now
+        if echoed_at is not None:
+            evidence = min(now, echoed_at + self._timing.detection // 2)
+            self._evidence = Instant(max(self._evidence, evidence))
 
-    def acts(self, now: Instant) -> None:
+    def on_assignment(self, now: Instant) -> None:
         """Count a committed assignment to this node as evidence.
 
         This starts the quorum deadline even if the node is cut off before it receives a leader heartbeat.
         """
         if not self._held:
             self._evidence = max(self._evidence, now)
-            self.lost(now)
+            self.update(now)
 
     @property
     def evidence(self) -> Instant:
@@ -189,14 +189,14 @@ class Quorum:
         now = self._leader_evidence()
         return max(self._evidence, now) if self._counted == self._state.log.quorums else now
 
-    def due(self) -> Instant:
+    def deadline(self) -> Instant:
         """Return the time at which quorum is lost unless new evidence arrives."""
         timing, longer = self._timing, 0
-        if self.witness is not None and (self._won_the_witness or self._somebody_arbitrates):
+        if self.witness is not None and (self._won_the_witness or self._arbitration_in_progress):
             longer = self.witness.challenge + ELECTION_DELAYS * timing.delay
         if not self._state.leads and self._can_elect(self._out.now):
             longer = max(longer, SLOW_ELECTION * timing.detection)
-        return Instant(self.evidence + self._lasts + longer)
+        return Instant(self.evidence + self._evidence_lifetime_us + longer)
 
     def _can_elect(self, now: Instant) -> bool:
         """Return True if a quorum of nodes, without the witness, has recently echoed our heartbeats.
@@ -204,9 +204,9 @@ class Quorum:
         Received heartbeats alone prove nothing, because they may be the backlog of a frozen node.
         """
         recent = now - self._timing.detection
-        return has_quorum(self._state.log.quorums, lambda voter: self._hears_us(recent, voter), witness=False)
+        return has_quorum(self._state.log.quorums, lambda voter: self._echoed_since(recent, voter), witness=False)
 
-    def _hears_us(self, since: int, voter: Voter) -> bool:
+    def _echoed_since(self, since: int, voter: Voter) -> bool:
         """Return True if the voter has echoed a heartbeat that we sent after `since`."""
         if not self._nodes.is_present(voter):
             return False
@@ -215,7 +215,7 @@ class Quorum:
         return (self._beats.sent_at(self._beats.peers[voter.node].echo) or NEVER) > since
 
     @property
-    def _somebody_arbitrates(self) -> bool:
+    def _arbitration_in_progress(self) -> bool:
         """Whether this node, its leader, or the candidate it pre-voted for may be arbitrating for the witness."""
         arbitrates = self.witness is not None and self.witness.hold is HoldState.ARBITRATING
         return arbitrates or self._leader_needs_witness or self._election.backs_a_challenger(self._out.now)
@@ -233,23 +233,21 @@ class Quorum:
         """Whether we hold the witness but have not been elected yet."""
         return self.witness is not None and self.witness.hold is HoldState.HELD and not self._state.leads
 
-    def lost(self, now: Instant) -> bool:
+    def update(self, now: Instant) -> None:
         """Save the current evidence. When quorum is first gained, record a fact and start the timer."""
-        self._remember()
-        if self._held and now < self._evidence + self._lasts:
-            return False
-        due = self.due()
-        if now < due:
-            if not self._held:
-                self._held = True
-                leader: NodeId = self._state.leader
-                reason = f"node {leader} leads term {format_term(self._state.term)}"
-                self._out.fact(FactKind.QUORUM_HELD, reason, leader=leader, term=self._state.term)
-                self._out.timer(TIMER, due)
-            return False
-        return self._held
+        self._save_evidence()
+        if not self._held and now < (due := self.deadline()):
+            self._held = True
+            leader, term = self._state.leader, self._state.term
+            reason = f"{self._out.name(leader)} is the leader of term {format_term(term)}"
+            self._out.fact(FactKind.QUORUM_HELD, reason, leader=leader, term=term)
+            self._out.timer(TIMER, due)
 
-    def again(self, now: Instant) -> None:
+    def has_expired(self, now: Instant) -> bool:
+        """Return True if this node had quorum and its deadline has passed. Call `update` first."""
+        return self._held and now >= self._evidence + self._evidence_lifetime_us and now >= self.deadline()
+
+    def reset_timer(self, now: Instant) -> None:
         """Set the timer for the quorum deadline."""
         if self._held:
-            self._out.timer(TIMER, max(self.due(), now + self._timing.delay // 4))
+            self._out.timer(TIMER, max(self.deadline(), now + self._timing.delay // 4))

@@ -52,43 +52,43 @@ class ArbitrationResult(Enum):
     BEHIND = "the witness has seen a newer database"
 
 
-class Steadiness:
+class WitnessHealth:
     """The leader's debounced view of whether the witness is usable.
 
     `healthy` is None at the start of a term. It flips only after the witness has been in the opposite state for
     `debounce_us`, so a busy array does not make the witness's vote flap.
     """
 
-    __slots__ = ("_otherwise_since", "_patience_us", "counted_on")
+    __slots__ = ("_changed_at", "_debounce_us", "healthy")
 
-    def __init__(self, patience_us: int) -> None:
-        self._patience_us = patience_us
-        self._otherwise_since: Instant | None = None
-        self.counted_on: bool | None = None
+    def __init__(self, debounce_us: int) -> None:
+        self._debounce_us = debounce_us
+        self._changed_at: Instant | None = None
+        self.healthy: bool | None = None
 
-    def begin(self) -> None:
+    def reset(self) -> None:
         """Forget the state at the start of a term."""
-        self.counted_on = self._otherwise_since = None
+        self.healthy = self._changed_at = None
 
-    def keeps_its_vote(self) -> None:
+    def mark_healthy(self) -> None:
         """Mark the witness as healthy because it recovered before its vote was removed."""
-        self.counted_on, self._otherwise_since = True, None
+        self.healthy, self._changed_at = True, None
 
-    def look(self, now: Instant, usable: bool, coming: bool) -> bool:
+    def update(self, now: Instant, usable: bool, pending: bool) -> bool:
         """Debounce the witness's state. Return True if it just stopped being usable.
 
         While `pending` (arbitration or the first write is in progress), the state does not flip.
         """
-        certain = self._otherwise_since is None
-        if usable is self.counted_on:
-            self._otherwise_since = None
-        elif self.counted_on is None and usable:
-            self.counted_on = True
-        elif self._otherwise_since is None:
-            self._otherwise_since = now
-        elif now - self._otherwise_since >= self._patience_us and not coming:
-            self.counted_on, self._otherwise_since = usable, None
-        return certain and self._otherwise_since is not None and self.counted_on is True
+        certain = self._changed_at is None
+        if usable is self.healthy:
+            self._changed_at = None
+        elif self.healthy is None and usable:
+            self.healthy = True
+        elif self._changed_at is None:
+            self._changed_at = now
+        elif now - self._changed_at >= self._debounce_us and not pending:
+            self.healthy, self._changed_at = usable, None
+        return certain and self._changed_at is not None and self.healthy is True
 
 
 class Witness(ABC):
@@ -100,15 +100,15 @@ class Witness(ABC):
     __slots__ = (
         "_candidate",
         "_election",
-        "_given_in",
+        "_handover_term",
         "_interval",
         "_on_progress",
+        "_on_released",
         "_out",
         "_procedures",
-        "_proves_again",
         "_replication",
         "_state",
-        "_then",
+        "_verifying",
         "_written_term",
         "challenge",
         "defended_at",
@@ -136,11 +136,11 @@ class Witness(ABC):
         self._interval = interval_us
         self.hold = HoldState.NONE
         self.defended_at = NEVER
-        self._then: Callable[[], None] | None = None  # called once the witness is released
-        self._given_in = 0  # the term in which we released it to a successor
+        self._on_released: Callable[[], None] | None = None  # called once the witness is released
+        self._handover_term = 0  # the term in which we released it to a successor
         self._candidate = False
         self._written_term = 0
-        self._proves_again = False  # arbitration or the first write was so slow that ownership is being verified again
+        self._verifying = False  # arbitration or the first write was so slow that ownership is being verified again
 
     has_copy: ClassVar[bool] = False
     """Whether the witness stores the whole database, and so does not depend on any node's log."""
@@ -172,10 +172,10 @@ class Witness(ABC):
         """Return True if the witness is usable and up to date, so that it can be given a vote."""
 
     @property
-    def coming(self) -> bool:
+    def pending(self) -> bool:
         """Whether the witness will be usable once arbitration, verification or the first write succeeds."""
         if self.hold is HoldState.HELD:
-            return self._proves_again or self._written_term != self._state.term
+            return self._verifying or self._written_term != self._state.term
         return self.hold is HoldState.ARBITRATING
 
     # Arbitration
@@ -185,12 +185,12 @@ class Witness(ABC):
         if self.hold is HoldState.HELD and not self._procedures.active("witness-defend"):
             self._candidate = True
             self.hold = HoldState.ARBITRATING
-            self._prove_again(now)
+            self._verify_ownership(now)
         elif self.hold is HoldState.NONE:
             self._candidate = True
             self._begin(now)
         else:
-            self._election.witness_answered(now, False)
+            self._election.on_arbitration_done(now, False)
 
     def lead(self, now: Instant) -> None:
         """Acquire or update the witness after this node becomes leader."""
@@ -205,36 +205,36 @@ class Witness(ABC):
         """Start arbitration."""
 
     @abstractmethod
-    def _prove_again(self, now: Instant) -> None:
+    def _verify_ownership(self, now: Instant) -> None:
         """Verify on behalf of a candidate that this node still holds the witness."""
 
     def _needed(self, began: Instant) -> bool:
         """Return True if we are the leader, or have not heard from a leader since arbitration `began`."""
-        return self._state.leads or self._state.leader_heard <= began
+        return self._state.leads or self._state.leader_contact_at <= began
 
-    def _not_held(self, now: Instant, why: ArbitrationResult, candidate: bool, again_us: int) -> None:
+    def _not_held(self, now: Instant, why: ArbitrationResult, candidate: bool, retry_us: int) -> None:
         """Handle failed arbitration."""
         self.hold = HoldState.NONE
-        self._out.timer(TIMER, now + again_us)
+        self._out.timer(TIMER, now + retry_us)
         if candidate:
             another_may = why in (ArbitrationResult.NO_PATH, ArbitrationResult.BARRED, ArbitrationResult.BEHIND)
-            self._election.witness_answered(now, False, another_may=another_may)
+            self._election.on_arbitration_done(now, False, another_may=another_may)
 
     def _now_held(self, now: Instant, candidate: bool) -> None:
         """Handle successful arbitration."""
         if candidate:
-            self._election.witness_answered(now, True)
+            self._election.on_arbitration_done(now, True)
         if self._state.leads:  # a candidate may have won meanwhile with the votes of returning nodes
             self.replicate(now)
             took = now - self.defended_at
             # the lease would expire before the next check completes
             if now + self._interval + took >= self.lease_until():
-                self._prove_at_once(now)
+                self._verify_now(now)
         elif not candidate:
             self.release(now)
 
-    def _prove_at_once(self, now: Instant) -> None:
-        self._proves_again = True
+    def _verify_now(self, now: Instant) -> None:
+        self._verifying = True
         self.timer(now)
 
     # Voting and replication
@@ -248,7 +248,7 @@ class Witness(ABC):
         """Bring the witness up to date with the leader's log, one write at a time."""
 
     @abstractmethod
-    def look(self, now: Instant) -> None:
+    def poll(self, now: Instant) -> None:
         """Start any write or arbitration that is due. The leader calls this after every event."""
 
     # Defence and release
@@ -261,7 +261,7 @@ class Witness(ABC):
         self.hold = HoldState.NONE
         self._written_term = 0
         self._replication.witness_match = 0
-        self._proves_again = False
+        self._verifying = False
         self.defended_at = NEVER
 
     @abstractmethod
@@ -271,7 +271,7 @@ class Witness(ABC):
     @property
     def wanted(self) -> bool:
         """Whether we are the leader and have not released the witness to a successor."""
-        return self._state.leads and self._given_in != self._state.term
+        return self._state.leads and self._handover_term != self._state.term
 
     @property
     def given(self) -> bool:
@@ -281,14 +281,14 @@ class Witness(ABC):
     def give_to_successor(self, now: Instant, then: Callable[[], None]) -> None:
         """Release the witness for a leadership transfer, and call `then` once it is free."""
         if self.hold is HoldState.HELD:
-            self._then, self._given_in = then, self._state.term
+            self._on_released, self._handover_term = then, self._state.term
             self.release(now)
         elif self.hold is HoldState.NONE and not self.wanted:
             then()
 
     def _released(self, now: Instant, _: None) -> None:
         self.hold = HoldState.NONE
-        then, self._then = self._then, None
+        then, self._on_released = self._on_released, None
         if then is not None and self._state.leads:
             then()
         if self.wanted:

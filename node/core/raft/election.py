@@ -37,7 +37,7 @@ ELECTION_DELAYS = 4
 """An upper bound on the duration of an election after the witness is won, in heartbeat intervals."""
 CANDIDACY_DELAYS = 2
 """Heartbeat intervals after which a candidate resends RequestVote or starts a new pre-vote."""
-ASKS_DELAYS = 3
+PRE_VOTE_DELAYS = 3
 """Heartbeat intervals without a PreVote after which a pre-candidate in a large cluster is assumed to have given up."""
 
 
@@ -71,15 +71,15 @@ class WitnessVote(Protocol):
         ...
 
 
-class Surroundings(Protocol):
+class ElectionContext(Protocol):
     """What an election needs to know about this node and its peers. Implemented by `Parts`."""
 
     def reachable(self, node: NodeId) -> bool: ...
     def is_present(self, voter: Voter) -> bool: ...
-    def life(self, node: NodeId) -> Incarnation | None: ...
-    def known(self) -> tuple[NodeId, ...]: ...
-    def lease_stands(self, now: Instant) -> bool: ...
-    def may_stand(self) -> bool: ...
+    def incarnation_of(self, node: NodeId) -> Incarnation | None: ...
+    def peer_ids(self) -> tuple[NodeId, ...]: ...
+    def has_lease(self, now: Instant) -> bool: ...
+    def may_campaign(self) -> bool: ...
     def may_vote(self) -> bool: ...
 
 
@@ -87,28 +87,28 @@ class Election:
     """One node's side of elections, as a candidate and as a voter."""
 
     __slots__ = (
-        "_answered",
-        "_around",
-        "_asked_at",
-        "_backed",
-        "_before_us",
-        "_ends",
-        "_holds_back_since",
-        "_newer_than",
-        "_nominates",
+        "_campaign_started_at",
+        "_campaign_timeout_us",
+        "_context",
+        "_deferred_term",
+        "_delaying_since",
+        "_lower_id_active_until",
+        "_no_votes_until",
+        "_nominating",
         "_out",
-        "_patience",
-        "_quiet_until",
+        "_peer_log_ends",
+        "_pre_vote_started_at",
+        "_pre_voted_for",
         "_refused",
+        "_rejected_stale_log_at",
         "_replication",
-        "_stood_at",
-        "_takes_over",
+        "_replied",
         "_timing",
+        "_transfer_term",
         "_witness_granted",
         "_won",
-        "_yielded",
-        "asks_beside",
         "granted",
+        "parallel_pre_vote",
         "state",
         "witness",
     )
@@ -118,41 +118,41 @@ class Election:
         state: RaftState,
         replication: Replication,
         timing: Timing,
-        around: Surroundings,
+        context: ElectionContext,
         out: Outbox,
         won: Callable[[Instant], None],
     ) -> None:
         self.state = state
         self._replication = replication
         self._timing = timing
-        self._around = around
+        self._context = context
         self._out = out
         self._won = won
         self.witness: WitnessVote | None = None
         self.granted: set[Voter] = set()
         """The voters that granted this candidacy their pre-vote or vote."""
         self._witness_granted = False  # the witness has stored its vote for us in this term
-        self._answered: set[NodeId] = set()
-        self._ends: dict[NodeId, tuple[int, int]] = {}  # (last index, last term) from each pre-vote reply
-        self.asks_beside = False
+        self._replied: set[NodeId] = set()
+        self._peer_log_ends: dict[NodeId, tuple[int, int]] = {}  # (last index, last term) from each pre-vote reply
+        self.parallel_pre_vote = False
         """Enough voters returned during arbitration, so a pre-vote runs in parallel with it."""
-        self._nominates = False  # we cannot win the witness, so we nominate every node that replies to our pre-vote
+        self._nominating = False  # we cannot win the witness, so we nominate every node that replies to our pre-vote
         self._refused: dict[NodeId, str] = {}
-        self._takes_over = 0  # the term in which the leader sent us TimeoutNow
-        self._yielded = 0  # the last term in which we deferred to a voter with a lower id
-        self._backed: tuple[NodeId, Incarnation | None, Instant] = (NO_NODE, None, Instant(0))
+        self._transfer_term = 0  # the term in which the leader sent us TimeoutNow
+        self._deferred_term = 0  # the last term in which we deferred to a voter with a lower id
+        self._pre_voted_for: tuple[NodeId, Incarnation | None, Instant] = (NO_NODE, None, Instant(0))
         """The candidate that has our pre-vote, its incarnation, and when we first granted one since the last leader."""
-        self._before_us = Instant(0)  # until then, an up-to-date voter with a lower id is assumed to be campaigning
-        self._holds_back_since: Instant | None = None
-        self._quiet_until = Instant(0)
-        self._patience = 0  # the time limit of our last campaign; 0 once a leader has been elected
-        self._asked_at = Instant(0)
-        self._stood_at = Instant(0)
-        self._newer_than = Instant(0)  # when we last rejected a candidate for its outdated log
+        self._lower_id_active_until = Instant(0)  # until then, an up-to-date voter with a lower id is campaigning
+        self._delaying_since: Instant | None = None
+        self._no_votes_until = Instant(0)
+        self._campaign_timeout_us = 0  # the time limit of our last campaign; 0 once a leader has been elected
+        self._pre_vote_started_at = Instant(0)
+        self._campaign_started_at = Instant(0)
+        self._rejected_stale_log_at = Instant(0)  # when we last rejected a candidate for its outdated log
 
     def start(self, now: Instant) -> None:
-        """Start the election timer, and reject all candidates until any lease granted before the restart has expired."""
-        self._quiet_until = Instant(now + self._timing.sticky)
+        """Start the election timer, and reject all candidates until any lease from before the restart expires."""
+        self._no_votes_until = Instant(now + self._timing.sticky)
         self._out.timer(TIMER, now + self._timing.detection + self._stagger())
 
     def _voters(self) -> list[NodeId]:
@@ -160,21 +160,21 @@ class Election:
         return sorted({voter.node for configuration in self.state.log.quorums for voter in configuration.voters})
 
     def _stagger(self) -> int:
-        """Return this node's campaign delay in microseconds. Reachable voters campaign in order of their ids."""
+        """Return this node's campaign delay in microseconds. Reachable voters campaign in id order."""
         state = self.state
         voters = self._voters()
         ahead = sum(
             1
-            for node in voters or self._around.known()
-            if node < state.me and node != state.leader and self._around.reachable(node)
+            for node in voters or self._context.peer_ids()
+            if node < state.me and node != state.leader and self._context.reachable(node)
         )
         return ahead * self._timing.stagger
 
     def peer_lost(self, now: Instant, node: NodeId) -> None:
         """Handle a peer that became unreachable or restarted."""
-        backed, life, since = self._backed
-        if backed not in (NO_NODE, node) and since > self.state.leader_heard:
-            self._backed = backed, life, now  # the candidate may only now find that it needs the witness
+        backed, incarnation, since = self._pre_voted_for
+        if backed not in (NO_NODE, node) and since > self.state.leader_contact_at:
+            self._pre_voted_for = backed, incarnation, now  # the candidate may only now find that it needs the witness
         self.leader_lost(now, node)
 
     def leader_lost(self, now: Instant, node: NodeId) -> None:
@@ -187,21 +187,21 @@ class Election:
             state.leader = NO_NODE
             self._out.timer(TIMER, now + stagger)
 
-    def _counts_on_us(self, now: Instant, stands: NodeId) -> NodeId:
+    def _lease_holder(self, now: Instant, candidate: NodeId) -> NodeId:
         """Return the leader whose lease may depend on our rejecting `candidate`, or NO_NODE.
 
         The obligation lasts for the sticky time after the leader's last message, even if a newer term has begun: that
         term's candidate may have won its pre-vote while we were cut off from the leader.
         """
         leader = self.state.followed[0]
-        if leader in (NO_NODE, stands, self.state.me) or not self._around.reachable(leader):
+        if leader in (NO_NODE, candidate, self.state.me) or not self._context.reachable(leader):
             return NO_NODE
-        return leader if now - self.state.leader_heard < self._timing.sticky else NO_NODE
+        return leader if now - self.state.leader_contact_at < self._timing.sticky else NO_NODE
 
     @property
     def log_is_needed(self) -> bool:
         """Whether we have rejected a candidate for its outdated log since we last heard from a leader."""
-        return self._newer_than > self.state.leader_heard
+        return self._rejected_stale_log_at > self.state.leader_contact_at
 
     def timer(self, now: Instant) -> None:
         """Handle the election timeout."""
@@ -211,55 +211,59 @@ class Election:
         if self._waits_for_witness():
             self._out.timer(TIMER, now + self._timing.delay)  # arbitration calls back when it ends
             return
-        self.asks_beside = self.witness is not None and self.witness.arbitrating
+        self.parallel_pre_vote = self.witness is not None and self.witness.arbitrating
         if state.role is Role.CANDIDATE and self.witness is not None and self.witness.writing:
             self._out.timer(TIMER, now + self._timing.delay)  # the witness's vote may still arrive
             return
         if state.role is Role.FOLLOWER and state.leader != NO_NODE:
-            due = state.leader_heard + self._timing.detection + self._timing.regroup
+            due = state.leader_contact_at + self._timing.detection + self._timing.regroup
             if now < due:
                 self._out.timer(TIMER, due + self._stagger())
                 return
             state.leader = NO_NODE
-        if state.role is Role.CANDIDATE and now < self._stood_at + self._patience and not self._has_lost():
-            self._ask_for_votes()  # a request or reply was lost or is slow
+        if (
+            state.role is Role.CANDIDATE
+            and now < self._campaign_started_at + self._campaign_timeout_us
+            and not self._has_lost()
+        ):
+            self._request_votes()  # a request or reply was lost or is slow
             self._out.timer(TIMER, now + CANDIDACY_DELAYS * self._timing.delay)
             return
-        if state.role is Role.FOLLOWER and self._counts_on_us(now, state.me) != NO_NODE:
+        if state.role is Role.FOLLOWER and self._lease_holder(now, state.me) != NO_NODE:
             self._out.timer(TIMER, now + self._timing.stagger + self._stagger())
             return
         state.nominated = False
-        if not state.may_stand or not self._around.may_stand():
-            self._stand_aside(now, self._timing.delay)  # check again soon: the other candidates may fail too
+        if not state.may_campaign or not self._context.may_campaign():
+            self._withdraw(now, self._timing.delay)  # check again soon: the other candidates may fail too
             return
-        if self._holds_back(now):
+        if self._should_delay_pre_vote(now):
             self._out.timer(TIMER, now + self._timing.delay + self._stagger())
             return
-        self._ask(now)
+        self._start_pre_vote(now)
 
-    def _holds_back(self, now: Instant) -> bool:
+    def _should_delay_pre_vote(self, now: Instant) -> bool:
         """In a large cluster, wait while no quorum is reachable or a voter with a lower id is campaigning.
 
         This prevents a flood of pre-votes in which none is answered in time. The other voter gets at most two detection
         times, because its PreVote may get through while its RequestVote does not.
         """
-        if timeout_factor(len(self._around.known())) == 1 or self.state.role is Role.CANDIDATE:
+        if timeout_factor(len(self._context.peer_ids())) == 1 or self.state.role is Role.CANDIDATE:
             return False
         if not self.needs_no_witness() and not self._needs_witness():
-            self._holds_back_since = None
+            self._delaying_since = None
             return True
-        asks_us = now - self._asked_at
-        unanswered = self.state.role is Role.PRE_CANDIDATE and not self._ends
-        if unanswered and ASKS_DELAYS * self._timing.delay <= asks_us < self._timing.detection * 2:
+        elapsed_us = now - self._pre_vote_started_at
+        unanswered = self.state.role is Role.PRE_CANDIDATE and not self._peer_log_ends
+        if unanswered and PRE_VOTE_DELAYS * self._timing.delay <= elapsed_us < self._timing.detection * 2:
             return True  # replies may be unable to reach us, so stop making the others wait
-        since = self._holds_back_since
-        if since is None or since < self.state.leader_heard:
-            since = self._holds_back_since = now
-            if not self.state.leader_heard and self._stagger():
+        since = self._delaying_since
+        if since is None or since < self.state.leader_contact_at:
+            since = self._delaying_since = now
+            if not self.state.leader_contact_at and self._stagger():
                 return True  # the first timer was set before any peers were known
-        return now < self._before_us and now - since < 2 * self._timing.detection
+        return now < self._lower_id_active_until and now - since < 2 * self._timing.detection
 
-    def _stand_aside(self, now: Instant, pause: int) -> None:
+    def _withdraw(self, now: Instant, pause: int) -> None:
         """Leave the election to other nodes, for example because the witness's log shows that we may not lead."""
         self.state.role = Role.FOLLOWER
         if self.witness is not None:
@@ -275,7 +279,7 @@ class Election:
 
     def needs_no_witness(self) -> bool:
         """Return True if this node and the reachable voters are a quorum without the witness."""
-        return has_quorum(self.state.log.quorums, self._around.is_present, witness=False)
+        return has_quorum(self.state.log.quorums, self._context.is_present, witness=False)
 
     def _reset_votes(self) -> None:
         """Start a new count, with only this node's own vote."""
@@ -286,43 +290,43 @@ class Election:
     def _has_granted(self, voter: Voter) -> bool:
         return voter in self.granted
 
-    def _ask(self, now: Instant, reason: str = "no leader is reachable") -> None:
+    def _start_pre_vote(self, now: Instant, reason: str = "no leader is reachable") -> None:
         state = self.state
         first = state.role is not Role.PRE_CANDIDATE
         state.role = Role.PRE_CANDIDATE
         self._reset_votes()
-        self._answered = {state.me}
-        self._ends = {}
-        self._nominates = False
+        self._replied = {state.me}
+        self._peer_log_ends = {}
+        self._nominating = False
         self._refused = {}
         log = state.log
         if first:
-            self._asked_at = now
+            self._pre_vote_started_at = now
             self._out.fact(FactKind.PRE_VOTE_STARTED, reason, term=state.term + 1, last_index=log.last_index)
-        pause = 2 * self._timing.stagger * timeout_factor(len(self._around.known()))
+        pause = 2 * self._timing.stagger * timeout_factor(len(self._context.peer_ids()))
         self._out.timer(TIMER, now + pause + self._stagger())
-        asked = self._takes_over == state.term
-        for node in self._around.known():
-            if self._around.reachable(node):
-                self._out.send(node, PreVote(state.term + 1, log.last_index, log.last_term, asked))
+        transfer = self._transfer_term == state.term
+        for node in self._context.peer_ids():
+            if self._context.reachable(node):
+                self._out.send(node, PreVote(state.term + 1, log.last_index, log.last_term, transfer))
         self._count_pre_votes(now)
 
-    def transfer(self, now: Instant, sender: NodeId, message: TimeoutNow) -> None:
+    def on_timeout_now(self, now: Instant, sender: NodeId, message: TimeoutNow) -> None:
         """Handle a leadership transfer by campaigning immediately."""
         state = self.state
-        if message.term != state.term or state.leader != sender or not state.may_stand:
+        if message.term != state.term or state.leader != sender or not state.may_campaign:
             return
-        if not self._around.may_vote():
+        if not self._context.may_vote():
             return
-        self._takes_over = state.term
+        self._transfer_term = state.term
         state.followed = (NO_NODE, 0)  # the leader has given up its lease
         if self._needs_witness():
             state.leader = NO_NODE  # arbitrate for the witness first, as in any election
-            self._ask(now)
+            self._start_pre_vote(now)
         else:
-            self._stand(now)
+            self._campaign(now)
 
-    def nominated(self, now: Instant, sender: NodeId, message: Nominate) -> None:
+    def on_nominate(self, now: Instant, sender: NodeId, message: Nominate) -> None:
         """Adopt the sender's log and campaign in its place, because it cannot win the witness.
 
         This node need not be a voter: the votes of the sender and the witness may be a quorum.
@@ -336,78 +340,83 @@ class Election:
         if arbitrates or state.role in (Role.CANDIDATE, Role.LEADER) or self._refusal(now, sender, False) is not None:
             return
         state.leader = NO_NODE
-        self._replication.take_from(sender, message)
+        self._replication.adopt_nomination(sender, message)
         state.role, state.nominated = Role.FOLLOWER, True
-        if state.may_stand and self._around.may_stand():
-            self._ask(now, f"{self._out.name(sender)} cannot win the witness and nominated this node")
+        if state.may_campaign and self._context.may_campaign():
+            self._start_pre_vote(now, f"{self._out.name(sender)} cannot win the witness and nominated this node")
 
     def _nominate(self, node: NodeId) -> None:
         """Ask `node` to campaign instead of this node, which cannot win the witness."""
-        self._out.send(node, self._replication.nomination(*self._ends[node]))
+        self._out.send(node, self._replication.nomination(*self._peer_log_ends[node]))
 
     def _needs_witness(self) -> bool:
         """Return True if the reachable voters are a quorum with the witness but not without it."""
-        return needs_witness(self.state.log.quorums, self._around.is_present)
+        return needs_witness(self.state.log.quorums, self._context.is_present)
 
     def backs_a_challenger(self, now: Instant) -> bool:
         """Return True if the candidate we pre-voted for may be arbitrating for the witness and would then have quorum.
 
         Local VMs must keep running meanwhile. The extension covers one arbitration, however many candidates try.
         """
-        node, life, since = self._backed
-        if node == NO_NODE or self.state.leads or self.state.leader_heard > since or self.witness is None:
+        node, incarnation, since = self._pre_voted_for
+        if node == NO_NODE or self.state.leads or self.state.leader_contact_at > since or self.witness is None:
             return False
         if (
-            life is None
-            or self._around.life(node) != life
+            incarnation is None
+            or self._context.incarnation_of(node) != incarnation
             or now >= since + self.witness.challenge + ELECTION_DELAYS * self._timing.delay
         ):
             return False
-        return has_quorum(self.state.log.quorums, self._around.is_present, witness=True)
+        return has_quorum(self.state.log.quorums, self._context.is_present, witness=True)
 
     # Voting
 
-    def _refusal(self, now: Instant, sender: NodeId, transfer: bool, *, stands: bool = False) -> str | None:
+    def _refusal(self, now: Instant, sender: NodeId, transfer: bool, *, campaigning: bool = False) -> str | None:
         """Return why this node cannot vote for `sender` now, or None.
 
         A sender that is already `campaigning` has won the witness if it needed it, so our own arbitration is moot.
         """
         state = self.state
-        if self._waits_for_witness() and not stands:
+        if self._waits_for_witness() and not campaigning:
             return "this node is arbitrating for the witness"
-        if not self._around.may_vote():
+        if not self._context.may_vote():
             return "this node was started with prevented quorum and has not joined yet"
         if transfer:
             return None
-        if state.leads and self._around.lease_stands(now):
+        if state.leads and self._context.has_lease(now):
             return "this node is the leader and its lease is valid"
-        if now < self._quiet_until:
+        if now < self._no_votes_until:
             return "this node restarted too recently to vote"
-        leader = self._counts_on_us(now, sender)
+        leader = self._lease_holder(now, sender)
         if leader != NO_NODE:
-            return f"{self._out.name(leader)} is the leader and was active {(now - state.leader_heard) // 1000} ms ago"
+            age_ms = (now - state.leader_contact_at) // 1000
+            return f"{self._out.name(leader)} is the leader and was active {age_ms} ms ago"
         return None
 
-    def pre_vote(self, now: Instant, sender: NodeId, message: PreVote) -> None:
+    def on_pre_vote(self, now: Instant, sender: NodeId, message: PreVote) -> None:
         state, log = self.state, self.state.log
-        if sender < state.me and message.term > state.term and log.is_behind(message.last_term, message.last_index):
-            self._before_us = Instant(now + ASKS_DELAYS * self._timing.delay)
-        abstains = not self._around.may_vote() or (now < self._quiet_until and not message.transfer)
+        if (
+            sender < state.me
+            and message.term > state.term
+            and log.candidate_is_up_to_date(message.last_term, message.last_index)
+        ):
+            self._lower_id_active_until = Instant(now + PRE_VOTE_DELAYS * self._timing.delay)
+        abstains = not self._context.may_vote() or (now < self._no_votes_until and not message.transfer)
         reason = self._refusal(now, sender, message.transfer)
         if reason is None and message.term <= state.term:
             reason = f"term {format_term(state.term)} has already begun"
-        if reason is None and not state.log.is_behind(message.last_term, message.last_index):
+        if reason is None and not state.log.candidate_is_up_to_date(message.last_term, message.last_index):
             reason = "this node's log is newer"
-            self._newer_than = now
+            self._rejected_stale_log_at = now
         if reason is None:
-            since = self._backed[2] if self._backed[2] > state.leader_heard else now
-            self._backed = (sender, self._around.life(sender), since)
-            self._let_stand(now, sender, message.term)
+            since = self._pre_voted_for[2] if self._pre_voted_for[2] > state.leader_contact_at else now
+            self._pre_voted_for = (sender, self._context.incarnation_of(sender), since)
+            self._defer_to(now, sender, message.term)
         granted = reason is None
         reply = PreVoteReply(message.term, granted, state.term, reason or "", abstains, log.last_index, log.last_term)
         self._out.send(sender, reply)
 
-    def _let_stand(self, now: Instant, sender: NodeId, term: int) -> None:
+    def _defer_to(self, now: Instant, sender: NodeId, term: int) -> None:
         """After granting a pre-vote to a voter with a lower id, let it campaign first to avoid a split vote.
 
         Split votes occur when a round trip takes longer than the stagger. We defer only once per term, so that a node
@@ -415,15 +424,15 @@ class Election:
         """
         state = self.state
         waits = self.witness is not None and self.witness.arbitrating
-        stands = state.role in (Role.CANDIDATE, Role.LEADER)
-        if sender < state.me and self._yielded < term and not waits and not stands:
-            self._yielded = term
+        campaigning = state.role in (Role.CANDIDATE, Role.LEADER)
+        if sender < state.me and self._deferred_term < term and not waits and not campaigning:
+            self._deferred_term = term
             state.role = Role.FOLLOWER
             self._out.timer(TIMER, now + self._timing.delay + self._stagger())
 
-    def request_vote(self, now: Instant, sender: NodeId, message: RequestVote) -> None:
+    def on_request_vote(self, now: Instant, sender: NodeId, message: RequestVote) -> None:
         state = self.state
-        reason, newer = self._refusal(now, sender, message.transfer, stands=True), False
+        reason, newer = self._refusal(now, sender, message.transfer, campaigning=True), False
         if reason is None and message.term < state.term:
             reason = f"term {format_term(state.term)} has already begun"
         if reason is None:
@@ -432,9 +441,9 @@ class Election:
                 reason = f"this node voted for {self._out.name(state.voted_for)} in term {format_term(state.term)}"
             elif state.role is not Role.FOLLOWER:
                 reason = "this node is a candidate itself"
-            elif not state.log.is_behind(message.last_term, message.last_index):
+            elif not state.log.candidate_is_up_to_date(message.last_term, message.last_index):
                 reason, newer = "this node's log is newer", True
-                self._newer_than = now
+                self._rejected_stale_log_at = now
         if reason is None and state.voted_for == NO_NODE:
             state.vote_for(sender)
             # If the candidate dies now, the next one must win before the other nodes lose quorum.
@@ -446,13 +455,13 @@ class Election:
 
     # Counting votes
 
-    def pre_vote_replied(self, now: Instant, sender: NodeId, store: StoreId, reply: PreVoteReply) -> None:
+    def on_pre_vote_reply(self, now: Instant, sender: NodeId, store: StoreId, reply: PreVoteReply) -> None:
         state = self.state
         if reply.term != state.term + 1:
             return
-        self._ends[sender] = (reply.last_index, reply.last_term)
+        self._peer_log_ends[sender] = (reply.last_index, reply.last_term)
         if state.role is not Role.PRE_CANDIDATE:
-            if self._nominates:
+            if self._nominating:
                 self._nominate(sender)
             return
         if reply.own_term > state.term:
@@ -460,7 +469,7 @@ class Election:
             self._out.timer(TIMER, now + self._timing.stagger)
             return
         if reply.abstains:  # treat it like a dead node: if its vote is needed, arbitrate for the witness
-            self._answered.add(sender)
+            self._replied.add(sender)
             self._count_pre_votes(now)
             return
         if not reply.granted:
@@ -468,7 +477,7 @@ class Election:
             if self.witness is not None:
                 self.witness.release(now)  # our campaign failed, and the rejecting node may need the witness
             return
-        self._answered.add(sender)
+        self._replied.add(sender)
         if state.may_count(sender, store):
             self.granted.add(Voter(sender, store))
         self._count_pre_votes(now)
@@ -479,80 +488,82 @@ class Election:
         if state.role is not Role.PRE_CANDIDATE:
             return
         if has_quorum(quorums, self._has_granted, witness=False):
-            self._stand(now)
+            self._campaign(now)
             return
         if self.witness is None or not needs_witness(quorums, self._has_granted):
             return
-        within_reach = {node for node in self._voters() if self._around.reachable(node)}
-        if within_reach <= self._answered and not self.witness.arbitrating:
+        within_reach = {node for node in self._voters() if self._context.reachable(node)}
+        if within_reach <= self._replied and not self.witness.arbitrating:
             self.witness.arbitrate(now)
 
-    def witness_answered(self, now: Instant, held: bool, *, another_may: bool = False) -> None:
+    def on_arbitration_done(self, now: Instant, held: bool, *, another_may: bool = False) -> None:
         """Continue the election after arbitration. If `held`, any newer log on the witness has been adopted.
 
         `another_may` means that another node might win the witness although this one cannot.
         """
         state = self.state
-        beside, self.asks_beside = self.asks_beside, False
-        fit = bool(self._voters()) or self._around.may_stand()
+        parallel, self.parallel_pre_vote = self.parallel_pre_vote, False
+        fit = bool(self._voters()) or self._context.may_campaign()
         if state.leads:
             return
         if held and state.role is Role.CANDIDATE and self.witness is not None:
             self.witness.cast(now, state.term)  # already a candidate, thanks to voters that returned
-        elif held and state.leader == NO_NODE and fit and self._counts_on_us(now, state.me) == NO_NODE:
-            self._stand(now)
-        elif held or not beside:
+        elif held and state.leader == NO_NODE and fit and self._lease_holder(now, state.me) == NO_NODE:
+            self._campaign(now)
+        elif held or not parallel:
             if held and self.witness is not None:
                 self.witness.release(now)
             if another_may and state.role is Role.PRE_CANDIDATE and not state.nominated:
-                self._nominates = True
-                for node in self._ends:
+                self._nominating = True
+                for node in self._peer_log_ends:
                     self._nominate(node)
             state.role = Role.FOLLOWER
             self._out.timer(TIMER, now + self._timing.detection)
 
-    def _stand(self, now: Instant) -> None:
+    def _campaign(self, now: Instant) -> None:
         """Become a candidate in the next term."""
         state = self.state
-        if not state.may_stand:
-            self._stand_aside(now, self._timing.detection)
+        if not state.may_campaign:
+            self._withdraw(now, self._timing.detection)
             return
-        asked = self._takes_over == state.term
-        state.stand()
+        transfer = self._transfer_term == state.term
+        state.become_candidate()
         log = state.log
-        reason = "the leader transferred leadership" if asked else "it won the pre-vote"
+        reason = "the leader transferred leadership" if transfer else "it won the pre-vote"
         self._out.fact(FactKind.ELECTION_STARTED, reason, term=state.term, last_index=log.last_index)
         self._reset_votes()
         self._refused = {}
-        self._be_patient(now)
+        self._back_off(now)
         self._out.timer(TIMER, now + CANDIDACY_DELAYS * self._timing.delay + self._stagger())
-        self._ask_for_votes()
+        self._request_votes()
         if any(configuration.witness for configuration in log.quorums) and self.witness is not None:
             self.witness.cast(now, state.term)
         self._count_votes(now)
 
-    def _ask_for_votes(self) -> None:
+    def _request_votes(self) -> None:
         """Send RequestVote to every voter that has not replied in this term."""
         state, log = self.state, self.state.log
         granted = {voter.node for voter in self.granted}
         for node in self._voters():
             if node != state.me and node not in granted and node not in self._refused:
-                asked = self._takes_over == state.term - 1
-                self._out.send(node, RequestVote(state.term, log.last_index, log.last_term, asked))
+                transfer = self._transfer_term == state.term - 1
+                self._out.send(node, RequestVote(state.term, log.last_index, log.last_term, transfer))
 
-    def _be_patient(self, now: Instant) -> None:
+    def _back_off(self, now: Instant) -> None:
         """Set this campaign's time limit to twice that of the previous campaign or the duration of the pre-vote.
 
         The limit is capped at the detection time and resets once there is a leader. Without this backoff, no candidate
         could win on a network whose round trip exceeds the limit (Raft 5.6).
         """
-        if self.state.leader_heard > self._stood_at:
-            self._patience = 0
-        longest = max(CANDIDACY_DELAYS * self._timing.delay, 2 * self._patience, 2 * (now - self._asked_at))
-        self._patience = min(longest, self._timing.detection)
-        self._stood_at = now
+        if self.state.leader_contact_at > self._campaign_started_at:
+            self._campaign_timeout_us = 0
+        longest = max(
+            CANDIDACY_DELAYS * self._timing.delay, 2 * self._campaign_timeout_us, 2 * (now - self._pre_vote_started_at)
+        )
+        self._campaign_timeout_us = min(longest, self._timing.detection)
+        self._campaign_started_at = now
 
-    def vote_replied(self, now: Instant, sender: NodeId, store: StoreId, reply: VoteReply) -> None:
+    def on_vote_reply(self, now: Instant, sender: NodeId, store: StoreId, reply: VoteReply) -> None:
         state = self.state
         if reply.own_term > state.term:
             state.see_term(reply.own_term, f"reported by {self._out.name(sender)}")
@@ -574,11 +585,11 @@ class Election:
             return False
         return not has_quorum(
             self.state.log.quorums,
-            lambda voter: voter.node not in self._refused and self._around.is_present(voter),
+            lambda voter: voter.node not in self._refused and self._context.is_present(voter),
             witness=False,
         )
 
-    def witness_voted(self, now: Instant, term: int) -> None:
+    def on_witness_vote(self, now: Instant, term: int) -> None:
         """Count the witness's vote, now that it is stored for `term`."""
         if self.state.role is Role.CANDIDATE and term == self.state.term:
             self._witness_granted = True
@@ -594,8 +605,8 @@ class Election:
         votes = configuration.count(self._has_granted, witness=self._witness_granted)
         names = [self._out.name(voter.node) for voter in sorted(self.granted)]
         voters = ", ".join(["the witness", *names] if self._witness_granted else names)
-        state.lead()
-        self._patience = 0
+        state.become_leader()
+        self._campaign_timeout_us = 0
         reason = f"{votes} of {configuration.votes} votes ({configuration.quorum} needed): {voters}"
         self._out.fact(FactKind.LEADER_ELECTED, reason, term=state.term)
         self._won(now)

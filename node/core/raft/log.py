@@ -31,9 +31,9 @@ class Log:
     def _find_configurations(self) -> None:
         base = self.snapshot.configuration if self.snapshot else NO_CONFIGURATION
         self._configurations = [(self.snapshot_index, (base,))]
-        self._take_in(self._entries)
+        self._track_configurations(self._entries)
 
-    def _take_in(self, entries: Iterable[Entry]) -> None:
+    def _track_configurations(self, entries: Iterable[Entry]) -> None:
         """Record the configuration changes in `entries`."""
         for entry in entries:
             command = entry.command
@@ -108,7 +108,7 @@ class Log:
         assert offset >= 0, "the entries were compacted"
         return tuple(self._entries[offset : offset + limit])
 
-    def is_behind(self, last_term: int, last_index: int) -> bool:
+    def candidate_is_up_to_date(self, last_term: int, last_index: int) -> bool:
         """Return True if the candidate's log is at least as new as ours (Raft 5.4.1)."""
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
@@ -118,7 +118,7 @@ class Log:
             return
         assert entries[0].index == self.last_index + 1, "the log must not have gaps"
         self._entries.extend(entries)
-        self._take_in(entries)
+        self._track_configurations(entries)
         self._out.save_append(entries)
 
     def truncate_from(self, index: int) -> None:

@@ -28,7 +28,15 @@ class Progress:
     """The leader's view of one follower's log."""
 
     __slots__ = (
-        "answered_at", "commit_sent", "heard_at", "in_flight_since", "match", "next", "probe", "sent_at", "store",
+        "acked_request_at",
+        "commit_sent",
+        "in_flight_since",
+        "last_reply_at",
+        "match",
+        "next",
+        "probe",
+        "sent_at",
+        "store",
     )  # fmt: skip
 
     def __init__(self, store: StoreId, next_index: int) -> None:
@@ -37,8 +45,8 @@ class Progress:
         self.match = 0
         self.probe = 0
         self.commit_sent = 0
-        self.answered_at = Instant(0)  # when the last acknowledged request was first sent
-        self.heard_at = Instant(0)  # when the last reply of any kind arrived
+        self.acked_request_at = Instant(0)  # when the last acknowledged request was first sent
+        self.last_reply_at = Instant(0)  # when the last reply of any kind arrived
         self.in_flight_since: Instant | None = None
         self.sent_at = Instant(0)  # when the request in flight was last sent
 
@@ -81,12 +89,12 @@ class Replication:
             progress = self.progress[node] = Progress(store, self.state.log.last_index + 1)
         return progress
 
-    def answers_since(self, node: NodeId, store: StoreId, since: Instant) -> bool:
+    def replied_since(self, node: NodeId, store: StoreId, since: Instant) -> bool:
         """Return True if this store of the node has replied to a request sent at or after `since`."""
         if node == self.state.me:
             return store == self.state.store
         progress = self.progress.get(node)
-        return progress is not None and progress.store == store and progress.answered_at >= since
+        return progress is not None and progress.store == store and progress.acked_request_at >= since
 
     def match(self, node: NodeId, store: StoreId) -> int:
         """Return the match index of this store of the node, or 0 if it is unknown."""
@@ -114,12 +122,12 @@ class Replication:
         previous = progress.next - 1
         previous_term = state.log.term_at(previous) if previous >= state.log.snapshot_index else None
         if previous_term is None:
-            self._out.send(node, self._whole_database(progress.probe))
+            self._out.send(node, self._snapshot_message(progress.probe))
             return
         entries = state.log.entries_from(progress.next, MAX_ENTRIES)
         self._out.send(node, AppendEntries(state.term, previous, previous_term, state.commit, entries, progress.probe))
 
-    def _whole_database(self, probe: int) -> InstallSnapshot:
+    def _snapshot_message(self, probe: int) -> InstallSnapshot:
         snapshot = self.state.log.snapshot
         assert snapshot is not None, "compacted entries require a snapshot"
         return InstallSnapshot(
@@ -131,9 +139,9 @@ class Replication:
         progress = self.progress.get(sender)
         if not self.state.leads or reply.term != self.state.term or progress is None or progress.store != store:
             return False
-        progress.heard_at = now
+        progress.last_reply_at = now
         if reply.probe == progress.probe and progress.in_flight_since is not None:
-            progress.answered_at = progress.in_flight_since
+            progress.acked_request_at = progress.in_flight_since
             progress.in_flight_since = None
         if reply.success:
             progress.match = max(progress.match, min(reply.match, self.state.log.last_index))
@@ -162,16 +170,16 @@ class Replication:
             self._stuck = (state.commit, now)
         return now - self._stuck[1] >= limit_us
 
-    def answered_lately(self, now: Instant, limit_us: int) -> bool:
+    def quorum_replied_within(self, now: Instant, limit_us: int) -> bool:
         """Return True if a quorum of nodes has sent any reply within `limit_us`, however delayed."""
         recent = now - limit_us
-        return has_quorum(self.state.log.quorums, lambda voter: self._heard_since(voter, recent), witness=False)
+        return has_quorum(self.state.log.quorums, lambda voter: self._any_reply_since(voter, recent), witness=False)
 
-    def _heard_since(self, voter: Voter, since: int) -> bool:
+    def _any_reply_since(self, voter: Voter, since: int) -> bool:
         if voter.node == self.state.me:
             return voter.store == self.state.store
         progress = self.progress.get(voter.node)
-        return progress is not None and progress.store == voter.store and progress.heard_at > since
+        return progress is not None and progress.store == voter.store and progress.last_reply_at > since
 
     def held_by_quorum(self, configuration: Configuration, witness_match: int | None = None) -> int:
         """Return the index up to which a majority of these votes is known to hold our log.
@@ -198,12 +206,12 @@ class Replication:
         if message.term < state.term:
             self._out.send(sender, AppendReply(state.term, False, log.last_index, message.probe))
             return
-        if not self._rooted(message):
+        if not self._snapshot_matches(message):
             state.see_term(message.term, f"AppendEntries from {self._out.name(sender)}")
             state.follow(sender, now)
             self._out.send(sender, AppendReply(state.term, False, 0, message.probe))
             return
-        if not self._plausible(message):
+        if not self._is_valid(message):
             return
         state.see_term(message.term, f"AppendEntries from {self._out.name(sender)}")
         state.follow(sender, now)
@@ -232,7 +240,7 @@ class Replication:
         self.commit_to(message.commit)
         self._out.send(sender, AppendReply(state.term, True, match, message.probe))
 
-    def _rooted(self, message: AppendEntries) -> bool:
+    def _snapshot_matches(self, message: AppendEntries) -> bool:
         """Return True if our snapshot is known to be a prefix of the leader's log.
 
         That holds if our log has entries from the leader's force epoch, because commits are never undone within an
@@ -240,7 +248,7 @@ class Replication:
         common entry proves otherwise.
         """
         log, root = self.state.log, self.state.log.snapshot_index
-        if self._of_its_epoch(message.term):
+        if self._shares_epoch(message.term):
             return True
         at = root - message.prev_index
         if at > len(message.entries):
@@ -249,7 +257,7 @@ class Replication:
             return message.entries[at - 1].term == log.snapshot_term
         return at < 0 or message.prev_term == log.snapshot_term  # entries after our snapshot are compared anyway
 
-    def _plausible(self, message: AppendEntries) -> bool:
+    def _is_valid(self, message: AppendEntries) -> bool:
         """Return False if a correct leader cannot have sent this message."""
         state = self.state
         if state.leads and message.term == state.term:
@@ -319,19 +327,19 @@ class Replication:
         previous = max(previous, log.snapshot_index)
         entries = log.entries_from(previous + 1, MAX_ENTRIES)
         lacks = AppendEntries(self.state.term, previous, log.term_at(previous) or 0, 0, entries, 0)
-        return Nominate(lacks, self._whole_database(0) if whole else None)
+        return Nominate(lacks, self._snapshot_message(0) if whole else None)
 
-    def take_from(self, sender: NodeId, message: Nominate) -> None:
+    def adopt_nomination(self, sender: NodeId, message: Nominate) -> None:
         """Adopt the log in a nomination if it is newer than ours."""
         log, theirs, whole = self.state.log, message.entries, message.snapshot
         if whole is not None:
             snapshot = Snapshot(whole.last_index, whole.last_term, whole.configuration, whole.database)
             if (theirs.prev_index, theirs.prev_term) == (snapshot.index, snapshot.term):
-                self.take_over(snapshot, theirs.entries, self._out.name(sender))
+                self.adopt_log(snapshot, theirs.entries, self._out.name(sender))
         elif log.snapshot is not None and log.term_at(theirs.prev_index) == theirs.prev_term:
-            self.take_over(log.snapshot, theirs.entries, self._out.name(sender))
+            self.adopt_log(log.snapshot, theirs.entries, self._out.name(sender))
 
-    def take_over(self, snapshot: Snapshot, entries: tuple[Entry, ...], source: str) -> None:
+    def adopt_log(self, snapshot: Snapshot, entries: tuple[Entry, ...], source: str) -> None:
         """Adopt another log if it is newer than ours, in which case it contains every committed entry.
 
         `entries` follow `snapshot`, or an entry that both logs have. `source` names the log's origin. `verified` is
@@ -364,9 +372,9 @@ class Replication:
 
     def _extends_ours(self, message: InstallSnapshot) -> bool:
         """Return True if a snapshot within our committed range agrees with our log. See `_snapshot_matches`."""
-        return self._of_its_epoch(message.term) or self.state.log.term_at(message.last_index) == message.last_term
+        return self._shares_epoch(message.term) or self.state.log.term_at(message.last_index) == message.last_term
 
-    def _of_its_epoch(self, term: int) -> bool:
+    def _shares_epoch(self, term: int) -> bool:
         log = self.state.log
         known = epoch_of(log.last_term) == epoch_of(term) or self.state.verified >= log.snapshot_index
         return log.snapshot is None or known

@@ -37,7 +37,7 @@ class RaftState:
         "commit",
         "followed",
         "leader",
-        "leader_heard",
+        "leader_contact_at",
         "log",
         "me",
         "nominated",
@@ -57,7 +57,7 @@ class RaftState:
         self.log = Log(saved, out)
         self.role = Role.FOLLOWER
         self.leader = NO_NODE
-        self.leader_heard = Instant(0)
+        self.leader_contact_at = Instant(0)
         self.followed: tuple[NodeId, int] = (NO_NODE, 0)
         """The leader whose lease depends on our rejecting other candidates, and its term. Survives term changes."""
         self.nominated = False
@@ -83,7 +83,7 @@ class RaftState:
         return any(configuration.has(node, store) for configuration in self.log.quorums)
 
     @property
-    def may_stand(self) -> bool:
+    def may_campaign(self) -> bool:
         """Whether Raft allows this node to campaign.
 
         Voters and nominated nodes may campaign, and so may any node if the witness has the only vote. A node whose
@@ -120,7 +120,7 @@ class RaftState:
             self.voted_for = node
             self._out.save_vote(self.term, node)
 
-    def stand(self) -> None:
+    def become_candidate(self) -> None:
         """Start the next term as a candidate and vote for ourselves."""
         self.term += 1
         self.voted_for = self.me
@@ -138,7 +138,7 @@ class RaftState:
         self.role = Role.LEADER
         self._out.save_vote(term, self.me)
 
-    def lead(self) -> None:
+    def become_leader(self) -> None:
         assert self.role is Role.CANDIDATE, "only a candidate can become leader"
         self.role = Role.LEADER
         self.leader = self.me
@@ -149,7 +149,7 @@ class RaftState:
         if self.role is not Role.FOLLOWER:
             self.resign(f"{self._out.name(leader)} is the leader of term {format_term(self.term)}")
         self.leader = leader
-        self.leader_heard = now
+        self.leader_contact_at = now
         self.followed = (leader, self.term)
 
     def resign(self, reason: str) -> None:

@@ -39,7 +39,7 @@ def evict(now: Instant, me: NodeId, database: Database, request: EvictNode, vote
     if member is None:
         return refused("unknown-node", f"there is no node {node}")
     last = f"node {node} is the last one that is up; destroy the cluster instead (`hvc down`)"
-    if not database.goes_on_without(node):
+    if not database.has_other_member(node):
         return refused("quorum", last)
     if member.has_vote and (why := votes.refusal_without(now, node)) is not None:
         return refused("quorum", why)
@@ -49,7 +49,7 @@ def evict(now: Instant, me: NodeId, database: Database, request: EvictNode, vote
 
     def watch(database: Database) -> Outcome | None:
         member = database.members.get(node)
-        if member is not None and not member.outside and not database.goes_on_without(node):
+        if member is not None and not member.outside and not database.has_other_member(node):
             return Outcome(False, "quorum", last)  # the others were evicted, or went down, before it came to this one
         if member is None or not member.outside or (member.up and node != me):
             return None  # who leads hands over, and has to answer before that

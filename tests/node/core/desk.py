@@ -12,7 +12,7 @@ from model.cluster.definition import ClusterDefinition, initial_store_id
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
-from node.core.database.database import founded
+from node.core.database.bootstrap import founded
 from node.core.interface.effects import Effect, Record, Save, Send, SetTimer, saved_after
 from node.core.interface.events import Event, HeartbeatReceived, MessageReceived, Started, TimerFired
 from node.core.interface.messages import Heard, Heartbeat, Message, PreVote, PreVoteReply, RequestVote, VoteReply

@@ -15,7 +15,7 @@ from aiohttp import ClientSession
 
 from model.cluster.definition import FileWitnessKind
 from model.storage.witness_file import NO_REPLY, ReadFile, ShareOutcome, ShareReply, ShareRequest, WriteFile
-from node.core.quorum.file_witness import TagRecord
+from node.core.quorum.file_arbitration import TagRecord
 from node.net.wire_faults import Cuts, Direction, Quality, Wire
 from node.net.witness_client import CONTAINER, NAME, ShareWire
 from runtime.process import parent, ports, ready

@@ -24,7 +24,7 @@ PLAN = Plan(nodes=4, vms=2, minutes=3, fault_every_s=8)
 
 def any_log_may_lead(patch: pytest.MonkeyPatch) -> None:
     """A deliberate fault: votes are given without looking at the candidate's log."""
-    patch.setattr(Log, "is_behind", lambda *_: True)
+    patch.setattr(Log, "candidate_is_up_to_date", lambda *_: True)
 
 
 def test_a_failing_seed_becomes_a_small_scenario_that_fails_alike(

@@ -9,7 +9,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
-from node.core.quorum.file_witness import TagRecord
+from node.core.quorum.file_arbitration import TagRecord
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan

@@ -167,7 +167,7 @@ def test_a_leader_that_stays_because_its_successor_died_has_lease_and_witness_ag
         wait(world, 30)
         assert since(world, before, FactKind.QUORUM_LOST) == []
         assert not first.replies[9].ok
-        assert first.core.quorum.lease_stands(first.clock()), f"seed {seed}"
+        assert first.core.quorum.has_lease(first.clock()), f"seed {seed}"
 
 
 def test_heartbeats_that_waited_for_a_frozen_node_tell_it_nothing_of_now() -> None:

@@ -145,7 +145,7 @@ def test_two_nodes_that_leave_do_not_leave_the_lead_to_each_other(profile: str) 
     for machine in others:
         machine.deliver(ev.Requested(TICKET, ev.StopNode(machine.node)))
     world.run_for(100_000)
-    assert all(machine.core.leaving.asked for machine in others)
+    assert all(machine.core.leaving.requested for machine in others)
     first.kill()
     world.run_for(300 * US_PER_S)
     assert leader(world) in others

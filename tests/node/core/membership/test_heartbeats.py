@@ -12,7 +12,8 @@ from model.history.facts import FactKind
 from node.core.interface.effects import ProbePeer, Record, SetTimer
 from node.core.interface.messages import Heard, Heartbeat
 from node.core.interface.outbox import Outbox
-from node.core.membership.heartbeats import DIRECT, Heartbeats, Peer, heartbeats_for
+from node.core.membership.heartbeats import DIRECT, Heartbeats, Peer
+from node.core.membership.relayed_heartbeats import heartbeats_for
 
 ME, PEER, OTHER = NodeId(1), NodeId(2), NodeId(3)
 TIMING = Timing.of(defaults("ws2012r2"))
@@ -32,7 +33,7 @@ class Ear:
         """The next heartbeat of node 2."""
         self._sequence += 1
         beat = replace(PLAIN, **{"sequence": self._sequence, **more})  # type: ignore[arg-type]
-        return self.beats.heard(self.now, route, beat)
+        return self.beats.receive(self.now, route, beat)
 
     def wait(self, us: int) -> None:
         self.now = Instant(self.now + us)
@@ -161,7 +162,7 @@ def test_a_will_and_a_refused_probe_together_are_a_loss_at_once() -> None:
     ear = Ear(connection_loss=True)
     ear.hear()
     ear.out.take()
-    ear.beats.will_heard(PEER, Incarnation(5))
+    ear.beats.on_last_will(PEER, Incarnation(5))
     assert ear.out.take() == [ProbePeer(PEER)]
     assert ear.beats.reachable(PEER)
     ear.beats.probe_refused(PEER, Incarnation(5))
@@ -174,7 +175,7 @@ def test_the_will_of_an_older_life_is_not_acted_on() -> None:
     ear = Ear(connection_loss=True)
     ear.hear()
     ear.out.take()
-    ear.beats.will_heard(PEER, Incarnation(4))
+    ear.beats.on_last_will(PEER, Incarnation(4))
     assert ear.out.take() == []
     ear.beats.probe_refused(PEER, Incarnation(4))
     assert ear.beats.reachable(PEER)
@@ -185,7 +186,7 @@ def test_without_connection_loss_detection_a_will_means_nothing() -> None:
     ear = Ear()
     ear.hear()
     ear.out.take()
-    ear.beats.will_heard(PEER, Incarnation(5))
+    ear.beats.on_last_will(PEER, Incarnation(5))
     assert ear.out.take() == []
 
 
@@ -224,12 +225,12 @@ def test_a_peer_that_left_politely_is_not_waited_for() -> None:
 def test_a_leaders_word_keeps_a_peer_reachable_while_it_is_news() -> None:
     """It makes nobody reachable whom we have not heard, and a heartbeat that is told of twice counts once."""
     large = heartbeats_for(ME, Incarnation(7), tuple(map(NodeId, range(1, 65))), TIMING, False, Outbox(ME))
-    large.heard(Instant(0), "A", replace(PLAIN, node=OTHER))
+    large.receive(Instant(0), "A", replace(PLAIN, node=OTHER))
     last = 30
     for beat in range(1, last + TIMING.threshold + 1):
         assert large.reachable(OTHER)
         hears = tuple(Heard(node, PLAIN.incarnation, min(beat, last), True) for node in (OTHER, NodeId(4)))
-        large.heard(Instant(beat * TIMING.delay), "A", replace(PLAIN, leader=PEER, sequence=beat, hears=hears))
+        large.receive(Instant(beat * TIMING.delay), "A", replace(PLAIN, leader=PEER, sequence=beat, hears=hears))
         large.detection_due(Instant(beat * TIMING.delay), OTHER)
         assert not large.reachable(NodeId(4))
     assert large.take_lost() == [OTHER]

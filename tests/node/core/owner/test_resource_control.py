@@ -111,7 +111,7 @@ class Bench:
 
     def wish(self, command: SetResource | FailNow) -> None:
         """The database says what an administrator asked."""
-        self.group = self.group.asked(command)
+        self.group = self.group.with_resource_request(command)
         self.work.follow(self.now, self.group)
         self.collect()
 
@@ -331,9 +331,9 @@ def test_a_report_that_is_older_than_what_is_known_changes_nothing() -> None:
     """Reports may be doubled and late: `revision` says which is the newest; PENDING never follows ONLINE."""
     group = replace(role(*chain("Web")), state=GroupState.ONLINE, revision=5)
     old = ReportGroup("Shop", Generation(1), GroupState.ONLINE, "", "", 4, (("Web", ResourceState.FAILED),))
-    assert not group.news(old)
-    assert not group.news(replace(old, state=GroupState.PENDING, revision=9))
+    assert not group.is_new_report(old)
+    assert not group.is_new_report(replace(old, state=GroupState.PENDING, revision=9))
     newer = replace(old, revision=6)
-    assert group.news(newer)
+    assert group.is_new_report(newer)
     assert group.reported(newer).resources[0].state is ResourceState.FAILED
     assert group.reported(newer).revision == 6

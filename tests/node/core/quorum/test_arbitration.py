@@ -9,10 +9,11 @@ import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES, Incarnation, Instant, NodeId
 from model.storage.scsi import Status
-from node.core.database.database import founded
+from node.core.database.bootstrap import founded
 from node.core.interface.procedure import Steps
 from node.core.node import NodeCore
-from node.core.quorum.disk_witness import Content, DiskWitness, defend, hold, read, write
+from node.core.quorum.disk_arbitration import Content, defend, hold, read, write
+from node.core.quorum.disk_witness import DiskWitness
 from node.core.quorum.witness import ArbitrationResult
 from sim.faults.labs import Plan
 from tests.node.core.scsi_steps import Life, Wire, holder, key, may_write, once, outbox, registrations, these

@@ -23,7 +23,17 @@ from model.storage.witness_file import (
 from node.core.interface.effects import Record
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import ShareCall, ShareSteps
-from node.core.quorum.file_witness import FREE, Owner, Seen, Tag, TagRecord, change, defend, give_up, hold
+from node.core.quorum.file_arbitration import (
+    FREE,
+    Owner,
+    Tag,
+    TagRecord,
+    VersionedRecord,
+    change,
+    defend,
+    give_up,
+    hold,
+)
 from node.core.quorum.witness import ArbitrationResult
 
 DELAY_US = 6_000_000
@@ -82,7 +92,7 @@ class Life(Generic[T]):
         return result
 
 
-class Taker(Life[tuple[ArbitrationResult, Seen | None, int]]):
+class Taker(Life[tuple[ArbitrationResult, VersionedRecord | None, int]]):
     """A node that wants to hold the file, with a log up to `log`."""
 
     def __init__(self, share: Share, me: Owner, log: Tag = (9, 9), *, needed: bool = True) -> None:
@@ -100,7 +110,7 @@ def test_a_file_nobody_holds_is_taken_at_once() -> None:
     share = Share()
     assert Taker(share, ONE).held is ArbitrationResult.YES
     assert share.record.owner == ONE
-    seen = Seen(share.record, share.file.tag)
+    seen = VersionedRecord(share.record, share.file.tag)
     Life(share, give_up(Outbox(NodeId(1)), seen, ONE))
     assert share.record.owner == FREE
     taker = Taker(share, TWO)
@@ -194,10 +204,10 @@ def test_a_change_is_reported_exactly_when_it_stands_there(troubles: list[str], 
     """Every question has one answer, and UNKNOWN is looked up: no vote and no tag counts that is not written."""
     share = Share(OWNED)
     share.troubles = list(troubles)
-    before = Seen(share.record, share.file.tag)
+    before = VersionedRecord(share.record, share.file.tag)
     result = Life(share, change(Outbox(NodeId(1)), before, lambda record: record.raised((term, index)))).result
-    if isinstance(result, Seen):
-        assert result == Seen(share.record, share.file.tag)
+    if isinstance(result, VersionedRecord):
+        assert result == VersionedRecord(share.record, share.file.tag)
         assert share.record.tag == max((3, 20), (term, index))
     else:
         assert result is ArbitrationResult.NO_PATH

@@ -25,7 +25,8 @@ from model.cluster.force_epochs import (
 from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import MAX_NODES, NO_NODE, Generation, GroupState, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import Fact, FactKind
-from node.core.database.database import Database, founded, wiped
+from node.core.database.bootstrap import founded, wiped
+from node.core.database.database import Database
 from node.core.interface.commands import AssignGroup, EndForced, ForceQuorum, NodeUp, Noop
 from node.core.interface.effects import RestartService, Save
 from node.core.interface.messages import AppendEntries, AppendReply, Entry, Heard, InstallSnapshot, PreVote, VoteReply
@@ -234,7 +235,7 @@ def test_nobody_stands_in_an_epoch_of_which_it_has_nothing() -> None:
     desk.hear(2, term=TERM)
     desk.fire("election")
     assert desk.sent(PreVote) == []
-    assert not desk.core.state.may_stand
+    assert not desk.core.state.may_campaign
 
 
 # what is thrown away

@@ -27,9 +27,9 @@ def test_a_lease_rests_on_echoes_of_a_majority() -> None:
     desk, term = leader(5)
     desk.fire("tick")
     desk.echo(2, term=term, leader=1)
-    assert not desk.core.quorum.lease_stands(desk.now)
+    assert not desk.core.quorum.has_lease(desk.now)
     desk.echo(3, term=term, leader=1)
-    assert desk.core.quorum.lease_stands(desk.now)
+    assert desk.core.quorum.has_lease(desk.now)
 
 
 def test_a_leader_with_a_new_disk_is_no_part_of_the_majority_of_its_lease() -> None:
@@ -38,9 +38,9 @@ def test_a_leader_with_a_new_disk_is_no_part_of_the_majority_of_its_lease() -> N
     desk.core.state.store = StoreId(4711)
     desk.fire("tick")
     desk.echo(2, term=term, leader=1)
-    assert not desk.core.quorum.lease_stands(desk.now)
+    assert not desk.core.quorum.has_lease(desk.now)
     desk.echo(3, term=term, leader=1)
-    assert desk.core.quorum.lease_stands(desk.now)
+    assert desk.core.quorum.has_lease(desk.now)
 
 
 def test_a_lease_ends_by_the_clock_alone() -> None:
@@ -51,9 +51,9 @@ def test_a_lease_ends_by_the_clock_alone() -> None:
     desk.wait(desk.timing.delay)
     desk.echo(2, term=term, leader=1)
     desk.wait(sent + desk.timing.lease - 1 - desk.now)
-    assert desk.core.quorum.lease_stands(desk.now)
+    assert desk.core.quorum.has_lease(desk.now)
     desk.wait(1)
-    assert not desk.core.quorum.lease_stands(desk.now)
+    assert not desk.core.quorum.has_lease(desk.now)
 
 
 def test_who_follows_another_or_is_in_another_term_is_no_evidence() -> None:
@@ -62,7 +62,7 @@ def test_who_follows_another_or_is_in_another_term_is_no_evidence() -> None:
     desk.fire("tick")
     desk.echo(2, term=term - 1, leader=1)
     desk.echo(2, term=term, leader=0)
-    assert not desk.core.quorum.lease_stands(desk.now)
+    assert not desk.core.quorum.has_lease(desk.now)
 
 
 def test_the_echo_of_another_disk_is_no_evidence() -> None:
@@ -71,7 +71,7 @@ def test_the_echo_of_another_disk_is_no_evidence() -> None:
     desk.fire("tick")
     heard = Heard(desk.node, desk.core.incarnation, desk.core.beats.sequence, True)
     desk.hear(2, leader=1, term=term, hears=(heard,), store=StoreId(4711), incarnation=Incarnation(9))
-    assert not desk.core.quorum.lease_stands(desk.now)
+    assert not desk.core.quorum.has_lease(desk.now)
 
 
 def test_a_leader_that_hands_over_has_no_lease_any_more() -> None:
@@ -80,7 +80,7 @@ def test_a_leader_that_hands_over_has_no_lease_any_more() -> None:
     desk.fire("tick")
     desk.echo(2, term=term, leader=1)
     desk.core.quorum.hand_over()
-    assert not desk.core.quorum.lease_stands(desk.now)
+    assert not desk.core.quorum.has_lease(desk.now)
 
 
 def test_a_leader_without_echoes_stops_saying_that_it_has_quorum() -> None:

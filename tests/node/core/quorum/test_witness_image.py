@@ -10,7 +10,7 @@ from model.cluster.votes import Configuration, Voter
 from node.core.interface.commands import Command, FormCluster, Noop
 from node.core.interface.messages import Entry
 from node.core.interface.saved_state import Snapshot
-from node.core.quorum.disk_witness import Content, read, write
+from node.core.quorum.disk_arbitration import Content, read, write
 from node.core.quorum.disk_witness_layout import (
     IMAGE_BITS,
     MAX_RECORD_BYTES,

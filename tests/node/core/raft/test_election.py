@@ -272,7 +272,7 @@ def test_a_leader_whose_lease_stands_gives_its_vote_to_nobody() -> None:
     desk = Desk(cluster(3))
     term = desk.lead(2)
     desk.echo(2, term=term, leader=1)
-    assert desk.core.quorum.lease_stands(desk.now)
+    assert desk.core.quorum.has_lease(desk.now)
     assert not desk.vote(3, term + 1, (9, 99)).granted
     assert desk.core.state.leads
 

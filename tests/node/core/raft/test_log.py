@@ -121,4 +121,4 @@ def test_up_to_date_means_last_term_first_then_length(other: tuple[int, int], te
     log.append(tuple(Entry(2 + n, term, Noop()) for n, term in enumerate(sorted(terms))))
     term, index = other
     newer = term > log.last_term or (term == log.last_term and index >= log.last_index)
-    assert log.is_behind(term, index) == newer
+    assert log.candidate_is_up_to_date(term, index) == newer

@@ -47,8 +47,8 @@ class Side:
 
     def lead(self) -> Side:
         """Win an election (5.2)."""
-        self.state.stand()
-        self.state.lead()
+        self.state.become_candidate()
+        self.state.become_leader()
         self.replication.start()
         return self
 
@@ -130,10 +130,10 @@ def test_a_leader_with_a_new_disk_has_no_copy_for_the_vote_of_its_lost_one() -> 
     index = leader.replication.propose((Noop(),))
     talk(leader, Side(2, [], votes, 1))
     assert leader.state.commit < index
-    assert not leader.replication.answered_lately(NOW, TIMING.delay)
+    assert not leader.replication.quorum_replied_within(NOW, TIMING.delay)
     talk(leader, Side(3, [], votes, 1))
     assert leader.state.commit == index
-    assert leader.replication.answered_lately(NOW, TIMING.delay)
+    assert leader.replication.quorum_replied_within(NOW, TIMING.delay)
 
 
 def test_an_entry_of_an_older_term_commits_only_through_one_of_the_leaders_own() -> None:
@@ -297,7 +297,7 @@ def nominated(side: Side, by: Side) -> None:
     """Side is asked to stand, and is given what it lacks of the other log."""
     log = side.state.log
     message = by.replication.nomination(log.last_index, log.last_term)
-    side.replication.take_from(by.state.me, message)
+    side.replication.adopt_nomination(by.state.me, message)
 
 
 @pytest.mark.parametrize("theirs", sorted(FIGURE_7))

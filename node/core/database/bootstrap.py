@@ -1,0 +1,40 @@
+"""The initial saved state of a node, in a new cluster or after its store was wiped."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from model.cluster.definition import ClusterDefinition, initial_store_id
+from model.cluster.vocabulary import (
+    NO_NODE,
+    Incarnation,
+    NodeId,
+    StoreId,
+)
+from node.core.interface.saved_state import SavedState, Snapshot
+
+from .database import Database
+
+FIRST_INDEX = 1
+FIRST_TERM = 1
+
+
+@lru_cache(maxsize=1)
+def _first_snapshot(definition: ClusterDefinition) -> Snapshot:
+    database = Database.created(definition)
+    return Snapshot(FIRST_INDEX, FIRST_TERM, database.first_configuration(), database.encode())
+
+
+def founded(definition: ClusterDefinition, node: NodeId) -> SavedState:
+    """Return the state that `New-Cluster` writes to a node's store: the initial database, with all nodes down."""
+    snapshot = _first_snapshot(definition)
+    return SavedState(initial_store_id(definition.id, node), Incarnation(0), FIRST_TERM, NO_NODE, snapshot, ())
+
+
+def wiped(store: StoreId, incarnation: Incarnation) -> SavedState:
+    """Return an empty store with a new identity. Its node has no vote until the cluster admits it.
+
+    `incarnation` must exceed any that the old store reached, so that peers treat this one as newer. The shell uses the
+    Unix time in seconds.
+    """
+    return SavedState(store, incarnation, 0, NO_NODE, None, ())

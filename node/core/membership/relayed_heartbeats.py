@@ -1,0 +1,182 @@
+"""Heartbeats in large clusters (decision 0026).
+
+All-to-all heartbeats grow quadratically with the number of nodes, yet followers need each other only for elections.
+So a follower sends most heartbeats only to its leader, whose own heartbeat tells all nodes which peers are alive.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from model.cluster.properties import Timing, timeout_factor
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId
+from node.core.interface.effects import Publish
+from node.core.interface.messages import Heartbeat
+from node.core.interface.outbox import Outbox
+
+from .heartbeats import DIRECT, NEVER, Heartbeats, Peer
+
+MAX_SMALL_CLUSTER = 8
+"""The largest cluster in which every node receives every heartbeat."""
+MIN_THRESHOLD = 5
+LEADER_LATE_FRACTION = 0.4
+"""Followers broadcast again once the leader has been silent for this fraction of the detection time."""
+MIN_BROADCASTS = 2
+"""The minimum number of those broadcasts per detection time."""
+MAX_BROADCAST_GAP = 4
+MAX_UNICASTS = 3
+"""The maximum number of peers that get an individual reply, or an unsolicited direct heartbeat, per interval."""
+
+
+def heartbeats_for(
+    me: NodeId, incarnation: Incarnation, nodes: Collection[NodeId], timing: Timing, connection_loss: bool, out: Outbox
+) -> Heartbeats:
+    """Return the heartbeat implementation for a cluster. A low threshold leaves no time for relaying."""
+    if len(nodes) > MAX_SMALL_CLUSTER and timing.threshold >= MIN_THRESHOLD:
+        return RelayedHeartbeats(me, incarnation, nodes, timing, connection_loss, out)
+    return Heartbeats(me, incarnation, nodes, timing, connection_loss, out)
+
+
+def planning_inputs(beat: Heartbeat) -> tuple[bool, bool, bool, tuple[str, ...]]:
+    """Return the fields of a heartbeat that affect the leader's plans."""
+    return beat.storage, beat.redirected, beat.leaving, beat.unlinked
+
+
+class RelayedHeartbeats(Heartbeats):
+    """Heartbeats relayed by the leader, so that a follower's load does not grow with the cluster.
+
+    A relayed heartbeat keeps a peer reachable but never makes it reachable. It is not an echo, so no lease depends on
+    it.
+    """
+
+    __slots__ = (
+        "_audience",
+        "_broadcasts_due",
+        "_last_broadcast",
+        "_last_sent",
+        "_misses",
+        "_missing_us",
+        "_pause",
+        "_unacknowledged",
+    )
+
+    def __init__(
+        self,
+        me: NodeId,
+        incarnation: Incarnation,
+        peers: Iterable[NodeId],
+        timing: Timing,
+        connection_loss: bool,
+        out: Outbox,
+    ) -> None:
+        super().__init__(me, incarnation, peers, timing, connection_loss, out)
+        longer = (min(MAX_BROADCAST_GAP, (timing.threshold - 1) // MIN_BROADCASTS) - 1) * timing.delay
+        self._pause = longer + timing.delay // 2  # the minimum time between a follower's broadcasts
+        self._quiet = max(self._quiet + longer, timing.detection * 2 // 3)  # tolerate a slow bus
+        self._wanted += longer
+        self._last_broadcast = NEVER
+        self._audience = NO_NODE  # the recipient of our last heartbeat
+        self._last_sent: Heartbeat | None = None
+        self._broadcasts_due = 0  # the number of broadcasts still due because our status changed
+        self._misses = False  # the leader hears from a peer that we do not
+        self._unacknowledged: dict[NodeId, Instant] = {}  # peers that do not acknowledge us, and since when
+        self._missing_us: set[NodeId] = set()  # peers found to be missing our heartbeats since we last sent one
+
+    def audience(self, now: Instant, leader: NodeId) -> NodeId:
+        """Return the leader while it is in contact. Followers also take turns to broadcast, in case one was lost."""
+        peer, late = self.peers.get(leader), int(LEADER_LATE_FRACTION * self._detection)
+        if peer is None or peer.unreachable or now - peer.last_beat >= late:
+            return NO_NODE
+        if peer.last_beat - (self.sent_at(peer.echo) or NEVER) >= late:
+            return NO_NODE
+        our_turn = (self.sequence + self._me) % (2 * len(self.peers)) == 0
+        return NO_NODE if our_turn or self._broadcasts_due or self._misses else leader
+
+    def send(self, now: Instant, beat: Heartbeat, audience: NodeId) -> None:
+        """Send every heartbeat to the leader and to peers that are missing ours, and rate-limit broadcasts."""
+        previous, self._last_sent, self._audience = self._last_sent, beat, audience
+        missing_us, self._missing_us = self._missing_us, set()
+        if previous is not None and (
+            planning_inputs(previous) != planning_inputs(beat) or previous.ignores != beat.ignores
+        ):
+            self._broadcasts_due = MIN_BROADCASTS
+        if beat.leader == self._me:
+            super().send(now, beat, NO_NODE)
+            return
+        if audience == NO_NODE and now - self._last_broadcast >= self._pause:
+            self._last_broadcast, self._broadcasts_due = now, max(0, self._broadcasts_due - 1)
+            self._out.add(Publish(beat, NO_NODE))
+        else:
+            if len(missing_us) > MAX_UNICASTS:
+                self._broadcasts_due = max(1, self._broadcasts_due)
+            for node in sorted({beat.leader, *(missing_us if len(missing_us) <= MAX_UNICASTS else ())} - {NO_NODE}):
+                self._out.add(Publish(beat, node))
+        for node in self._direct_recipients(now, beat.leader, audience, missing_us):
+            self._out.send(node, beat)
+
+    def _direct_recipients(
+        self, now: Instant, leader: NodeId, audience: NodeId, missing_us: set[NodeId]
+    ) -> list[NodeId]:
+        """Return the peers that get this heartbeat directly. Silent peers, as at cluster start, take turns."""
+        wanted = self.wants_direct(now)
+        if audience != NO_NODE:
+            return [node for node in wanted if node == audience or node in missing_us]
+        silent = [node for node in wanted if self.peers[node].unreachable]
+        heard = [node for node in wanted if not self.peers[node].unreachable]
+        slowdown = timeout_factor(len(self.peers))
+        if self.sequence >= slowdown and all(now - peer.last_bus >= self._quiet for peer in self.peers.values()):
+            return heard + self._in_turn(silent, MAX_UNICASTS)
+        # A bus works here, or soon may. Peers without a bus will contact us directly.
+        some = self._in_turn([node for node in heard if self.peers[node].direct_wanted_until > now], MAX_SMALL_CLUSTER)
+        some += self._in_turn(heard, MAX_SMALL_CLUSTER // slowdown) + self._in_turn(silent, 1, every=slowdown**2)
+        return [node for node in wanted if node == leader or node in some]
+
+    def _in_turn(self, nodes: list[NodeId], limit: int, every: int = 1) -> list[NodeId]:
+        turn, between = divmod(self.sequence + self._me, every)
+        return [] if between else [nodes[(limit * turn + at) % len(nodes)] for at in range(min(limit, len(nodes)))]
+
+    def _read_echo(self, now: Instant, peer: Peer, beat: Heartbeat) -> None:
+        """Reply to a peer that has not acknowledged us: on the buses first, then directly if that fails."""
+        echo = self._echo(peer, beat)
+        if echo is None:
+            self._missing_us.add(peer.id)
+            needs_call = now - self._unacknowledged.setdefault(peer.id, now) >= self._quiet
+        else:
+            self._unacknowledged.pop(peer.id, None)
+            needs_call = not echo.on_bus
+        if needs_call:
+            peer.direct_wanted_until = Instant(now + self._wanted)
+        if beat.leader == beat.node:
+            self._relayed(now, peer, beat)
+        elif self._audience != NO_NODE and self._lacks_leader(beat):
+            self._missing_us.add(peer.id)
+
+    def _lacks_leader(self, beat: Heartbeat) -> bool:
+        """Return True if a peer is missing our leader's latest heartbeats, and so gets none of ours relayed."""
+        newest = self.peers[self._audience].beat
+        return newest is not None and not any(
+            heard.node == newest.node and heard.sequence >= newest.sequence - 1 for heard in beat.hears
+        )
+
+    def _relayed(self, now: Instant, leader: Peer, beat: Heartbeat) -> None:
+        """Refresh the peers from which the leader has received newer heartbeats."""
+        self._misses = False
+        buses = {route: at for route, at in leader.routes.items() if route != DIRECT}
+        for heard in beat.hears:
+            peer = self.peers.get(heard.node)
+            if peer is None or heard.incarnation < peer.incarnation:
+                continue
+            if peer.beat is None or heard.incarnation > peer.incarnation:
+                self._misses = True
+                continue
+            if heard.sequence > max(peer.relayed, peer.beat.sequence):
+                peer.relayed = heard.sequence
+                if peer.unreachable:
+                    self._misses = True
+                else:
+                    peer.last_seen, peer.regrouping = now, None
+            if heard.on_bus and not peer.unreachable:
+                peer.last_bus = max(peer.last_bus, leader.last_bus)
+                for route, at in buses.items():
+                    if at > peer.routes.get(route, at):
+                        peer.routes[route] = at
