@@ -1,4 +1,4 @@
-"""The simulator: the same cores under a clock, a network and disks of our own making.
+"""The deterministic simulator: the real cores on a virtual clock, network and disks.
 
-Deterministic: a seed and a lab give one history, on any machine and whatever PYTHONHASHSEED says.
+The same seed and lab produce the same history on any machine, regardless of PYTHONHASHSEED.
 """

@@ -158,7 +158,7 @@ class Service:
 
     def problems(self) -> list[str]:
         """Return the reasons why the lab is unhealthy, if any."""
-        return self.nested.problems() if self.nested is not None else self.hosts.judge.problems()
+        return self.nested.problems() if self.nested is not None else self.hosts.checker.problems()
 
     def vm(self) -> str:
         """Return the name of the VM that currently runs the service."""
@@ -168,7 +168,7 @@ class Service:
         """Return True if the VM that runs the service has a virus and returns wrong results."""
         if self.nested is None:
             return False  # a single infected VM refuses its clients, so no writes are acknowledged anyway
-        body = self.nested.guests.nodes[self.vm()].body if self.service_faults.leader() is not None else None
+        body = self.nested.guests.nodes[self.vm()].vm if self.service_faults.leader() is not None else None
         return body is not None and bool(body.injected.damage & Damage.VIRUS)
 
     def wait(self, seconds: float) -> float:
@@ -191,7 +191,7 @@ class Service:
 
     def records(self) -> int:
         """Return the number of records on the service's disk."""
-        return self.service_lab.judge.records(self.name)
+        return self.service_lab.checker.records(self.name)
 
     def inject(self, fault: FaultCase) -> None:
         """Inject the fault into the host or VM that currently runs the service."""
@@ -214,7 +214,7 @@ class Service:
 
     def _inject_into_guests(self, host: NodeId, fault: Callable[[str], Fault]) -> None:
         for node in self.nested.guests.nodes.values() if self.nested is not None else ():
-            if node.body is not None and node.body.machine.node == host:
+            if node.vm is not None and node.vm.machine.node == host:
                 self.service_faults.inject(fault(node.name))
 
     def _inject_array_fault(self, kind: FaultKind) -> None:

@@ -146,7 +146,7 @@ class _Measurement:
 
     def run(self) -> tuple[float, ...]:
         self.world.start()
-        self._wait(lambda: not self.world.judge.problems(), "did not become healthy at startup")
+        self._wait(lambda: not self.world.checker.problems(), "did not become healthy at startup")
         self._pause(SETTLED_S)
         play: dict[IncidentKind, Callable[[], Sequence[float]]] = {
             IncidentKind.FAILOVER: self._failover,
@@ -245,7 +245,7 @@ class _Measurement:
         since = self.world.now
         next(machine for machine in self.world.machines.values() if not machine.alive).start()
         self._pause(SETTLED_S + self._topology.boot_s)
-        self._wait(lambda: not self.world.judge.problems(), "did not become healthy again")
+        self._wait(lambda: not self.world.checker.problems(), "did not become healthy again")
         lost = [fact.at for fact in self._facts_since(since, FactKind.QUORUM_LOST)]
         online = {str(fact.get("group")): fact.at for fact in self._facts_since(since, FactKind.VM_ONLINE)}
         return [(online[group] - lost[0]) / US_PER_S if lost and group in online else 0.0 for group in sorted(runs)]

@@ -228,7 +228,7 @@ class Orchestrator(Protocol):
         ...
 
 
-async def look(observer: Observer) -> Snapshot:
+async def poll_all(observer: Observer) -> Snapshot:
     """A snapshot with every running node in it, as far as a few looks can give one: silence is no answer."""
     snapshot = await observer.poll()
     for _ in range(LOOKS):
@@ -273,7 +273,7 @@ class FaultInjector:
 
     # who
 
-    async def named(self, target: str, taken: Iterable[str] = ()) -> str:
+    async def resolve(self, target: str, taken: Iterable[str] = ()) -> str:
         """A node by its name or by what it does; another running one if that is taken. Raises Failure."""
         loop = asyncio.get_running_loop()
         end = loop.time() + DUTY_S
@@ -284,7 +284,7 @@ class FaultInjector:
         return found
 
     async def _named(self, target: str, taken: Iterable[str]) -> str:
-        snapshot = await look(self._observer)
+        snapshot = await poll_all(self._observer)
         found = _by_duty(snapshot, target)
         if found in taken:
             running = sorted((m.node, m.name) for m in snapshot.members if m.node and m.life is Life.RUNNING)
@@ -304,7 +304,7 @@ class FaultInjector:
         """Make one fault. Raises Failure where there is nobody to do it to."""
         word = fault.kind
         if word in _ON_A_NODE:
-            await self._on_node(await self.named(fault.target), fault)
+            await self._on_node(await self.resolve(fault.target), fault)
             return
         if word is not FaultKind.PARTITION:
             self._say(_sentence(fault, fault.target))
@@ -314,7 +314,7 @@ class FaultInjector:
             return
         match word:
             case _ if word in VM_FAULTS:
-                owner = await self.named(f"{OWNER_OF}{fault.target}")
+                owner = await self.resolve(f"{OWNER_OF}{fault.target}")
                 await faults.break_on(self._driver, owner, fault.target, VM_FAULTS[word])
             case FaultKind.CHECKPOINT_VM:
                 await self.checkpoints.take(fault.target)
@@ -323,7 +323,7 @@ class FaultInjector:
             case FaultKind.PARTITION:
                 await self._partition(fault.side)
             case FaultKind.HEAL:
-                await self._wires.heal(await self.named(fault.target) if fault.target else "")
+                await self._wires.heal(await self.resolve(fault.target) if fault.target else "")
             case FaultKind.LOSS:
                 await self._wires.degrade(replace(self._wires.quality, loss=fault.amount))
             case FaultKind.DUPLICATION:
@@ -354,7 +354,7 @@ class FaultInjector:
             case FaultKind.START_ALL:
                 await asyncio.gather(*(self._start(node.name) for node in self._driver.definition.nodes))
             case FaultKind.REPAIR:
-                await self.mend()
+                await self.repair_all()
             case FaultKind.ORCHESTRATOR_KILL:
                 assert self._orchestrator is not None, "a lab of such a scenario has an orchestrator of its own"
                 await self._orchestrator.kill()
@@ -381,7 +381,7 @@ class FaultInjector:
             case FaultKind.WIPE:
                 await faults.wipe(self._driver, name)
             case FaultKind.STOP:
-                via = self._id(await self.named(fault.via)) if fault.via else None
+                via = self._id(await self.resolve(fault.via)) if fault.via else None
                 self._leaving[name] = self._later(self._stop(name, via), f"stop {name}")
             case FaultKind.SHUTDOWN:
                 self._leaving[name] = self._later(self._stop(name, None, shutdown=True), f"shut down {name}")
@@ -417,7 +417,7 @@ class FaultInjector:
         wire, way = _CUTS[fault.kind], _WAYS[fault.direction]
         names = [fault.link if fault.kind in WITH_LINK else ""]
         if fault.side:
-            side = [await self.named(target) for target in fault.side]
+            side = [await self.resolve(target) for target in fault.side]
             names = [str(self._id(other)) for other in side if other != name]
         await self._wires.cut(name, [Cut(wire, each, way) for each in names])
 
@@ -425,7 +425,7 @@ class FaultInjector:
         """Two sides on every wire but the array. A bus cannot be split by peers, so both sides lose it where needed."""
         side: list[str] = []
         for target in targets:
-            side.append(await self.named(target, side))
+            side.append(await self.resolve(target, side))
         nodes = self._driver.definition.nodes
         here = [node for node in nodes if node.name in side]
         there = [node for node in nodes if node.name not in side]
@@ -448,7 +448,7 @@ class FaultInjector:
         return task
 
     async def _ask(self, fault: Fault, request: node_pb2.OperatorRequest) -> None:
-        at = self._id(await self.named(fault.via or LEADER))
+        at = self._id(await self.resolve(fault.via or LEADER))
         self._later(self._request(request, at), _sentence(fault, fault.target))
 
     async def _request(self, request: node_pb2.OperatorRequest, at: NodeId | None) -> None:
@@ -467,7 +467,7 @@ class FaultInjector:
 
     # the end of all faults
 
-    async def mend(self, *, start: bool = True) -> None:
+    async def repair_all(self, *, start: bool = True) -> None:
         """Wires, array and buses are well again, and every process runs; without `start`, those that are not dead."""
         await self._wires.heal()
         await self._wires.degrade(PERFECT)
@@ -484,7 +484,7 @@ class FaultInjector:
         """
         clear = 0
         while clear < 2:
-            best = (await look(self._observer)).best
+            best = (await poll_all(self._observer)).best
             rows = best.nodes if best is not None and best.quorum else ()
             requests = [request_of(Fault(FaultKind.RESUME, row.name), row.id) for row in rows if row.state == "PAUSED"]
             requests += [request_of(Fault(FaultKind.ADD_NODE, row.name), row.id) for row in rows if row.outside]

@@ -40,7 +40,7 @@ from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.guest_lab import GuestLab
 
 from . import detached
-from .injector import FaultInjector, Orchestrator, look
+from .injector import FaultInjector, Orchestrator, poll_all
 from .lab import cuts_power, lab_for, require_real, words
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -53,7 +53,7 @@ LAST_FACTS: Final = 100
 """Decisions that are told when a story went wrong: a failover has about twenty, a cluster that forms fifty."""
 
 
-class Level:
+class ClusterUnderTest:
     """One cluster, who looks at it, and what injects faults into it."""
 
     def __init__(
@@ -67,7 +67,7 @@ class Level:
         """One look. VMs are sent a client's record, and the array's journal is read, only where `expect` needs it."""
         asked = () if expect is None else (*expect.served, *expect.unserved)
         health_needed = expect is not None and expect.healthy
-        snapshot = await (self.observer.snapshot() if health_needed else look(self.observer))
+        snapshot = await (self.observer.snapshot() if health_needed else poll_all(self.observer))
         best = snapshot.best
         rows = best.groups if best is not None else ()
         running: dict[str, list[str]] = {}
@@ -160,7 +160,7 @@ _TICK_S: Final = 0.05
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class ScenarioResult:
     """How a scenario ended. `broken` is empty when every expectation was met and every invariant held."""
 
     name: str
@@ -177,7 +177,7 @@ async def run(
     progress: Progress = launcher.silent,
     image: str | None = None,
     transports: Sequence[Transport] = (),
-) -> Outcome:
+) -> ScenarioResult:
     """Run one scenario in a lab of its own: containers of `image`, or processes where there is none.
 
     `transports`: what carries the paths of its nodes, in turn; none: Fibre Channel.
@@ -191,15 +191,17 @@ async def run(
         stalls = await stack.enter_async_context(_stalls())
         stage = await stack.enter_async_context(_stage(scenario, home, progress, image, transports))
         hosts = await stack.enter_async_context(Observer(stage.driver))
-        levels = [Level(stage.driver, hosts, progress, stage.orchestrator)]
+        levels = [ClusterUnderTest(stage.driver, hosts, progress, stage.orchestrator)]
         if stage.guests is not None:
-            levels.append(Level(stage.guests, await stack.enter_async_context(Observer(stage.guests)), progress))
+            levels.append(
+                ClusterUnderTest(stage.guests, await stack.enter_async_context(Observer(stage.guests)), progress)
+            )
         runner = ScenarioRunner(scenario, levels, progress)
         try:
             broken, stalled_s = await _play(scenario, levels, runner, stalls)
         finally:
             await runner.end()
-    return Outcome(scenario.name, broken, loop.time() - began, stalled_s)
+    return ScenarioResult(scenario.name, broken, loop.time() - began, stalled_s)
 
 
 @contextlib.asynccontextmanager
@@ -222,7 +224,7 @@ async def _stalls() -> AsyncIterator[list[float]]:
 
 
 async def _play(
-    scenario: Scenario, levels: Sequence[Level], runner: ScenarioRunner, stalls: Sequence[float]
+    scenario: Scenario, levels: Sequence[ClusterUnderTest], runner: ScenarioRunner, stalls: Sequence[float]
 ) -> tuple[str, float]:
     """Tell the story, and check what it leaves behind; returns `broken` and `stalled_s` of its outcome."""
     switched_on = asyncio.get_running_loop().time()
@@ -236,7 +238,7 @@ async def _play(
         hosts.injector.stale_clients.wanted = any(
             step.expect is not None and step.expect.refused for step in scenario.steps
         )
-        unmet = await runner.tell(switched_on)
+        unmet = await runner.run_steps(switched_on)
         await probe.pause()
         stalled_s = stalls[0] if unmet and stalls[0] >= STALL_S else 0.0
         broken = unmet
@@ -248,7 +250,7 @@ async def _play(
         return broken, stalled_s
 
 
-async def _served(levels: Sequence[Level]) -> dict[str, Address]:
+async def _served(levels: Sequence[ClusterUnderTest]) -> dict[str, Address]:
     """Where clients go: to every VM and role, but to no VM that is a node itself."""
     nodes = {node.name for level in levels for node in level.driver.definition.nodes}
     found = [(await level.driver.addresses()).vms for level in levels]
@@ -289,7 +291,7 @@ async def _verify(probe: Probe) -> str:
     return ""
 
 
-async def _judge(levels: Sequence[Level]) -> str:
+async def _judge(levels: Sequence[ClusterUnderTest]) -> str:
     found = [problem for level in levels for problem in await level.judge()]
     return "; ".join(found[:3])
 
@@ -297,7 +299,9 @@ async def _judge(levels: Sequence[Level]) -> str:
 class ScenarioRunner:
     """Tells one story in one lab: performs its steps, and looks. `levels`: the hosts, and the guests if there are."""
 
-    def __init__(self, scenario: Scenario, levels: Sequence[Level], progress: Progress = launcher.silent) -> None:
+    def __init__(
+        self, scenario: Scenario, levels: Sequence[ClusterUnderTest], progress: Progress = launcher.silent
+    ) -> None:
         self._scenario = scenario
         self._levels = levels
         self._progress = progress
@@ -311,7 +315,7 @@ class ScenarioRunner:
         for level in self._levels:
             await level.injector.end()
 
-    async def tell(self, switched_on: float) -> str:
+    async def run_steps(self, switched_on: float) -> str:
         """Why the story did not go as expected; empty if it did. `switched_on`: the loop's time when the lab was."""
         if not self._scenario.timed:
             self._remembered = await self._see()
@@ -364,7 +368,7 @@ class ScenarioRunner:
             self._spoiled.add(fault.target)
         await level.injector.inject(fault)
         if fault.kind is FaultKind.REPAIR:
-            await self._levels[1].injector.mend(start=False)  # a guest node is started by its VM
+            await self._levels[1].injector.repair_all(start=False)  # a guest node is started by its VM
         elif fault.kind in LAB_WIDE_FAULTS and not fault.target:
             await self._levels[1].injector.inject(fault)
 

@@ -14,7 +14,7 @@ from orchestrator.driver.driver import Driver
 from orchestrator.errors import Failure
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.scenario.injector import look
+from orchestrator.scenario.injector import poll_all
 
 from . import configuration, storage
 from .report import Category, Finding, Line, Report, failed, skipped
@@ -88,7 +88,7 @@ async def validate(driver: Driver, tests: Iterable[Test], tell: Callable[[Findin
     findings: list[Finding] = []
     when = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime())
     async with Observer(driver) as observer:
-        snapshot = await look(observer)
+        snapshot = await poll_all(observer)
         on_disks = await _on_disks(observer, [test for test in chosen if test.disks is not None])
         for test in chosen:
             if test.snapshot is not None:

@@ -1,1 +1,1 @@
-"""What must hold in every history, looked at after every event. The judge sees everything and changes nothing."""
+"""Invariant checkers. They observe every event of a simulation and never modify it."""

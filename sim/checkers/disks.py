@@ -1,7 +1,7 @@
-"""Judges LUNs and shared volumes: one writer, no lost write, one VM per generation, no reservation left behind.
+"""Checks storage invariants: a single writer, no lost writes, one VM per fencing token, no stale registrations.
 
-Looks at what the array executed, guests were told and was committed, not at what a node believes. The steps that it
-speaks of are those of the reservation procedure in ARCHITECTURE.md.
+The checks use the commands that the array executed, the writes acknowledged to clients and the committed log, never a
+node's own view. Step numbers refer to the reservation procedure in ARCHITECTURE.md.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from node.core.database.database import Group, Member
-    from sim.world.interface import Broken, NodeProcess, Vm
+    from sim.world.interface import InvariantViolation, NodeProcess, Vm
     from sim.world.world import World
 
-    from .resources import RoleJudge
+    from .resources import ResourceChecker
 
 
 _OUT = "PERSISTENT RESERVE OUT "
@@ -36,47 +36,53 @@ _REGISTERS = frozenset((_OUT + "REGISTER", _OUT + "REGISTER AND IGNORE EXISTING 
 _TAKES = frozenset((_OUT + "RESERVE", _OUT + "PREEMPT", _OUT + "PREEMPT AND ABORT"))
 
 
-class Disks:
-    """All groups' LUNs of one world."""
+class DiskChecker:
+    """Checks the LUNs of all groups."""
 
     def __init__(
-        self, world: World, broken: Callable[[str], Broken], counts: dict[str, int], refused: set[str], roles: RoleJudge
+        self,
+        world: World,
+        violation: Callable[[str], InvariantViolation],
+        counts: dict[str, int],
+        refused: set[str],
+        roles: ResourceChecker,
     ) -> None:
         self._world = world
-        self._broken = broken
+        self._violation = violation
         self._counts = counts
         self._refused = refused
         self._roles = roles
         groups = world.definition.groups
-        self._by_group = {group.name: JudgedDisk(group.name, group.extent) for group in groups}
+        self._by_group = {group.name: DiskState(group.name, group.extent) for group in groups}
         self._disks = {group.lun: self._by_group[group.name] for group in groups if group.extent is None}
         self._volumes = {
-            volume.lun: JudgedVolume(world, broken, counts, refused, volume.lun) for volume in world.definition.volumes
+            volume.lun: VolumeChecker(world, violation, counts, refused, volume.lun)
+            for volume in world.definition.volumes
         }
         for group in groups:
             if group.extent is not None:
                 self._volumes[group.lun].add(self._by_group[group.name], group.extent)
-        self._lives: dict[tuple[str, int], NodeId] = {}
+        self._boots: dict[tuple[str, int], NodeId] = {}
         self._ended: set[tuple[str, int]] = set()
         self._commands = 0
 
     def powered_on(self) -> None:
-        """The array is back after a loss of power. If it can keep reservations it must have: all nodes ask for it."""
+        """Check that an array with APTPL kept its reservations through a power loss."""
         for lun, disk in self._disks.items():
             held = self._world.array.core.image_of(lun).type is not None
             if disk.reserved and not held and self._world.definition.aptpl:
-                raise self._broken(f"the array has lost the reservation of {disk.group} with its power")
+                raise self._violation(f"the array lost the reservation of {disk.group} in a power loss")
             if disk.reserved and not held:
                 disk.forgot = disk.fence
             disk.reserved = held
-            self._see_holder(disk, lun)  # it may have died between saving a command and telling of it
+            self._record_holder(disk, lun)  # the array may have died after saving a command but before journaling it
         for volume in self._volumes.values():
             volume.powered_on()
 
-    # one writer
+    # Single writer
 
     def journal(self, entry: JournalEntry) -> None:
-        """The array executed or refused a command."""
+        """Check a command that the array executed or rejected."""
         if entry.lun in self._volumes:
             self._volumes[entry.lun].journal(entry)
             return
@@ -88,7 +94,7 @@ class Disks:
         elif entry.status is Status.GOOD:
             self._reserved(disk, entry)
 
-    def _written(self, disk: JudgedDisk, entry: JournalEntry) -> None:
+    def _written(self, disk: DiskState, entry: JournalEntry) -> None:
         wrote, disk.wrote = disk.wrote, None
         if entry.status is Status.RESERVATION_CONFLICT:
             self._refused.add(entry.nexus.initiator)
@@ -97,23 +103,23 @@ class Disks:
             return
         key = ReservationKey.decode(entry.key) if entry.key is not None else None
         if key is None:
-            raise self._broken(f"a write to {disk.group} was accepted from {entry.nexus}, which is not registered")
-        unwritten = max(disk.generations, default=0) <= key.generation  # the newer one had not begun to write
+            raise self._violation(f"a write to {disk.group} was accepted from {entry.nexus}, which is not registered")
+        unwritten = max(disk.generations, default=0) <= key.generation  # the newer owner has not written yet
         if key.generation < disk.fence and not (unwritten and disk.is_open_to(key.generation)):
-            raise self._broken(
+            raise self._violation(
                 f"a write to {disk.group} was accepted from generation {key.generation} (node {key.node}) "
                 f"after generation {disk.fence} had completed step 5"
             )
         if wrote is not None and wrote != key.generation:
-            raise self._broken(
+            raise self._violation(
                 f"a record of generation {wrote} of {disk.group} was written under the registration of generation "
                 f"{key.generation} (node {key.node})"
             )
 
-    # reservations
+    # Reservations
 
-    def _reserved(self, disk: JudgedDisk, entry: JournalEntry) -> None:
-        """A PERSISTENT RESERVE OUT was carried out."""
+    def _reserved(self, disk: DiskState, entry: JournalEntry) -> None:
+        """Check a successful PERSISTENT RESERVE OUT."""
         self._commands += 1
         nexus = entry.nexus
         if entry.command in _REGISTERS and entry.service_key:
@@ -124,43 +130,45 @@ class Disks:
             self._takes(disk, entry)
         held = self._world.array.core.image_of(entry.lun).type is not None
         if disk.reserved and not held:
-            raise self._broken(f"{entry.command} by {nexus} left {disk.group} without a holder: anybody may write")
+            raise self._violation(
+                f"{entry.command} by {nexus} left {disk.group} without a reservation holder, so any host can write"
+            )
         disk.reserved = held
-        self._see_holder(disk, entry.lun)
+        self._record_holder(disk, entry.lun)
 
-    def _see_holder(self, disk: JudgedDisk, lun: LunId) -> None:
+    def _record_holder(self, disk: DiskState, lun: LunId) -> None:
         image = self._world.array.core.image_of(lun)
         disk.holders.update(key for nexus, key in image.registrations if nexus == image.holder)
 
-    def _registers(self, disk: JudgedDisk, key: ReservationKey | None) -> None:
-        """Step 1 before step 2: whoever registers runs no older VM of the group."""
+    def _registers(self, disk: DiskState, key: ReservationKey | None) -> None:
+        """Check that step 1 precedes step 2: a node stops its older VM of the group before it registers."""
         machine = self._world.machines.get(key.node) if key is not None else None
         sim = machine.guests.get(disk.group) if machine is not None else None
         if key is not None and sim is not None and sim.generation < key.generation:
-            raise self._broken(
+            raise self._violation(
                 f"node {key.node} registered generation {key.generation} of {disk.group} "
                 f"while its VM of generation {sim.generation} runs"
             )
 
-    def _takes(self, disk: JudgedDisk, entry: JournalEntry) -> None:
-        """Step 3 before steps 4 and 5: nobody takes a disk that a newer generation has, or is taking."""
+    def _takes(self, disk: DiskState, entry: JournalEntry) -> None:
+        """Check that step 3 precedes steps 4 and 5: no node takes a disk from a newer fencing token."""
         key = ReservationKey.decode(entry.key) if entry.key is not None else None
         victim = ReservationKey.decode(entry.service_key) if entry.service_key else None
         if key is None or (key.generation == SPARE and (victim is None or key.node == NO_NODE)):
-            return  # a host outside the cluster, a node that clears the disk of one, or an operator who restores it
+            return  # a foreign initiator, a node clearing a foreign reservation, or an operator's restore
         if key.generation < disk.fence and not disk.is_open_to(key.generation):
-            raise self._broken(
+            raise self._violation(
                 f"generation {key.generation} (node {key.node}) took {disk.group} "
                 f"after generation {disk.fence} had completed step 5"
             )
         if victim is not None and victim.generation > key.generation:
-            raise self._broken(
+            raise self._violation(
                 f"generation {key.generation} (node {key.node}) of {disk.group} preempted generation "
                 f"{victim.generation} (node {victim.node})"
             )
 
     def online(self, fact: Fact) -> None:
-        """A node says that a disk is reserved for it alone: whoever was registered before its last step is gone."""
+        """Check that a disk reported online is reserved for its owner, and that earlier registrations are gone."""
         disk = self._by_group[str(fact.get("group"))]
         generation = int(fact.get("generation") or 0)
         disk.fence = max(disk.fence, generation)
@@ -171,7 +179,7 @@ class Disks:
         mine = ReservationKey(Generation(generation), fact.node).encode()
         initiator = initiator_name(self._world.definition.node_name(fact.node))
         if mine not in disk.holders:
-            raise self._broken(
+            raise self._violation(
                 f"{disk.group} is online on node {fact.node} under generation {generation}, "
                 "whose key has never held the reservation"
             )
@@ -179,13 +187,13 @@ class Disks:
         for nexus, key in self._world.array.core.image_of(LunId(int(fact.get("lun") or 0))).registrations:
             ours = nexus.initiator == initiator and key == mine
             if not ours and disk.registered.get(nexus, 0) < taken:
-                raise self._broken(
+                raise self._violation(
                     f"{disk.group} is online on node {fact.node} under generation {generation}, "
                     f"but {nexus} is still registered with key {key:016x}"
                 )
 
-    def forgotten(self, group: Group, members: Mapping[NodeId, Member]) -> list[str]:
-        """Keys that should be gone from the LUN of a group that is online: their generation or number is over."""
+    def stale_registrations(self, group: Group, members: Mapping[NodeId, Member]) -> list[str]:
+        """Describe the registrations on an online group's LUN whose fencing token or admission number is obsolete."""
         lun = group.definition.lun
         current = {ReservationKey(group.generation, group.owner).encode()}
         if group.definition.extent is not None:
@@ -197,15 +205,15 @@ class Disks:
             if key not in current and ReservationKey.decode(key) is not None
         ]
 
-    # one chain
+    # Journal integrity
 
     def written(self, lun: LunId, lba: int, data: bytes, medium: mmap) -> None:
-        """Blocks are about to be written."""
+        """Check blocks that are about to be written."""
         blocks = len(medium) // BLOCK_BYTES
         if lun in self._volumes:
             disk = self._volumes[lun].written(lba, data)
             disk.wrote = None
-            assert disk.extent is not None, "found by its extent"
+            assert disk.extent is not None, "a disk on a volume has an extent"
             if lba == disk.extent.first:
                 return
             lba, blocks = lba - disk.extent.disk_first, disk.extent.disk_blocks
@@ -220,70 +228,70 @@ class Disks:
                 continue
             self._record(disk, block - JOURNAL_LBA + 1, data[at : at + BLOCK_BYTES])
 
-    def _record(self, disk: JudgedDisk, sequence: int, block: bytes) -> None:
+    def _record(self, disk: DiskState, sequence: int, block: bytes) -> None:
         record = decode(block)
         if record is None:
-            raise self._broken(f"what was written to {disk.group} as record {sequence} is not a record")
+            raise self._violation(f"the block written to {disk.group} as record {sequence} is not a valid record")
         disk.wrote, disk.writer = record.generation, record.node
         disk.generations.add(record.generation)
         if sequence < len(disk.tails):
             if disk.tails[sequence] == tail_after(record):
                 return
             if sequence <= disk.acknowledged:
-                raise self._broken(f"acknowledged record {sequence} of {disk.group} was overwritten by another")
+                raise self._violation(f"acknowledged record {sequence} of {disk.group} was overwritten by another")
             del disk.tails[sequence:]
             del disk.payloads[sequence:]
         if record.generation <= disk.handed:
-            raise self._broken(
+            raise self._violation(
                 f"generation {record.generation} of {disk.group} wrote record {sequence} "
                 f"after it was handed over to generation {disk.handed + 1}"
             )
         if sequence > len(disk.tails):
-            raise self._broken(f"record {sequence} of {disk.group} follows a gap after {len(disk.tails) - 1}")
+            raise self._violation(f"record {sequence} of {disk.group} follows a gap after {len(disk.tails) - 1}")
         problem = follow_problem(disk.tails[-1], record)
         if problem is not None:
-            raise self._broken(f"record {sequence} of {disk.group} breaks the chain: {problem}")
+            raise self._violation(f"record {sequence} of {disk.group} breaks the chain: {problem}")
         disk.tails.append(tail_after(record))
         disk.payloads.append(record.payload)
 
     def acknowledged(self, group: str, sequence: int, payload: bytes) -> None:
-        """A client was told that its record is on the LUN."""
+        """Check that a record acknowledged to a client is on the LUN."""
         disk = self._by_group[group]
         if sequence >= len(disk.tails) or disk.payloads[sequence] != payload:
-            raise self._broken(f"record {sequence} of {group} was acknowledged but is not on the LUN")
+            raise self._violation(f"record {sequence} of {group} was acknowledged but is not on the LUN")
         disk.acknowledged = max(disk.acknowledged, sequence)
 
     def records(self, group: str) -> int:
-        """How many records the journal of a VM has."""
+        """Return the number of records in a VM's journal."""
         return len(self._by_group[group].tails) - 1
 
     def restored(self, group: str, records: int) -> None:
-        """An operator has put the disk of a VM back to when it had so many records: what came later is forgotten."""
+        """Truncate the expected journal to `records` records, because an operator restored a checkpoint."""
         disk = self._by_group[group]
         del disk.tails[records + 1 :]
         del disk.payloads[records + 1 :]
         disk.acknowledged = min(disk.acknowledged, records)
 
-    # one life
+    # VM lifecycle
 
     def vm_started(self, machine: NodeProcess, start: StartVm) -> None:
-        """A VM boots: a generation has one life, on one node, after its disk was reserved for it.
+        """Check that a fencing token boots only once, and only after the disk was reserved for it.
 
-        A newer generation may have its disk by then: a node that was frozen between the two goes on where it was, and
-        the array refuses what its VM writes.
+        A newer owner may already hold the disk: a node that froze between reserving and booting continues when it
+        thaws, and the array then rejects its VM's writes.
         """
-        life = (start.group, start.generation)
-        if life in self._lives:
-            raise self._broken(f"generation {start.generation} of {start.group} boots on node {machine.node} again")
-        self._lives[life] = machine.node
+        boot = (start.group, start.generation)
+        if boot in self._boots:
+            raise self._violation(f"generation {start.generation} of {start.group} boots on node {machine.node} again")
+        self._boots[boot] = machine.node
         if start.generation not in self._by_group[start.group].online:
-            raise self._broken(
+            raise self._violation(
                 f"generation {start.generation} of {start.group} starts on node {machine.node} "
                 "before its disk is reserved for it"
             )
 
     def handed_over(self, fact: Fact) -> None:
-        """The database gives a paused VM to a new owner: its old one has written its last record."""
+        """Check that the source of a live migration is paused when ownership passes to the target."""
         if not fact.get("resumes"):
             return
         disk = self._by_group[str(fact.get("group"))]
@@ -291,46 +299,40 @@ class Disks:
         for machine in self._world.machines.values():
             sim = machine.guests.get(disk.group)
             if sim is not None and sim.generation == disk.handed and sim.guest.serves and not sim.guest.paused:
-                raise self._broken(f"{disk.group} is handed over, and its VM still runs on node {machine.node}")
+                raise self._violation(f"{disk.group} is handed over, and its VM still runs on node {machine.node}")
 
     def paused(self, sim: Vm) -> None:
-        """A VM says that it is paused."""
+        """Check that a VM that reports being paused has no write in flight."""
         if not sim.guest.paused:
-            raise self._broken(f"{sim.group} says that it is paused, with a write under way")
+            raise self._violation(f"{sim.group} reports that it is paused while a write is in flight")
 
     def continued(self, group: str, generation: Generation) -> None:
-        """A paused VM goes on where it was."""
+        """Check that a paused VM does not resume on the source after its handover."""
         if generation <= self._by_group[group].handed:
-            raise self._broken(f"generation {generation} of {group} goes on after it was handed over")
+            raise self._violation(f"generation {generation} of {group} resumed after it was handed over")
 
     def ended(self, group: str, generation: Generation) -> None:
-        """An owner reports that a generation is over."""
+        """Record that the owner reported this fencing token as offline or failed."""
         self._ended.add((group, generation))
 
     def begun(self, fact: Fact) -> None:
-        """A node begins to bring a disk online: not for a generation that it has reported as over."""
-        life = (str(fact.get("group")), int(fact.get("generation") or 0))
-        if life in self._ended:
-            raise self._broken(f"node {fact.node} begins generation {life[1]} of {life[0]} again, which is over")
+        """Check that a node does not arbitrate with a fencing token that it reported as ended."""
+        boot = (str(fact.get("group")), int(fact.get("generation") or 0))
+        if boot in self._ended:
+            raise self._violation(f"node {fact.node} restarts generation {boot[1]} of {boot[0]}, which has ended")
 
     def has_booted(self, group: str, generation: Generation) -> bool:
-        """Whether a generation has left a record on its disk: the first one is that of its boot."""
+        """Return True if the fencing token wrote its boot record or, for a role, reserved the disk."""
         if self._roles.has_disk(group, generation):
             return True
         return generation in self._by_group[group].generations
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Judges Cluster Shared Volumes: whose writes into the blocks of a VM are accepted, and which keys outlive their VMs.
-#
-# Looks at what the array executed; `Disks` judges what is in the blocks. Whether a node may register is judged by the
-# database that it has applied, which is the cluster's, not by what the node makes of it.
-
 _ANY_REGISTER = "PERSISTENT RESERVE OUT REGISTER"
 
 
-class JudgedDisk:
-    """What the judge knows of one group's LUN."""
+class DiskState:
+    """The checker's model of one group's disk."""
 
     __slots__ = (
         "acknowledged",
@@ -358,25 +360,25 @@ class JudgedDisk:
     def __init__(self, group: str, extent: Extent | None) -> None:
         self.group = group
         self.extent = extent
-        self.claimed = 0  # the newest generation that claimed its extent
-        self.claims: set[int] = set()  # generations that ever did
-        self.claimed_at = 0  # when, counted in commands of its volume
-        self.keys: dict[int, int] = {}  # keys under which it was written, each with the newest generation that did
-        self.holders: set[int] = set()  # keys that have ever held its reservation
+        self.claimed = 0  # newest fencing token that claimed the extent
+        self.claims: set[int] = set()  # all fencing tokens that claimed it
+        self.claimed_at = 0  # the volume's command count at the last claim
+        self.keys: dict[int, int] = {}  # reservation key -> newest fencing token that wrote under it
+        self.holders: set[int] = set()  # keys that have ever held the reservation
         self.fence = 0
         self.forgot = 0
-        """The fence when an array that keeps no reservations lost its power."""
-        self.online: set[int] = set()  # generations that had it for themselves
-        self.handed = 0  # the newest generation whose paused VM was handed over
+        """The value of `fence` when an array without APTPL last lost power."""
+        self.online: set[int] = set()  # fencing tokens that brought the disk online
+        self.handed = 0  # newest fencing token whose paused VM was handed over
         self.tails: list[Tail] = [genesis(group)]
         self.payloads: list[bytes] = [b""]
         self.acknowledged = 0
-        self.generations: set[Generation] = set()  # that wrote
-        self.wrote: Generation | None = None  # of the records that are being written
-        self.writer: NodeId | None = None  # who wrote them, by what they say
+        self.generations: set[Generation] = set()  # fencing tokens that wrote
+        self.wrote: Generation | None = None  # fencing token in the records being written
+        self.writer: NodeId | None = None  # node named in those records
         self.reserved = False
-        self.registered: dict[Nexus, int] = {}  # when, counted in commands of all LUNs
-        self.taken: dict[str, int] = {}  # when an initiator last reserved or preempted
+        self.registered: dict[Nexus, int] = {}  # command count, over all LUNs, at registration
+        self.taken: dict[str, int] = {}  # command count at each initiator's last reserve or preempt
 
     def is_open_to(self, generation: Generation) -> bool:
         """Return True if an older generation may take the disk: the one exception to a single writer.
@@ -388,11 +390,10 @@ class JudgedDisk:
         return self.forgot == self.fence and epoch_of_generation(generation) < epoch_of_generation(self.fence)
 
 
-class JudgedVolume:
-    """One volume, with the disks of VMs on it."""
+class VolumeChecker:
+    """Checks one Cluster Shared Volume and the VM disks on it."""
 
     __slots__ = (
-        "_broken",
         "_commands",
         "_counts",
         "_firsts",
@@ -400,6 +401,7 @@ class JudgedVolume:
         "_lun",
         "_refused",
         "_registered",
+        "_violation",
         "_world",
         "extents",
     )
@@ -407,44 +409,44 @@ class JudgedVolume:
     def __init__(
         self,
         world: World,
-        broken: Callable[[str], Broken],
+        violation: Callable[[str], InvariantViolation],
         counts: dict[str, int],
         refused: set[str],
         lun: LunId,
     ) -> None:
         self._world = world
-        self._broken = broken
+        self._violation = violation
         self._counts = counts
         self._refused = refused
         self._lun = lun
-        self.extents: list[JudgedDisk] = []
-        self._firsts: list[int] = []  # where each of them begins, in rising order
+        self.extents: list[DiskState] = []
+        self._firsts: list[int] = []  # first block of each extent, ascending
         self._held = False
         self._commands = 0
         self._registered: dict[Nexus, int] = {}
 
-    def add(self, disk: JudgedDisk, extent: Extent) -> None:
-        """The disk of a VM lies here."""
+    def add(self, disk: DiskState, extent: Extent) -> None:
+        """Add a VM's disk to the volume."""
         at = bisect_right(self._firsts, extent.first)
         self._firsts.insert(at, extent.first)
         self.extents.insert(at, disk)
 
     def powered_on(self) -> None:
-        """The array is back after a loss of power. If it can keep reservations it must have: all nodes ask for it."""
+        """Check that an array with APTPL kept the reservation through a power loss."""
         held = self._world.array.core.image_of(self._lun).type is not None
         if self._held and not held and self._world.definition.aptpl:
-            raise self._broken(f"the array has lost the reservation of LUN {self._lun} with its power")
+            raise self._violation(f"the array lost the reservation of LUN {self._lun} in a power loss")
         self._held = held
 
     def journal(self, entry: JournalEntry) -> None:
-        """The array executed or refused a command."""
+        """Check a command that the array executed or rejected."""
         self._commands += 1
         if entry.command in ("WRITE", "COMPARE AND WRITE"):
             self._wrote(entry)
             return
         held = self._world.array.core.image_of(self._lun).type is not None
         if self._held and not held:
-            raise self._broken(f"{entry.command} by {entry.nexus} left LUN {self._lun} without a holder")
+            raise self._violation(f"{entry.command} by {entry.nexus} left LUN {self._lun} without a holder")
         self._held = held
         if entry.status is Status.GOOD and entry.command.startswith(_ANY_REGISTER) and entry.service_key:
             self._registered[entry.nexus] = self._commands
@@ -462,20 +464,22 @@ class JudgedVolume:
         wrote, disk.wrote = disk.wrote, None
         key = ReservationKey.decode(entry.key) if entry.key is not None else None
         if key is None or entry.key is None or not self._held:
-            raise self._broken(f"a write to {disk.group} was accepted from {entry.nexus} without a registration")
+            raise self._violation(f"a write to {disk.group} was accepted from {entry.nexus} without a registration")
         if wrote is None:
             return
         if wrote < disk.fence:
-            raise self._broken(
+            raise self._violation(
                 f"a write of generation {wrote} to {disk.group} was accepted from node {key.node} "
-                f"after generation {disk.fence} had its extent for itself"
+                f"after generation {disk.fence} took over its extent"
             )
         if key.node != disk.writer:
-            raise self._broken(f"node {key.node} wrote to {disk.group} what says that it is of node {disk.writer}")
+            raise self._violation(
+                f"node {key.node} wrote a record to {disk.group} that names node {disk.writer} as its writer"
+            )
         disk.keys[entry.key] = wrote
 
     def _registers(self, key: ReservationKey | None) -> None:
-        """A node registers its newest number only once its VMs are off that the same database has assigned anew."""
+        """Check that a node stops its reassigned VMs before it registers with a new admission number."""
         machine = self._world.machines.get(key.node) if key is not None else None
         if machine is None or key is None or not machine.alive:
             return
@@ -485,43 +489,44 @@ class JudgedVolume:
         for disk in self.extents:
             sim, group = machine.guests.get(disk.group), database.groups.get(disk.group)
             if sim is not None and group is not None and sim.generation < group.generation:
-                raise self._broken(
-                    f"node {key.node} is registered anew, as number {key.generation}, while its VM of generation "
+                raise self._violation(
+                    f"node {key.node} registered again with admission number {key.generation} "
+                    f"while its VM of generation "
                     f"{sim.generation} of {disk.group} runs, which is now generation {group.generation}"
                 )
 
-    def online(self, disk: JudgedDisk, generation: int) -> None:
-        """A generation has claimed its extent and has it for itself: no key is left under which an older one wrote."""
+    def online(self, disk: DiskState, generation: int) -> None:
+        """Check that the fencing token claimed its extent, and that the keys of older writers are gone."""
         if generation not in disk.claims:
-            raise self._broken(
-                f"generation {generation} of {disk.group} has not claimed the extent that it says it has"
-            )
+            raise self._violation(f"generation {generation} of {disk.group} is online but has not claimed its extent")
         for nexus, key in self._world.array.core.image_of(self._lun).registrations:
             wrote = disk.keys.get(key)
             if wrote is not None and wrote < disk.fence and self._registered.get(nexus, 0) < disk.claimed_at:
-                raise self._broken(
+                raise self._violation(
                     f"{disk.group} is online under generation {disk.fence}, but {nexus} is still registered with "
                     f"key {key:016x}, under which generation {wrote} wrote"
                 )
 
-    def written(self, lba: int, data: bytes) -> JudgedDisk:
-        """Blocks are about to be written: those of one VM, or its claim."""
+    def written(self, lba: int, data: bytes) -> DiskState:
+        """Check that a write stays within one VM's extent and that claims only increase. Return that VM's disk."""
         disk = self._at(lba)
-        assert disk.extent is not None, "found by its extent"
+        assert disk.extent is not None, "a disk on a volume has an extent"
         if lba + len(data) // BLOCK_BYTES > disk.extent.end:
-            raise self._broken(f"a write to {disk.group} reaches into blocks that are not its own")
+            raise self._violation(f"a write to {disk.group} extends beyond its extent")
         if lba == disk.extent.first:
             claim = Claim.decode(data)
             if claim is None or claim.vm != disk.tails[0].vm or claim.generation <= disk.claimed:
-                raise self._broken(f"{claim} was written over the claim of generation {disk.claimed} of {disk.group}")
+                raise self._violation(
+                    f"{claim} was written over the claim of generation {disk.claimed} of {disk.group}"
+                )
             disk.claimed = claim.generation
             disk.claims.add(claim.generation)
         return disk
 
-    def _at(self, lba: int) -> JudgedDisk:
+    def _at(self, lba: int) -> DiskState:
         before = bisect_right(self._firsts, lba)
         if before:
             disk = self.extents[before - 1]
             if disk.extent is not None and lba < disk.extent.end:
                 return disk
-        raise self._broken(f"block {lba} of LUN {self._lun}, which belongs to no VM, was written")
+        raise self._violation(f"block {lba} of LUN {self._lun}, which belongs to no VM, was written")

@@ -1,9 +1,9 @@
-"""A simulated lab with its judge: what everybody runs who wants to know whether an invariant breaks.
+"""A simulated lab with its invariant checkers attached, and two checks on quorum.
 
-It also judges who has quorum and who has not. Nobody loses it while nothing is wrong: a cluster could stop its VMs
-whenever it likes, and still be safe. And no side runs VMs that has long been cut off from the votes that it would
-need: `Sides` looks once a second which nodes are cut off from which. Two nodes are on one side if any wire connects
-them, even in one direction only.
+- No node loses quorum while nothing is wrong. Without this check, a cluster that stopped its VMs at random would count
+  as safe.
+- No partition keeps running VMs long after it lost quorum. Two nodes are in the same partition if any link connects
+  them, even in one direction only.
 """
 
 from __future__ import annotations
@@ -16,32 +16,32 @@ from model.history.facts import Fact, FactKind
 from sim.world.interface import Watcher
 from sim.world.world import World
 
-from .judge import Judge
+from .cluster import ClusterChecker
 
 MARGIN_US = 12 * US_PER_S
-"""Time for what follows detection and arbitration: elections, restarts, votes that change one after another."""
+"""Allowance for what follows failure detection and arbitration: elections, restarts and successive vote changes."""
 
 
 class Disturbances:
-    """Remembers when a lab was last disturbed. A node that starts or returns disturbs nobody."""
+    """Tracks when the lab was last disturbed. Starting a node does not count as a disturbance."""
 
     def __init__(self, world: Lab) -> None:
         self._world = world
         self._disturbed_at = 0
         self._watchers: list[Callable[[], None]] = []
 
-    def watch(self, look: Callable[[], None]) -> None:
-        """Have somebody look at the lab each time before something is broken or mended."""
-        self._watchers.append(look)
+    def watch(self, callback: Callable[[], None]) -> None:
+        """Call `callback` before each fault or repair."""
+        self._watchers.append(callback)
 
     def disturbed(self) -> None:
-        """Something is broken or mended now."""
-        for look in self._watchers:
-            look()
+        """Record that a fault or repair is about to happen."""
+        for callback in self._watchers:
+            callback()
         self._disturbed_at = self._world.now
 
     def _since(self) -> int:
-        """Since when nothing has been wrong; now, if something is."""
+        """Return the time since which nothing has been wrong, or the current time if something is."""
         world, network = self._world, self._world.network
         wrong = (
             network.bus_cut
@@ -51,22 +51,22 @@ class Disturbances:
             or not any(network.buses.values())
             or not world.array.alive
             or world.array.slow_us
-            or not world.share.well
+            or not world.share.healthy
         )
         machines = world.machines.values()
-        ill = any(
+        impaired = any(
             machine.frozen
             or any(link.session is None for link in machine.links.values())
             or machine.crash_in is not None
             for machine in machines
             if machine.alive
         )
-        if wrong or ill:
+        if wrong or impaired:
             return world.now
         return max(self._disturbed_at, *(machine.died_at for machine in machines))
 
     def quorum_lost(self, fact: Fact) -> str:
-        """Why nobody should have lost quorum now; empty when somebody may have."""
+        """Return a violation message if this loss of quorum was unnecessary, else ""."""
         world = self._world
         timing = world.machines[fact.node].timing
         bound = timing.detection + timing.regroup + timing.longest_arbitration + MARGIN_US
@@ -74,72 +74,70 @@ class Disturbances:
         if world.now - since < bound:
             return ""
         machine = world.machines[fact.node]
-        configuration = machine.core.state.log.quorums[-1]  # while votes change, the older ones
-        epoch = epoch_of(machine.saved.term)  # who has joined a side that was forced later is lost to this one
+        configuration = machine.core.state.log.quorums[-1]  # during a change, the older configuration
+        epoch = epoch_of(machine.saved.term)  # nodes in a later force epoch cannot vote in this one
         alive = [m for m in world.machines.values() if m.alive and epoch_of(m.saved.term) == epoch]
         here = [m for m in alive if configuration.has(m.node, m.saved.store)]
         if len(here) + configuration.witness < configuration.quorum:
             return ""
         staying = {m.node for m in alive if world.now - m.started_at >= bound and m.core.may_vote()}
-        if not machine.core.state.leads and world.judge.votes_of(staying, witness=True) is None:
-            return ""  # it remembers votes of long ago: who has those that count was dead, or was told to form nothing
+        if not machine.core.state.leads and world.checker.votes_of(staying, witness=True) is None:
+            return ""  # its configuration is outdated, and the current voters were down or had prevented quorum
         return (
             f"node {fact.node} lost quorum although nothing has been wrong since {since / US_PER_S:.1f} s, "
-            f"and {len(here)} of {len(configuration.voters)} voters are there: {fact.reason}"
+            f"and {len(here)} of {len(configuration.voters)} voters are up: {fact.reason}"
         )
 
 
 class Lab(World):
-    """A world that raises `Broken` as soon as an invariant does not hold."""
+    """A world that raises `InvariantViolation` as soon as an invariant is violated."""
 
     def watch(self) -> Watcher:
-        """The judge, before anything that it watches is there."""
-        self.judge = Judge(self)
+        """Create the checker. Runs before the network, array and machines exist."""
+        self.checker = ClusterChecker(self)
         self.disturbances = Disturbances(self)
-        self.told_of_losses: list[Callable[[Fact], None]] = []
-        """Who looks at every loss of quorum as well."""
-        return self.judge
+        self.quorum_loss_listeners: list[Callable[[Fact], None]] = []
+        """Additional checks to run on each loss of quorum."""
+        return self.checker
 
     def record(self, fact: Fact) -> None:
-        """A core recorded a fact."""
         super().record(fact)
         if fact.kind is FactKind.QUORUM_LOST:
             needless = self.disturbances.quorum_lost(fact)
             if needless:
-                raise self.broken(needless)
-            for look in self.told_of_losses:
-                look(fact)
+                raise self.violation(needless)
+            for callback in self.quorum_loss_listeners:
+                callback(fact)
 
 
 EVERY_US = US_PER_S
 
 
-class Sides:
-    """How long each side of one world has been cut off from all others."""
+class PartitionChecker:
+    """Checks once a second that no partition without quorum still runs VMs."""
 
     def __init__(self, lab: Lab) -> None:
         self._world = lab
         self._since: dict[tuple[NodeId, ...], int] = {}
-        self._resting = False
-        lab.disturbances.watch(self._notice)  # a wire may be whole for less than the time between two looks
-        lab.after(EVERY_US, self._look)
+        self._stopped = False
+        lab.disturbances.watch(self._update_partitions)  # a link may be up for less than one polling interval
+        lab.after(EVERY_US, self._poll)
 
-    def rest(self) -> None:
-        """Look no more: every wire is mended."""
-        self._resting = True
+    def stop(self) -> None:
+        """Stop checking, because all links have been repaired."""
+        self._stopped = True
 
-    def _notice(self) -> None:
-        """See which sides there are now."""
+    def _update_partitions(self) -> None:
         network = self._world.network
         sides = self._sides() if network.bus_cut or network.peer_cut else []
         self._since = {side: self._since.get(side, self._world.now) for side in sides if len(sides) > 1}
 
-    def _look(self) -> None:
-        if self._resting:
+    def _poll(self) -> None:
+        if self._stopped:
             return
         world = self._world
-        world.after(EVERY_US, self._look)
-        self._notice()
+        world.after(EVERY_US, self._poll)
+        self._update_partitions()
         for side, since in self._since.items():
             machines = [world.machines[node] for node in side]
             if any(not machine.alive or machine.frozen for machine in machines):
@@ -148,27 +146,27 @@ class Sides:
             timing = machines[0].timing
             bound = timing.detection + timing.regroup + timing.longest_arbitration + 12 * timing.delay
             if world.now - since > bound:
-                world.judge.cut_off(side, since, bound)
+                world.checker.cut_off(side, since, bound)
 
     def _sides(self) -> list[tuple[NodeId, ...]]:
-        """The nodes in groups that some wire holds together, whole or in one direction."""
+        """Group the nodes into partitions. A link in either direction connects two nodes."""
         left = list(self._world.machines)
         found: list[tuple[NodeId, ...]] = []
         while left:
             side = [left.pop(0)]
             for node in side:
-                near = [other for other in left if self._connected(node, other) or self._connected(other, node)]
-                side += near
-                left = [other for other in left if other not in near]
+                reachable = [other for other in left if self._connected(node, other) or self._connected(other, node)]
+                side += reachable
+                left = [other for other in left if other not in reachable]
             found.append(tuple(sorted(side)))
         return found
 
-    def _connected(self, sender: NodeId, hearer: NodeId) -> bool:
+    def _connected(self, sender: NodeId, receiver: NodeId) -> bool:
         network = self._world.network
-        if (sender, hearer) not in network.peer_cut:
+        if (sender, receiver) not in network.peer_cut:
             return True
         cut = network.bus_cut
         return any(
-            up and (bus, sender, "out") not in cut and (bus, hearer, "in") not in cut
+            up and (bus, sender, "out") not in cut and (bus, receiver, "in") not in cut
             for bus, up in network.buses.items()
         )

@@ -1,9 +1,10 @@
-"""Judges liveness: a majority that is well has a leader, a node that can reach the leader becomes a member, and nobody
-keeps the witness from it.
+"""Checks liveness while faults are still being injected.
 
-Sees everything, changes nothing. `Majority` counts only nodes with which nothing at all is wrong, so that a missing
-leader is a fault of the protocol, whatever else is broken. `Joining` looks twice a second: a node joins within JOIN_US
-once there is a leader that has its lease, with wires to it that work both ways, even if every bus is down.
+- `MajorityChecker`: a healthy majority has a leader. It counts only nodes without any fault, so a missing leader is a
+  protocol bug regardless of what else is broken.
+- `JoinChecker`: a node with working links to a leader that holds its lease joins within JOIN_US, even if every bus is
+  down.
+- `WitnessReleaseChecker`: a follower does not keep the witness from its leader.
 """
 
 from __future__ import annotations
@@ -27,29 +28,29 @@ if TYPE_CHECKING:
 
 JOINING_EVERY_US: Final = US_PER_S // 2
 JOIN_US: Final = 10 * US_PER_S
-"""How long a node may take to join; the longest time in 100 random labs is 3 s."""
+"""Time allowed for a node to join. The longest seen in 100 random labs was 3 s."""
 SLOW: Final = 10
-"""On a network that is more than this many times slower than usual, nobody is expected to join in time."""
+"""Join time is not checked when the network is slowed by more than this factor."""
 COMMANDS: Final = 30
-"""So many commands to the array may be needed, one after the other, until a witness lets a new member be committed."""
+"""Upper bound on the sequential SCSI commands needed to commit a new member through the witness."""
 
 
-class Keeping:
-    """Whether some node that follows a leader keeps the witness from it."""
+class WitnessReleaseChecker:
+    """Checks that a follower releases the witness."""
 
     def __init__(self, lab: Lab) -> None:
         self._world = lab
         self._since: dict[NodeId, int] = {}
-        lab.after(JOINING_EVERY_US, self._look)
+        lab.after(JOINING_EVERY_US, self._poll)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         world = self._world
-        world.after(JOINING_EVERY_US, self._look)
+        world.after(JOINING_EVERY_US, self._poll)
         for machine in world.machines.values():
             if not machine.alive or machine.frozen or not self._keeps(machine):
                 self._since.pop(machine.node, None)
             elif world.now - self._since.setdefault(machine.node, world.now) > JOIN_US:
-                raise world.broken(f"{machine.name} holds the witness, and follows node {machine.core.state.leader}")
+                raise world.violation(f"{machine.name} holds the witness, and follows node {machine.core.state.leader}")
 
     def _keeps(self, machine: Machine) -> bool:
         state, witness = machine.core.state, machine.core.witness
@@ -58,26 +59,26 @@ class Keeping:
 
 
 def reaches_witness(world: Lab, machine: Machine) -> bool:
-    """Whether nothing is between a node and the witness, and that answers."""
+    """Return True if the witness is healthy and the node's links to it work."""
     if world.definition.file_witness is not None:
         share = world.share
-        return share.well and machine.node not in share.cut_out and machine.node not in share.cut_in
+        return share.healthy and machine.node not in share.cut_out and machine.node not in share.cut_in
     array, paths = world.array, machine.links.values()
     return array.alive and not array.slow_us and all(path.works and not path.held for path in paths)
 
 
-class Joining:
-    """How long each node of one world has waited for a leader that it can reach."""
+class JoinChecker:
+    """Checks that a node that can reach the leader becomes a member in time."""
 
     def __init__(self, lab: Lab) -> None:
         self._world = lab
         self._since: dict[NodeId, tuple[tuple[int, int], int]] = {}
         self.longest_us = 0
-        lab.after(JOINING_EVERY_US, self._look)
+        lab.after(JOINING_EVERY_US, self._poll)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         world = self._world
-        world.after(JOINING_EVERY_US, self._look)
+        world.after(JOINING_EVERY_US, self._poll)
         if all(not machine.alive or machine.core.replica.member for machine in world.machines.values()):
             self._since.clear()
             return
@@ -86,37 +87,37 @@ class Joining:
             if leader is None or not self._waits(machine, leader):
                 self._since.pop(machine.node, None)
                 continue
-            whom = (machine.life, leader.life * 1000 + leader.node)
+            runs = (machine.run_id, leader.run_id * 1000 + leader.node)
             known = self._since.get(machine.node)
-            if known is None or known[0] != whom:
-                known = self._since[machine.node] = (whom, world.now)
+            if known is None or known[0] != runs:
+                known = self._since[machine.node] = (runs, world.now)
             waited = world.now - known[1]
             self.longest_us = max(self.longest_us, waited)
             if waited > JOIN_US:
-                raise world.broken(
-                    f"{machine.name} is no member although it has reached {leader.name}, which leads, for "
+                raise world.violation(
+                    f"{machine.name} has not joined although it could reach the leader, {leader.name}, for "
                     f"{waited / US_PER_S:.1f} s"
                 )
 
     def _leader(self) -> Machine | None:
-        """The leader of the newest term, if no other one can have been elected."""
+        """Return the leader with the highest term, if its lease is valid and it can reach a quorum."""
         machines = [m for m in self._world.machines.values() if m.alive and not m.frozen and m.core.state.leads]
         leader = max(machines, key=lambda m: m.core.state.term, default=None)
         if leader is None or not leader.core.quorum.has_lease(leader.clock()):
             return None
-        return leader if any(map(partial(self._answered, leader), leader.core.state.log.quorums)) else None
+        return leader if any(map(partial(self._can_replicate, leader), leader.core.state.log.quorums)) else None
 
-    def _answered(self, leader: Machine, configuration: Configuration) -> bool:
-        """Whether a quorum can tell a leader what it has taken over: heartbeats by bus renew a lease without that."""
+    def _can_replicate(self, leader: Machine, configuration: Configuration) -> bool:
+        """Return True if a quorum can acknowledge the leader's entries. Bus heartbeats alone only renew its lease."""
         cut, machines = self._world.network.peer_cut, self._world.machines
         voting = [v.node for v in configuration.voters if machines[v.node].core.state.store == v.store]
         running = [node for node in voting if machines[node].alive and not machines[node].frozen]
-        near = [node for node in running if (leader.node, node) not in cut and (node, leader.node) not in cut]
+        reachable = [node for node in running if (leader.node, node) not in cut and (node, leader.node) not in cut]
         witness = configuration.witness and reaches_witness(self._world, leader)
-        return len(near) + witness >= configuration.quorum
+        return len(reachable) + witness >= configuration.quorum
 
     def _waits(self, machine: Machine, leader: Machine) -> bool:
-        """Whether a node is no member although nothing is in its way."""
+        """Return True if the node is not a member although nothing prevents it from joining."""
         if not machine.alive or machine.frozen or machine.core.replica.member or machine.core.leaving.requested:
             return False
         member = leader.core.replica.database.members.get(machine.node)
@@ -127,79 +128,81 @@ class Joining:
         network = self._world.network
         if network.loss or network.slowness > SLOW or self._world.array.slow_us * COMMANDS > JOIN_US:
             return False
-        wires = ((machine.node, leader.node), (leader.node, machine.node))
-        return not any(wire in network.peer_cut for wire in wires)
+        links = ((machine.node, leader.node), (leader.node, machine.node))
+        return not any(link in network.peer_cut for link in links)
 
 
 LED_EVERY_US: Final = US_PER_S
-AT_ONCE_US: Final = US_PER_S // 10
-"""The hosts of a rack lose their power within so long: that is one disturbance."""
+SIMULTANEOUS_US: Final = US_PER_S // 10
+"""Faults this close together, such as a rack losing power, count as one disturbance."""
 MARGIN_US: Final = 12 * US_PER_S
-"""Time for what follows detection and arbitration: elections, restarts, a node that has just been taken in."""
+"""Allowance for what follows failure detection and arbitration: elections, restarts and admissions."""
 
-_Sight: TypeAlias = tuple[frozenset[NodeId], frozenset[NodeId], tuple[object, ...]]
-"""The nodes with which all is well, those among them that can use the witness, and all that could unseat a leader."""
+_Conditions: TypeAlias = tuple[frozenset[NodeId], frozenset[NodeId], tuple[object, ...]]
+"""The healthy nodes, those of them that can use the witness, and any other state that could unseat a leader."""
 
 
-class Majority:
-    """Looks for a majority of one world's nodes that has been well and undisturbed for long, and has no leader."""
+class MajorityChecker:
+    """Checks that a majority that has been healthy and undisturbed for long enough has a leader."""
 
     def __init__(self, lab: Lab) -> None:
         self._world = lab
-        self._sight: _Sight = (frozenset(), frozenset(), ())
+        self._conditions: _Conditions = (frozenset(), frozenset(), ())
         self._since = 0
-        self._looked = 0
-        self._began = 0  # when the disturbance began of which the last change was a part
-        self._calm = False  # nothing had happened for long before that, and it has cost no survivor the witness
-        self._resting = False
-        lab.disturbances.watch(self._look)
-        lab.told_of_losses.append(self._quorum_lost)
-        lab.after(LED_EVERY_US, self._look_again)
+        self._polled_at = 0
+        self._began = 0  # start of the disturbance that the last change belongs to
+        self._calm = False  # that disturbance followed a long quiet period and cut no survivor off from the witness
+        self._stopped = False
+        lab.disturbances.watch(self._poll)
+        lab.quorum_loss_listeners.append(self._quorum_lost)
+        lab.after(LED_EVERY_US, self._poll_periodically)
 
-    def rest(self) -> None:
-        """Look no more: everything is mended."""
-        self._resting = True
+    def stop(self) -> None:
+        """Stop checking, because all faults have been repaired."""
+        self._stopped = True
 
-    def _look_again(self) -> None:
-        if not self._resting:
-            self._world.after(LED_EVERY_US, self._look_again)
-            self._look()
+    def _poll_periodically(self) -> None:
+        if not self._stopped:
+            self._world.after(LED_EVERY_US, self._poll_periodically)
+            self._poll()
 
-    def _look(self) -> None:
-        """Also called before every fault, so that no state between two of them is missed."""
+    def _poll(self) -> None:
+        """Run the check. Also called before every fault, so that no state between two faults is missed."""
         world = self._world
-        sight = self._in_sight()
+        conditions = self._observe()
         timing = next(iter(world.machines.values())).timing
         bound = timing.detection + timing.regroup + timing.longest_arbitration + MARGIN_US
-        if sight != self._sight:
-            if self._looked - self._began > AT_ONCE_US:  # what is new has happened since the last look, or just after
-                self._calm, self._began = self._looked - self._since > bound, self._looked
-            self._calm = self._calm and self._sight[1] & sight[0] == sight[1]
-            self._sight, self._since = sight, world.now
-        self._looked = world.now
-        nodes = set(sight[0])
-        if self._resting or not nodes:
+        if conditions != self._conditions:
+            if self._polled_at - self._began > SIMULTANEOUS_US:  # the change happened at or after the last poll
+                self._calm, self._began = self._polled_at - self._since > bound, self._polled_at
+            self._calm = self._calm and self._conditions[1] & conditions[0] == conditions[1]
+            self._conditions, self._since = conditions, world.now
+        self._polled_at = world.now
+        nodes = set(conditions[0])
+        if self._stopped or not nodes:
             return
         if world.now - self._since <= bound:
             return
-        votes = world.judge.votes_of(nodes, witness=bool(sight[1]))
+        votes = world.checker.votes_of(nodes, witness=bool(conditions[1]))
         if votes is None:
             return
-        world.judge.counts["majorities seen"] = world.judge.counts.get("majorities seen", 0) + 1
+        world.checker.counts["majorities seen"] = world.checker.counts.get("majorities seen", 0) + 1
         led = any(m.alive and m.core.state.leads and m.core.quorum.held for m in world.machines.values())
-        if not led and not world.judge.leadership_changes_hands() and not self._needs_evicted(sight, votes):
-            who = ", ".join(f"node {node}" for node in sorted(nodes)) + " and the witness" * bool(sight[1])
-            raise world.broken(
-                f"nobody leads, although {who} have been well since {self._since / US_PER_S:.1f} s, "
+        if not led and not world.checker.leadership_transfer_pending() and not self._needs_evicted(conditions, votes):
+            survivors = ", ".join(f"node {node}" for node in sorted(nodes)) + " and the witness" * bool(conditions[1])
+            raise world.violation(
+                f"there is no leader, although {survivors} have been healthy since {self._since / US_PER_S:.1f} s, "
                 f"have a majority of the votes last committed, {votes}, and the newest entry"
             )
 
-    def _needs_evicted(self, sight: _Sight, votes: Configuration) -> bool:
-        """Whether only an evicted node could lead: no other reaches a witness that is needed, or has the newest entry.
+    def _needs_evicted(self, conditions: _Conditions, votes: Configuration) -> bool:
+        """Return True if only an evicted node could lead, because no other reaches the witness or has the newest
+        entry.
 
-        The newest log tells: nodes that have started anew and have no leader have applied their snapshots alone.
+        Eviction is read from the newest log, because restarted nodes without a leader have applied only their
+        snapshots.
         """
-        nodes, users, _ = sight
+        nodes, users, _ = conditions
         logs = (self._world.machines[node].core.state.log for node in sorted(nodes))
         log = max(logs, key=lambda each: (each.last_term, each.last_index))
         if log.snapshot is None:
@@ -207,47 +210,49 @@ class Majority:
         database, entries = log.snapshot.database, log.entries_from(log.snapshot_index + 1, log.length)
         inside = {node for node in nodes if not evicted(node, database, entries)}
         voting = {voter.node for voter in votes.voters if voter.node in nodes}
-        return self._world.judge.votes_of(inside | voting, witness=bool(inside & users)) is None
+        return self._world.checker.votes_of(inside | voting, witness=bool(inside & users)) is None
 
     def _quorum_lost(self, fact: Fact) -> None:
-        """Nobody stops its VMs because others died, if whoever is left has a majority.
+        """Check that a node does not lose quorum when others fail, if the survivors are a majority.
 
-        Only the first thing that happens after a long calm is judged: who was cut off before may know less. A witness
-        that only some can use votes in time for a new leader, and not for the lease of the old one.
+        Only the first disturbance after a long quiet period is checked, because a node that was cut off earlier may be
+        out of date. A witness that only some nodes can use helps elect a new leader but cannot save the old leader's
+        lease.
         """
         world, machine = self._world, self._world.machines[fact.node]
-        nodes, users, _ = sight = self._in_sight()
+        nodes, users, _ = conditions = self._observe()
         witness = users == nodes
-        if self._resting or not self._calm or sight != self._sight or fact.node not in nodes:
+        if self._stopped or not self._calm or conditions != self._conditions or fact.node not in nodes:
             return
-        heard = world.now - (machine.clock() - machine.core.quorum.evidence)
-        if self._since > heard + LED_EVERY_US + 2 * machine.timing.delay:
+        last_contact = world.now - (machine.clock() - machine.core.quorum.evidence)
+        if self._since > last_contact + LED_EVERY_US + 2 * machine.timing.delay:
             return
-        votes = world.judge.votes_of(set(nodes), witness=witness)
+        votes = world.checker.votes_of(set(nodes), witness=witness)
         if votes is not None:
-            who = ", ".join(f"node {node}" for node in sorted(nodes)) + " and the witness" * witness
-            raise world.broken(
-                f"node {fact.node} lost quorum, although nothing else has happened since it heard a leader, and {who} "
-                f"are well and have a majority of the votes last committed, {votes}"
+            survivors = ", ".join(f"node {node}" for node in sorted(nodes)) + " and the witness" * witness
+            raise world.violation(
+                f"node {fact.node} lost quorum, although nothing else has happened since it last heard from "
+                f"a leader, and {survivors} "
+                f"are healthy and have a majority of the votes last committed, {votes}"
             )
 
-    def _in_sight(self) -> _Sight:
+    def _observe(self) -> _Conditions:
         network = self._world.network
         if network.loss or network.slowness != 1.0 or not any(network.buses.values()):
             return frozenset(), frozenset(), ()
-        well = [machine for machine in self._world.machines.values() if self._is_well(machine)]
-        epoch = epoch_of(well[0].saved.term) if well else 0
+        healthy = [machine for machine in self._world.machines.values() if self._is_healthy(machine)]
+        epoch = epoch_of(healthy[0].saved.term) if healthy else 0
         if any(epoch_of(machine.saved.term) != epoch for machine in self._world.machines.values()):
-            return frozenset(), frozenset(), ()  # quorum was forced, and not everybody follows that side yet
-        outside = {m.id for one in well for m in one.core.replica.database.members.values() if m.outside}
+            return frozenset(), frozenset(), ()  # quorum was forced, and some nodes have not joined the new epoch yet
+        outside = {m.id for one in healthy for m in one.core.replica.database.members.values() if m.outside}
         reaching = [m.node for m in self._world.machines.values() if reaches_witness(self._world, m)]
-        users = frozenset([m.node for m in well if m.node not in outside and m.node in reaching])
-        lives = [(m.life, m.alive, m.frozen, m.node in reaching) for m in self._world.machines.values()]
+        users = frozenset([m.node for m in healthy if m.node not in outside and m.node in reaching])
+        states = [(m.run_id, m.alive, m.frozen, m.node in reaching) for m in self._world.machines.values()]
         cuts = frozenset(network.bus_cut), frozenset(network.peer_cut)
-        return frozenset(machine.node for machine in well), users, (*lives, *cuts)
+        return frozenset(machine.node for machine in healthy), users, (*states, *cuts)
 
-    def _is_well(self, machine: Machine) -> bool:
-        """Running, and every wire between it and the others, and to every bus, is whole."""
+    def _is_healthy(self, machine: Machine) -> bool:
+        """Return True if the node runs normally and none of its peer or bus links is cut."""
         if not machine.alive or machine.frozen or machine.crash_in is not None or machine.core.leaving.host:
             return False
         if machine.core.start is not Start.NORMAL:

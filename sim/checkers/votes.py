@@ -1,8 +1,4 @@
-"""Judges changes of votes: one voter at a time, one change after another, and no vote lost for a slow answer.
-
-Reads disks and what leaders write. Also judges whether the nodes that are left after a change can form a
-cluster.
-"""
+"""Checks voter configuration changes: one voter at a time, one change at a time, and no vote removed for being slow."""
 
 from __future__ import annotations
 
@@ -16,71 +12,70 @@ from node.core.interface.effects import Save
 from node.core.interface.messages import Entry
 from node.core.interface.saved_state import SavedState
 
-from .committed_log import Histories, History, Quorums, after
-from .witness import OnWitness
+from .committed_log import CommittedLog, CommittedLogs, Quorums, after
+from .witness import WitnessContents
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from sim.world.interface import Broken, NodeProcess
+    from sim.world.interface import InvariantViolation, NodeProcess
     from sim.world.world import World
 
 
-class Votes:
-    """How votes change in one world."""
+class VoteChecker:
+    """Checks the configuration changes that leaders propose and commit."""
 
     def __init__(
         self,
         world: World,
-        broken: Callable[[str], Broken],
+        violation: Callable[[str], InvariantViolation],
         counts: dict[str, int],
-        witness: OnWitness,
-        histories: Histories,
+        witness: WitnessContents,
+        histories: CommittedLogs,
     ) -> None:
         self._world = world
-        self._broken = broken
+        self._violation = violation
         self._histories = histories
-        self._survivors = Survivors(world, broken, counts, witness)
+        self._survivors = SurvivorChecker(world, violation, counts, witness)
 
     def started(self, machine: NodeProcess) -> None:
-        """A new life of a node's service begins."""
         self._survivors.started(machine)
 
     def saved(self, machine: NodeProcess, save: Save) -> None:
-        """Entries are on a node's disk."""
+        """Check the configuration changes in a save."""
         changes = [(entry, entry.command) for entry in save.append if isinstance(entry.command, Configure)]
         for entry, command in changes if machine.core.state.leads else ():
             self._proposed(machine, entry)
-            self._patient(machine, command)
+            self._check_witness_timeout(machine, command)
             self._keeps_third_vote(machine, entry, command)
         if changes:
-            self._survivors.look(self._newest_committed(epoch_of(machine.saved.term)))
+            self._survivors.check(self._newest_committed(epoch_of(machine.saved.term)))
 
     def enough(self, nodes: set[NodeId], *, witness: bool) -> Configuration | None:
-        """The votes last committed, if these nodes, and perhaps the witness, have a majority and the newest data."""
+        """Return the committed configuration if these nodes (and the witness) are a quorum with the newest entry."""
         epoch = max(epoch_of(machine.saved.term) for machine in self._world.machines.values())
         return self._survivors.enough(self._newest_committed(epoch), nodes, witness=witness)
 
     def _proposed(self, machine: NodeProcess, entry: Entry) -> None:
-        """A leader changes votes: it has committed an entry of its own term, and no other change waits."""
+        """Check that the leader has committed an entry of its own term and has no other change pending."""
         state = machine.core.state
         if entry.index <= state.commit or entry.term != state.term:
             return
         if state.log.term_at(state.commit) != state.term:
-            raise self._broken(f"node {machine.node} changes votes before it has committed an entry of its own term")
+            raise self._violation(f"node {machine.node} changes votes before it has committed an entry of its own term")
         waiting = [at for at, _ in state.log._configurations if at > state.commit]
         if len(waiting) > 1:
-            raise self._broken(f"node {machine.node} changes votes while an earlier change is not committed")
+            raise self._violation(f"node {machine.node} changes votes while an earlier change is not committed")
 
-    def _patient(self, machine: NodeProcess, command: Configure) -> None:
-        """A slow answer is no failure: the witness loses its vote no sooner than a silent node."""
+    def _check_witness_timeout(self, machine: NodeProcess, command: Configure) -> None:
+        """Check that a slow witness loses its vote no sooner than a silent node would."""
         core, now = machine.core, machine.clock()
         failed = command.provisional and command.reason == WITNESS_FAILED and core.witness is not None
         if failed and core.witness is not None and core.replication.witness_match >= core.state.commit:
             since = now - core.witness.defended_at
             if since < machine.timing.detection:
-                raise self._broken(
-                    f"node {machine.node} takes the witness's vote, which was ours {since / US_PER_MS:.0f} ms ago"
+                raise self._violation(
+                    f"node {machine.node} removes the witness's vote only {since / US_PER_MS:.0f} ms after defending it"
                 )
 
     def _keeps_third_vote(self, machine: NodeProcess, entry: Entry, command: Configure) -> None:
@@ -96,10 +91,10 @@ class Votes:
         for voter in before[0].voters:
             member = database.members[voter.node]
             if voter not in new.voters and member.has_vote and member.store == voter.store:
-                raise self._broken(f"node {machine.node} leaves fewer than three votes: {command.reason}")
+                raise self._violation(f"node {machine.node} leaves fewer than three votes: {command.reason}")
 
     def _newest_committed(self, epoch: int) -> tuple[int, int]:
-        """Term and index of the newest entry that somebody knows to be committed, in a force epoch."""
+        """Return the term and index of the newest entry that any node knows to be committed in the force epoch."""
         known = (0, 0)
         if self._histories.begun(first_term(epoch)):
             entry = self._histories.of(first_term(epoch)).last()
@@ -110,8 +105,10 @@ class Votes:
                 known = max(known, (state.log.term_at(state.commit) or 0, state.commit))
         return known
 
-    def committed(self, entry: Entry, command: Configure, history: History, begins: bool) -> None:
-        """Votes change one at a time; only the first entry of a force epoch leaves the forced node as the one voter."""
+    def committed(self, entry: Entry, command: Configure, history: CommittedLog, begins: bool) -> None:
+        """Check that a committed change affects one voter. The first change of a force epoch leaves only the forced
+        node.
+        """
         configuration = command.configuration
         quorums = history.configurations[-1][1]
         old = quorums[0]
@@ -119,45 +116,37 @@ class Votes:
         if begins:
             node = forced_node(epoch_of(entry.term))
             if [voter.node for voter in configuration.voters] != [node] or configuration.witness:
-                raise self._broken(f"node {node} was forced, and the votes are not its own alone: {configuration}")
+                raise self._violation(f"node {node} forced quorum but is not the only voter: {configuration}")
         elif not command.provisional:
             if configuration != old:
-                raise self._broken(f"votes that were never provisional count alone: {configuration} after {quorums}")
+                raise self._violation(
+                    f"a configuration became final without being provisional: {configuration} after {quorums}"
+                )
         elif len(changed) + (old.witness != configuration.witness) != 1:
-            raise self._broken(f"more than one voter changed at once: {old} to {configuration}")
+            raise self._violation(f"more than one voter changed at once: {old} to {configuration}")
         elif len(quorums) > 1 and configuration != quorums[1]:
-            raise self._broken(f"votes change to {configuration} while {quorums} are not settled")
+            raise self._violation(f"votes change to {configuration} while {quorums} are not settled")
         history.configurations.append((entry.index, after(quorums, command)))
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Judges changes of votes: nodes that survive with a majority of the votes last committed can always form a cluster.
-#
-# Reads disks, asks no node. Whenever a change of votes reaches a disk, it looks at every set of nodes that could be the
-# only ones to live on from that instant.
-
 THE_WITNESS: Final = NodeId(0)
 _WITNESS: Final = 1 << THE_WITNESS
-MOST_NODES: Final = 6
-"""With more, there would be too many sets of survivors to look at."""
+MAX_NODES: Final = 6
+"""Above this number of nodes, there are too many subsets to check."""
 
 
 def _bits(nodes: Iterable[NodeId]) -> int:
-    """A set of nodes as a number, with the bit of each id. Hundreds of sets are looked at for each change of votes."""
+    """Return a set of nodes as a bitmask, for speed: each configuration change checks hundreds of sets."""
     return sum(1 << node for node in nodes)
 
 
-def _count(bits: int) -> int:
-    return 0 if bits == 0 else 1 + _count(bits & (bits - 1))
-
-
 class _Log:
-    """A node's log as it stands on its disk: how new it is, and which votes count at each index."""
+    """A node's saved log: its last entry and the configurations in effect at each index."""
 
     __slots__ = ("last", "quorums", "saved")
 
     def __init__(self, saved: SavedState, before: _Log | None = None) -> None:
-        """`before`: the same disk at an earlier time. What has stayed as it was is not read again."""
+        """Read `saved`, reusing the unchanged part of `before`, an earlier log of the same store."""
         assert saved.snapshot is not None
         snapshot = saved.snapshot
         self.saved = saved
@@ -175,7 +164,7 @@ class _Log:
                 self.quorums.append((entry.index, after(self.quorums[-1][1], entry.command)))
 
     def has(self, term: int, index: int) -> bool:
-        """Whether an entry is in it; one that a snapshot covers is."""
+        """Return True if the log or its snapshot contains the entry."""
         snapshot = self.saved.snapshot
         assert snapshot is not None
         at = index - snapshot.index - 1
@@ -187,30 +176,39 @@ class _Log:
         return self.saved.entries[index - snapshot.index - 1].term if index > snapshot.index else snapshot.term
 
 
-class Survivors:
-    """Every set of nodes, with or without the witness, that could be what is left of one world."""
+class SurvivorChecker:
+    """Checks that any survivors with a majority of the last committed configuration could form a cluster.
+
+    Whenever a configuration change is saved, it tries every subset of the nodes, with and without the witness.
+    """
 
     def __init__(
-        self, world: World, broken: Callable[[str], Broken], counts: dict[str, int], witness: OnWitness
+        self,
+        world: World,
+        violation: Callable[[str], InvariantViolation],
+        counts: dict[str, int],
+        witness: WitnessContents,
     ) -> None:
         self._world = world
-        self._broken = broken
+        self._violation = violation
         self._counts = counts
         self._witness = witness
         self._last_read: dict[NodeId, _Log] = {}
 
     def started(self, machine: NodeProcess) -> None:
-        """A new life of a node's service counts the votes that its disk names, in the middle of a change as well."""
+        """Check that a starting node uses the configurations in its store, even in the middle of a change."""
         if machine.saved.snapshot is None:
             return
         saved, counted = _Log(machine.saved).quorums[-1][1], machine.core.state.log.quorums
         if counted != saved:
-            raise self._broken(f"node {machine.node} starts and counts {counted}, but its disk says {saved}")
+            raise self._violation(
+                f"node {machine.node} starts with configurations {counted}, but its store has {saved}"
+            )
 
     def enough(self, committed: tuple[int, int], here: set[NodeId], *, witness: bool) -> Configuration | None:
-        """The votes last committed, if these nodes and perhaps the witness have a majority of them and the newest data.
+        """Return the committed configuration if these nodes (and the witness) are a quorum with the newest entry.
 
-        `committed`: term and index of the newest entry known to be committed.
+        `committed` is the term and index of the newest entry known to be committed.
         """
         logs = self._logs()
         committed = self._committed(logs, committed)
@@ -229,7 +227,7 @@ class Survivors:
         return log
 
     def _logs(self) -> dict[NodeId, _Log]:
-        """The logs on disks that have one; none at all while a node does not follow the side that was forced last."""
+        """Return the saved logs, or none at all while the nodes are in different force epochs."""
         machines = self._world.machines.values()
         logs = {machine.node: self._log(machine) for machine in machines if machine.saved.snapshot is not None}
         epochs = {epoch_of(log.last[0]) for log in logs.values()} | {
@@ -237,41 +235,41 @@ class Survivors:
         }
         return logs if len(epochs) == 1 else {}
 
-    def look(self, committed: tuple[int, int]) -> None:
-        """Votes have changed on some disk. `committed`: term and index of the newest entry known to be committed."""
-        if max(self._world.machines) > MOST_NODES:
+    def check(self, committed: tuple[int, int]) -> None:
+        """Check every set of survivors. `committed` is the term and index of the newest known committed entry."""
+        if max(self._world.machines) > MAX_NODES:
             return
         logs = self._logs()
         committed = self._committed(logs, committed)
         holders = {node for node, log in logs.items() if log.has(*committed)}
         if not holders:
-            return  # quorum was forced, or every disk that had it is gone
+            return  # quorum was forced, or every store with the entry was wiped
         copied = self._witness.has_copy and self._witness.last >= committed
         candidates = [(log.last, log.quorums[-1][1], node) for node, log in logs.items()]
         if copied:
             on_witness = self._on_witness(logs)
             if on_witness is None:
-                return  # no node has the newest entry on the witness
+                return  # no node has the witness's newest entry
             candidates.append((self._witness.last, on_witness, THE_WITNESS))
-        self._counts["survivors looked at"] = self._counts.get("survivors looked at", 0) + 1
+        self._counts["survivor checks"] = self._counts.get("survivor checks", 0) + 1
         votes = self._last_committed(logs, logs[min(holders)], committed[1])
         casting, holding = self._casting(votes), _bits(holders) | (_WITNESS if copied else 0)
-        ways, everybody = self._ways(logs, candidates), _bits(logs) | _WITNESS
-        for here in range(2, everybody + 1):
-            enough = not here & ~everybody and here & holding and _count(here & casting) >= votes.quorum
-            if enough and not any(here & stands and _count(here & gets) >= needs for stands, gets, needs in ways):
+        ways, all_voters = self._ways(logs, candidates), _bits(logs) | _WITNESS
+        for here in range(2, all_voters + 1):
+            enough = not here & ~all_voters and here & holding and (here & casting).bit_count() >= votes.quorum
+            if enough and not any(here & one and (here & gets).bit_count() >= needs for one, gets, needs in ways):
                 self._stranded({node for node in logs if here >> node & 1}, bool(here & _WITNESS), votes, logs)
 
     def _stranded(self, here: set[NodeId], witness: bool, votes: Configuration, logs: dict[NodeId, _Log]) -> None:
-        who = " and ".join([f"node {node}" for node in sorted(here)] + ["the witness"] * witness)
+        survivors = " and ".join([f"node {node}" for node in sorted(here)] + ["the witness"] * witness)
         known = "; ".join(f"node {node}: {logs[node].quorums[-1][1]}" for node in sorted(here))
-        raise self._broken(
-            f"if only {who} lived from now on, they could not form a cluster, though they have a majority of the votes "
+        raise self._violation(
+            f"if only {survivors} survived, they could not form a cluster, though they have a majority of the votes "
             f"last committed, {votes}, and the newest entry; votes in their logs: {known}"
         )
 
     def _on_witness(self, logs: dict[NodeId, _Log]) -> Quorums | None:
-        """The votes that count by the log on the witness, read from a node that has the newest entry of it."""
+        """Return the configurations in the witness's log, read from a node that has the witness's newest entry."""
         term, index = self._witness.last
         source = next((log for log in logs.values() if log.has(term, index)), None)
         if source is None:
@@ -279,7 +277,7 @@ class Survivors:
         return next((quorums for at, quorums in reversed(source.quorums) if at <= index), None)
 
     def _committed(self, logs: dict[NodeId, _Log], known: tuple[int, int]) -> tuple[int, int]:
-        """The newest entry that a quorum has, even if nobody knows that yet: it may just have reached the last disk."""
+        """Return the newest entry that a quorum has saved, even if no node knows that yet."""
         newest = max(logs.values(), key=lambda log: log.last, default=None)
         if newest is None:
             return known
@@ -292,13 +290,13 @@ class Survivors:
         return known
 
     def _last_committed(self, logs: dict[NodeId, _Log], newest: _Log, until: int) -> Configuration:
-        """The newest votes of which a majority has them on disk."""
+        """Return the newest configuration that a majority of its own voters has saved."""
         for at, quorums in reversed(newest.quorums):
             if at > until:
                 continue
             term = newest.term_at(at)
             have = {node for node, log in logs.items() if log.has(term, at)}
-            concluded = len(quorums) == 1  # that stands, also when a disk which had it is lost afterwards
+            concluded = len(quorums) == 1  # a final configuration counts even if a store that held it is wiped later
             if concluded or self._quorum(quorums[0], have, witness=self._witness.held(at, term)):
                 return quorums[0]
         return newest.quorums[0][1][0]
@@ -306,7 +304,7 @@ class Survivors:
     def _ways(
         self, logs: dict[NodeId, _Log], candidates: list[tuple[tuple[int, int], Quorums, NodeId]]
     ) -> list[tuple[int, int, int]]:
-        """The ways to win: whose log stands (a node's or the witness's), who would vote for it, how many must."""
+        """Return the possible election wins as (candidate bit, bits of the voters it would get, votes needed)."""
         ways: list[tuple[int, int, int]] = []
         for last, quorums, node in candidates:
             willing = _bits([other for other, log in logs.items() if log.last <= last])
@@ -315,7 +313,7 @@ class Survivors:
         return ways
 
     def _casting(self, votes: Configuration) -> int:
-        """Who can cast one of these votes."""
+        """Return the bitmask of the voters that still have their store."""
         machines = self._world.machines
         nodes = _bits([voter.node for voter in votes.voters if machines[voter.node].saved.store == voter.store])
         return nodes | (_WITNESS if votes.witness else 0)

@@ -1,1 +1,1 @@
-"""Every history that there is of a tiny lab, one after the other."""
+"""Exhaustive search through every possible history of a tiny lab."""

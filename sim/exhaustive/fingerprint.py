@@ -1,9 +1,8 @@
-"""Makes a fingerprint of a world: two worlds have the same one only if nothing that happens later can tell them apart.
+"""Fingerprints a world, so that the search can recognize states it has already visited.
 
-Changes nothing. Everything counts that may still matter: cores with their procedures, guests, disks, wires, the array,
-what the judge remembers, the virtual time. What only tells of the past does not: facts, counters, tickets already
-answered. Neither does the order of dicts and sets, for no core's behaviour depends on it (point 6 of the effects
-contract in ARCHITECTURE.md).
+Two worlds share a fingerprint only if no later event can distinguish them. The fingerprint covers the cores and their
+procedures, guests, stores, links, the array, the checkers' state and the virtual time. It omits facts, counters and
+completed tickets. It also ignores the order of dicts and sets, on which no core may depend.
 """
 
 from __future__ import annotations
@@ -23,28 +22,28 @@ from model.cluster.properties import Properties, Timing
 from node.core.interface.messages import Entry
 from node.core.interface.outbox import Outbox
 from node.core.interface.saved_state import Snapshot
-from sim.checkers.judge import Judge
+from sim.checkers.cluster import ClusterChecker
 from sim.checkers.lab import Lab
 from sim.world.array import Link, SimArray
 from sim.world.machine import Machine
 from sim.world.network import Network
 from sim.world.vm import Clients, SimGuest
 
-from .steps import is_timer, wire_of
+from .steps import is_timer, link_of
 
 Plain: TypeAlias = Any
-"""Nested tuples of numbers, text, bytes and None: what `marshal` writes the same way every time."""
+"""Nested tuples of numbers, strings, bytes and None, which `marshal` serializes deterministically."""
 
 _ATOMS: Final = frozenset({int, str, bytes, bool, float, type(None)})
 _UNCHANGING: Final = frozenset({Entry, Snapshot})
-"""Big values that many worlds have in common: written down once."""
+"""Large immutable types shared by many worlds. Their encoding is cached."""
 
 _NAMED: Final[dict[type, Callable[[Any], Plain]]] = {
     Lab: lambda _: "world",
     Network: lambda _: "network",
     SimArray: lambda _: "array",
     Clients: lambda _: "clients",
-    Judge: lambda _: "judge",
+    ClusterChecker: lambda _: "checker",
     Outbox: lambda _: "outbox",
     ClusterDefinition: lambda _: "definition",
     Properties: lambda _: "properties",
@@ -53,44 +52,43 @@ _NAMED: Final[dict[type, Callable[[Any], Plain]]] = {
     Link: lambda link: ("path", link.node, link.path),
     SimGuest: lambda sim: ("vm", sim.group, sim.generation),
 }
-"""What is only named where something refers to it: its contents are written down apart, or never change."""
+"""Types encoded by name when referenced, because their contents are encoded separately or never change."""
 
-_PAST: Final = frozenset({"counts", "refused", "replies", "asked", "acknowledged_count"})
+_PAST: Final = frozenset({"counts", "refused", "replies", "request_count", "acknowledged_count"})
 _TABLES: Final = frozenset({"_performs", "_handlers"})
 _TIMES: Final = frozenset({"_arrival", "_return"})
 _DERIVED: Final = frozenset({"group_index", "definitions", "_bonds_for", "_last_read", "_sorted"})
 _IGNORED: Final = _PAST | _TABLES | _TIMES | _DERIVED
-"""Attributes that nothing reads in order to decide, tables that never change, times that are choices here, and what
-follows from the rest."""
+"""Omitted attributes: statistics, constant tables, arrival times (which the search chooses) and caches."""
 
 _OPENED: Final = frozenset({"saved", "guests", "links", "core"})
-"""Attributes of a machine that are written down apart from the rest."""
+"""Machine attributes that are encoded separately."""
 
 
 Digests: TypeAlias = dict[object, bytes]
-"""One digest for each node and one for the array: they take long to write down and seldom change."""
+"""One digest per node and one for the array, cached because they are expensive and rarely change."""
 
 
 def fingerprint(world: Lab, parts: Digests) -> bytes:
-    """Sixteen bytes for everything that may still matter. `parts`: what `digests` says of this world."""
+    """Return a 16-byte digest of the world. `parts` is the result of `digests` for it."""
     rest = (
         world.now,
-        _walked(world.network),
-        _walked(world.clients),
-        _walked(world.judge),
+        _contents(world.network),
+        _contents(world.clients),
+        _contents(world.checker),
         pending(world),
     )
-    return _digest(_written(rest) + b"".join(parts.values()))
+    return _digest(_serialize(rest) + b"".join(parts.values()))
 
 
 def digests(world: Lab, before: Digests, touched: Container[object]) -> Digests:
-    """The digests of a world. Those in `touched` (node ids, "array") are made anew, the others taken from `before`."""
+    """Recompute the digests named in `touched` (node ids or "array"), and copy the rest from `before`."""
     parts: Digests = {}
     for node, machine in world.machines.items():
         known = None if node in touched else before.get(node)
-        parts[node] = known or _digest(_written(_machine(machine)))
+        parts[node] = known or _digest(_serialize(_machine(machine)))
     known = None if "array" in touched else before.get("array")
-    parts["array"] = known or _digest(_written(_walked(world.array)))
+    parts["array"] = known or _digest(_serialize(_contents(world.array)))
     return parts
 
 
@@ -98,60 +96,59 @@ def _digest(data: bytes) -> bytes:
     return hashlib.blake2b(data, digest_size=16).digest()
 
 
-def _written(value: Plain) -> bytes:
-    """Version 2 of the format knows no references: equal values are equal bytes."""
+def _serialize(value: Plain) -> bytes:
+    """Serialize with marshal version 2, which has no back-references, so equal values give equal bytes."""
     return marshal.dumps(value, 2)
 
 
 def pending(world: Lab) -> Plain:
-    """What is set or on its way: timers with their times, deliveries with their places on their wires."""
+    """Encode the scheduled calls: timers with their times, and deliveries with their position on their link."""
     places: Counter[object] = Counter()
     calls = []
     for entry in sorted(world._heap, key=lambda entry: entry.order):
-        wire = wire_of(entry)
-        places[wire] += 1
+        link = link_of(entry)
+        places[link] += 1
         memo: dict[int, int] = {}
         run, arguments = plain(entry.run, memo), tuple(plain(argument, memo) for argument in entry.arguments)
-        calls.append((entry.at if is_timer(entry) else 0, places[wire], run, arguments))
+        calls.append((entry.at if is_timer(entry) else 0, places[link], run, arguments))
     return _unordered(calls)
 
 
 def _machine(machine: Machine) -> Plain:
-    """A dead machine is its disk; a living one is its memory too."""
+    """Encode a machine's store and, if it is alive, its memory."""
     memo: dict[int, int] = {}
     disk = plain(machine.saved, memo)
     if not machine.alive:
-        return machine.node, disk, machine.life, machine.died_at
+        return machine.node, disk, machine.run_id, machine.died_at
     guests = tuple(
-        (sim.generation, plain(sim.timers, memo), _walked(sim.guest)) for _, sim in sorted(machine.guests.items())
+        (sim.generation, plain(sim.timers, memo), _contents(sim.guest)) for _, sim in sorted(machine.guests.items())
     )
-    links = tuple(_walked(link) for _, link in sorted(machine.links.items()))
+    links = tuple(_contents(link) for _, link in sorted(machine.links.items()))
     rest = {name: value for name, value in vars(machine).items() if name not in _OPENED | _IGNORED}
-    return machine.node, disk, _walked(machine.core), guests, links, plain(rest, memo)
+    return machine.node, disk, _contents(machine.core), guests, links, plain(rest, memo)
 
 
-def _walked(part: object) -> Plain:
-    """The contents of something that is only named elsewhere."""
-    return _opened(part, {id(part): 0})
+def _contents(part: object) -> Plain:
+    """Encode the contents of an object that is otherwise referenced by name."""
+    return _fields(part, {id(part): 0})
 
 
 def plain(value: Any, memo: dict[int, int]) -> Plain:
-    """Any value as nested tuples. `memo`: the parts of a core that were met, by id, for they refer to each other."""
+    """Encode any value as nested tuples. `memo` numbers the objects already visited, to handle cycles."""
     kind = type(value)
     if kind in _ATOMS:
         return value
-    written = _WRITTEN.get(kind)
-    if written is None:
-        written = _WRITTEN[kind] = _how(kind)
-    return written(value, memo)
+    encode = _ENCODERS.get(kind)
+    if encode is None:
+        encode = _ENCODERS[kind] = _encoder_for(kind)
+    return encode(value, memo)
 
 
-_WRITTEN: Final[dict[type, Callable[[Any, dict[int, int]], Plain]]] = {}
-"""How values of each type that was met are written down."""
+_ENCODERS: Final[dict[type, Callable[[Any, dict[int, int]], Plain]]] = {}
+"""Cache of the encoder for each type."""
 
 
-def _how(kind: type) -> Callable[[Any, dict[int, int]], Plain]:
-    """How values of a type are written down."""
+def _encoder_for(kind: type) -> Callable[[Any, dict[int, int]], Plain]:
     if kind in _UNCHANGING:
         return lambda value, _: _unchanging(value)
     if kind in _NAMED:
@@ -161,30 +158,30 @@ def _how(kind: type) -> Callable[[Any, dict[int, int]], Plain]:
         return lambda value, _: (kind.__name__, value.name)
     if kind in _SIMPLE:
         return _SIMPLE[kind]
-    # Of equal dataclasses it is of no importance whether they are one object.
-    return _opened if dataclasses.is_dataclass(kind) else _part
+    # Dataclasses compare by value, so their identity is irrelevant.
+    return _fields if dataclasses.is_dataclass(kind) else _part
 
 
 def _part(value: Any, memo: dict[int, int]) -> Plain:
-    """A part of a core: written down where it is met first."""
+    """Encode an object on first visit, and a back-reference afterward."""
     known = memo.get(id(value))
     if known is not None:
         return "again", known
     memo[id(value)] = len(memo)
-    return _opened(value, memo)
+    return _fields(value, memo)
 
 
 @functools.lru_cache(maxsize=100_000)
 def _unchanging(value: Any) -> Plain:
-    return _opened(value, {})
+    return _fields(value, {})
 
 
 def _all(items: Iterable[Any], memo: dict[int, int]) -> list[Plain]:
-    """Each of them as `plain` has it; most are atoms, and cost no call."""
+    """Encode each item, skipping the call for atoms."""
     return [item if type(item) in _ATOMS else plain(item, memo) for item in items]
 
 
-def _opened(value: Any, memo: dict[int, int]) -> Plain:
+def _fields(value: Any, memo: dict[int, int]) -> Plain:
     kind = type(value)
     slots = _SLOTS.get(kind)
     if slots is None:
@@ -205,11 +202,11 @@ def _slots(kind: type) -> tuple[str, ...]:
 
 
 def _unordered(items: list[Plain]) -> Plain:
-    return tuple(items if len(items) < 2 else sorted(items, key=_written))
+    return tuple(items if len(items) < 2 else sorted(items, key=_serialize))
 
 
 def _generator(steps: Any, memo: dict[int, int]) -> Plain:
-    """A procedure: where it stands, what its variables are, and the same for the one it waits for."""
+    """Encode a procedure's position, its local variables and the procedure it is waiting on."""
     frame = steps.gi_frame
     if frame is None:
         return steps.__qualname__, None
@@ -234,11 +231,11 @@ _SIMPLE: Final[dict[type, Callable[[Any, dict[int, int]], Plain]]] = {
     type: lambda value, memo: value.__qualname__,
     types.GeneratorType: _generator,
     types.FunctionType: _function,
-    types.MethodType: lambda value, memo: (value.__func__.__qualname__, _whose(value.__self__)),
+    types.MethodType: lambda value, memo: (value.__func__.__qualname__, _owner_name(value.__self__)),
 }
 
 
-def _whose(owner: object) -> Plain:
-    """The name of the object that a bound method belongs to; its contents are written down elsewhere."""
+def _owner_name(owner: object) -> Plain:
+    """Name the object that a bound method belongs to. Its contents are encoded elsewhere."""
     named = _NAMED.get(type(owner))
     return named(owner) if named is not None else type(owner).__name__

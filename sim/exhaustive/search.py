@@ -1,11 +1,8 @@
-"""Breadth-first search with the real cores: from one world, everything that may happen next, and after that.
+"""Breadth-first search over the states of a world that runs the real cores.
 
-`steps` says what may happen in one step, `fingerprint` which worlds are the same, and
-the judge whether a world is well.
-
-A world with a procedure under way cannot be copied, because generators cannot. So a state is remembered as a copy of an
-older world and the choices made since. What never changes (definition, timing, log entries, snapshots) is shared by all
-copies of one search.
+`steps` lists the possible transitions, `fingerprint` identifies duplicate states, and the checkers verify each one. A
+world with a running procedure cannot be copied, because generators cannot be pickled. A state is therefore stored as a
+copy of an earlier world plus the choices made since. Immutable objects are shared by all copies.
 """
 
 from __future__ import annotations
@@ -25,28 +22,28 @@ from model.history.facts import FactKind
 from node.core.interface.messages import Entry
 from node.core.interface.saved_state import Snapshot
 from sim.checkers.lab import Lab
-from sim.world.interface import Broken
+from sim.world.interface import InvariantViolation
 
 from .fingerprint import Digests, digests, fingerprint
-from .steps import Choice, Faults, Fixed, apply, changes, in_words, left, options, perform, quiet, tidy
+from .steps import Choice, FaultBudget, Fixed, apply, changes, describe_choice, left, options, perform, quiet, tidy
 
 _SHARED: Final = frozenset({ClusterDefinition, Properties, Timing, Entry, Snapshot})
 
 
 class Copies:
-    """The copies of one search."""
+    """Pickles and restores worlds, sharing their immutable objects."""
 
     def __init__(self) -> None:
         self._kept: dict[int, object] = {}
 
     def of(self, world: Lab) -> bytes:
-        """A copy, as bytes."""
+        """Serialize a world."""
         buffer = io.BytesIO()
         _Writer(buffer, self._kept).dump(world)
         return buffer.getvalue()
 
-    def made(self, copy: bytes) -> Lab:
-        """The world that a copy was made of, as a new one."""
+    def load(self, copy: bytes) -> Lab:
+        """Create a new world from a serialized one."""
         world: Lab = _Reader(io.BytesIO(copy), self._kept).load()
         return world
 
@@ -59,7 +56,7 @@ class _Writer(pickle.Pickler):
     def persistent_id(self, thing: Any) -> int | None:
         if type(thing) not in _SHARED:
             return None
-        self._kept[id(thing)] = thing  # kept alive, so that no other thing gets its id
+        self._kept[id(thing)] = thing  # keep it alive so that its id is not reused
         return id(thing)
 
 
@@ -72,20 +69,20 @@ class _Reader(pickle.Unpickler):
         return self._kept[pid]
 
 
-FAR = 8
-"""After how many choices a state is worth a copy of its own; making one costs as much as some forty events."""
+COPY_EVERY = 8
+"""Number of choices after which a state gets its own copy. A copy costs about as much as 40 events."""
 LIVE = 600
-"""How many waiting states keep their world as it is; the others make it again from an older copy."""
+"""Number of queued states that keep their world in memory. The others are rebuilt from a copy."""
 
-RARELY = 50_000
-"""New objects before garbage is looked for: each look goes through all worlds that are kept, and finds little."""
+GC_THRESHOLD = 50_000
+"""Garbage collector threshold. Each collection scans all retained worlds and frees little."""
 
 Path: TypeAlias = tuple[Choice, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Where the search ends: virtual time, states, and choices in a row. 0: no limit."""
+    """Search limits: virtual time (microseconds), number of states and depth. For the last two, 0 means unlimited."""
 
     until: int
     states: int = 0
@@ -93,23 +90,23 @@ class Limits:
 
 
 @dataclass(slots=True)
-class Report:
-    """What a search came to."""
+class SearchReport:
+    """The result of a search."""
 
     name: str
     states: int = 0
     transitions: int = 0
     depth: int = 0
     ends: int = 0
-    """States at the end of the time: nothing more is due within it."""
+    """Final states, in which nothing more is due before the time limit."""
     served: int = 0
-    """Ends in which a newer owner serves the VM."""
+    """Final states in which a new owner serves the VM."""
     refused: int = 0
-    """Ends in which a late write met RESERVATION CONFLICT."""
+    """Final states in which a late write got RESERVATION CONFLICT."""
     cut_off: str = ""
-    """At which limit; empty: complete."""
+    """The limit that stopped the search, or "" if it completed."""
     broken: str = ""
-    story: list[str] = field(default_factory=list)
+    counterexample: list[str] = field(default_factory=list)
 
     @property
     def ok(self) -> bool:
@@ -118,22 +115,22 @@ class Report:
 
 @dataclass(slots=True)
 class _State:
-    """A state that waits to be opened: an older world, the choices since, and what may still go wrong."""
+    """A state waiting to be expanded: an earlier world, the choices since, and the remaining fault budget."""
 
     copy: bytes
     path: Path
-    faults: Faults
+    faults: FaultBudget
     number: int
     depth: int
     parts: Digests
     world: Lab | None = None
-    """The world itself, while there is room to keep it."""
+    """The world itself, if it is kept in memory."""
 
 
 class Search:
-    """One search over one start."""
+    """A search from one initial state."""
 
-    def __init__(self, name: str, world: Lab, faults: Faults, limits: Limits) -> None:
+    def __init__(self, name: str, world: Lab, faults: FaultBudget, limits: Limits) -> None:
         self._copies = Copies()
         world.random = Fixed()
         world.facts.clear()
@@ -142,22 +139,22 @@ class Search:
         self._limits = limits
         self._generation = max((generation for generation, _ in world.clients.serving.values()), default=0)
         self._seen: dict[bytes, int] = {}
-        self._came: list[tuple[int, Choice | None]] = []
+        self._parents: list[tuple[int, Choice | None]] = []
         self._live = 0
-        self.report = Report(name)
+        self.report = SearchReport(name)
 
-    def run(self, progress: Callable[[Report], None] = lambda _: None) -> Report:
-        """Search to the end, to a limit, or to the first broken invariant."""
+    def run(self, progress: Callable[[SearchReport], None] = lambda _: None) -> SearchReport:
+        """Search until done, until a limit is reached, or until an invariant is violated."""
         usual = gc.get_threshold()
-        gc.set_threshold(RARELY, *usual[1:])
+        gc.set_threshold(GC_THRESHOLD, *usual[1:])
         try:
             return self._run(progress)
         finally:
             gc.set_threshold(*usual)
 
-    def _run(self, progress: Callable[[Report], None]) -> Report:
+    def _run(self, progress: Callable[[SearchReport], None]) -> SearchReport:
         report = self.report
-        world = self._copies.made(self._start)
+        world = self._copies.load(self._start)
         tidy(world)
         parts = digests(world, {}, ())
         self._new(world, parts, self._faults, -1, None)
@@ -168,7 +165,7 @@ class Search:
                 break
             following: list[_State] = []
             for state in layer:
-                for child in self._open(state):
+                for child in self._expand(state):
                     following.append(child)
                     report.depth = child.depth
                 if report.broken:
@@ -180,18 +177,18 @@ class Search:
             layer = following
         return report
 
-    def _new(self, world: Lab, parts: Digests, faults: Faults, parent: int, choice: Choice | None) -> int | None:
-        """The number of a state that was not seen before."""
+    def _new(self, world: Lab, parts: Digests, faults: FaultBudget, parent: int, choice: Choice | None) -> int | None:
+        """Register a state and return its number, or None if it was already visited."""
         digest = fingerprint(world, parts) + bytes((faults.crashes, faults.losses, faults.starts, faults.thaws))
         if digest in self._seen:
             return None
-        number = self._seen[digest] = len(self._came)
-        self._came.append((parent, choice))
+        number = self._seen[digest] = len(self._parents)
+        self._parents.append((parent, choice))
         self.report.states += 1
         return number
 
-    def _open(self, state: _State) -> Iterator[_State]:
-        """Everything that may happen next; yields the states that are new."""
+    def _expand(self, state: _State) -> Iterator[_State]:
+        """Try every transition from `state` and yield the new states."""
         world: Lab | None = self._world(state)
         assert world is not None
         todo = list(options(world, state.faults, self._limits.until))
@@ -205,7 +202,7 @@ class Search:
             changed = changes(world, choice)
             try:
                 crashes = apply(world, choice)
-            except (AssertionError, Broken) as error:
+            except (AssertionError, InvariantViolation) as error:
                 self._broke(state, choice, error)
                 return
             faults = left(state.faults, choice)
@@ -218,10 +215,10 @@ class Search:
             world = None
 
     def _waiting(
-        self, parent: _State, choice: Choice, world: Lab, faults: Faults, number: int, parts: Digests
+        self, parent: _State, choice: Choice, world: Lab, faults: FaultBudget, number: int, parts: Digests
     ) -> _State:
         copy, path = parent.copy, (*parent.path, choice)
-        if len(path) >= FAR and quiet(world):
+        if len(path) >= COPY_EVERY and quiet(world):
             copy, path = self._copies.of(world), ()
         state = _State(copy, path, faults, number, parent.depth + 1, parts)
         if self._live < LIVE:
@@ -234,7 +231,7 @@ class Search:
             world, state.world = state.world, None
             self._live -= 1
             return world
-        world = self._copies.made(state.copy)
+        world = self._copies.load(state.copy)
         for choice in state.path:
             perform(world, choice)
         return world
@@ -243,54 +240,48 @@ class Search:
         report = self.report
         report.ends += 1
         report.served += any(generation > self._generation for generation, _ in world.clients.serving.values())
-        report.refused += bool(world.judge.refused)
+        report.refused += bool(world.checker.refused)
 
     def _broke(self, state: _State, choice: Choice, error: AssertionError) -> None:
         self.report.broken = str(error) or repr(error)
         path: list[Choice] = [choice]
         number = state.number
         while number > 0:
-            number, earlier = self._came[number]
-            assert earlier is not None, "only the start has no choice before it"
+            number, earlier = self._parents[number]
+            assert earlier is not None, "only the initial state has no parent"
             path.append(earlier)
-        self.report.story = self._told(path[::-1])
+        self.report.counterexample = self._describe_path(path[::-1])
 
-    def _told(self, path: list[Choice]) -> list[str]:
-        """The choices in words, with the facts that followed from each."""
-        world = self._copies.made(self._start)
+    def _describe_path(self, path: list[Choice]) -> list[str]:
+        """Describe each choice and the facts that resulted from it."""
+        world = self._copies.load(self._start)
         tidy(world)
         lines = []
         for choice in path:
             world.facts.clear()
-            lines.append(f"{world.now / 1e6:10.6f}  {in_words(world, choice)}")
+            lines.append(f"{world.now / 1e6:10.6f}  {describe_choice(world, choice)}")
             broken = ""
             try:
                 perform(world, choice)
-            except (AssertionError, Broken) as error:
+            except (AssertionError, InvariantViolation) as error:
                 broken = f"            BROKEN: {error}"
             lines += [f"                node {fact.node}: {fact.line()}" for fact in world.facts]
             lines += [broken] if broken else []
         return lines
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Prepares exhaustive searches: a healthy lab whose VM's owner has just died or frozen, a moment before it is missed.
-#
-# Up to that start it is an ordinary simulation with a fixed seed. `BOUNDS` lists the searches and what may go wrong in
-# each.
-
 HEALTHY_S = 40
 SEEDS = 50
-LUN_BLOCKS = 80  # a VHD with a few records; the less there is to copy and to compare, the better
+LUN_BLOCKS = 80  # a VHD with a few records; small LUNs are faster to copy and compare
 WITNESS_BLOCKS = 96
 
 
 @dataclass(frozen=True, slots=True)
 class Bound:
-    """One search: a lab, what happens to the owner of its VM, what else may, and for how long after it is missed.
+    """The setup of one search: the lab, the fault budget and the virtual seconds to explore.
 
-    `frozen`: the owner is frozen with a write in hand instead of killed; `cut`: the others cannot hear it either.
-    `votes`: the search starts when its vote is about to be taken away instead.
+    By default the VM's owner is killed. With `frozen`, it is frozen with a write in flight, and with `cut` it is also
+    partitioned. With `votes`, the search starts when the owner's vote is about to be removed.
     """
 
     name: str
@@ -298,31 +289,31 @@ class Bound:
     nodes: int
     witness: bool
     seconds: float
-    faults: Faults
+    faults: FaultBudget
     frozen: bool = False
     cut: bool = False
     votes: bool = False
 
 
 BOUNDS = (
-    Bound("witness-restart", "2 nodes, disk witness, 1 VM; its owner, which leads, is dead and may come back",
-          2, True, 3.2, Faults(starts=1)),
-    Bound("witness-crash", "2 nodes, disk witness, 1 VM; its owner is dead, the other may crash between two effects",
-          2, True, 3.2, Faults(crashes=1)),
-    Bound("witness-frozen", "2 nodes, disk witness, 1 VM; its owner is frozen with a write in hand, and wakes cut off",
-          2, True, 3.2, Faults(thaws=1), True, True),
-    Bound("nodes-loss", "3 nodes, 1 VM; its owner, which leads, is dead; one message may be lost",
-          3, False, 0.3, Faults(losses=1)),
-    Bound("nodes-crash", "3 nodes, 1 VM; its owner is dead, another may crash between any two effects",
-          3, False, 0.3, Faults(crashes=1)),
-    Bound("nodes-frozen", "3 nodes, 1 VM; its owner is frozen with a write in hand, and wakes cut off",
-          3, False, 0.3, Faults(thaws=1), True, True),
-    Bound("nodes-woken", "3 nodes, 1 VM; its owner is frozen with a write in hand, and wakes among the others",
-          3, False, 0.3, Faults(thaws=1), True),
-    Bound("votes-nodes", "3 nodes, 1 VM; a dead node loses its vote, and another may crash between any two effects",
-          3, False, 0.3, Faults(crashes=1), votes=True),
+    Bound("witness-restart", "2 nodes, disk witness, 1 VM; the owner and leader is dead and may restart",
+          2, True, 3.2, FaultBudget(starts=1)),
+    Bound("witness-crash", "2 nodes, disk witness, 1 VM; the owner is dead, the other node may crash mid-event",
+          2, True, 3.2, FaultBudget(crashes=1)),
+    Bound("witness-frozen", "2 nodes, disk witness, 1 VM; the owner freezes during a write and thaws isolated",
+          2, True, 3.2, FaultBudget(thaws=1), True, True),
+    Bound("nodes-loss", "3 nodes, 1 VM; the owner and leader is dead; one message may be lost",
+          3, False, 0.3, FaultBudget(losses=1)),
+    Bound("nodes-crash", "3 nodes, 1 VM; the owner is dead, another node may crash mid-event",
+          3, False, 0.3, FaultBudget(crashes=1)),
+    Bound("nodes-frozen", "3 nodes, 1 VM; the owner freezes during a write and thaws isolated",
+          3, False, 0.3, FaultBudget(thaws=1), True, True),
+    Bound("nodes-woken", "3 nodes, 1 VM; the owner freezes during a write and thaws connected",
+          3, False, 0.3, FaultBudget(thaws=1), True),
+    Bound("votes-nodes", "3 nodes, 1 VM; a dead node loses its vote, another node may crash mid-event",
+          3, False, 0.3, FaultBudget(crashes=1), votes=True),
     Bound("votes-witness", "3 nodes, disk witness, 1 VM; a dead node loses its vote; one of the others may crash",
-          3, True, 0.3, Faults(crashes=1), votes=True),
+          3, True, 0.3, FaultBudget(crashes=1), votes=True),
 )  # fmt: skip
 
 
@@ -335,9 +326,9 @@ def _definition(bound: Bound) -> ClusterDefinition:
 
 
 def start(bound: Bound) -> tuple[Lab, int]:
-    """The world just before the first survivor asks for pre-votes, and when the search ends. The same every time."""
+    """Return the world just before the first survivor requests pre-votes, and the end time of the search."""
     seed = next(seed for seed in range(SEEDS) if _led_by_owner(_healthy(bound, seed)))
-    world = _broken(bound, seed)
+    world = _after_failure(bound, seed)
     quiet = events = world.events
     while not _under_way(bound, world):
         if _no_procedure(world):
@@ -345,10 +336,10 @@ def start(bound: Bound) -> tuple[Lab, int]:
         _step(world)
         events = world.events
     until = world.now + int(bound.seconds * US_PER_S)
-    world = _broken(bound, seed)
+    world = _after_failure(bound, seed)
     _steps(world, lambda: world.events >= quiet)
     media: dict[LunId, Any] = {lun: bytearray(medium) for lun, medium in world.array.media.items()}
-    world.array.media = media  # mapped memory cannot be copied
+    world.array.media = media  # mmap objects cannot be pickled
     return world, until
 
 
@@ -362,17 +353,17 @@ def _healthy(bound: Bound, seed: int) -> Lab:
 
 def _led_by_owner(world: Lab) -> bool:
     owner = world.clients.serving["D1"][1]
-    return world.machines[owner].core.state.leads and not world.judge.problems()
+    return world.machines[owner].core.state.leads and not world.checker.problems()
 
 
-def _broken(bound: Bound, seed: int) -> Lab:
-    """The lab just after its owner died, or froze as a client's record reached it."""
+def _after_failure(bound: Bound, seed: int) -> Lab:
+    """Return the lab just after the owner was killed, or frozen with a client's write queued."""
     world = _healthy(bound, seed)
     owner = world.machines[world.clients.serving["D1"][1]]
     if bound.frozen:
         owner.freeze()
-        asked = world.clients.asked
-        _steps(world, lambda: world.clients.asked > asked)
+        before = world.clients.request_count
+        _steps(world, lambda: world.clients.request_count > before)
         if bound.cut:
             others = tuple(node for node in world.machines if node != owner.node)
             world.network.partition((owner.node,), others)
@@ -383,7 +374,7 @@ def _broken(bound: Bound, seed: int) -> Lab:
 
 
 def _under_way(bound: Bound, world: Lab) -> bool:
-    """Whether what is to be searched has begun: a change of votes, or the search for a new leader."""
+    """Return True once the vote change or the election to be explored has started."""
     if bound.votes:
         return any(machine.alive and len(machine.core.state.log.quorums) > 1 for machine in world.machines.values())
     return any(fact.kind is FactKind.PRE_VOTE_STARTED for fact in world.facts)
@@ -399,7 +390,7 @@ def _steps(world: Lab, enough: Callable[[], bool]) -> None:
 
 
 def _step(world: Lab) -> None:
-    """One event, as `World.run_until` does it."""
+    """Run one event, as `World.run_until` does."""
     when, _, run, arguments = heappop(world._heap)
     world.now = Instant(when)
     world.events += 1

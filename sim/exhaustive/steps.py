@@ -1,7 +1,7 @@
-"""One step of an exhaustive search: what may happen next in a world, and how it is made to happen.
+"""The transitions of an exhaustive search: what can happen next in a world, and how to apply it.
 
-Time stands still while anything is under way; then the earliest timer fires. Everything else is a choice: which
-message, command or answer arrives next, and what breaks. Nothing is random.
+Time stops while any delivery is pending; after that, the earliest timer fires. Everything else is an explicit choice:
+which message, command or result arrives next, and which fault occurs. Nothing is random.
 """
 
 from __future__ import annotations
@@ -16,45 +16,40 @@ from node.core.interface import effects as ef
 from sim.checkers.lab import Lab
 from sim.world.array import Link
 from sim.world.machine import Machine
-
-# ----------------------------------------------------------------------------------------------------------------------
-# Sorts what is pending in a world: timers, deliveries on wires that keep order, and what can have no effect any more.
-#
-# Two tables name everything that the simulator schedules. A name that is in neither is an error, so that a new kind of
-# event cannot pass for something that it is not.
 from sim.world.simulation import Due
 from sim.world.vm import SimGuest
 
-TIMERS: Final = frozenset({"_due", "_watch", "connect", "_append", "_let_go"})
+TIMERS: Final = frozenset({"_due", "_watch", "connect", "_append", "_release_held"})
 DELIVERIES: Final = frozenset(
-    {"_heard", "_will_heard", "_received", "_probe_arrives", "_probed", "_arrives", "_answers_arrive", "scsi_answered",
+    {"_heartbeat_arrives", "_will_arrives", "_received", "_probe_arrives", "_probed", "_arrives", "_results_arrive",
+     "scsi_completed",
      "logout", "deliver"}
 )  # fmt: skip
 
 
-_LINK_WORDS: Final = {
-    "_arrives": "the array gets ",
-    "_answers_arrive": "answers of the array arrive",
-    "_watch": "a command has had no answer for too long",
-    "connect": "it logs in to the array",
+_LINK_EVENTS: Final = {
+    "_arrives": "the array receives ",
+    "_results_arrive": "results arrive from the array",
+    "_watch": "a command times out",
+    "connect": "login to the array",
 }
 
 
 def is_timer(entry: Due) -> bool:
-    """Whether it waits for its time; all else may arrive at once."""
+    """Return True for a timer, and False for a delivery, which may arrive immediately."""
     name = entry.run.__name__
-    assert name in TIMERS or name in DELIVERIES, f"is {entry.run.__qualname__} a timer, or does it arrive?"
+    assert name in TIMERS or name in DELIVERIES, f"add {entry.run.__qualname__} to TIMERS or DELIVERIES"
     return name in TIMERS
 
 
-def wire_of(entry: Due) -> Hashable:
-    """The wire of a delivery, which keeps order: one way of a path, a bus for one sender, one way between two nodes."""
+def link_of(entry: Due) -> Hashable:
+    """Identify the ordered link of a delivery: one direction of a path or peer link, or one sender on a bus."""
     run, arguments = entry.run, entry.arguments
     name, owner = run.__name__, _owner(run)
     if isinstance(owner, Link):
-        aborts = name == "_arrives" and arguments[1] is None  # the end of a session may overtake what it has sent
+        aborts = name == "_arrives" and arguments[1] is None  # a logout may overtake the session's commands
         return name, owner.node, owner.path, aborts
-    if name in ("_heard", "_will_heard"):
+    if name in ("_heartbeat_arrives", "_will_arrives"):
         return "bus", arguments[0], arguments[1]
     if name == "_received":
         return "peer", arguments[0], arguments[1]
@@ -66,19 +61,19 @@ def _owner(run: Callable[..., None]) -> object:
 
 
 def idle(world: Lab, entry: Due) -> bool:
-    """Whether it can have no effect any more, whatever happens before it."""
+    """Return True if the call can no longer have any effect."""
     run, arguments = entry.run, entry.arguments
     name, owner = run.__name__, _owner(run)
     if name == "_due" and isinstance(owner, Machine):
         life, timer, at = arguments
-        return bool(life != owner.life or owner._pending.get(timer) != at)
+        return bool(life != owner.run_id or owner._pending.get(timer) != at)
     if name == "_due" and isinstance(owner, SimGuest):
         timer, at = arguments
         return owner._over or owner.timers.get(timer) != at
     if isinstance(owner, Link):
         if name in ("connect", "_watch"):
             return owner._dead or (name == "connect" and owner.session is not None)
-        if name == "_answers_arrive":
+        if name == "_results_arrive":
             return owner._dead or arguments[0] != owner.session
     if name == "_received":
         return not world.machines[arguments[1]].alive
@@ -86,7 +81,7 @@ def idle(world: Lab, entry: Due) -> bool:
 
 
 def touched(world: Lab, entry: Due) -> frozenset[object]:
-    """Whose state it may change: node ids, "array". Everything else is looked at anew after every step."""
+    """Return the node ids, and "array", whose state the call may change. All other state is rehashed at every step."""
     run, arguments = entry.run, entry.arguments
     name, owner = run.__name__, _owner(run)
     if isinstance(owner, Machine):
@@ -94,18 +89,18 @@ def touched(world: Lab, entry: Due) -> frozenset[object]:
     if isinstance(owner, SimGuest):
         return frozenset({owner._machine.node})
     if isinstance(owner, Link):
-        return frozenset({owner.node} if name == "_answers_arrive" else {owner.node, "array"})
+        return frozenset({owner.node} if name == "_results_arrive" else {owner.node, "array"})
     if name == "_received":
         return frozenset({arguments[1]})
     return frozenset({*world.machines, "array"})
 
 
 def describe(entry: Due) -> str:
-    """One line for people."""
+    """Describe a scheduled call in one line."""
     run, arguments = entry.run, entry.arguments
     name, owner = run.__name__, _owner(run)
     if isinstance(owner, Link):
-        what = _LINK_WORDS.get(name, name)
+        what = _LINK_EVENTS.get(name, name)
         if name == "_arrives":
             batch = arguments[1]
             what += ", ".join(_command(command) for _, _, command in batch) if batch else "the end of the session"
@@ -116,9 +111,9 @@ def describe(entry: Due) -> str:
         what = f"timer {arguments[0]}" if name == "_due" else name
         return f"VM {owner.group}, generation {owner.generation}: {what}"
     if name == "_received":
-        return f"node {arguments[1]} gets {type(arguments[2].message).__name__} of node {arguments[0]}"
-    if name == "_heard":
-        return f"all hear a heartbeat of node {arguments[1]}"
+        return f"node {arguments[1]} receives {type(arguments[2].message).__name__} from node {arguments[0]}"
+    if name == "_heartbeat_arrives":
+        return f"all nodes receive a heartbeat from node {arguments[1]}"
     if name == "_append":
         return "a client appends a record"
     return f"{name.strip('_')} {arguments}"
@@ -130,15 +125,12 @@ def _command(command: Any) -> str:
     return f"{name} {action.name}" if action is not None else name
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# The steps.
-
 INVISIBLE = (ef.SetTimer, ef.CancelTimer, ef.Record)
-"""A crash after one of these is the same as a crash before it."""
+"""Effects that other processes cannot observe. Crashing after one is the same as crashing before it."""
 
 
 class Fixed(random.Random):
-    """A generator without chance: what is random in the simulator is a choice here, or always the same."""
+    """A `Random` that always returns the middle of the range."""
 
     def random(self) -> float:
         return 0.5
@@ -151,24 +143,24 @@ class Fixed(random.Random):
 
 
 @dataclass(frozen=True, slots=True)
-class Faults:
-    """What may still go wrong on the way to a state."""
+class FaultBudget:
+    """The number of faults of each kind that may still occur."""
 
     crashes: int = 0
-    """A living node dies, between two events or between two effects of one."""
+    """A node dies, between events or between two effects of an event."""
     losses: int = 0
-    """A message between nodes, or a heartbeat, does not arrive."""
+    """A peer message or heartbeat is lost."""
     starts: int = 0
-    """A dead node is started, at any moment when nothing is under way."""
+    """A dead node starts while no delivery is pending."""
     thaws: int = 0
-    """A frozen node wakes up, at any moment."""
+    """A frozen node thaws."""
 
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """One step: `run` or `lose` the pending entry of that number, or `crash`, `start`, `thaw` a node.
+    """One transition: `run` or `lose` the pending call `entry`, or `crash`, `start` or `thaw` a node.
 
-    A `run` with a node: it dies when `effects` of what the entry made it do are done.
+    A `run` with a `node` crashes that node after `effects` effects.
     """
 
     what: str
@@ -177,8 +169,8 @@ class Choice:
     effects: int = 0
 
 
-def options(world: Lab, faults: Faults, until: int) -> Iterator[Choice]:
-    """What may happen next; nothing when the time is over."""
+def options(world: Lab, faults: FaultBudget, until: int) -> Iterator[Choice]:
+    """Yield the possible transitions; none once the time limit is reached."""
     for node, machine in world.machines.items():
         if faults.thaws and machine.frozen:
             yield Choice("thaw", node=node)
@@ -188,12 +180,12 @@ def options(world: Lab, faults: Faults, until: int) -> Iterator[Choice]:
         if is_timer(entry):
             timers.append(entry)
             continue
-        wire = wire_of(entry)
-        if wire is not None and wire in fronts:
+        link = link_of(entry)
+        if link is not None and link in fronts:
             continue
-        fronts.add(wire)
+        fronts.add(link)
         yield Choice("run", entry.order)
-        if faults.losses and entry.run.__name__ in ("_received", "_heard"):
+        if faults.losses and entry.run.__name__ in ("_received", "_heartbeat_arrives"):
             yield Choice("lose", entry.order)
     if not fronts:
         earliest = min((entry.at for entry in timers), default=until + 1)
@@ -207,7 +199,7 @@ def options(world: Lab, faults: Faults, until: int) -> Iterator[Choice]:
 
 
 def apply(world: Lab, choice: Choice) -> list[tuple[NodeId, int]]:
-    """Make one step. Returns after how many effects which node might have crashed in the middle of it."""
+    """Apply a transition. Return the (node, effect count) pairs at which a crash could have interrupted it."""
     done: dict[NodeId, list[bool]] = {}
     if choice.what == "run" and not choice.node:
         for machine in world.machines.values():
@@ -216,12 +208,12 @@ def apply(world: Lab, choice: Choice) -> list[tuple[NodeId, int]]:
     perform(world, choice)
     for machine in world.machines.values():
         vars(machine).pop("_effect", None)
-    # After the last effect of an event it is a crash between two events.
+    # A crash after the last effect is a crash between events, which is covered separately.
     return [(node, at) for node, visible in done.items() for at, seen in enumerate(visible[:-1], 1) if seen]
 
 
 def perform(world: Lab, choice: Choice) -> None:
-    """Make one step, and nothing else."""
+    """Apply a transition without looking for crash points."""
     _perform(world, choice)
     tidy(world)
 
@@ -250,7 +242,7 @@ def _perform(world: Lab, choice: Choice) -> None:
 
 
 def changes(world: Lab, choice: Choice) -> frozenset[object]:
-    """What a step may change, see `touched`. Asked before the step is made."""
+    """Return what a transition may change (see `touched`). Call it before applying the transition."""
     if choice.what == "run":
         return touched(world, _entry(world, choice))
     return frozenset() if choice.what == "lose" else frozenset({choice.node})
@@ -261,7 +253,7 @@ def _entry(world: Lab, choice: Choice) -> Due:
 
 
 def _watch(machine: Any, done: list[bool]) -> None:
-    """Note each effect of a node, and whether a crash after it would be seen by somebody."""
+    """Record, for each effect of a node, whether other processes can observe it."""
     perform = machine._effect
 
     def effect(core: Any, what: ef.Effect) -> None:
@@ -272,9 +264,9 @@ def _watch(machine: Any, done: list[bool]) -> None:
 
 
 def tidy(world: Lab) -> None:
-    """Drop what can have no effect any more, and put the rest in the order in which it came to be."""
+    """Drop the calls that can no longer have any effect, and sort the rest in scheduling order."""
     for machine in world.machines.values():
-        if not machine.alive:  # its memory is gone
+        if not machine.alive:  # its memory is lost
             machine.core.procedures._running.clear()
             machine.core.procedures._tokens.clear()
     world._heap = sorted((entry for entry in world._heap if not idle(world, entry)), key=_order)
@@ -285,12 +277,12 @@ def _order(entry: Due) -> int:
 
 
 def quiet(world: Lab) -> bool:
-    """No procedure is under way: the world can be copied."""
+    """Return True if no procedure is running, so that the world can be copied."""
     return not any(m.core.procedures._running or m.core.procedures._tokens for m in world.machines.values())
 
 
-def left(faults: Faults, choice: Choice) -> Faults:
-    """What may still go wrong after a step."""
+def left(faults: FaultBudget, choice: Choice) -> FaultBudget:
+    """Return the fault budget that remains after a transition."""
     match choice.what:
         case "crash":
             return replace(faults, crashes=faults.crashes - 1)
@@ -304,17 +296,17 @@ def left(faults: Faults, choice: Choice) -> Faults:
             return replace(faults, crashes=faults.crashes - 1) if choice.node else faults
 
 
-def in_words(world: Lab, choice: Choice) -> str:
-    """A step, told before it is made."""
+def describe_choice(world: Lab, choice: Choice) -> str:
+    """Describe a transition. Call it before applying the transition."""
     match choice.what:
         case "crash":
             return f"node {choice.node} dies"
         case "start":
             return f"node {choice.node} is started"
         case "thaw":
-            return f"node {choice.node} wakes up"
+            return f"node {choice.node} thaws"
         case "lose":
             return f"lost: {describe(_entry(world, choice))}"
         case _:
-            words = describe(_entry(world, choice))
-            return f"{words}; node {choice.node} dies after {choice.effects} effects" if choice.node else words
+            text = describe(_entry(world, choice))
+            return f"{text}; node {choice.node} dies after {choice.effects} effects" if choice.node else text

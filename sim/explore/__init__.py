@@ -1,1 +1,1 @@
-"""Campaigns: many seeds on many cores, what they have covered, and a small scenario for each that broke something."""
+"""Campaigns: running many seeds in parallel, measuring their coverage and shrinking their failures."""

@@ -1,7 +1,7 @@
-"""Runs a campaign: many seeds on all cores, and one report that is the same whoever did the work.
+"""Runs a campaign: many seeds in parallel, with a report that does not depend on the number of workers.
 
-Hands out seeds and adds up verdicts. Each seed is in the journal as soon as it is handed in, so that an interrupted
-campaign goes on where it stopped. The seeds of a worker that dies are run again.
+Each result is written to the journal as it arrives, so an interrupted campaign can resume. If a worker dies, its seeds
+are run again.
 """
 
 from __future__ import annotations
@@ -33,13 +33,8 @@ from sim.nested.run_seed import run_nested
 
 from .source_hash import source_hash
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Counts what a campaign has exercised, and shows what it has never seen.
-#
-# The order of adding up does not matter, so any number of workers gives the same table.
-
 PAIR_US: Final = 10 * US_PER_S
-"""Two faults make a pair when the second comes before the cluster can be done with the first."""
+"""Two faults this close form a pair: the second arrives before the cluster can have recovered from the first."""
 REPAIRS: Final = frozenset(
     {
         FaultKind.START, FaultKind.START_PREVENTED, FaultKind.START_IGNORING,
@@ -49,16 +44,16 @@ REPAIRS: Final = frozenset(
     }
 )  # fmt: skip
 NOT_DRAWN: Final = frozenset({FaultKind.ORCHESTRATOR_KILL, FaultKind.KILL_ALL, FaultKind.START_ALL, FaultKind.REPAIR})
-"""Words that no schedule draws: the same is said by others, or there is nothing of the kind in the simulator."""
-PAIRED: Final = tuple(word.name for word in FaultKind if word not in REPAIRS and word not in NOT_DRAWN)
-"""The faults that pairs are made of."""
+"""Faults that schedules never contain, because other faults cover them or the simulator has no equivalent."""
+PAIRED: Final = tuple(kind.name for kind in FaultKind if kind not in REPAIRS and kind not in NOT_DRAWN)
+"""The faults counted in pairs."""
 PAIR_LINES: Final = 10
-"""A short campaign misses most pairs: the table names those that begin with so many faults."""
+"""Maximum number of table rows for missed pairs. A short campaign misses most pairs."""
 
 
 @dataclass(slots=True)
 class Coverage:
-    """Counts by name. `pairs`: "KILL then FREEZE"; `transitions`: "GROUP_ASSIGNED then DISK_ONLINE" of one VM."""
+    """Counters by name. A pair is "KILL then FREEZE"; a transition is "GROUP_ASSIGNED then DISK_ONLINE" for one VM."""
 
     facts: Counter[str] = field(default_factory=Counter)
     faults: Counter[str] = field(default_factory=Counter)
@@ -66,24 +61,22 @@ class Coverage:
     transitions: Counter[str] = field(default_factory=Counter)
 
     def add(self, other: Coverage) -> None:
-        """Take in what another one counted."""
         self.facts.update(other.facts)
         self.faults.update(other.faults)
         self.pairs.update(other.pairs)
         self.transitions.update(other.transitions)
 
     def pairs_never_met(self) -> dict[str, list[str]]:
-        """For each fault those that never followed it, if there are any."""
+        """Map each fault to the faults that never followed it, omitting empty lists."""
         never = {first: [then for then in PAIRED if not self.pairs[f"{first} then {then}"]] for first in PAIRED}
         return {first: missed for first, missed in never.items() if missed}
 
     def as_json(self) -> dict[str, dict[str, int]]:
-        """Plain values, sorted by name."""
+        """Return the counters as dicts sorted by name."""
         return {name: dict(sorted(getattr(self, name).items())) for name in _PARTS}
 
     @staticmethod
     def from_json(values: Mapping[str, Mapping[str, int]]) -> Coverage:
-        """What `as_json` gave."""
         return Coverage(*(Counter(values.get(name, {})) for name in _PARTS))
 
 
@@ -91,18 +84,18 @@ _PARTS: Final = ("facts", "faults", "pairs", "transitions")
 
 
 def coverage_of(schedule: Iterable[ScheduledFault], facts: Iterable[Fact]) -> Coverage:
-    """What one history exercised."""
+    """Count the faults and facts of one history."""
     coverage = Coverage()
     recent: list[ScheduledFault] = []
     for scheduled in schedule:
-        word = scheduled.fault.kind
-        coverage.faults[word.name] += 1
-        if word in REPAIRS:
+        kind = scheduled.fault.kind
+        coverage.faults[kind.name] += 1
+        if kind in REPAIRS:
             continue
         recent = [old for old in recent if scheduled.at_us - old.at_us <= PAIR_US]
-        coverage.pairs.update({f"{old.fault.kind.name} then {word.name}" for old in recent})
+        coverage.pairs.update({f"{old.fault.kind.name} then {kind.name}" for old in recent})
         recent.append(scheduled)
-    kinds: defaultdict[object, list[str]] = defaultdict(list)  # of each VM and of each node
+    kinds: defaultdict[object, list[str]] = defaultdict(list)  # per VM or node
     for fact in facts:
         kinds[fact.get("group") or fact.node].append(fact.kind.name)
     coverage.facts.update(chain.from_iterable(kinds.values()))
@@ -111,11 +104,11 @@ def coverage_of(schedule: Iterable[ScheduledFault], facts: Iterable[Fact]) -> Co
 
 
 def table(coverage: Coverage) -> Iterator[str]:
-    """The blind spots first, then the figures."""
-    words = [word.name for word in FaultKind if word not in NOT_DRAWN]
+    """Yield the lines of the coverage table."""
+    faults = [kind.name for kind in FaultKind if kind not in NOT_DRAWN]
     kinds = [kind.name for kind in FactKind]
     yield f"{'':16}{'seen':>8}{'of':>8}   never seen"
-    for name, known, seen in (("faults", words, coverage.faults), ("facts", kinds, coverage.facts)):
+    for name, known, seen in (("faults", faults, coverage.faults), ("facts", kinds, coverage.facts)):
         never = [one for one in known if not seen[one]]
         yield f"{name:16}{len(known) - len(never):8}{len(known):8}   {_few(never)}"
     missed, possible = coverage.pairs_never_met(), len(PAIRED) ** 2
@@ -123,13 +116,13 @@ def table(coverage: Coverage) -> Iterator[str]:
     yield f"{'fault pairs':16}{possible - sum(map(len, missed.values())):8}{possible:8}   {named[0]}"
     for line in named[1:]:
         yield f"{'':32}   {line}"
-    yield f"{'transitions':16}{len(coverage.transitions):8}{'':8}   one fact of a VM or a node after another"
+    yield f"{'transitions':16}{len(coverage.transitions):8}{'':8}   consecutive facts of one VM or node"
     rarest = sorted(coverage.faults.items(), key=lambda item: (item[1], item[0]))[:5]
     yield f"rarest faults: {', '.join(f'{name} {count}' for name, count in rarest) or 'none'}"
 
 
 def _pairs_named(never: Mapping[str, list[str]]) -> list[str]:
-    """One line for the faults that are in no pair at all, then the other pairs by their first fault."""
+    """List the missed pairs: one line for faults that were never paired, then one line per first fault."""
     met = {name for first in PAIRED for then in PAIRED if then not in never.get(first, ()) for name in (first, then)}
     alone = [name for name in PAIRED if name not in met]
     lines = [f"every pair with {_few(alone)}"] if alone else []
@@ -144,43 +137,39 @@ def _pairs_named(never: Mapping[str, list[str]]) -> list[str]:
 def _few(names: list[str]) -> str:
     if not names:
         return "-"
-    shown = ", ".join(names[:8])
-    return shown if len(names) <= 8 else f"{shown} and {len(names) - 8} more"
+    listed = ", ".join(names[:8])
+    return listed if len(names) <= 8 else f"{listed} and {len(names) - 8} more"
 
-
-# ----------------------------------------------------------------------------------------------------------------------
-# The campaign.
 
 AHEAD: Final = 3
-"""Batches of seeds handed out for each worker, so that none waits."""
-MOST_IN_A_BATCH: Final = 10
-"""Handing out and taking in a batch costs a millisecond of a core that the workers need; a short history takes 40."""
-FEWEST_BATCHES: Final = 100
-"""For each worker, unless they are single seeds: all end at about the same time, and progress is seen."""
+"""Batches queued per worker, so that no worker is idle."""
+MAX_BATCH_SIZE: Final = 10
+"""Dispatching a batch costs about 1 ms of CPU time; a short history takes about 40 ms."""
+MIN_BATCHES: Final = 100
+"""Minimum batches per worker, so that workers finish together and progress is visible."""
 
 
 @dataclass(frozen=True, slots=True)
-class Assignment:
-    """What to explore: `plan`, or with `random_lab` a lab drawn for every seed (its minutes are those of `plan`)."""
+class Campaign:
+    """The seeds and lab to explore. With `random_lab`, each seed gets a random lab and `plan` sets the duration."""
 
     plan: Plan
     random_lab: bool
     first: int
     count: int
     nested: bool = False
-    """A host cluster and a guest cluster in its VMs, drawn for every seed."""
+    """If True, each seed gets a random host cluster with a guest cluster in its VMs."""
 
     def seeds(self) -> range:
         return range(self.first, self.first + self.count)
 
     def plan_of(self, seed: int) -> Plan:
-        """The lab of one seed."""
         return random_plan(seed, self.plan) if self.random_lab else self.plan
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
-    """What came of one seed, in plain values that can be sent between processes."""
+class SeedResult:
+    """The result of one seed, as plain values that can be sent between processes."""
 
     seed: int
     broken: str
@@ -191,27 +180,27 @@ class Done:
     coverage: dict[str, dict[str, int]]
 
     def line(self) -> str:
-        """Its line in a journal."""
+        """Return the result as a journal line."""
         return json.dumps({each.name: getattr(self, each.name) for each in fields(self)}) + "\n"
 
 
 @dataclass(slots=True)
-class Report:
-    """What came of a campaign. It grows by some 300 bytes with each seed."""
+class CampaignReport:
+    """The results of a campaign. Uses about 300 bytes per seed."""
 
-    done: dict[int, Done] = field(default_factory=dict)
-    """By seed; what each covered is in `coverage` alone."""
-    newest: Done | None = None
-    """As it came, with what it covered."""
+    done: dict[int, SeedResult] = field(default_factory=dict)
+    """Results by seed, without their coverage, which is summed in `coverage`."""
+    newest: SeedResult | None = None
+    """The latest result, including its coverage."""
     coverage: Coverage = field(default_factory=Coverage)
     virtual_s: float = 0.0
     cpu_s: float = 0.0
     deaths: list[str] = field(default_factory=list)
-    """What was to be said of workers: mostly that one died, and which seeds it had."""
-    _broken: list[Done] = field(default_factory=list)
+    """Messages about workers, usually that one died and which seeds it had."""
+    _broken: list[SeedResult] = field(default_factory=list)
 
-    def add(self, done: Done) -> None:
-        """One seed more; a seed counts once."""
+    def add(self, done: SeedResult) -> None:
+        """Add a result, ignoring duplicate seeds."""
         if done.seed in self.done:
             return
         self.newest = done
@@ -223,29 +212,29 @@ class Report:
         self.cpu_s += done.cpu_s
 
     @property
-    def broken(self) -> list[Done]:
-        """The seeds that broke something, in order."""
+    def broken(self) -> list[SeedResult]:
+        """The failed seeds, in order."""
         return sorted(self._broken, key=lambda done: done.seed)
 
 
-def run_one(assignment: Assignment, seed: int) -> Done:
-    """One seed, in whatever process this is."""
+def run_one(campaign: Campaign, seed: int) -> SeedResult:
+    """Run one seed in the current process."""
     began = time.process_time()
-    if assignment.nested:
-        verdict = run_nested(random_nested(seed, assignment.plan.minutes), seed).verdict
+    if campaign.nested:
+        verdict = run_nested(random_nested(seed, campaign.plan.minutes), seed).verdict
     else:
-        verdict = run_seed(assignment.plan_of(seed), seed, keep_facts=True)
+        verdict = run_seed(campaign.plan_of(seed), seed, keep_facts=True)
     coverage = coverage_of(verdict.performed, verdict.facts)
-    return Done(
+    return SeedResult(
         seed, verdict.broken, verdict.virtual_s, time.process_time() - began, verdict.events, verdict.healed_s,
         coverage.as_json(),
     )  # fmt: skip
 
 
 class Workers(Protocol):
-    """Somebody who runs seeds. Yields what is done, and sentences about workers that died."""
+    """Runs seeds, yielding their results and messages about dead workers."""
 
-    def run(self, assignment: Assignment, seeds: Sequence[int]) -> Iterator[Done | str]: ...
+    def run(self, campaign: Campaign, seeds: Sequence[int]) -> Iterator[SeedResult | str]: ...
 
 
 def _exit_with_parent(parent: int) -> None:
@@ -260,39 +249,39 @@ def _exit_with_parent(parent: int) -> None:
     threading.Thread(target=watch, daemon=True).start()
 
 
-def _run_batch(task: Callable[[Assignment, int], Done], assignment: Assignment, seeds: list[int]) -> list[Done]:
-    return [task(assignment, seed) for seed in seeds]
+def _run_batch(task: Callable[[Campaign, int], SeedResult], campaign: Campaign, seeds: list[int]) -> list[SeedResult]:
+    return [task(campaign, seed) for seed in seeds]
 
 
 class Pool:
-    """Processes of this machine. `task`: what runs a seed (a test may give one that dies)."""
+    """Runs seeds in local processes. `task` runs one seed."""
 
-    def __init__(self, workers: int, task: Callable[[Assignment, int], Done] = run_one) -> None:
+    def __init__(self, workers: int, task: Callable[[Campaign, int], SeedResult] = run_one) -> None:
         self._workers = workers
         self._task = task
 
-    def run(self, assignment: Assignment, seeds: Sequence[int]) -> Iterator[Done | str]:
-        """All seeds; those of a worker that died once more, each alone, so that the guilty one is found."""
+    def run(self, campaign: Campaign, seeds: Sequence[int]) -> Iterator[SeedResult | str]:
+        """Run all seeds. A dead worker's seeds are retried one at a time to find the cause."""
         suspects: list[int] = []
         left = list(seeds)
         while left:
-            left, lost = yield from self._together(assignment, left)
+            left, lost = yield from self._together(campaign, left)
             if lost:
                 yield f"a worker died while seeds {', '.join(map(str, lost))} were being run; they are run again"
                 suspects += lost
         for seed in suspects:
-            _, lost = yield from self._together(assignment, [seed])
+            _, lost = yield from self._together(campaign, [seed])
             if lost:
                 yield f"seed {seed} kills its worker"
-                yield Done(seed, f"seed {seed}: its worker died, twice", 0.0, 0.0, 0, -1.0, {})
+                yield SeedResult(seed, f"seed {seed}: its worker died, twice", 0.0, 0.0, 0, -1.0, {})
 
     def _together(
-        self, assignment: Assignment, seeds: list[int]
-    ) -> Generator[Done | str, None, tuple[list[int], list[int]]]:
-        """Run seeds until all are done or a worker dies; returns what was not begun, and what was lost."""
-        size = max(1, min(MOST_IN_A_BATCH, len(seeds) // (self._workers * FEWEST_BATCHES)))
+        self, campaign: Campaign, seeds: list[int]
+    ) -> Generator[SeedResult | str, None, tuple[list[int], list[int]]]:
+        """Run seeds until all are done or a worker dies. Return the seeds not started and the seeds lost."""
+        size = max(1, min(MAX_BATCH_SIZE, len(seeds) // (self._workers * MIN_BATCHES)))
         waiting = deque(seeds[at : at + size] for at in range(0, len(seeds), size))
-        running: dict[Future[list[Done]], list[int]] = {}
+        running: dict[Future[list[SeedResult]], list[int]] = {}
         context = get_context("spawn")
         count = min(self._workers, len(seeds))
         with ProcessPoolExecutor(
@@ -301,10 +290,10 @@ class Pool:
             try:
                 while waiting or running:
                     while waiting and len(running) < self._workers * AHEAD:
-                        running[pool.submit(_run_batch, self._task, assignment, waiting[0])] = waiting[0]
+                        running[pool.submit(_run_batch, self._task, campaign, waiting[0])] = waiting[0]
                         waiting.popleft()
                     ready, _ = wait(running, return_when=FIRST_COMPLETED)
-                    for future in sorted(ready, key=running.__getitem__):  # what is ready is told in order of seeds
+                    for future in sorted(ready, key=running.__getitem__):  # report in seed order
                         done = future.result()
                         del running[future]
                         yield from done
@@ -317,39 +306,38 @@ class Pool:
 
 
 class Journal:
-    """The file of a campaign: a line about what was asked for, then one for each seed."""
+    """A campaign's JSON Lines file: a header with its settings, then one line per seed."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._file: IO[str] | None = None
 
-    def resume(self, assignment: Assignment) -> Iterator[Done]:
-        """What was done before, to be read to its end. Raises ValueError when the file is of another campaign."""
-        asked = json.loads(json.dumps(_described(assignment)))
-        known = self._known(asked)
+    def resume(self, campaign: Campaign) -> Iterator[SeedResult]:
+        """Yield earlier results; the caller must consume them all. Raises ValueError for another campaign's file."""
+        header = json.loads(json.dumps(_described(campaign)))
+        known = self._known(header)
         first = next(known, None)
-        beside = self._path.with_name(f"{self._path.name}.new")  # a kill in this moment loses nothing
+        beside = self._path.with_name(f"{self._path.name}.new")  # write and rename, so that a kill loses nothing
         with beside.open("w") as file:
-            file.write(json.dumps(asked) + "\n")
+            file.write(json.dumps(header) + "\n")
             for done in () if first is None else chain((first,), known):
                 file.write(done.line())
                 yield done
         os.replace(beside, self._path)
         self._file = self._path.open("a")
 
-    def _known(self, asked: dict[str, Any]) -> Iterator[Done]:
+    def _known(self, header: dict[str, Any]) -> Iterator[SeedResult]:
         if not self._path.exists():
             return
-        with self._path.open() as file, contextlib.suppress(json.JSONDecodeError):  # the last line may be half written
+        with self._path.open() as file, contextlib.suppress(json.JSONDecodeError):  # the last line may be truncated
             for number, line in enumerate(file):
                 values = json.loads(line)
-                if number == 0 and values != asked:
-                    raise ValueError(f"{self._path} {_difference(values, asked)}; name another file, or remove it")
+                if number == 0 and values != header:
+                    raise ValueError(f"{self._path} {_difference(values, header)}; choose another file, or remove it")
                 if number:
-                    yield Done(**values)
+                    yield SeedResult(**values)
 
-    def add(self, done: Done) -> None:
-        """One seed is done."""
+    def add(self, done: SeedResult) -> None:
         if self._file is not None:
             self._file.write(done.line())
             self._file.flush()
@@ -359,67 +347,67 @@ class Journal:
             self._file.close()
 
 
-def unusable(journal: Path) -> str:
-    """Why no campaign can be written into this file, or go on from it; "" when one can. What is in it is left alone."""
+def journal_problem(journal: Path) -> str:
+    """Return why the file cannot be used as a journal, or "" if it can. Does not modify the file."""
     if journal.is_dir():
         return f"is a directory; name a file in it, such as {journal / 'campaign.jsonl'}"
     if not journal.parent.is_dir():
-        return f"cannot be written: there is no directory {journal.parent}; make it, or name another file"
+        return f"cannot be written: there is no directory {journal.parent}; create it, or choose another file"
     if not journal.exists():
         return ""
-    wanted = {each.name for each in fields(Done)}
+    wanted = {each.name for each in fields(SeedResult)}
     with journal.open("rb") as lines:
         for number, line in enumerate(lines, 1):
             try:
                 values = json.loads(line)
             except ValueError:
                 if not line.endswith(b"\n") and (number > 1 or line.startswith(b'{"campaign":')):
-                    continue  # half written when the campaign was ended; its seed is run again
+                    continue  # truncated by an interruption; that seed runs again
                 values = None
             names = set(values) if isinstance(values, dict) else set()
             if number == 1 and "campaign" not in names:
-                return "is no journal of a campaign; name another file"
+                return "is not a campaign journal; choose another file"
             if number > 1 and names != wanted:
-                return f"has no seed on line {number}; remove that line, and what is missing is run again"
+                return f"has no seed on line {number}; remove that line, and the missing seed will run again"
     return ""
 
 
-def _described(assignment: Assignment) -> dict[str, Any]:
-    """What must be the same for seeds of two runs to belong to one campaign; how many were asked for may grow."""
-    nested = {"nested": True} if assignment.nested else {}
-    plan = asdict(assignment.plan)
-    return {"campaign": 1, "judged": source_hash(), "plan": plan, "random_lab": assignment.random_lab, **nested}
+def _described(campaign: Campaign) -> dict[str, Any]:
+    """Return the settings that must match to resume a campaign. The number of seeds may differ."""
+    nested = {"nested": True} if campaign.nested else {}
+    plan = asdict(campaign.plan)
+    return {"campaign": 1, "judged": source_hash(), "plan": plan, "random_lab": campaign.random_lab, **nested}
 
 
-def _difference(found: dict[str, Any], asked: dict[str, Any]) -> str:
-    """Why what a journal has is no part of this campaign."""
-    same = {**found, "judged": asked["judged"]} == asked
-    return "is of another version of the cluster's code, which was judged there" if same else "is of another campaign"
+def _difference(found: dict[str, Any], header: dict[str, Any]) -> str:
+    """Explain why a journal's header does not match this campaign."""
+    same = {**found, "judged": header["judged"]} == header
+    return "was written by another version of the cluster code" if same else "belongs to another campaign"
 
 
 def explore(
-    assignment: Assignment, workers: Workers, journal: Journal | None, told: Callable[[Report, str], None]
-) -> Report:
-    """Run what the journal does not have yet. `told` hears after every seed, and of every worker that died.
+    campaign: Campaign, workers: Workers, journal: Journal | None, on_progress: Callable[[CampaignReport, str], None]
+) -> CampaignReport:
+    """Run the seeds that are not yet in the journal. `on_progress` is called after each seed and each worker death.
 
-    Raises ValueError when the journal is of another campaign.
+    Raises ValueError if the journal belongs to another campaign.
     """
-    report = Report()
+    report = CampaignReport()
     if journal is not None:
-        for done in journal.resume(assignment):
-            if done.seed in assignment.seeds():
+        for done in journal.resume(campaign):
+            if done.seed in campaign.seeds():
                 report.add(done)
-    left = [seed for seed in assignment.seeds() if seed not in report.done]
+    left = [seed for seed in campaign.seeds() if seed not in report.done]
     try:
-        for news in workers.run(assignment, left):
-            if isinstance(news, str):
-                report.deaths.append(news)
-                told(report, news)
+        for result in workers.run(campaign, left):
+            if isinstance(result, str):
+                report.deaths.append(result)
+                on_progress(report, result)
                 continue
-            report.add(news)
+            report.add(result)
             if journal is not None:
-                journal.add(news)
-            told(report, "")
+                journal.add(result)
+            on_progress(report, "")
     finally:
         if journal is not None:
             journal.close()

@@ -1,7 +1,7 @@
-"""Runs the seeds of a campaign on an existing Dask cluster (the extra `dask` of the package).
+"""Runs a campaign's seeds on an existing Dask cluster. Requires the `dask` extra.
 
-Gives back the same values as processes of this machine. The scheduler hands the seeds of a lost worker to another one;
-a seed that kills worker after worker is reported.
+The results are the same as with local processes. The scheduler reassigns the seeds of a lost worker; a seed that keeps
+killing workers is reported.
 """
 
 from __future__ import annotations
@@ -18,45 +18,45 @@ from distributed.scheduler import KilledWorker
 
 from hvcluster.bootstrap import call_pickled
 
-from .campaign import Assignment, Done, run_one
+from .campaign import Campaign, SeedResult, run_one
 from .source_hash import source_hash
 
 AHEAD: Final = 5_000
-"""Seeds that the scheduler has at a time: seconds of work for a hundred cores, and little to remember."""
+"""Seeds queued at the scheduler: several seconds of work for a hundred cores."""
 
 
 class VersionMismatch(Exception):
     """A worker has different sources than the process that started the campaign."""
 
 
-def _run_on_worker(task: bytes, sources: str, seed: int) -> Done:
+def _run_on_worker(task: bytes, sources: str, seed: int) -> SeedResult:
     """Run the pickled `task` for a seed. It is unpickled only after the versions are known to match."""
     if source_hash(with_simulator=True) != sources:
-        raise VersionMismatch("has another version of hvcluster; install the one that the campaign is started from")
-    done: Done = pickle.loads(task)(seed)
+        raise VersionMismatch("has another version of hvcluster; install the same version as on this machine")
+    done: SeedResult = pickle.loads(task)(seed)
     return done
 
 
 class DaskCluster:
-    """The cluster at an address such as tcp://10.0.0.1:8786. Its workers need this package installed."""
+    """A Dask cluster at an address such as tcp://10.0.0.1:8786. Its workers need hvcluster installed."""
 
     def __init__(self, address: str, timeout_s: float = 10.0) -> None:
         self._address = address
         self._timeout_s = timeout_s
 
-    def run(self, assignment: Assignment, seeds: Sequence[int]) -> Iterator[Done | str]:
-        """All seeds, as they are done. Raises ValueError when nobody answers at the address, or with other sources."""
+    def run(self, campaign: Campaign, seeds: Sequence[int]) -> Iterator[SeedResult | str]:
+        """Yield results as they complete. Raises ValueError if the scheduler is unreachable or versions differ."""
         try:
             client = Client(self._address, timeout=self._timeout_s, set_as_default=False)
         except OSError as error:
-            raise ValueError(f"no Dask scheduler answers at {self._address}: {error}") from None
-        run = pickle.dumps(partial(run_one, assignment))
+            raise ValueError(f"cannot reach a Dask scheduler at {self._address}: {error}") from None
+        run = pickle.dumps(partial(run_one, campaign))
         task = pickle.dumps(partial(_run_on_worker, run, source_hash(with_simulator=True)))
         waiting = iter(seeds)
-        running: dict[Future[Done], int] = {}
+        running: dict[Future[SeedResult], int] = {}
 
-        def more(count: int) -> list[Future[Done]]:
-            """Hand out the next seeds."""
+        def more(count: int) -> list[Future[SeedResult]]:
+            """Submit the next `count` seeds."""
             new = {client.submit(call_pickled, task, seed, pure=False): seed for seed in islice(waiting, count)}
             running.update(new)
             return list(new)
@@ -73,7 +73,9 @@ class DaskCluster:
                 except VersionMismatch as error:
                     raise ValueError(f"a worker of {self._address} {error}") from None
                 except CancelledError:
-                    raise ValueError(f"the Dask scheduler at {self._address} is gone; start it, and go on") from None
+                    raise ValueError(
+                        f"the Dask scheduler at {self._address} is gone; restart it and resume the campaign"
+                    ) from None
                 except KilledWorker as error:
                     yield f"seed {seed} killed its workers, one after another: {error}"
-                    yield Done(seed, f"seed {seed}: its workers died", 0.0, 0.0, 0, -1.0, {})
+                    yield SeedResult(seed, f"seed {seed}: its workers died", 0.0, 0.0, 0, -1.0, {})

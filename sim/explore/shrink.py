@@ -1,10 +1,9 @@
-"""Makes a failing history small: fewer faults, VMs and nodes and less time, until nothing more can be left out.
+"""Shrinks a failing history to fewer faults, VMs and nodes and a shorter run.
 
-Leaves something out and keeps what still fails in the same way (delta debugging, Zeller and Hildebrandt 2002); it never
-invents a fault. The result becomes a scenario that fails like the history it came from.
+The shrinker removes parts and keeps each candidate that still fails in the same way (delta debugging; Zeller and
+Hildebrandt 2002). It never adds faults. The result can be saved as a scenario that reproduces the failure.
 
-A nested history loses faults at either level, but keeps the lab that was drawn for it. It is not written as a scenario:
-its lab, its seed and the faults that are left tell it.
+For a nested history, only faults are removed, and the result is not saved as a scenario.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from sim.nested.labs import NestedPlan
 from sim.nested.run_seed import NestedVerdict, run_nested_history
 
 SEEDS_TRIED = 3
-"""A smaller lab draws other delays: its history may need another chance to fail."""
+"""Seeds to try for a smaller lab, whose random delays differ from the original's."""
 SETTLE_US = 2 * US_PER_S
 
 Progress = Callable[[str], None]
@@ -32,39 +31,38 @@ Progress = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """What makes a history: its lab, its seed, and its faults in the order of time."""
+    """The inputs that determine a history: the lab, the seed and the faults in time order."""
 
     plan: Plan
     seed: int
     schedule: tuple[ScheduledFault, ...]
 
     def run(self, *, keep_facts: bool = False) -> Verdict:
-        """Let it happen."""
         return run_history(self.plan, self.seed, self.schedule, keep_facts=keep_facts)
 
     def size(self) -> str:
-        """How big it is, in words."""
+        """Describe the size of the history."""
         plan = self.plan
         return f"{len(self.schedule)} faults, {plan.nodes} nodes, {plan.vms} VMs, {plan.minutes * 60:.1f} s"
 
 
 def kind_of(broken: str) -> str:
-    """What kind of failure a verdict tells of: its words without times, names and numbers."""
-    said = re.sub(r"^seed \d+(, [\d.]+ s)?: ", "", broken)
-    return " ".join(re.sub(r"[\d.:]+", "#", said).split()[:6])
+    """Classify a failure message by its first words, ignoring times and numbers."""
+    message = re.sub(r"^seed \d+(, [\d.]+ s)?: ", "", broken)
+    return " ".join(re.sub(r"[\d.:]+", "#", message).split()[:6])
 
 
 class DoesNotFail(ValueError):
-    """There is nothing to shrink: told by its faults alone, a history does not fail."""
+    """The history does not fail when its recorded faults are replayed, so it cannot be shrunk."""
 
 
 class Shrinker:
-    """Shrinks one failing history. Raises DoesNotFail for another one."""
+    """Shrinks a failing history. Raises DoesNotFail if the history passes."""
 
     def __init__(self, history: History, limit: int = 1500, progress: Progress = lambda _: None) -> None:
         verdict = history.run()
         if verdict.ok:
-            raise DoesNotFail(f"seed {history.seed} does not fail when it is told by its faults alone")
+            raise DoesNotFail(f"seed {history.seed} does not fail when its recorded faults are replayed")
         self.best = history
         self.verdict = verdict
         self.kind = kind_of(verdict.broken)
@@ -73,7 +71,7 @@ class Shrinker:
         self._progress = progress
 
     def shrink(self) -> History:
-        """Until nothing more can be left out, or the limit of runs is reached."""
+        """Shrink until nothing more can be removed or the run limit is reached."""
         self._shorten()
         while self.runs < self._limit:
             before = self.best
@@ -86,7 +84,7 @@ class Shrinker:
         return self.best
 
     def _try(self, candidate: History) -> bool:
-        """Keep a candidate that fails in the same way."""
+        """Adopt the candidate and return True if it fails in the same way."""
         if candidate == self.best or self.runs >= self._limit:
             return False
         same_lab = replace(candidate.plan, minutes=0) == replace(self.best.plan, minutes=0)
@@ -102,10 +100,10 @@ class Shrinker:
         return False
 
     def _shorten(self) -> None:
-        """What comes after the failure cannot have caused it."""
+        """Drop everything after the failure."""
         end = int(self.verdict.virtual_s * US_PER_S)
         history = self.best
-        if self.verdict.healed_s >= 0:  # it failed to become healthy: all of the faults may be needed
+        if self.verdict.healed_s >= 0:  # the lab failed to recover, so every fault may matter
             last = max((scheduled.at_us for scheduled in history.schedule), default=0)
             end = last + SETTLE_US
         minutes = min(history.plan.minutes, (end + 1) / US_PER_S / 60)
@@ -117,7 +115,6 @@ class Shrinker:
             self.best, self.verdict = shorter, verdict
 
     def _fewer_faults(self) -> None:
-        """Delta debugging: leave out halves, quarters, single faults."""
         parts = 2
         while len(self.best.schedule) >= 1 and self.runs < self._limit:
             schedule = self.best.schedule
@@ -132,7 +129,7 @@ class Shrinker:
                 parts = min(parts * 2, len(schedule))
 
     def _smaller_labs(self) -> Iterator[History]:
-        """Fewer VMs, nodes and paths, and nothing special."""
+        """Yield candidates with fewer VMs, nodes, paths or non-default settings."""
         plan = self.best.plan
         for vms in sorted({0, 1, plan.vms // 2, max(plan.vms - 1, 0)}):
             if vms < self.best.plan.vms:
@@ -150,7 +147,7 @@ class Shrinker:
             yield self._within(replace(self.best.plan, properties=rest))
 
     def _within(self, plan: Plan) -> History:
-        """The same faults, without those that speak of what the smaller lab does not have."""
+        """Return the best history adapted to a smaller lab, without faults on parts that it lacks."""
         nodes = {f"HyperV-{n}" for n in range(1, plan.nodes + 1)}
         vms = {f"D{n}" for n in range(1, plan.vms + 1)} | {f"R{n}" for n in range(1, plan.roles + 1)}
         paths = {chr(ord("A") + n) for n in range(plan.paths)}
@@ -165,7 +162,7 @@ class Shrinker:
         return History(plan, self.best.seed, tuple(kept))
 
     def _closer(self) -> None:
-        """Shorter pauses between the faults."""
+        """Shorten the gaps between faults."""
         for at in range(len(self.best.schedule)):
             schedule = self.best.schedule
             if at >= len(schedule):
@@ -200,7 +197,7 @@ def _within(fault: Fault, nodes: set[str], vms: set[str], paths: set[str], netwo
 
 
 def as_scenario(history: History, name: str, why: str) -> Scenario:
-    """The history as a scenario: every fault at its moment, then everything mended and the lab healthy again."""
+    """Convert a history to a scenario: each fault at its time, then a full repair and a health check."""
     steps = [ScenarioStep(scheduled.fault, scheduled.at_us) for scheduled in history.schedule]
     end = int(history.plan.minutes * 60 * US_PER_S)
     steps.append(ScenarioStep(Fault(FaultKind.REPAIR), end))
@@ -210,20 +207,17 @@ def as_scenario(history: History, name: str, why: str) -> Scenario:
     return Scenario(name, why, definition, tuple(steps), history.seed, history.plan.requests_every_s)
 
 
-__all__ = ["History", "Shrinker", "as_scenario", "kind_of"]
-
-
-Levelled = tuple[bool, ScheduledFault]
-"""Whether a fault is for a guest, and the fault."""
+LayeredFault = tuple[bool, ScheduledFault]
+"""A fault, preceded by True if it targets the guest cluster."""
 
 
 class NestedShrinker:
-    """Shrinks one failing nested history. Raises DoesNotFail when it does not fail by its faults alone."""
+    """Shrinks a failing nested history. Raises DoesNotFail if replaying its faults passes."""
 
     def __init__(self, plan: NestedPlan, found: NestedVerdict, limit: int = 300) -> None:
         self.plan = plan
         self.seed = found.verdict.seed
-        self.schedule: tuple[Levelled, ...] = tuple(
+        self.schedule: tuple[LayeredFault, ...] = tuple(
             sorted(
                 [(False, scheduled) for scheduled in found.host_schedule]
                 + [(True, scheduled) for scheduled in found.guest_schedule],
@@ -235,10 +229,10 @@ class NestedShrinker:
         self._limit = limit
         self.found = found
         if not self._try(self.schedule):
-            raise DoesNotFail(f"seed {self.seed} does not fail when it is told by its faults alone")
+            raise DoesNotFail(f"seed {self.seed} does not fail when its recorded faults are replayed")
 
-    def _try(self, schedule: tuple[Levelled, ...]) -> bool:
-        """Keep what still fails in the same way."""
+    def _try(self, schedule: tuple[LayeredFault, ...]) -> bool:
+        """Adopt the schedule and return True if it fails in the same way."""
         self.runs += 1
         last = max((scheduled.at_us for _, scheduled in schedule), default=0)
         minutes = min(self.plan.hosts.minutes, (last + SETTLE_US + 30 * US_PER_S) / US_PER_S / 60)
@@ -252,7 +246,7 @@ class NestedShrinker:
         return True
 
     def shrink(self, progress: Callable[[str], None]) -> NestedVerdict:
-        """Delta debugging: leave out halves, quarters, single faults."""
+        """Remove faults until none can be removed or the run limit is reached."""
         parts = 2
         while self.schedule and self.runs < self._limit:
             schedule = self.schedule

@@ -1,4 +1,7 @@
-"""Writes a history as text: as a trace to compare runs by, and as a story for people."""
+"""Writes a history as a trace, so that two runs can be compared byte for byte.
+
+A trace lists every fact in time order, followed by the verdict. It does not depend on the machine that produced it.
+"""
 
 from __future__ import annotations
 
@@ -7,20 +10,14 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact, FactKind
-from model.scenario.faults import AMOUNTS, Direction, Fault, FaultKind
+from model.scenario.faults import AMOUNTS, Direction, Fault
 from sim.faults.schedule import ScheduledFault
-
-# ----------------------------------------------------------------------------------------------------------------------
-# Writes a history as text, so that two runs can be compared bit for bit.
-#
-# Holds every fact, one to a line and in order of time, then the verdict. Nothing in it depends on the machine that ran
-# the history.
 
 HEAD = "hvcluster trace 1"
 
 
 def trace(facts: Iterable[Fact], verdict: str) -> list[str]:
-    """The lines of a trace; `verdict` ends it ("" when all was well)."""
+    """Return the lines of a trace. `verdict` is the failure message, or "" if the run passed."""
     return [HEAD, *(_line(fact) for fact in facts), f"verdict: {verdict or 'every invariant held'}"]
 
 
@@ -29,12 +26,12 @@ def _line(fact: Fact) -> str:
 
 
 def digest(lines: Sequence[str]) -> str:
-    """A trace in 64 hexadecimal digits."""
+    """Return the SHA-256 of a trace in hexadecimal."""
     return hashlib.sha256("\n".join(lines).encode()).hexdigest()
 
 
 def difference(before: Sequence[str], now: Sequence[str]) -> str:
-    """Where two traces part, in words; empty when they do not."""
+    """Describe the first difference between two traces, or return "" if they are equal."""
     for number, (was, is_now) in enumerate(zip(before, now, strict=False), 1):
         if was != is_now:
             return f"line {number} was\n  {was}\nand is\n  {is_now}"
@@ -43,47 +40,38 @@ def difference(before: Sequence[str], now: Sequence[str]) -> str:
     return ""
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Tells a history as a story: who did what, when and why, in the words of an administrator.
-#
-# Adds nothing to the faults that were performed and the facts that were recorded; facts of no use to a reader are left
-# out.
-
-DULL = {
+ROUTINE_FACTS = {
     FactKind.ROUTE_UP, FactKind.ROUTE_DOWN, FactKind.PATH_UP, FactKind.PATH_DOWN, FactKind.PRE_VOTE_STARTED,
     FactKind.SERVICE_STARTED, FactKind.DISK_ARBITRATING, FactKind.VM_STARTING, FactKind.SNAPSHOT_TAKEN,
     FactKind.GROUP_REPORTED,
 }  # fmt: skip
 
 
-def sentence(fault: Fault) -> str:
-    """A fault in a sentence."""
-    words = [fault.kind.name.lower().replace("_", " ")]
+def describe_fault(fault: Fault) -> str:
+    parts = [fault.kind.name.lower().replace("_", " ")]
     if fault.target:
-        words.append(fault.target)
+        parts.append(fault.target)
     if fault.link:
-        words.append(f"wire {fault.link}")
+        parts.append(f"link {fault.link}")
     if fault.direction is not Direction.BOTH:
-        words.append(f"({fault.direction.value})")
+        parts.append(f"({fault.direction.value})")
     if fault.side:
-        words.append(f"[{', '.join(fault.side)}]")
+        parts.append(f"[{', '.join(fault.side)}]")
     amount = AMOUNTS.get(fault.kind)
     if amount is not None and not (amount.optional and not fault.amount):
-        words.append(f"{fault.amount:g} {amount.unit}")
+        parts.append(f"{fault.amount:g} {amount.unit}")
     if fault.via:
-        words.append(f"asked of {fault.via}")
-    return " ".join(words)
+        parts.append(f"via {fault.via}")
+    return " ".join(parts)
 
 
-def story(schedule: Iterable[ScheduledFault], facts: Iterable[Fact], ending: str) -> Iterator[str]:
-    """Line by line: faults (set off by a star) and decisions, in the order of time."""
-    told = [
-        (scheduled.at_us, 0, f"* {sentence(scheduled.fault)}: {scheduled.fault.kind.value}") for scheduled in schedule
+def timeline(schedule: Iterable[ScheduledFault], facts: Iterable[Fact], ending: str) -> Iterator[str]:
+    """Yield the faults (marked with a star) and notable facts in time order, followed by `ending`."""
+    lines = [
+        (scheduled.at_us, 0, f"* {describe_fault(scheduled.fault)}: {scheduled.fault.kind.value}")
+        for scheduled in schedule
     ]
-    told += [(fact.at, 1, f"  HyperV-{fact.node}: {fact.line()}") for fact in facts if fact.kind not in DULL]
-    for at, _, text in sorted(told, key=lambda line: line[:2]):
+    lines += [(fact.at, 1, f"  HyperV-{fact.node}: {fact.line()}") for fact in facts if fact.kind not in ROUTINE_FACTS]
+    for at, _, text in sorted(lines, key=lambda line: line[:2]):
         yield f"{at / US_PER_S:11.6f} s {text}"
     yield ending
-
-
-__all__ = ["FaultKind", "sentence", "story"]

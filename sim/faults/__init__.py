@@ -1,1 +1,1 @@
-"""Random labs and random disasters: what a seed draws, when it happens, and how one history runs to its verdict."""
+"""Random labs and fault schedules, fault injection, and running one seed to a verdict."""

@@ -1,10 +1,8 @@
-"""Performs faults in a simulated world: the one place of the simulator where each fault word takes effect.
+"""Injects faults into a simulated world.
 
-Does at once what a fault says, or raises `NoSuchTarget` when there is nothing that it could be for. `schedule` and
-scenario files decide when and why. Faults that an operator makes become a request to a node.
-
-Checkpoints of VMs are taken and restored as `hvc checkpoint vm` and `hvc restore vm` do it: the cluster is asked to
-take the VM offline, and its disk is touched only when nothing runs on it.
+A fault takes effect immediately, or raises `NoSuchTarget`. Operator actions become requests to a node. Schedules and
+scenario files decide which faults occur and when; `model.scenario.injection` has the rules shared with the injector for
+real processes.
 """
 
 from __future__ import annotations
@@ -52,16 +50,16 @@ if TYPE_CHECKING:
 
 def request_of(fault: Fault, node: NodeId = NO_NODE) -> ev.Request | None:
     """The operator's request that a fault stands for; None for other faults. `node`: the target, if it is a node."""
-    word, target = fault.kind, fault.target
-    match word:
+    kind, target = fault.kind, fault.target
+    match kind:
         case FaultKind.MOVE:
             return ev.MoveGroup(target, NO_NODE, MOVE_KINDS[fault.type or "live"])
         case FaultKind.CANCEL_MOVE:
             return ev.CancelMigration(target)
         case FaultKind.OFFLINE | FaultKind.ONLINE:
-            return ev.SetGroupOnline(target, word is FaultKind.ONLINE)
+            return ev.SetGroupOnline(target, kind is FaultKind.ONLINE)
         case FaultKind.OFFLINE_RESOURCE | FaultKind.ONLINE_RESOURCE:
-            return ev.SetResourceOnline(target, word is FaultKind.ONLINE_RESOURCE)
+            return ev.SetResourceOnline(target, kind is FaultKind.ONLINE_RESOURCE)
         case FaultKind.FAIL_RESOURCE:
             return ev.FailResource(target)
         case FaultKind.USE_WITNESS:
@@ -69,7 +67,7 @@ def request_of(fault: Fault, node: NodeId = NO_NODE) -> ev.Request | None:
         case FaultKind.SET_PROPERTY:
             return ev.SetClusterProperty(target, int(fault.amount))
         case FaultKind.PAUSE | FaultKind.DRAIN | FaultKind.RESUME:
-            return ev.SetNodePaused(node, word is not FaultKind.RESUME, drain=word is FaultKind.DRAIN)
+            return ev.SetNodePaused(node, kind is not FaultKind.RESUME, drain=kind is FaultKind.DRAIN)
         case FaultKind.SET_WEIGHT:
             return ev.SetNodeWeight(node, int(fault.amount))
         case FaultKind.EVICT:
@@ -80,63 +78,62 @@ def request_of(fault: Fault, node: NodeId = NO_NODE) -> ev.Request | None:
             return None
 
 
-ASK_EVERY_US: Final = US_PER_S // 2
-MOST: Final = 1200
-"""How often an operator asks before giving up: for ten minutes."""
+RETRY_US: Final = US_PER_S // 2
+MAX_RETRIES: Final = 1200
+"""Retry limit for an operator's request: ten minutes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """A disk, and how many records its journal had."""
+    """A copy of a VM's disk and the number of records in its journal."""
 
     disk: bytes
     records: int
 
 
 class Checkpoints:
-    """The newest checkpoint of each VM."""
+    """Takes and restores checkpoints, keeping the latest one of each VM."""
 
     def __init__(
-        self, world: Lab, leader: Callable[[], Machine | None], ask: Callable[[Machine, ev.Request], None]
+        self, world: Lab, leader: Callable[[], Machine | None], send_request: Callable[[Machine, ev.Request], None]
     ) -> None:
-        """`ask`: sends a node an operator's request."""
         self._world = world
         self._leader = leader
-        self._ask_node = ask
+        self._send_request = send_request
         self._kept: dict[str, Checkpoint] = {}
         self.unfinished: set[str] = set()
-        """The VMs that are being checkpointed or restored, until they are asked to come online again."""
+        """VMs whose checkpoint or restore is still in progress."""
 
     def __contains__(self, vm: str) -> bool:
         return vm in self._kept
 
     def take(self, vm: str) -> None:
-        """Begin to write a checkpoint; the VM is offline meanwhile."""
+        """Start a checkpoint. The VM is offline while its disk is copied."""
         self.unfinished.add(vm)
-        self._ask(vm, False, self._keep, MOST)
+        self._set_online(vm, False, self._keep, MAX_RETRIES)
 
     def restore(self, vm: str) -> None:
-        """Begin to put the VM back to its checkpoint."""
+        """Start restoring the VM from its checkpoint."""
         self.unfinished.add(vm)
-        self._ask(vm, False, self._put_back, MOST)
+        self._set_online(vm, False, self._put_back, MAX_RETRIES)
 
-    def _ask(self, vm: str, online: bool, then: Callable[[str], None], left: int) -> None:
-        """Ask until the VM is online or offline, then call `then`; requests get lost when leaders change."""
+    def _set_online(self, vm: str, online: bool, then: Callable[[str], None], left: int) -> None:
+        """Request the state until the VM reaches it, then call `then`. A leader change can lose a request."""
         leader = self._leader()
         group = leader.core.replica.database.groups[vm] if leader is not None else None
         off = group is not None and not group.desired and group.state in (GroupState.OFFLINE, GroupState.FAILED)
-        # No operator sees what a frozen host still has, or waits for it.
+        # An operator cannot see VMs on a frozen host, and so does not wait for them.
         off = off and not any(vm in machine.guests and not machine.frozen for machine in self._world.machines.values())
         if group is not None and (group.desired if online else off):
             then(vm)
             return
         if leader is not None and group is not None and group.desired is not online:
-            self._ask_node(leader, ev.SetGroupOnline(vm, online))
+            self._send_request(leader, ev.SetGroupOnline(vm, online))
         if left:
-            self._world.after(ASK_EVERY_US, self._ask, vm, online, then, left - 1)
+            self._world.after(RETRY_US, self._set_online, vm, online, then, left - 1)
 
     def _where(self, vm: str) -> tuple[LunId, slice]:
-        """The LUN of a VM, and its bytes there."""
+        """Return the LUN and byte range of a VM's disk."""
         group = next(each for each in self._world.definition.groups if each.name == vm)
         if group.extent is None:
             return group.lun, slice(0, len(self._world.array.media[group.lun]))
@@ -145,11 +142,11 @@ class Checkpoints:
 
     def _keep(self, vm: str) -> None:
         lun, where = self._where(vm)
-        self._kept[vm] = Checkpoint(self._world.array.media[lun][where], self._world.judge.records(vm))
-        self._ask(vm, True, self.unfinished.discard, MOST)
+        self._kept[vm] = Checkpoint(self._world.array.media[lun][where], self._world.checker.records(vm))
+        self._set_online(vm, True, self.unfinished.discard, MAX_RETRIES)
 
     def _fenced(self, lun: LunId) -> bool:
-        """Remove the keys of hosts that are down, as an import does; False while that is not done."""
+        """Preempt the key of one host that is down, as an import does. Return True once none is left."""
         leader, array = self._leader(), self._world.array
         if leader is None or not array.alive:
             return False
@@ -169,17 +166,17 @@ class Checkpoints:
     def _put_back(self, vm: str) -> None:
         lun, where = self._where(vm)
         if not self._fenced(lun):
-            self._world.after(ASK_EVERY_US, self.restore, vm)
+            self._world.after(RETRY_US, self.restore, vm)
             return
         kept = self._kept[vm]
         disk = kept.disk[:-BLOCK_BYTES] + mark_restored(kept.disk[-BLOCK_BYTES:])
         self._world.array.put(lun, where, disk)
-        self._world.judge.restored(vm, kept.records)
-        self._ask(vm, True, self.unfinished.discard, MOST)
+        self._world.checker.restored(vm, kept.records)
+        self._set_online(vm, True, self.unfinished.discard, MAX_RETRIES)
 
 
 class NoSuchTarget(Exception):
-    """There is nothing now that the fault could be for."""
+    """The fault's target does not exist at the moment."""
 
 
 class NotElected(NoSuchTarget):
@@ -187,21 +184,19 @@ class NotElected(NoSuchTarget):
 
 
 class FaultInjector:
-    """Injects faults into one world."""
-
     def __init__(self, world: Lab) -> None:
         self._world = world
         self._tickets = 0
         self._stops: dict[NodeId, tuple[Machine, int, int]] = {}
-        """For each node's last stop request: the node that received it, that node's `life`, and the ticket."""
-        self._checkpoints = Checkpoints(world, self.leader, self.ask)
+        """For each node's last stop request: the node that received it, that node's `run_id`, and the ticket."""
+        self._checkpoints = Checkpoints(world, self.leader, self.send_request)
         self.other_side: tuple[str, ...] = ()
-        """Names of the nodes that the last partition did not name."""
+        """The nodes on the other side of the last partition."""
 
-    # who
+    # Targets
 
     def leader(self) -> Machine | None:
-        """The leader with the newest term among the processes that run."""
+        """Return the running leader with the highest term, if any."""
         leaders = [m for m in self._world.machines.values() if m.alive and not m.frozen and m.core.state.leads]
         return max(leaders, key=lambda m: m.core.state.term, default=None)
 
@@ -224,12 +219,14 @@ class FaultInjector:
             return "a leader"
         everyone = fault.kind in (FaultKind.START_ALL, FaultKind.REPAIR)
         started = (
-            m for m in self._world.machines.values() if everyone or (fault.kind in _HOW and m.name == fault.target)
+            m
+            for m in self._world.machines.values()
+            if everyone or (fault.kind in _START_MODES and m.name == fault.target)
         )
         return next((f"the stop of {machine.name}" for machine in started if self.is_stopping(machine)), "")
 
     def machine(self, target: str) -> Machine:
-        """A node by its name, or by what it does. Raises NoSuchTarget."""
+        """Return the machine for a node name or role. Raises NoSuchTarget."""
         machines = {machine.name: machine for machine in self._world.machines.values()}
         leader = self.leader()
         found: Machine | None = None
@@ -253,29 +250,29 @@ class FaultInjector:
             raise NotElected(f"there is no {target!r} now")
         return found
 
-    def named(self, fault: Fault) -> Fault:
-        """The same fault with the name of whoever it is for now. Raises NoSuchTarget."""
+    def resolve(self, fault: Fault) -> Fault:
+        """Return the fault with a role in its target replaced by a node name. Raises NoSuchTarget."""
         if not fault.target or TARGETS.get(fault.kind) in (Target.VM, Target.BUS, Target.RESOURCE, Target.PROPERTY):
             return fault
         return replace(fault, target=self.machine(fault.target).name)
 
-    # what
+    # Faults
 
     def inject(self, fault: Fault) -> None:
-        """Make one fault. Raises NoSuchTarget."""
-        world, word = self._world, fault.kind
-        if word not in _HARMLESS:
+        """Inject one fault. Raises NoSuchTarget."""
+        world, kind = self._world, fault.kind
+        if kind not in _HARMLESS:
             world.disturbances.disturbed()
-        if word in _ON_A_MACHINE:
+        if kind in _ON_A_MACHINE:
             self._on_machine(self.machine(fault.target), fault)
             return
         asked = request_of(fault)
         if asked is not None:
-            self.ask(self._asked(fault), asked)
+            self.send_request(self._asked(fault), asked)
             return
-        match word:
-            case _ if word in VM_FAULTS:
-                self._break_vm(fault.target, VM_FAULTS[word])
+        match kind:
+            case _ if kind in VM_FAULTS:
+                self._break_vm(fault.target, VM_FAULTS[kind])
             case FaultKind.CHECKPOINT_VM:
                 self._checkpoints.take(fault.target)
             case FaultKind.RESTORE_VM:
@@ -292,11 +289,11 @@ class FaultInjector:
             case FaultKind.LOSS:
                 world.network.loss = fault.amount
             case FaultKind.DUPLICATION:
-                world.network.doubling = fault.amount
+                world.network.duplication = fault.amount
             case FaultKind.SLOWDOWN:
                 world.network.slowness = fault.amount
             case FaultKind.BUS_KILL | FaultKind.BUS_START:
-                world.network.buses[fault.target] = word is FaultKind.BUS_START
+                world.network.buses[fault.target] = kind is FaultKind.BUS_START
             case FaultKind.SAN_KILL:
                 world.array.kill()
             case FaultKind.SAN_CRASH:
@@ -321,23 +318,23 @@ class FaultInjector:
                 for machine in world.machines.values():
                     self._start(machine, Start.NORMAL)
             case FaultKind.REPAIR:
-                self._mend()
+                self._repair_all()
             case FaultKind.ORCHESTRATOR_KILL:
-                pass  # the simulator has no orchestrator that could take part in anything
+                pass  # the simulator has no orchestrator
             case _:
-                raise AssertionError(f"{word} is for a machine")
+                raise AssertionError(f"{kind} needs a target node")
 
     def _on_machine(self, machine: Machine, fault: Fault) -> None:
         network, way = self._world.network, fault.direction.name.lower()
         asked = request_of(fault, machine.node)
         if asked is not None:
-            self.ask(self._asked(fault), asked)
+            self.send_request(self._asked(fault), asked)
             return
         match fault.kind:
             case FaultKind.KILL:
                 machine.kill()
-            case word if word in _HOW:
-                self._start(machine, _HOW[fault.kind])
+            case kind if kind in _START_MODES:
+                self._start(machine, _START_MODES[fault.kind])
             case FaultKind.FREEZE:
                 machine.freeze(int(fault.amount))
             case FaultKind.THAW:
@@ -347,7 +344,7 @@ class FaultInjector:
                     machine.crash_in = int(fault.amount)
             case FaultKind.WIPE:
                 if machine.alive:
-                    raise NoSuchTarget(f"{machine.name} runs; a running node's disk is not wiped")
+                    raise NoSuchTarget(f"cannot wipe {machine.name} while it is running")
                 machine.wipe()
             case FaultKind.STOP:
                 self._stop(machine, self.machine(fault.via) if fault.via else machine, shutdown=False)
@@ -386,12 +383,12 @@ class FaultInjector:
                         link.cut_out = link.cut_out or fault.direction is not Direction.IN
                         link.cut_in = link.cut_in or fault.direction is not Direction.OUT
             case _:
-                raise AssertionError(f"{fault.kind} is not for a machine")
+                raise AssertionError(f"{fault.kind} does not apply to a node")
 
     def _break_vm(self, vm: str, how: str) -> None:
         hosts = [machine for machine in self._world.machines.values() if vm in machine.guests]
         if not hosts:
-            raise NoSuchTarget(f"no VM {vm!r} runs on any node")
+            raise NoSuchTarget(f"VM {vm} is not running on any node")
         for machine in hosts:
             machine.break_vm(vm, how)
 
@@ -403,7 +400,7 @@ class FaultInjector:
             return
         why = refusal(machine.node, machine.saved) if how is Start.FORCED else None
         if why is not None:
-            raise NoSuchTarget(f"{machine.name} cannot be forced: {why}")
+            raise NoSuchTarget(f"cannot force quorum on {machine.name}: {why}")
         machine.crash_in = None
         machine.start(how)
 
@@ -422,8 +419,8 @@ class FaultInjector:
             return True
         if machine.node not in self._stops:
             return False
-        via, life, ticket = self._stops[machine.node]
-        return via.life == life and ticket not in via.replies
+        via, run_id, ticket = self._stops[machine.node]
+        return via.run_id == run_id and ticket not in via.replies
 
     def _stop(self, machine: Machine, via: Machine, *, shutdown: bool) -> None:
         """Stop a node as `hvc stop` does: without quorum there is nothing to move, and its process simply ends."""
@@ -431,12 +428,12 @@ class FaultInjector:
             machine.exited = True
             machine.kill()
             return
-        self.ask(via, ev.StopNode(machine.node, shutdown=shutdown))
+        self.send_request(via, ev.StopNode(machine.node, shutdown=shutdown))
         if via.alive:
-            self._stops[machine.node] = (via, via.life, self._tickets)
+            self._stops[machine.node] = (via, via.run_id, self._tickets)
 
-    def ask(self, machine: Machine, request: ev.Request) -> None:
-        """An operator asks a node for something."""
+    def send_request(self, machine: Machine, request: ev.Request) -> None:
+        """Deliver an operator's request to a node."""
         self._tickets += 1
         machine.deliver(ev.Requested(self._tickets, request))
 
@@ -469,7 +466,7 @@ class FaultInjector:
             for link in machine.links.values():
                 link.cut_in = link.cut_out = False
 
-    def _mend(self) -> None:
+    def _repair_all(self) -> None:
         world = self._world
         self._heal("")
         world.network.restore()
@@ -485,14 +482,14 @@ class FaultInjector:
             machine.off_us = 0
             machine.thaw()
             self._start(machine, Start.NORMAL)
-        self._let_all_in(self._world.now + LAST_LOSSES_US)
+        self._readmit_all(self._world.now + DETECTION_MARGIN_US)
         world.after(30 * US_PER_S, self._join_all)
 
     def _join_all(self) -> None:
-        """An administrator starts whoever is left on a side that was not forced, until there is one side.
+        """Restart the nodes left in an old force epoch, as an administrator would, until all nodes are in one cluster.
 
-        Only the first versions of the product need that; in later ones a side yields by itself. Who was started with
-        prevented quorum, and then found no cluster to join, is started again without.
+        Only early Windows Server versions need this; later ones rejoin automatically. A node that was started with
+        prevented quorum and found no cluster is restarted normally.
         """
         world = self._world
         machines = world.machines.values()
@@ -510,29 +507,29 @@ class FaultInjector:
         if again:
             world.after(60 * US_PER_S, self._join_all)
 
-    def _let_all_in(self, until: int) -> None:
-        """An operator asks until all are up and nobody is paused or evicted; who asks a node too early is refused.
+    def _readmit_all(self, until: int) -> None:
+        """Resume, re-add and release nodes from quarantine, retrying until all of them are up.
 
-        `until`: before that a loss of the last moment may not have been noticed yet.
+        Retries continue at least until time `until`, because the latest failures may not have been detected yet.
         """
         leader = self.leader()
         if leader is not None and leader.core.state.log.term_at(leader.core.state.commit) != leader.core.state.term:
-            leader = None  # it has just been elected: its database is not up to date before it has committed an entry
+            leader = None  # a new leader's database is stale until it commits an entry
         members = leader.core.replica.database.members.values() if leader is not None else ()
         requests: list[ev.Request] = [ev.SetNodePaused(m.id, False) for m in members if m.paused]
         requests += [ev.AddNode(m.id) for m in members if m.outside]
         requests += [ev.ClearQuarantine(m.id) for m in members if m.quarantined]
         for asked in requests:
             if leader is not None:
-                self.ask(leader, asked)
+                self.send_request(leader, asked)
         if leader is None or requests or not all(m.up for m in members) or self._world.now < until:
-            self._world.after(US_PER_S, self._let_all_in, until)
+            self._world.after(US_PER_S, self._readmit_all, until)
 
     def wipe_is_survivable(self, node: NodeId) -> bool:
-        """Whether a node's disk can be lost now and the rest still be a quorum that goes on by itself.
+        """Return True if the other nodes would keep quorum if this node's store were wiped now.
 
-        Losing a disk in the middle of another loss can take the last copy of a vote for good, or all that is known of a
-        forced quorum; no protocol mends that, only an operator who forces quorum.
+        Losing a store during another failure can destroy the last copy of a vote or of a force epoch. Only forcing
+        quorum recovers from that.
         """
         machines, leader = self._world.machines, self.leader()
         if leader is None or not leader.core.quorum.has_lease(leader.clock()):
@@ -549,8 +546,8 @@ class FaultInjector:
         return survives and state.commit == state.log.last_index and len(state.log.quorums) == 1
 
 
-LAST_LOSSES_US: Final = 30 * US_PER_S
-_HOW: Final = {
+DETECTION_MARGIN_US: Final = 30 * US_PER_S
+_START_MODES: Final = {
     FaultKind.START: Start.NORMAL,
     FaultKind.START_FORCED: Start.FORCED,
     FaultKind.START_PREVENTED: Start.PREVENTED,
@@ -569,7 +566,7 @@ _HARMLESS = frozenset(
         FaultKind.SET_PROPERTY,
     }
 )  # fmt: skip
-"""What an administrator does every day: nobody may lose quorum over it."""
+"""Routine operations and VM-level faults, which must never cause a loss of quorum."""
 _ON_A_MACHINE = frozenset(
     {
         FaultKind.KILL, FaultKind.START, FaultKind.START_FORCED, FaultKind.START_PREVENTED,

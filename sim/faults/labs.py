@@ -1,7 +1,8 @@
-"""Describes simulated labs (`Plan`), and draws random ones from a seed.
+"""Describes simulated labs (`Plan`) and generates random ones from a seed.
 
-Values only: the same seed draws the same lab on any machine. Restart, resiliency and other periods are short enough for
-a run of minutes to see what follows them.
+The same seed gives the same lab on any machine. Restart, resiliency and similar periods are kept short enough to expire
+within a run of a few minutes. Optional features use separate random streams, so that adding one does not change the
+rest of a seed's lab.
 """
 
 from __future__ import annotations
@@ -25,18 +26,18 @@ from model.cluster.vocabulary import LunId, MoveKind, NodeId, OfflineAction, Pat
 from model.scenario.read_groups import role as role_of
 
 TYPE: Final = "Network Name"
-MOST: Final = 5
+MAX_RESOURCES: Final = 5
 _ACTIONS: Final = (*(RestartAction.RESTART_NOTIFY,) * 4, RestartAction.RESTART_NO_NOTIFY, RestartAction.DONT_RESTART)
 
 
 def resource_names(role: int, number: int) -> tuple[str, ...]:
-    """The names of the resources of one role. `number`: what the roles of the lab are drawn from."""
+    """Return the resource names of a role. `number` seeds the lab's roles."""
     draw = random.Random(f"{number}/role {role}")
-    return tuple(f"R{role} {'abcde'[at]}" for at in range(1 + draw.randrange(MOST)))
+    return tuple(f"R{role} {'abcde'[at]}" for at in range(1 + draw.randrange(MAX_RESOURCES)))
 
 
 def roles(count: int, number: int, first_lun: int) -> tuple[GroupDefinition, ...]:
-    """`count` roles R1, R2, ..., each on a LUN of its own."""
+    """Generate the roles R1 to R`count`, each on its own LUN."""
     return tuple(_role(role, number, LunId(first_lun + role - 1)) for role in range(1, count + 1))
 
 
@@ -51,7 +52,7 @@ def _role(role: int, number: int, lun: LunId) -> GroupDefinition:
 
 
 def _depends(draw: random.Random, known: tuple[str, ...]) -> str:
-    """What one resource needs of those before it."""
+    """Generate a dependency expression over the `known` resources."""
     chosen = [f"[{name}]" for name in known if draw.random() < 0.6]
     if len(chosen) > 2 and draw.random() < 0.5:
         return f"{chosen[0]} AND ({' OR '.join(chosen[1:])})"
@@ -74,15 +75,15 @@ def _policy(draw: random.Random) -> ResourcePolicy:
 
 Setting: TypeAlias = int | float | bool | str
 
-MOST_NODES: Final = 9
-MOST_PATHS: Final = 3
-MOST_VMS: Final = 40
-MOST_ROLES: Final = 3
+MAX_NODES: Final = 9
+MAX_PATHS: Final = 3
+MAX_VMS: Final = 40
+MAX_ROLES: Final = 3
 ROLES: Final = 0.3
-"""Share of labs that have roles of resources."""
-MOST_VOLUMES: Final = 3
+"""Fraction of labs that have roles with resources."""
+MAX_VOLUMES: Final = 3
 NO_APTPL: Final = 0.15
-"""Share of arrays that forget every registration when they lose power."""
+"""Fraction of arrays that lose all registrations in a power loss."""
 RESILIENCY_MS: Final = (0, 5_000, 20_000, 60_000, 240_000)
 STORAGE_MS: Final = (0, 30_000, 600_000)
 FAULT_EVERY_S: Final = (5.0, 10.0, 20.0, 40.0, 90.0)
@@ -90,13 +91,15 @@ FAULT_EVERY_S: Final = (5.0, 10.0, 20.0, 40.0, 90.0)
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What to simulate. `properties`: cluster properties that differ from the profile's.
+    """The parameters of a simulated lab.
 
-    `policies`: from which number policies, affinity rules and sets are drawn; 0: every VM has the defaults.
-    `file_witness`: the witness is of this kind instead of a disk. `roles`: so many groups of resources, drawn from
-    `role_draw`.
-    `volumes`: the number of Cluster Shared Volumes; the first `on_volumes` VMs are on them, dealt out in turn.
-    `aptpl`: whether the array can keep registrations through a loss of power.
+    Attributes:
+        properties: Cluster properties that differ from the profile.
+        policies: Seed for VM policies, affinity rules and group sets; 0 gives every VM the defaults.
+        file_witness: The kind of witness, if it is not a disk.
+        roles: Number of roles with resources, generated from the seed `role_draw`.
+        volumes: Number of Cluster Shared Volumes. The first `on_volumes` VMs are placed on them round-robin.
+        aptpl: Whether the array keeps registrations through a power loss.
     """
 
     nodes: int = 5
@@ -118,14 +121,20 @@ class Plan:
     aptpl: bool = True
 
     def definition(self) -> ClusterDefinition:
-        """The lab as nodes are given it."""
+        """Build the cluster definition that the nodes receive."""
         split = self.nodes > 1 and self.policies % 3 == 1 and supports_sites(self.profile)
         memory_mb = 1024 * (2 + 2 * self.vms // self.nodes) if self.policies % 5 == 1 else 0
         processors = 4 if self.policies % 7 == 1 else 0
         sites = ("Paris", "Rome") if split else ("",)
         nodes = tuple(
             NodeDefinition(
-                NodeId(n), f"HyperV-{n}", 1, sites[n % len(sites)], memory_mb, processors, *self._shelf(n, split=split)
+                NodeId(n),
+                f"HyperV-{n}",
+                1,
+                sites[n % len(sites)],
+                memory_mb,
+                processors,
+                *self._rack_and_chassis(n, split=split),
             )
             for n in range(1, self.nodes + 1)
         )
@@ -138,17 +147,17 @@ class Plan:
             draw = random.Random(f"{self.policies}/wishes")
             groups = tuple(_with_policies(draw, group, self.nodes) for group in groups)
             how = random.Random(f"{self.policies}/moves")
-            groups = tuple(_moving(how, group) for group in groups)
+            groups = tuple(_with_move_policy(how, group) for group in groups)
             cards = random.Random(f"{self.policies}/networks")
-            groups = tuple(_connected(cards, group) for group in groups)
-            rules = tuple(_levelled(how, rule) for rule in _rules(draw, groups))
+            groups = tuple(_with_network(cards, group) for group in groups)
+            rules = tuple(_with_level(how, rule) for rule in _rules(draw, groups))
             sets = _sets(draw, groups)
         groups += roles(self.roles, self.role_draw, self.vms + 2 + self.volumes)
         values: dict[str, Setting] = {
             "connection_loss_detection": self.connection_loss_detection,
-            "retry_period_on_failure_ms": 120_000,  # an hour would outlast the run
+            "retry_period_on_failure_ms": 120_000,  # the default of one hour would outlast the run
             "snapshot_entries": 200,
-            "shutdown_timeout_ms": 60_000,  # 20 minutes would, too
+            "shutdown_timeout_ms": 60_000,  # so would the default of 20 minutes
             **dict(self.properties),
         }
         paths = tuple(PathName(chr(ord("A") + n)) for n in range(self.paths))
@@ -158,47 +167,47 @@ class Plan:
             self.file_witness if self.witness else None, volumes, self.aptpl,
         )  # fmt: skip
 
-    def _shelf(self, node: int, *, split: bool) -> tuple[str, str]:
-        """The rack and the chassis of a node, in some of the labs that have sites."""
+    def _rack_and_chassis(self, node: int, *, split: bool) -> tuple[str, str]:
+        """Return a node's rack and chassis. Only some multi-site labs have them."""
         if not split or self.policies % 2:
             return "", ""
         return f"Rack {node // 2 % 2}", f"Chassis {node // 4}" if self.policies % 4 else ""
 
-    def sentence(self) -> str:
-        """The lab in a line."""
+    def describe(self) -> str:
+        """Describe the lab in one line."""
         extra = [f"{key} = {value}" for key, value in self.properties]
         kind = "disk" if self.file_witness is None else self.file_witness.value.replace("-", " ")
         witness = f"a {kind} witness" if self.witness else "no witness"
-        words = [f"{self.nodes} nodes", f"{self.vms} VMs", witness, f"{self.paths} paths", self.profile, *extra]
+        parts = [f"{self.nodes} nodes", f"{self.vms} VMs", witness, f"{self.paths} paths", self.profile, *extra]
         if self.roles:
-            words.append(f"{self.roles} roles of resources ({self.role_draw})")
+            parts.append(f"{self.roles} roles of resources ({self.role_draw})")
         if self.policies:
-            words.append(f"policies {self.policies}")
+            parts.append(f"policies {self.policies}")
         if self.volumes:
-            words.append(f"{self.volumes} volumes with {self.on_volumes} VMs")
+            parts.append(f"{self.volumes} volumes with {self.on_volumes} VMs")
         if not self.aptpl:
-            words.append("an array without APTPL")
+            parts.append("an array without APTPL")
         if self.connection_loss_detection:
-            words.append("connection-loss detection")
-        return ", ".join(words)
+            parts.append("connection-loss detection")
+        return ", ".join(parts)
 
 
 def random_plan(seed: int, wanted: Plan) -> Plan:
-    """A lab drawn from the seed: 1 to 9 nodes, 0 to 40 VMs, 0 to 3 paths, every witness, quorum and profile."""
+    """Generate a random lab: 1 to 9 nodes, 0 to 40 VMs, 0 to 3 paths, and any witness, quorum mode and profile."""
     draw = random.Random(f"{seed}/lab")
-    nodes = 1 + min(draw.randrange(MOST_NODES), draw.randrange(MOST_NODES))
+    nodes = 1 + min(draw.randrange(MAX_NODES), draw.randrange(MAX_NODES))
     plan = replace(
         wanted,
         nodes=nodes,
-        vms=min(draw.randrange(MOST_VMS + 1), draw.randrange(MOST_VMS + 1)),
+        vms=min(draw.randrange(MAX_VMS + 1), draw.randrange(MAX_VMS + 1)),
         witness=draw.random() < 0.6,
-        paths=1 + min(draw.randrange(MOST_PATHS), draw.randrange(MOST_PATHS)),
+        paths=1 + min(draw.randrange(MAX_PATHS), draw.randrange(MAX_PATHS)),
         profile=PROFILES[draw.randrange(len(PROFILES))],
         connection_loss_detection=draw.random() < 0.3,
         fault_every_s=FAULT_EVERY_S[draw.randrange(len(FAULT_EVERY_S))],
     )
     if draw.random() < 0.03:
-        plan = replace(plan, paths=0, vms=0, witness=False)  # nodes without an array: quorum alone
+        plan = replace(plan, paths=0, vms=0, witness=False)  # no array: tests quorum only
     properties: list[tuple[str, Setting]] = []
     if plan.profile != "ws2008r2" and draw.random() < 0.2:
         properties += [("dynamic_quorum", False), ("dynamic_witness", False)]
@@ -234,24 +243,24 @@ def random_plan(seed: int, wanted: Plan) -> Plan:
 
 
 def _with_roles(seed: int, plan: Plan) -> Plan:
-    """Some labs have roles of resources as well; drawn apart, so that all else stays the same."""
+    """Add roles with resources to some labs."""
     draw = random.Random(f"{seed}/roles")
     if draw.random() >= ROLES or not plan.paths:
         return plan
-    return replace(plan, roles=1 + draw.randrange(MOST_ROLES), role_draw=draw.randrange(2**31))
+    return replace(plan, roles=1 + draw.randrange(MAX_ROLES), role_draw=draw.randrange(2**31))
 
 
 def _with_volumes(seed: int, plan: Plan) -> Plan:
-    """In a third of the labs some VMs, or all, lie on volumes; drawn apart, so that all else stays the same."""
+    """Place some or all VMs on Cluster Shared Volumes in about a third of the labs."""
     draw = random.Random(f"{seed}/volumes")
     if not plan.paths or not plan.vms or draw.random() >= 0.35:
         return plan
     shared = plan.vms if draw.random() < 0.6 else 1 + draw.randrange(plan.vms)
-    return replace(plan, volumes=1 + min(draw.randrange(MOST_VOLUMES), draw.randrange(MOST_VOLUMES)), on_volumes=shared)
+    return replace(plan, volumes=1 + min(draw.randrange(MAX_VOLUMES), draw.randrange(MAX_VOLUMES)), on_volumes=shared)
 
 
 def _with_policies(draw: random.Random, group: GroupDefinition, nodes: int) -> GroupDefinition:
-    """A VM with policies of its own."""
+    """Give a VM random policies."""
     owners = [NodeId(n) for n in range(1, nodes + 1)]
     draw.shuffle(owners)
     windows = ((-1, -1), (-1, -1), (0, 1), (22, 4))
@@ -272,8 +281,8 @@ def _with_policies(draw: random.Random, group: GroupDefinition, nodes: int) -> G
     return replace(group, preferred=preferred, policy=policy, memory_mb=1024 * (1 + draw.randrange(2)))
 
 
-def _moving(draw: random.Random, group: GroupDefinition) -> GroupDefinition:
-    """Draw how a VM is taken offline and how it leaves a drained node; drawn apart, so that all else stays."""
+def _with_move_policy(draw: random.Random, group: GroupDefinition) -> GroupDefinition:
+    """Choose how a VM goes offline and how it leaves a drained node."""
     action = tuple(OfflineAction)[draw.randrange(4)] if draw.random() < 0.5 else OfflineAction.SAVE
     kind = tuple(MoveKind)[draw.randrange(3)] if draw.random() < 0.2 else None
     policy = replace(group.policy, offline_action=action, default_move_type=kind)
@@ -285,8 +294,8 @@ def _moving(draw: random.Random, group: GroupDefinition) -> GroupDefinition:
     )
 
 
-def _connected(draw: random.Random, group: GroupDefinition) -> GroupDefinition:
-    """Draw the virtual network card of a VM; drawn apart, so that all else stays."""
+def _with_network(draw: random.Random, group: GroupDefinition) -> GroupDefinition:
+    """Choose a VM's network."""
     network = ("", "Production", "Production", "Backup")[draw.randrange(4)]
     policy = replace(group.policy, protected_network=draw.random() < 0.8)
     return replace(group, network=network, policy=policy)
@@ -304,8 +313,8 @@ def _rules(draw: random.Random, groups: tuple[GroupDefinition, ...]) -> tuple[Af
     )
 
 
-def _levelled(draw: random.Random, rule: AffinityRule) -> AffinityRule:
-    """Give a rule about fault domains its level: site, rack or chassis."""
+def _with_level(draw: random.Random, rule: AffinityRule) -> AffinityRule:
+    """Choose the level of a fault domain rule: site, rack or chassis."""
     return replace(rule, level=tuple(FaultDomain)[draw.randrange(3)]) if rule.kind.by_domain else rule
 
 
@@ -319,7 +328,7 @@ def _sets(draw: random.Random, groups: tuple[GroupDefinition, ...]) -> tuple[Gro
 
 
 def _resiliency(seed: int, profile: str) -> list[tuple[str, Setting]]:
-    """Periods short enough for a run of minutes to see their ends; drawn apart, so that all else stays the same."""
+    """Choose resiliency and quarantine periods that can expire within a short run."""
     if not defaults(profile).resiliency_level:
         return []
     draw = random.Random(f"{seed}/resiliency")

@@ -1,7 +1,6 @@
-"""Runs one seed: a lab under its faults, then mending, then the question whether everything gets well again.
+"""Runs one seed: injects its faults, repairs everything, and checks that the cluster recovers.
 
-A history is a lab, a seed and its faults. The same three give the same verdict, whether the faults were drawn or
-written down. A verdict is data; the command line prints it.
+A lab, a seed and a list of faults fully determine the verdict, whether the faults were generated or read from a file.
 """
 
 from __future__ import annotations
@@ -17,24 +16,22 @@ from heapq import heapify, heappop, heappush
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.history.facts import Fact
 from model.scenario.faults import Fault, FaultKind
-from sim.checkers.lab import Lab, Sides
-from sim.checkers.liveness import Joining, Keeping, Majority
-from sim.world.interface import Broken
+from sim.checkers.lab import Lab, PartitionChecker
+from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker
+from sim.world.interface import InvariantViolation
 
 from .injector import FaultInjector, NoSuchTarget
 from .labs import Plan
-from .schedule import ScheduledFault, draw, mending
+from .schedule import ScheduledFault, draw, repair_of
 
-HEAL_LIMIT_S = (
-    900  # every wait of the protocol that can follow the last fault (arbitration, group wait, restarts), added up
-)
+HEAL_LIMIT_S = 900  # sum of all protocol waits that can follow the last fault: arbitration, group wait and restarts
 
-COLLECT_EVERY = (50_000, 20, 100)  # Python's own thresholds look for cyclic garbage 70 times as often
+COLLECT_EVERY = (50_000, 20, 100)  # about 70 times less frequent than Python's default
 
 
 @dataclass(slots=True)
 class Verdict:
-    """What came of one seed. `performed`: what was really injected, with names, so that it can be done again."""
+    """The result of one seed. `performed` lists the faults actually injected, with resolved targets, for replay."""
 
     seed: int
     ok: bool
@@ -49,8 +46,8 @@ class Verdict:
     performed: tuple[ScheduledFault, ...] = ()
 
 
-class Play:
-    """One history while it happens."""
+class FaultPlayer:
+    """Injects a schedule's faults into a world, and their repairs when due."""
 
     def __init__(self, world: Lab, schedule: Iterable[ScheduledFault]) -> None:
         self.world = world
@@ -61,7 +58,7 @@ class Play:
         self.performed: list[ScheduledFault] = []
 
     def until(self, end_us: int) -> None:
-        """Let everything happen that is due before `end_us`."""
+        """Run the simulation until `end_us`, injecting the faults due before then."""
         while self._due and self._due[0][0] < end_us:
             at, _, scheduled = heappop(self._due)
             self.world.run_until(at)
@@ -70,33 +67,33 @@ class Play:
 
     @property
     def next_us(self) -> int | None:
-        """When the next fault is due; None when there is none."""
+        """The time of the next fault, or None."""
         return self._due[0][0] if self._due else None
 
-    def mend(self) -> None:
-        """The disasters are over."""
+    def repair_all(self) -> None:
+        """Discard the remaining faults and repair everything."""
         self._due = []
         self._injector.inject(Fault(FaultKind.REPAIR))
 
     def _inject(self, at: int, scheduled: ScheduledFault) -> None:
         try:
-            fault = self._injector.named(scheduled.fault)
-            if fault.kind is FaultKind.WIPE and not self._wiped(at, fault):
+            fault = self._injector.resolve(scheduled.fault)
+            if fault.kind is FaultKind.WIPE and not self._prepare_wipe(at, fault):
                 return
             self._injector.inject(fault)
         except NoSuchTarget:
             return
         self.performed.append(ScheduledFault(at, fault))
-        undone = mending(fault)
-        if scheduled.mend_after_us is not None and undone is not None:
+        repair = repair_of(fault)
+        if scheduled.repair_after_us is not None and repair is not None:
             self._order += 1
             heappush(
                 self._due,
-                (at + scheduled.mend_after_us, self._order, ScheduledFault(at + scheduled.mend_after_us, undone)),
+                (at + scheduled.repair_after_us, self._order, ScheduledFault(at + scheduled.repair_after_us, repair)),
             )
 
-    def _wiped(self, at: int, fault: Fault) -> bool:
-        """A disk is lost only where what is left can go on; its machine dies with it."""
+    def _prepare_wipe(self, at: int, fault: Fault) -> bool:
+        """Kill the node so that it can be wiped. Return False if the cluster could not survive the wipe."""
         machine = self._injector.machine(fault.target)
         if not self._injector.wipe_is_survivable(machine.node):
             return False
@@ -108,10 +105,7 @@ class Play:
 
 
 def heal_limit_us(plan: Plan) -> int:
-    """How long a lab may take until it is well again; an isolated node is waited for, and a quarantined one waits.
-
-    A file share or cloud witness that has failed is not looked at again before its restart interval is over.
-    """
+    """Return the time allowed for recovery, including resiliency, quarantine and witness restart periods."""
     properties = plan.definition().properties
     waits_ms = properties.resiliency_default_period_ms * bool(properties.resiliency_level)
     waits_ms += properties.witness_restart_interval_ms * (plan.file_witness is not None)
@@ -120,13 +114,13 @@ def heal_limit_us(plan: Plan) -> int:
 
 
 def run_seed(plan: Plan, seed: int, *, keep_facts: bool = False) -> Verdict:
-    """Simulate one seed to its verdict. Deterministic but for `wall_s`."""
+    """Simulate one seed with its generated faults. Deterministic except for `wall_s`."""
     return run_history(plan, seed, draw(plan, seed), keep_facts=keep_facts)
 
 
 @contextmanager
-def collecting_rarely() -> Iterator[None]:
-    """Look for cyclic garbage less often: a history makes hardly any, and looking for it takes time."""
+def infrequent_gc() -> Iterator[None]:
+    """Run the garbage collector less often. A simulation creates almost no cyclic garbage."""
     before = gc.get_threshold()
     gc.set_threshold(*COLLECT_EVERY)
     try:
@@ -135,40 +129,40 @@ def collecting_rarely() -> Iterator[None]:
         gc.set_threshold(*before)
 
 
-@collecting_rarely()
+@infrequent_gc()
 def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledFault], *, keep_facts: bool = False) -> Verdict:
-    """Simulate a lab under given faults. Deterministic but for `wall_s`."""
+    """Simulate a lab with the given faults. Deterministic except for `wall_s`."""
     began = time.perf_counter()
     world = Lab(plan.definition(), seed, append_every_us=int(plan.requests_every_s * US_PER_S))
-    play = Play(world, schedule)
+    play = FaultPlayer(world, schedule)
     broken, healed = "", -1.0
     try:
         world.start()
-        watches = Sides(world), Majority(world)
-        Joining(world)
-        Keeping(world)
+        checkers = PartitionChecker(world), MajorityChecker(world)
+        JoinChecker(world)
+        WitnessReleaseChecker(world)
         play.until(int(plan.minutes * 60 * US_PER_S))
-        play.mend()
-        for watch in watches:
-            watch.rest()
-        mended = world.now
-        patience_us = heal_limit_us(plan)
-        limit = mended + patience_us
-        while (problems := world.judge.problems()) and world.now < limit:
+        play.repair_all()
+        for checker in checkers:
+            checker.stop()
+        repaired_at = world.now
+        timeout_us = heal_limit_us(plan)
+        limit = repaired_at + timeout_us
+        while (problems := world.checker.problems()) and world.now < limit:
             world.run_for(US_PER_S)
-        healed = (world.now - mended) / US_PER_S
+        healed = (world.now - repaired_at) / US_PER_S
         if problems:
-            broken = f"seed {seed}: not healthy {patience_us // US_PER_S} s after the last fault: {'; '.join(problems)}"
-    except Broken as error:
+            broken = f"seed {seed}: not healthy {timeout_us // US_PER_S} s after the last fault: {'; '.join(problems)}"
+    except InvariantViolation as error:
         broken = str(error)
-    except Exception as error:  # noqa: BLE001  a core that fails is a finding like any other
+    except Exception as error:  # noqa: BLE001  report a crashing core like any other failure
         broken = f"seed {seed}, {world.now / US_PER_S:.3f} s: a core failed: {where(error)}"
-    counts = dict(world.judge.counts)
+    counts = dict(world.checker.counts)
     counts["acknowledged"] = world.clients.acknowledged_count
     faults: dict[str, int] = {}
     for scheduled in play.performed:
-        word = scheduled.fault.kind.name
-        faults[word] = faults.get(word, 0) + 1
+        kind = scheduled.fault.kind.name
+        faults[kind] = faults.get(kind, 0) + 1
     return Verdict(
         seed,
         not broken,
@@ -185,10 +179,10 @@ def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledFault], *, ke
 
 
 def where(error: Exception) -> str:
-    """An error with the innermost place that it comes from."""
+    """Format an exception with the function and line that raised it."""
     frames = traceback.extract_tb(error.__traceback__)
     at = f"{frames[-1].name}, line {frames[-1].lineno}" if frames else "nowhere"
     return f"{type(error).__name__}: {error} ({at})"
 
 
-__all__ = ["HEAL_LIMIT_S", "Plan", "Play", "Verdict", "run_history", "run_seed"]
+__all__ = ["HEAL_LIMIT_S", "FaultPlayer", "Plan", "Verdict", "run_history", "run_seed"]

@@ -1,10 +1,9 @@
-"""Draws what goes wrong in one seed: a list of faults with their moments, before anything runs.
+"""Generates the fault schedule of a seed before the simulation runs.
 
-A schedule does not know what its faults will lead to. Who "leader" or "owner of D1" is, `injector` finds out when the
-fault is due.
+Targets such as "leader" or "owner of D1" are resolved by the injector when the fault is due.
 
-What only some histories have (operators who change votes or evict nodes, forced quorum, cables that are pulled, racks
-without power) is drawn apart from the rest, so that a history with it is otherwise the same as without it.
+Optional fault families (vote changes, evictions, forced quorum, unplugged cables, rack failures) use separate random
+streams, so that they do not change the rest of a seed's schedule.
 """
 
 from __future__ import annotations
@@ -22,11 +21,11 @@ from model.scenario.faults import HOLDER, LEADER, OWNER_OF, Direction, Fault, Fa
 from .labs import Plan, resource_names
 
 VOTING: Final = 0.25
-"""Share of histories in which an operator changes who votes, several times in a row."""
+"""Fraction of histories in which an operator changes votes."""
 DISK_ONLY: Final = 0.3
-"""Share of changes to the witness's part in the quorum that make its vote the only one."""
+"""Fraction of witness changes that select the disk-only quorum mode."""
 EVICTING: Final = 0.2
-"""Share of histories in which an operator evicts nodes."""
+"""Fraction of histories in which an operator evicts nodes."""
 CHANGES: Final = (
     ("lower_quorum_priority_node_id", 0.0), ("lower_quorum_priority_node_id", 1.0),
     ("lower_quorum_priority_node_id", 2.0), ("cluster_enforced_anti_affinity", 0.0),
@@ -34,69 +33,69 @@ CHANGES: Final = (
     ("quarantine_threshold", 2.0), ("quarantine_threshold", 0.0),
     ("failover_threshold", 1.0), ("move_type_threshold", 3001.0),
 )  # fmt: skip
-"""Changes that an operator may make to the properties of the cluster."""
+"""Cluster property changes that an operator may make."""
 
 
 def operator_faults(
     seed: int, witness: bool, nodes: Sequence[str], moments: Sequence[int], end: int
 ) -> Iterator[tuple[int, Fault]]:
-    """Requests and their instants, in microseconds, mostly right before or after one of `moments`; before `end`."""
+    """Yield (time in microseconds, request) pairs, mostly within two seconds of one of `moments`."""
     return chain(_votes(seed, witness, nodes, moments, end), _evictions(seed, nodes, moments, end))
 
 
-def _near(chance: random.Random, moments: Sequence[int], end: int) -> int:
-    near = moments[chance.randrange(len(moments))] + chance.randrange(-2 * US_PER_S, 2 * US_PER_S)
-    return max(1, min(near, end - 1))
+def _time_close_to(chance: random.Random, moments: Sequence[int], end: int) -> int:
+    at = moments[chance.randrange(len(moments))] + chance.randrange(-2 * US_PER_S, 2 * US_PER_S)
+    return max(1, min(at, end - 1))
 
 
 def _votes(
     seed: int, witness: bool, nodes: Sequence[str], moments: Sequence[int], end: int
 ) -> Iterator[tuple[int, Fault]]:
-    """Changes of NodeWeight, of the use of the witness, and of properties."""
+    """Yield changes to NodeWeight, the quorum mode and cluster properties."""
     chance = random.Random(f"{seed}/votes")
     if chance.random() >= VOTING:
         return
     for _ in range(1 + chance.randrange(6)):
-        at, asked = _near(chance, moments, end), nodes[chance.randrange(len(nodes))]
+        at, via = _time_close_to(chance, moments, end), nodes[chance.randrange(len(nodes))]
         used = float(chance.random() < 0.4)
         if chance.random() < 0.2:
             name, value = chance.choice(CHANGES)
-            yield at, Fault(FaultKind.SET_PROPERTY, name, amount=value, via=asked)
+            yield at, Fault(FaultKind.SET_PROPERTY, name, amount=value, via=via)
         elif witness and chance.random() < 0.4:
             only = chance.random() < DISK_ONLY
-            yield at, Fault(FaultKind.USE_WITNESS, amount=2.0 if only else used, via=asked)
+            yield at, Fault(FaultKind.USE_WITNESS, amount=2.0 if only else used, via=via)
         else:
-            whom = LEADER if chance.random() < 0.3 else nodes[chance.randrange(len(nodes))]
-            yield at, Fault(FaultKind.SET_WEIGHT, whom, amount=used, via=asked)
+            target = LEADER if chance.random() < 0.3 else nodes[chance.randrange(len(nodes))]
+            yield at, Fault(FaultKind.SET_WEIGHT, target, amount=used, via=via)
 
 
 def _evictions(seed: int, nodes: Sequence[str], moments: Sequence[int], end: int) -> Iterator[tuple[int, Fault]]:
-    """Nodes are evicted, and most of them added again."""
+    """Yield evictions. Most evicted nodes are added back later."""
     chance = random.Random(f"{seed}/belonging")
     if chance.random() >= EVICTING or len(nodes) < 2:
         return
     for _ in range(1 + chance.randrange(4)):
-        at, asked = _near(chance, moments, end), nodes[chance.randrange(len(nodes))]
+        at, via = _time_close_to(chance, moments, end), nodes[chance.randrange(len(nodes))]
         name = nodes[chance.randrange(len(nodes))]
-        yield at, Fault(FaultKind.EVICT, name if chance.random() < 0.7 else LEADER, via=asked)
+        yield at, Fault(FaultKind.EVICT, name if chance.random() < 0.7 else LEADER, via=via)
         if chance.random() < 0.7:
-            yield at + chance.randrange(1, 60 * US_PER_S), Fault(FaultKind.ADD_NODE, name, via=asked)
+            yield at + chance.randrange(1, 60 * US_PER_S), Fault(FaultKind.ADD_NODE, name, via=via)
 
 
-TEARING: Final = 0.5
-"""Share of histories of labs with volumes in which hosts lose all their cables to the array."""
-MOST: Final = 3
+DISCONNECTING: Final = 0.5
+"""Fraction of histories with shared volumes in which a host loses all paths to the array."""
+MAX_PATH_CUTS: Final = 3
 CUT_LOW_S, CUT_HIGH_S = 5, 70
 
 
 def path_faults(
     seed: int, nodes: Sequence[str], vms: Sequence[str], end: int
 ) -> Iterator[tuple[int, Fault, int | None]]:
-    """Faults, their instants and how long until each is mended (None: what ends by itself), in microseconds."""
+    """Yield (time, fault, delay until repair) in microseconds. The delay is None for faults that end by themselves."""
     chance = random.Random(f"{seed}/cables")
-    if chance.random() >= TEARING or not vms:
+    if chance.random() >= DISCONNECTING or not vms:
         return
-    for _ in range(1 + chance.randrange(MOST)):
+    for _ in range(1 + chance.randrange(MAX_PATH_CUTS)):
         victim = OWNER_OF + vms[chance.randrange(len(vms))] if chance.random() < 0.7 else chance.choice(nodes)
         at, lasts = chance.randrange(1, end), chance.randrange(CUT_LOW_S, CUT_HIGH_S) * US_PER_S
         yield at, Fault(FaultKind.CUT_ARRAY, victim, chance.choice(tuple(Direction))), lasts
@@ -108,7 +107,7 @@ def path_faults(
 
 
 def _trouble(chance: random.Random, victim: str, nodes: Sequence[str], vms: Sequence[str]) -> Fault:
-    """Something happens to the victim, to its VMs, or to a node that may be carrying for it."""
+    """Choose a fault for the disconnected node, a VM, or a node that may be redirecting its I/O."""
     other = chance.choice(nodes)
     match chance.randrange(7):
         case 0:
@@ -127,29 +126,29 @@ def _trouble(chance: random.Random, victim: str, nodes: Sequence[str], vms: Sequ
             return Fault(FaultKind.MOVE, chance.choice(vms), via=other)
 
 
-MEND_LOW_S, MEND_HIGH_S = 2, 60
+REPAIR_LOW_S, REPAIR_HIGH_S = 2, 60
 FOLLOWED: Final = 0.3
-"""Share of faults that are followed by another one before the first is dealt with, or even noticed."""
-FOLLOW_LOW_US, FOLLOW_DECADES = 1_000, 4.0  # 1 ms to 10 s, every decade alike: a takeover lasts some 10 ms
+"""Fraction of faults followed by a second one before the cluster has handled the first."""
+FOLLOW_LOW_US, FOLLOW_DECADES = 1_000, 4.0  # log-uniform from 1 ms to 10 s; a takeover lasts tens of milliseconds
 ROLE_TARGETS: Final = 0.25
-"""Share of faults that hit whoever leads, owns a VM or holds the witness at that moment, instead of any node."""
-NEVER_MENDED: Final = 0.03
+"""Fraction of faults that target a role (leader, VM owner, witness holder) instead of a named node."""
+NEVER_REPAIRED: Final = 0.03
 FORCING: Final = 0.2
-"""Share of histories in which an administrator forces quorum."""
+"""Fraction of histories in which an administrator forces quorum."""
 ADAPTERS: Final = 0.15
-"""Share of histories in which one adapter of a host carries everything, and fails."""
+"""Fraction of histories in which a host's single converged network adapter fails."""
 RACKS: Final = 0.2
-"""Share of histories in which several hosts lose their power at once, and half of all at the most."""
+"""Fraction of histories in which up to half of the hosts lose power together."""
 SWITCHED_OFF_WITHIN_US: Final = 20_000
 CANCELLED: Final = 0.2
-CANCEL_WITHIN_US: Final = US_PER_S  # a live migration of the usual VM takes somewhat less
+CANCEL_WITHIN_US: Final = US_PER_S  # slightly longer than a typical live migration
 LIVE: Final = 0.6
-"""Share of moves that are live migrations."""
+"""Fraction of moves that are live migrations."""
 QUICK: Final = 0.25
-"""Share of moves that are quick migrations."""
+"""Fraction of moves that are quick migrations."""
 BUSES: Final = ("A", "B")
 
-_MENDING: Final = {
+_REPAIRS: Final = {
     FaultKind.KILL: FaultKind.START,
     FaultKind.CRASH: FaultKind.START,
     FaultKind.WIPE: FaultKind.START,
@@ -173,7 +172,7 @@ _MENDING: Final = {
     FaultKind.SAN_POWER_LOSS: FaultKind.SAN_START,
     FaultKind.KILL_ALL: FaultKind.START_ALL,
 }
-_CALM: Final = {
+_NORMAL_AMOUNTS: Final = {
     FaultKind.LOSS: 0.0,
     FaultKind.DUPLICATION: 0.0,
     FaultKind.SLOWDOWN: 1.0,
@@ -185,28 +184,28 @@ _CALM: Final = {
 
 @dataclass(frozen=True, slots=True)
 class ScheduledFault:
-    """One fault at an instant (microseconds after the lab was switched on), and how long until it is mended."""
+    """A fault, its time in microseconds since the lab started, and the delay until its repair."""
 
     at_us: int
     fault: Fault
-    mend_after_us: int | None = None
+    repair_after_us: int | None = None
 
 
-def mending(fault: Fault) -> Fault | None:
-    """The fault that undoes one that was injected (its target is a name by then); None for what is never undone."""
-    if fault.kind in _CALM:
-        return Fault(fault.kind, fault.target, amount=_CALM[fault.kind])
-    word = _MENDING.get(fault.kind)
-    return Fault(word, fault.target) if word is not None else None
+def repair_of(fault: Fault) -> Fault | None:
+    """Return the fault that undoes `fault`, or None if there is none. The target must already be resolved."""
+    if fault.kind in _NORMAL_AMOUNTS:
+        return Fault(fault.kind, fault.target, amount=_NORMAL_AMOUNTS[fault.kind])
+    kind = _REPAIRS.get(fault.kind)
+    return Fault(kind, fault.target) if kind is not None else None
 
 
 def draw(plan: Plan, seed: int) -> tuple[ScheduledFault, ...]:
-    """Every fault of one seed, in the order of time."""
+    """Generate the faults of a seed, in time order."""
     return _Draw(plan, seed).all()
 
 
 class _Draw:
-    """One schedule while it is being drawn."""
+    """Generates one schedule."""
 
     def __init__(self, plan: Plan, seed: int) -> None:
         self._plan = plan
@@ -216,7 +215,7 @@ class _Draw:
         self._vms = tuple(f"D{n}" for n in range(1, plan.vms + 1))
         self._paths = tuple(chr(ord("A") + n) for n in range(plan.paths))
         self._schedule: list[ScheduledFault] = []
-        self._words: tuple[tuple[int, Callable[[int], None]], ...] = (
+        self._choices: tuple[tuple[int, Callable[[int], None]], ...] = (
             (20, lambda at: self._on_node(at, FaultKind.KILL)),
             (10, lambda at: self._on_node(at, FaultKind.CRASH, float(self._random.randrange(1, 12)))),
             (8, lambda at: self._on_node(at, FaultKind.FREEZE)),
@@ -245,7 +244,7 @@ class _Draw:
             (3, lambda at: self._on_vm(at, FaultKind.OFFLINE)),
         )
         if plan.file_witness is not None:
-            self._words += (
+            self._choices += (
                 (6, lambda at: self._add(at, Fault(FaultKind.WITNESS_KILL))),
                 (4, self._slow_witness),
                 (6, lambda at: self._cut(at, FaultKind.CUT_WITNESS, ())),
@@ -254,7 +253,7 @@ class _Draw:
             name for role in range(1, plan.roles + 1) for name in resource_names(role, plan.role_draw)
         )
         if self._resources:
-            self._words += (
+            self._choices += (
                 (10, lambda at: self._on_resource(at, FaultKind.FAIL_RESOURCE)),
                 (10, lambda at: self._on_resource(at, FaultKind.CRASH_RESOURCE)),
                 (6, lambda at: self._on_role(at, FaultKind.MOVE)),
@@ -273,10 +272,9 @@ class _Draw:
                 ),
                 (4, lambda at: self._add(at, Fault(FaultKind.OFFLINE_RESOURCE, self._resource(), via=self._name()))),
             )
-        self._total = sum(weight for weight, _ in self._words)
+        self._total = sum(weight for weight, _ in self._choices)
 
     def all(self) -> tuple[ScheduledFault, ...]:
-        """Draw until the time is over."""
         if self._random.random() < 0.5:
             for name in self._nodes:
                 share = (self._random.random() - 0.5) * MAX_CLOCK_DRIFT
@@ -303,10 +301,10 @@ class _Draw:
         return tuple(sorted(self._schedule, key=lambda scheduled: scheduled.at_us))
 
     def _administrator(self, end: int) -> None:
-        """Now and then an administrator forces quorum, on one node that was killed before or on two.
+        """Occasionally force quorum on one or two nodes after killing them.
 
-        The other nodes may still run then, mostly cut off from the forced ones. Some nodes are started with prevented
-        quorum.
+        The other nodes may still be running, usually partitioned from the forced ones. Some nodes are started with
+        prevented quorum.
         """
         chance = random.Random(f"{self._seed}/forced")
         if chance.random() >= FORCING:
@@ -327,10 +325,10 @@ class _Draw:
                 self._schedule.append(ScheduledFault(at, Fault(FaultKind.KILL, name)))
                 self._schedule.append(ScheduledFault(at + dead_for, Fault(FaultKind.START_FORCED, name)))
                 if chance.random() < 0.3:
-                    word = FaultKind.CRASH if chance.random() < 0.5 else FaultKind.KILL
-                    amount = float(chance.randrange(1, 12)) if word is FaultKind.CRASH else 0.0
+                    kind = FaultKind.CRASH if chance.random() < 0.5 else FaultKind.KILL
+                    amount = float(chance.randrange(1, 12)) if kind is FaultKind.CRASH else 0.0
                     again = at + dead_for + chance.randrange(1, 5 * US_PER_S)
-                    self._schedule.append(ScheduledFault(again, Fault(word, name, amount=amount), US_PER_S))
+                    self._schedule.append(ScheduledFault(again, Fault(kind, name, amount=amount), US_PER_S))
             if chance.random() < 0.3:
                 name = self._nodes[chance.randrange(len(self._nodes))]
                 self._schedule.append(ScheduledFault(at, Fault(FaultKind.KILL, name)))
@@ -339,26 +337,26 @@ class _Draw:
                 self._schedule.append(ScheduledFault(later, Fault(how, name)))
 
     def _cables(self, end: int) -> None:
-        """Where VMs are on a network, cables to it are pulled now and then; drawn apart."""
+        """Occasionally unplug a cable to a VM network."""
         networks = self._plan.definition().networks
         chance = random.Random(f"{self._seed}/cables")
         for _ in range(chance.randrange(4) if networks else 0):
             network = networks[chance.randrange(len(networks))]
-            whom = self._nodes[chance.randrange(len(self._nodes))]
+            target = self._nodes[chance.randrange(len(self._nodes))]
             if chance.random() < ROLE_TARGETS:
-                whom = OWNER_OF + self._vms[chance.randrange(len(self._vms))]
-            cut = Fault(FaultKind.CUT_NETWORK, whom, link=network)
-            mended = None if chance.random() < NEVER_MENDED else chance.randrange(2, 60) * US_PER_S
-            self._schedule.append(ScheduledFault(chance.randrange(end), cut, mended))
+                target = OWNER_OF + self._vms[chance.randrange(len(self._vms))]
+            cut = Fault(FaultKind.CUT_NETWORK, target, link=network)
+            repair_us = None if chance.random() < NEVER_REPAIRED else chance.randrange(2, 60) * US_PER_S
+            self._schedule.append(ScheduledFault(chance.randrange(end), cut, repair_us))
 
     def _moments(self, end: int) -> list[int]:
-        """The moments at which something breaks: operators act right before and after them."""
+        """Return the times of the faults so far. Operator actions are scheduled close to them."""
         return [scheduled.at_us for scheduled in self._schedule if scheduled.at_us] or [end // 2]
 
     def _adapters(self, end: int) -> None:
-        """The one adapter that carries a host's storage and its networks stops for a while, without an error.
+        """Occasionally stall the leader's single adapter, which carries both storage and cluster traffic.
 
-        What the host had sent to the array arrives late; the other nodes hear nothing from it.
+        Its commands reach the array late, and the other nodes receive nothing from it.
         """
         chance = random.Random(f"{self._seed}/adapters")
         if chance.random() >= ADAPTERS or len(self._nodes) < 2 or not self._paths:
@@ -372,7 +370,7 @@ class _Draw:
             self._schedule.append(ScheduledFault(at + chance.randrange(1, US_PER_S), side, held * US_PER_S))
 
     def _racks(self, end: int) -> None:
-        """A rack loses its power, the leader's host in it or not; drawn apart. Its hosts return one by one."""
+        """Occasionally cut the power to a rack, which may include the leader. The hosts return one by one."""
         chance = random.Random(f"{self._seed}/racks")
         if chance.random() >= RACKS or len(self._nodes) < 4:
             return
@@ -390,57 +388,55 @@ class _Draw:
 
     def _one(self, at: int) -> None:
         drawn = self._random.randrange(self._total)
-        for weight, add in self._words:
+        for weight, add in self._choices:
             if drawn < weight:
                 add(at)
                 return
             drawn -= weight
 
     def _add(self, at: int, fault: Fault) -> None:
-        seconds = self._random.randrange(MEND_LOW_S, MEND_HIGH_S)
-        mend = None if self._random.random() < NEVER_MENDED else seconds * US_PER_S
-        self._schedule.append(ScheduledFault(at, fault, mend))
+        seconds = self._random.randrange(REPAIR_LOW_S, REPAIR_HIGH_S)
+        repair_us = None if self._random.random() < NEVER_REPAIRED else seconds * US_PER_S
+        self._schedule.append(ScheduledFault(at, fault, repair_us))
 
     def _name(self) -> str:
         return self._nodes[self._random.randrange(len(self._nodes))]
 
-    def _somebody(self) -> str:
-        """A node by name, or now and then by what it does at that moment."""
+    def _target(self) -> str:
+        """Choose a node name or, occasionally, a role."""
         if self._random.random() >= ROLE_TARGETS:
             return self._name()
-        duties = [LEADER]
+        roles = [LEADER]
         if self._plan.witness:
-            duties.append(HOLDER)
+            roles.append(HOLDER)
         if self._vms:
-            duties.append(OWNER_OF + self._vms[self._random.randrange(len(self._vms))])
-        return duties[self._random.randrange(len(duties))]
+            roles.append(OWNER_OF + self._vms[self._random.randrange(len(self._vms))])
+        return roles[self._random.randrange(len(roles))]
 
     def _stop(self, at: int) -> None:
-        """A service is stopped or, drawn apart, its whole host is shut down."""
+        """Stop a cluster service or shut down its host."""
         shuts = random.Random(f"{self._seed}/{at}/shutdown").random() < 0.5
         self._add(at, Fault(FaultKind.SHUTDOWN if shuts else FaultKind.STOP, self._name()))
 
-    def _on_node(self, at: int, word: FaultKind, amount: float = 0.0) -> None:
-        self._add(at, Fault(word, self._somebody(), amount=amount))
+    def _on_node(self, at: int, kind: FaultKind, amount: float = 0.0) -> None:
+        self._add(at, Fault(kind, self._target(), amount=amount))
 
-    def _cut(self, at: int, word: FaultKind, wires: tuple[str, ...]) -> None:
+    def _cut(self, at: int, kind: FaultKind, links: tuple[str, ...]) -> None:
         direction = tuple(Direction)[self._random.randrange(len(Direction))]
-        wire = wires[self._random.randrange(len(wires))] if wires and self._random.random() < 0.4 else ""
-        self._add(at, Fault(word, self._somebody(), direction, link=wire))
+        wire = links[self._random.randrange(len(links))] if links and self._random.random() < 0.4 else ""
+        self._add(at, Fault(kind, self._target(), direction, link=wire))
 
     def _cut_peers(self, at: int) -> None:
         direction = tuple(Direction)[self._random.randrange(len(Direction))]
         side = (self._name(),) if self._random.random() < 0.5 else ()
-        self._add(at, Fault(FaultKind.CUT_PEERS, self._somebody(), direction, side))
+        self._add(at, Fault(FaultKind.CUT_PEERS, self._target(), direction, side))
 
     def _hold_path(self, at: int) -> None:
-        """Hold a path, sometimes for longer than a command may take; a new login gets through, or waits as well."""
+        """Stall a path, sometimes beyond the command timeout, and sometimes for new logins too."""
         direction = Direction.BOTH if self._random.random() < 0.5 else Direction.OUT
         wire = self._paths[self._random.randrange(len(self._paths))] if self._paths else ""
         amount = float(self._random.randrange(1, 40))
-        scheduled = ScheduledFault(
-            at, Fault(FaultKind.HOLD_PATH, self._somebody(), direction, amount=amount, link=wire)
-        )
+        scheduled = ScheduledFault(at, Fault(FaultKind.HOLD_PATH, self._target(), direction, amount=amount, link=wire))
         self._schedule.append(scheduled)
 
     def _partition(self, at: int) -> None:
@@ -464,7 +460,7 @@ class _Draw:
         self._add(at, Fault(FaultKind.WITNESS_SLOW, amount=float(self._random.randrange(10, 9000))))
 
     def _kill_all(self, at: int) -> None:
-        """Everybody dies at once, and returns one by one."""
+        """Kill all nodes at once. They return one by one."""
         for name in self._nodes:
             self._add(at, Fault(FaultKind.KILL, name))
 
@@ -477,29 +473,29 @@ class _Draw:
     def _role_owner(self) -> str:
         return OWNER_OF + self._role() if self._random.random() < 0.7 else self._name()
 
-    def _on_resource(self, at: int, word: FaultKind) -> None:
-        self._schedule.append(ScheduledFault(at, Fault(word, self._resource())))
+    def _on_resource(self, at: int, kind: FaultKind) -> None:
+        self._schedule.append(ScheduledFault(at, Fault(kind, self._resource())))
 
-    def _on_role(self, at: int, word: FaultKind) -> None:
-        how = "" if word is FaultKind.OFFLINE else "shutdown"
-        fault = Fault(word, self._role(), via=self._name(), type=how)
-        if word is FaultKind.OFFLINE:
+    def _on_role(self, at: int, kind: FaultKind) -> None:
+        how = "" if kind is FaultKind.OFFLINE else "shutdown"
+        fault = Fault(kind, self._role(), via=self._name(), type=how)
+        if kind is FaultKind.OFFLINE:
             self._add(at, fault)
         else:
             self._schedule.append(ScheduledFault(at, fault))
 
-    def _on_vm(self, at: int, word: FaultKind) -> None:
+    def _on_vm(self, at: int, kind: FaultKind) -> None:
         if not self._vms:
             return
         vm = self._vms[self._random.randrange(len(self._vms))]
-        if word in (FaultKind.CRASH_VM, FaultKind.HANG_VM, FaultKind.CRASH_APP):
-            self._schedule.append(ScheduledFault(at, Fault(word, vm)))
-        elif word is FaultKind.MOVE:
-            kind = self._random.random()
-            how = "" if kind < LIVE else "quick" if kind < LIVE + QUICK else "shutdown"
-            self._schedule.append(ScheduledFault(at, Fault(word, vm, via=self._name(), type=how)))
+        if kind in (FaultKind.CRASH_VM, FaultKind.HANG_VM, FaultKind.CRASH_APP):
+            self._schedule.append(ScheduledFault(at, Fault(kind, vm)))
+        elif kind is FaultKind.MOVE:
+            roll = self._random.random()
+            how = "" if roll < LIVE else "quick" if roll < LIVE + QUICK else "shutdown"
+            self._schedule.append(ScheduledFault(at, Fault(kind, vm, via=self._name(), type=how)))
             if self._random.random() < CANCELLED:
                 later = at + int(self._random.random() * CANCEL_WITHIN_US)
                 self._schedule.append(ScheduledFault(later, Fault(FaultKind.CANCEL_MOVE, vm, via=self._name())))
         else:
-            self._add(at, Fault(word, vm, via=self._name()))
+            self._add(at, Fault(kind, vm, via=self._name()))

@@ -1,1 +1,1 @@
-"""Guest clusters in the VMs of a simulated host cluster."""
+"""Guest clusters that run in the VMs of a simulated host cluster."""

@@ -1,7 +1,9 @@
-"""The guest cluster of a nested lab: nodes in VMs, and stale nodes: old lives whose VM was taken over.
+"""The guest cluster of a nested lab, whose nodes run in VMs.
 
-A guest node is the same core on the same kind of machine as a host. It stands still while its VM does, and dies with
-it. It has saved only what lies on the disk of its VM: until a `Save` is there, nothing that follows it leaves the node.
+A guest node runs the same core as a host. It stalls while its VM is paused and dies with it. Its store is on the VM's
+disk, so the effects after a `Save` wait until that write completes.
+
+A stale node is the old copy of a guest node: it still exists on a frozen or isolated host after its VM has failed over.
 """
 
 from __future__ import annotations
@@ -30,19 +32,17 @@ from sim.world.vm import Cables
 
 from .hosts import HostedVm, HostWorld
 
-LIVES_APART: Final = 1_000_000
-"""How far the numbers of a successor's lives are from those before it: no two lives of a node have the same number."""
+RUN_ID_OFFSET: Final = 1_000_000
+"""Offset between the run ids of a stale node and its successor, so that they never collide."""
 NOTICED_US: Final = 500 * US_PER_MS
-"""A guest node that stood still for longer than this disturbs its cluster."""
+"""A stall longer than this counts as a disturbance of the guest cluster."""
 
 Write = Callable[["GuestNode", SavedState, ef.Save], None]
-"""Begin to write to the disk of a guest node's VM: `ticket` becomes the number of what was begun."""
+"""Starts a write to a guest node's VM disk and sets the node's `ticket`."""
 
 
 class GuestCables(Cables):
-    """What clients send to one guest node. Where its VM was taken over, its old life may still answer: a
-    request for a generation that only the stale node runs goes there.
-    """
+    """Routes client requests to a guest node, or to its stale copy if only that runs the requested fencing token."""
 
     def __init__(self, world: GuestWorld, node: GuestNode) -> None:
         super().__init__(world, node)
@@ -50,7 +50,6 @@ class GuestCables(Cables):
         self._node = node
 
     def append(self, group: str, generation: Generation, ticket: int, payload: bytes) -> bool:
-        """A client's request reaches the group; False when it does not, or nothing listens."""
         if super().append(group, generation, ticket, payload):
             return True
         if self._node.stale:
@@ -60,58 +59,58 @@ class GuestCables(Cables):
 
 
 class GuestNode(Machine):
-    """One life after another of a guest node, in a VM (`body`)."""
+    """A guest cluster node that runs in a VM of the host cluster."""
 
     def __init__(self, world: GuestWorld, node: NodeId, saved: SavedState, write: Write) -> None:
         super().__init__(world, node, saved)
         self._guests = world
         self._write = write
-        self.core = NodeCore(world.definition, node, saved)  # a stand-in until its VM has booted
-        self.body: HostedVm | None = None
+        self.core = NodeCore(world.definition, node, saved)  # placeholder until the VM boots
+        self.vm: HostedVm | None = None
         self.ticket = 0
-        """What is being written to its disk, 0 for nothing: until that is there, its core stands still."""
+        """The ticket of the save in progress, or 0. The core is blocked until the save completes."""
         self._saving: tuple[SavedState, ef.Save] | None = None
-        self._holds: dict[str, int] = {}  # why its VM stands still, and since when
-        self._stuck = False  # it was frozen itself
-        self._wanted = False  # it is to start as soon as its VM goes on
+        self._holds: dict[str, int] = {}  # reason the VM is stalled -> start time
+        self._stuck = False  # the service itself is frozen
+        self._wanted = False  # start the service when the VM resumes
         self.cables = GuestCables(world, self)
 
-    # its VM
+    # VM state
 
     @property
     def moving(self) -> bool:
-        """Whether its memory is on its way: where the VM goes on, so does the node, whatever becomes of this host."""
+        """True during a migration or save. The node then continues wherever the VM resumes."""
         return "move" in self._holds
 
-    def boot(self, body: HostedVm, saved: SavedState) -> None:
-        """Its VM has booted, and its service starts with what is on the disk."""
-        self.body = body
+    def boot(self, vm: HostedVm, saved: SavedState) -> None:
+        """Start the service in a newly booted VM, from the state on its disk."""
+        self.vm = vm
         self._holds = {}
         self._stuck = False
         self.saved = saved
         self.start()
 
-    def resume(self, body: HostedVm) -> None:
-        """Its VM goes on from its memory, perhaps on another host."""
-        self.body = body
-        if self._saving is not None:  # its VM left before that was written, and has taken it along
+    def resume(self, vm: HostedVm) -> None:
+        """Continue in a VM that resumed from its memory, possibly on another host."""
+        self.vm = vm
+        if self._saving is not None:  # the VM moved before the save completed, so write it again
             self._write(self, *self._saving)
         since = min(self._holds.values(), default=self._world.now)
         self._holds = {}
-        self._go_on_after(since)
+        self._continue_after(since)
 
     def hold(self, why: str) -> None:
-        """Its VM stands still."""
+        """Stall the node because its VM is stalled."""
         self._holds.setdefault(why, self._world.now)
         self.frozen = self.alive
 
     def release(self, why: str) -> None:
-        """One reason for standing still is gone."""
+        """Remove one reason for stalling, and continue if it was the last."""
         since = self._holds.pop(why, None)
         if since is not None:
-            self._go_on_after(since)
+            self._continue_after(since)
 
-    def _go_on_after(self, since: int) -> None:
+    def _continue_after(self, since: int) -> None:
         if self._holds:
             return
         if self._world.now - since > NOTICED_US:
@@ -119,37 +118,38 @@ class GuestNode(Machine):
         self.frozen = self._stuck
         if self._wanted and not self.alive:
             self.start()
-        self._work_off()
+        self._process_queued()
 
-    # power
+    # Power
 
     def start(self, how: Start = Start.NORMAL) -> None:
-        """Start the service, if its VM runs; else as soon as that does."""
+        """Start the service now, or as soon as its VM runs."""
         if self.alive:
             return
         self._wanted = True
-        if self.body is not None and self.body.lives and not self._holds and not self.body.injected.failed:
+        if self.vm is not None and self.vm.exists and not self._holds and not self.vm.injected.failed:
             self._wanted = self._stuck = False
             super().start(how)
 
-    def _plugged_in(self, path: PathName) -> Link:
-        """Every life of the VM is a port of its own to the array: what a stale node sends is never its successor's."""
-        link = super()._plugged_in(path)
-        assert self.body is not None, "it starts in a VM"
-        link.nexus = Nexus(link.nexus.initiator, PathName(f"{path}@{self.body.generation}"))
+    def _new_link(self, path: PathName) -> Link:
+        """Give each VM run its own initiator port, so that a stale node never shares a nexus with its successor."""
+        link = super()._new_link(path)
+        assert self.vm is not None, "a guest node starts only inside a VM"
+        link.nexus = Nexus(link.nexus.initiator, PathName(f"{path}@{self.vm.generation}"))
         return link
 
-    def scsi_answered(self, life: int, owner: Vm | None, token: int, result: Result) -> None:
-        """Pass on an answer, with the node's own ports under the plain names of their paths."""
-        told = result.payload
-        if type(told) is FullStatus:
+    def scsi_completed(self, run_id: int, owner: Vm | None, token: int, result: Result) -> None:
+        """Deliver a result, translating this node's ports back to plain path names."""
+        status = result.payload
+        if type(status) is FullStatus:
             own = {link.nexus: Nexus(link.nexus.initiator, path) for path, link in self.links.items()}
             rows = [
-                Registration(own.get(row.nexus, row.nexus), row.key, row.holder, row.type) for row in told.registrations
+                Registration(own.get(row.nexus, row.nexus), row.key, row.holder, row.type)
+                for row in status.registrations
             ]
-            payload = FullStatus(told.pr_generation, tuple(sorted(rows, key=lambda row: row.nexus)))
+            payload = FullStatus(status.pr_generation, tuple(sorted(rows, key=lambda row: row.nexus)))
             result = Result(result.status, result.sense, payload)
-        super().scsi_answered(life, owner, token, result)
+        super().scsi_completed(run_id, owner, token, result)
 
     def _begin(self, how: Start) -> None:
         self._forget_saving()
@@ -160,13 +160,13 @@ class GuestNode(Machine):
         self._holds.pop("writing", None)
 
     def kill(self) -> None:
-        """The service is gone, and what it had not saved."""
+        """Kill the service and discard its unfinished save."""
         self._forget_saving()
         self._wanted = False
         super().kill()
 
     def freeze(self, effects: int = 0) -> None:
-        """The service alone stands still."""
+        """Freeze the service but not its VM."""
         super().freeze(effects)
         self._stuck = self._stuck or (self.alive and not effects)
 
@@ -176,13 +176,13 @@ class GuestNode(Machine):
         self._stuck = self._stuck or (self.frozen and not was)
 
     def thaw(self) -> None:
-        """It goes on, if its VM does."""
+        """Thaw the service. It continues only if its VM is running."""
         self._freeze_in = None
         self._stuck = False
         self.frozen = bool(self._holds)
-        self._work_off()
+        self._process_queued()
 
-    # its disk
+    # Store
 
     def _save(self, effect: ef.Save) -> None:
         saved = saved_after(self.saved, effect)
@@ -192,29 +192,29 @@ class GuestNode(Machine):
             self._world.after(NOTICED_US, self._hangs, self.ticket)
 
     def _hangs(self, ticket: int) -> None:
-        """Its disk is slow: after a while all that runs in the VM waits for it, except in a stale node."""
+        """Stall the whole VM while a save is slow, except on a stale node."""
         if ticket == self.ticket and not self.stale:
             self.hold("writing")
 
     def saved_now(self) -> None:
-        """What it saved is on the disk: it goes on."""
-        assert self._saving is not None, "something is being written"
+        """Complete the pending save and continue."""
+        assert self._saving is not None, "no save is in progress"
         self.saved, effect = self._saving
         self.ticket, self._saving = 0, None
         self.has_saved(effect)
         if "writing" in self._holds:
             self.release("writing")
         else:
-            self._work_off()
+            self._process_queued()
 
     def has_saved(self, effect: ef.Save) -> None:
-        """Tell the judge what is on the node's disk, even if the node itself never heard that it is there."""
-        self._judged_as_itself(self._guests.judge.saved, self, effect)
+        """Report a completed save to the checker, even if the node never saw it complete."""
+        self._as_this_copy(self._guests.checker.saved, self, effect)
 
-    def _work_off(self) -> None:
-        """What has waited for its VM, or for its disk, comes in order; the groups it runs do not wait for the disk."""
-        life, at = self.life, 0
-        while at < len(self._waiting) and self.alive and self.life == life and not self.frozen:
+    def _process_queued(self) -> None:
+        """Process the queued events in order. Events for the node's groups do not wait for a pending save."""
+        run_id, at = self.run_id, 0
+        while at < len(self._waiting) and self.alive and self.run_id == run_id and not self.frozen:
             kind, event = self._waiting[at]
             if kind == "guest":
                 del self._waiting[at]
@@ -232,20 +232,20 @@ class GuestNode(Machine):
         if self.ticket:
             self.wait("node", event)
         else:
-            self._judged_as_itself(super()._event, event)
+            self._as_this_copy(super()._event, event)
 
     def _finish(self, core: NodeCore, effects: Sequence[ef.Effect], applied: int, votes: Quorums) -> None:
         if effects and isinstance(effects[-1], ef.Save):
-            effects = (*effects, ef.CancelTimer(""))  # so that something is left to do once it is saved
-        self._judged_as_itself(super()._finish, core, effects, applied, votes)
+            effects = (*effects, ef.CancelTimer(""))  # a no-op, so that the event finishes only after the save
+        self._as_this_copy(super()._finish, core, effects, applied, votes)
 
     def _perform(self, core: NodeCore, effects: Sequence[ef.Effect]) -> int:
-        """As every machine does, but nothing that follows a Save is performed before that is on the disk."""
-        life = self.life
+        """Execute effects like any machine, but stop after a `Save` until it has completed."""
+        run_id = self.run_id
         for done, effect in enumerate(effects):
             if self.crash_in is not None or self._freeze_in is not None:
                 self._count_down()
-            if self.life != life:
+            if self.run_id != run_id:
                 return len(effects)
             if self.frozen or self.ticket:
                 if self.batching:
@@ -256,15 +256,15 @@ class GuestNode(Machine):
             self.sent()
         return len(effects)
 
-    # stale nodes
+    # Stale nodes
 
     @property
     def stale(self) -> bool:
-        """Whether its VM was taken over, and this is its old life."""
+        """True if the VM has failed over and this is the old copy of the node."""
         return self._guests.machines[self.node] is not self
 
-    def _judged_as_itself(self, act: Callable[..., None], *arguments: Any) -> None:
-        """Let a node act under its own number: a stale node is judged by its own state, not by its successor's."""
+    def _as_this_copy(self, act: Callable[..., None], *arguments: Any) -> None:
+        """Call `act` with this copy registered as the node, so that a stale node is checked on its own state."""
         machines = self._guests.machines
         successor = machines[self.node]
         machines[self.node] = self
@@ -274,15 +274,15 @@ class GuestNode(Machine):
             machines[self.node] = successor
 
     def successor(self, saved: SavedState) -> GuestNode:
-        """The node in the VM that took over, while this one may still live."""
+        """Create the node that runs in the failed-over VM while this copy may still exist."""
         successor = GuestNode(self._guests, self.node, saved, self._write)
-        successor.life = self.life + LIVES_APART
-        successor.links = dict(self.links)  # what is cut stays cut
+        successor.run_id = self.run_id + RUN_ID_OFFSET
+        successor.links = dict(self.links)  # keep the cuts
         return successor
 
 
 class GuestNetwork(Network):
-    """The network of the guests: who speaks to a node may reach its old life, as long as that is awake."""
+    """The guest cluster's network. A message to a node may reach its stale copy, if that is running."""
 
     def __init__(self, world: GuestWorld, buses: tuple[str, ...]) -> None:
         super().__init__(world, world.machines, buses)
@@ -299,8 +299,8 @@ class GuestNetwork(Network):
         else:
             super()._received(sender, to, event)
 
-    def _heard(self, bus: str, sender: NodeId, beat: Heartbeat, to: NodeId) -> None:
-        super()._heard(bus, sender, beat, to)
+    def _heartbeat_arrives(self, bus: str, sender: NodeId, beat: Heartbeat, to: NodeId) -> None:
+        super()._heartbeat_arrives(bus, sender, beat, to)
         for stale in tuple(self._guests.stale_nodes):
             if to not in (NO_NODE, stale.node):
                 continue
@@ -310,7 +310,7 @@ class GuestNetwork(Network):
 
 
 class GuestWorld(Lab):
-    """A guest cluster. It has no time of its own: the host cluster's clock is everybody's."""
+    """A guest cluster. It uses the host cluster's clock and event queue."""
 
     def __init__(
         self, definition: ClusterDefinition, seed: int, hosts: HostWorld, write: Write, append_every_us: int
@@ -319,18 +319,16 @@ class GuestWorld(Lab):
         super().__init__(definition, seed, append_every_us=append_every_us)
         self.stale_nodes: list[GuestNode] = []
         self.nodes: dict[str, GuestNode] = {}
-        """The guest nodes by the names of their VMs."""
+        """The guest nodes by VM name."""
         for node in definition.nodes:
             made = GuestNode(self, node.id, founded(definition, node.id), write)
             self.machines[node.id] = self.nodes[node.name] = made
         self.network = GuestNetwork(self, tuple(self.network.buses))
 
     def at(self, when: int, run: Callable[..., None], *arguments: Any) -> None:
-        """Run something at an instant, not before now."""
         self._hosts.at(when, self._run, run, arguments)
 
     def after(self, delay: int, run: Callable[..., None], *arguments: Any) -> None:
-        """Run something later."""
         self._hosts.after(delay, self._run, run, arguments)
 
     def _run(self, run: Callable[..., None], arguments: tuple[Any, ...]) -> None:
@@ -339,17 +337,17 @@ class GuestWorld(Lab):
         run(*arguments)
 
     def start(self) -> None:
-        """Switch on what is no VM: the array and the clients. Nodes start when their VMs do."""
+        """Start the array and the clients. The nodes start when their VMs boot."""
         self.array.start()
         self.clients.start()
 
     def run_until(self, when: int) -> None:
-        """Let time pass in both clusters."""
+        """Advance both clusters to time `when`."""
         self._hosts.run_until(max(when, self._hosts.now))
         self.now = self._hosts.now
 
     def take_over(self, old: GuestNode, saved: SavedState) -> GuestNode:
-        """A VM has booted while its old life may go on one day on a frozen host."""
+        """Replace a node whose VM has booted elsewhere, keeping the old copy as a stale node."""
         successor = old.successor(saved)
         self.stale_nodes.append(old)
         self.machines[old.node] = self.nodes[old.name] = successor

@@ -1,7 +1,7 @@
-"""The host cluster of a nested lab: its hosts and VMs tell `VmListener` what becomes of each VM that is a guest node.
+"""The host cluster of a nested lab, which reports the state of each guest node's VM to a `VmListener`.
 
-Hosts and VMs behave as everywhere else. What runs inside a VM learns of its host only through the VM, which runs,
-stands still, goes on elsewhere, or is off.
+Hosts and VMs behave as in any other lab. A guest node sees its host only through its VM, which runs, stalls, moves or
+stops.
 """
 
 from __future__ import annotations
@@ -21,48 +21,48 @@ from sim.world.machine import Machine
 from sim.world.vm import Clients, Host, SimGuest, guest_of
 
 JOURNAL_BLOCKS: Final = 32_768
-"""Size of each VM's disk: a guest node saves all that it must remember there, next to what clients write."""
+"""Size of each VM's disk, which holds the guest node's saves as well as client writes."""
 
 
 class VmListener:
-    """Is told what becomes of the VMs. Does nothing with it; `NestedLab` overrides that."""
+    """Receives VM state changes. Implemented by `NestedLab`; the defaults do nothing."""
 
-    def lives_in(self, group: str) -> bool:
-        """Whether a guest node runs in this VM."""
+    def has_guest_node(self, group: str) -> bool:
+        """Return True if a guest node runs in this VM."""
         return False
 
     def came_up(self, sim: HostedVm, effect: gio.Online) -> None:
-        """A VM serves: it has booted, or goes on from its memory."""
+        """Called when a VM has booted or resumed from its memory."""
 
     def held(self, sim: HostedVm, why: str) -> None:
-        """A VM stands still."""
+        """Called when a VM stalls."""
 
     def released(self, sim: HostedVm, why: str) -> None:
-        """A VM goes on where it was."""
+        """Called when a stalled VM continues."""
 
     def left(self, sim: HostedVm) -> None:
-        """A VM is off here, and its memory is kept: it goes on from there."""
+        """Called when a VM has migrated away or been saved, keeping its memory."""
 
     def off(self, sim: HostedVm) -> None:
-        """A VM is off, and what was in its memory is gone."""
+        """Called when a VM has stopped and lost its memory."""
 
     def service_failed(self, sim: HostedVm) -> None:
-        """What a VM serves its clients with has crashed."""
+        """Called when the service in a VM has crashed."""
 
     def written(self, ticket: int, sequence: int) -> bool:
-        """A record is on the disk of a VM; whether it was a guest node's."""
+        """Handle a completed write. Return True if it was a guest node's save."""
         return False
 
     def refused(self, ticket: int, code: str) -> bool:
-        """A record will not be written; whether it was a guest node's."""
+        """Handle a refused write. Return True if it was a guest node's save."""
         return False
 
 
 class SystemDisk(InjectedFaults):
-    """What is wrong in the VM of a guest node: a failed application or a virus does not keep the node from saving."""
+    """Injected faults of a guest node's VM. An application failure or virus does not block the node's saves."""
 
     def filtered(self, event: gio.GuestEvent) -> tuple[gio.GuestEvent | None, tuple[gio.Refuse, ...]]:
-        """As for every VM, but what the node itself saves is refused only if the disk is full or the VM hangs."""
+        """Filter events as usual, but refuse the node's saves only if the disk is full or the VM hangs."""
         own = isinstance(event, gio.Append) and event.ticket < 0 and self.health is not VmHealth.SILENT
         if own and not self.damage & Damage.DISK_FULL:
             return event, ()
@@ -70,7 +70,7 @@ class SystemDisk(InjectedFaults):
 
 
 class HostedVm(SimGuest):
-    """A VM in which a guest node runs."""
+    """A VM that contains a guest node."""
 
     __slots__ = ("_listener",)
 
@@ -81,16 +81,15 @@ class HostedVm(SimGuest):
 
     @property
     def machine(self) -> Host:
-        """The host that it runs on."""
         return self._machine
 
     @property
-    def lives(self) -> bool:
-        """Whether it is still there on its host, which may be frozen."""
+    def exists(self) -> bool:
+        """True if the VM still exists on its host, which may be frozen."""
         return self._machine.alive and not self._over
 
     def handle(self, event: gio.GuestEvent) -> None:
-        """As every VM does; from the moment it is saved or paused, what runs in it stands still too."""
+        """Handle an event, stalling the guest node while the VM is saved or paused."""
         if self._over:
             return
         if isinstance(event, gio.Save | gio.Pause):
@@ -127,7 +126,7 @@ class HostedVm(SimGuest):
 
 
 class HostMachine(Machine):
-    """A host some of whose VMs are guest nodes."""
+    """A host whose VMs may contain guest nodes."""
 
     def __init__(self, world: HostWorld, node: NodeId) -> None:
         self._listener = world.listener
@@ -138,12 +137,12 @@ class HostMachine(Machine):
         return [sim for sim in self.guests.values() if isinstance(sim, HostedVm)]
 
     def _switch_on(self, effect: ef.StartVm) -> SimGuest:
-        if self._listener.lives_in(effect.group):
+        if self._listener.has_guest_node(effect.group):
             return HostedVm(self._hosts, self, effect)
         return super()._switch_on(effect)
 
     def kill(self) -> None:
-        """SIGKILL: all that runs in its VMs dies with it."""
+        """Kill the host and the guest nodes in its VMs."""
         hosted = self._hosted()
         super().kill()
         for sim in hosted:
@@ -155,36 +154,36 @@ class HostMachine(Machine):
         super()._begin(how)
 
     def freeze(self, effects: int = 0) -> None:
-        """SIGSTOP, and whatever runs in its VMs stands still as well."""
+        """Freeze the host and the guest nodes in its VMs."""
         super().freeze(effects)
-        self._stand_still()
+        self._stall_guests()
 
     def _count_down(self) -> None:
         super()._count_down()
-        self._stand_still()
+        self._stall_guests()
 
-    def _stand_still(self) -> None:
+    def _stall_guests(self) -> None:
         if self.frozen:
             for sim in self._hosted():
                 self._listener.held(sim, "host")
 
     def thaw(self) -> None:
-        """SIGCONT: the host and what runs in its VMs go on, in either order."""
+        """Thaw the host and its guest nodes, in random order."""
         hosted = self._hosted() if self.frozen else []
         guests_first = bool(hosted) and self._hosts.random.random() < 0.5
         if guests_first:
-            self._go_on(hosted)
+            self._release_guests(hosted)
         super().thaw()
         if not guests_first and not self.frozen:
-            self._go_on(hosted)
+            self._release_guests(hosted)
 
-    def _go_on(self, hosted: list[HostedVm]) -> None:
+    def _release_guests(self, hosted: list[HostedVm]) -> None:
         for sim in hosted:
-            if sim.lives:
+            if sim.exists:
                 self._listener.released(sim, "host")
 
     def break_vm(self, group: str, how: str) -> None:
-        """A VM hangs, and what runs in it with it; or what it serves its clients with crashes."""
+        """Inject a VM fault, and stall or kill the guest node accordingly."""
         super().break_vm(group, how)
         sim = self.guests.get(group)
         if self.alive and isinstance(sim, HostedVm):
@@ -195,19 +194,17 @@ class HostMachine(Machine):
 
 
 class HostClients(Clients):
-    """Clients, and guest nodes that save what they must remember on the disks of their VMs."""
+    """Routes write results to the clients or, for saves, to the guest nodes."""
 
     def __init__(self, world: HostWorld, every_us: int) -> None:
         super().__init__(world, every_us)
         self._listener = world.listener
 
     def acknowledged(self, group: str, ticket: int, sequence: int) -> None:
-        """A record is on the LUN."""
         if not self._listener.written(ticket, sequence):
             super().acknowledged(group, ticket, sequence)
 
     def refused(self, group: str, ticket: int, code: str) -> None:
-        """A record will not be written, or perhaps has been."""
         if not self._listener.refused(ticket, code):
             super().refused(group, ticket, code)
 

@@ -1,9 +1,9 @@
-"""Two clusters on one clock: the nodes of the guest cluster run in VMs of the host cluster.
+"""Two clusters on one clock: the guest cluster's nodes run in VMs of the host cluster.
 
-What becomes of a VM becomes of the guest node in it. What a guest node saves is a record on its VM's disk, so that
-whatever fences the VM fences the node. Neither cluster's core knows of the other.
+A guest node shares the fate of its VM. Its saves are records on the VM's disk, so fencing the VM also fences the node.
+Neither cluster's cores know about the other cluster.
 
-Each cluster has a judge of its own. Judged here is what lies between them: no old life of a node saves anything once
+Each cluster has its own checker. This module checks the one invariant between them: a stale node saves nothing after
 its VM has booted elsewhere.
 """
 
@@ -23,63 +23,60 @@ from .guest_nodes import GuestNode, GuestWorld
 from .hosts import HostedVm, HostWorld, VmListener
 
 MARK: Final = b"saved "
-"""The beginning of every record that a guest node saves."""
+"""Prefix of every record that a guest node saves."""
 
 
 class NestedLab(VmListener):
-    """A host cluster, and a guest cluster in those of its VMs that have the names of its nodes."""
+    """A host cluster, and a guest cluster whose nodes run in the VMs of the same name."""
 
     def __init__(self, hosts: ClusterDefinition, guests: ClusterDefinition, seed: int, append_every_us: int) -> None:
         self._names = {node.name for node in guests.nodes}
         self._disks = {group.name: group for group in hosts.groups if group.name in self._names}
-        assert len(self._disks) == len(self._names), "each guest node lives in a VM of its name"
+        assert len(self._disks) == len(self._names), "each guest node needs a VM of the same name"
         self.hosts = HostWorld(hosts, seed, self, append_every_us)
         self.guests = GuestWorld(guests, seed, self.hosts, self.write, append_every_us)
         self.counts = {"stale_nodes": 0, "refused saves": 0, "moved nodes": 0, "saves": 0}
         self._tickets = 0
         self._writing: dict[int, GuestNode] = {}
         self._kept: dict[bytes, tuple[SavedState, ef.Save]] = {}
-        """The saved state that each record stands for: there is no room for it in the record itself."""
-        self._unheard: set[bytes] = set()
-        """Records of which no node has heard that they are on its disk."""
+        """The saved state that each record represents. It is too large to fit in the record."""
+        self._unacknowledged: set[bytes] = set()
+        """Records whose completion no node has seen."""
         self._booted_at: dict[str, int] = {}
-        """The record with which the newest life of each VM began."""
+        """The journal sequence number at which each VM last booted or resumed."""
 
     def start(self) -> None:
-        """Switch everything on."""
         self.hosts.start()
         self.guests.start()
 
     def run_until(self, when: int) -> None:
-        """Let time pass."""
         self.guests.run_until(when)
 
     def problems(self) -> list[str]:
-        """Why not all is well: at either level, or because an old life goes on."""
-        found = [f"hosts: {problem}" for problem in self.hosts.judge.problems()]
-        found += [f"guests: {problem}" for problem in self.guests.judge.problems()]
-        found += [f"the old life of {stale.name} goes on" for stale in self.guests.stale_nodes if stale.alive]
+        """Return the liveness problems of both clusters, and any stale nodes that are still running."""
+        found = [f"hosts: {problem}" for problem in self.hosts.checker.problems()]
+        found += [f"guests: {problem}" for problem in self.guests.checker.problems()]
+        found += [f"a stale copy of {stale.name} is still running" for stale in self.guests.stale_nodes if stale.alive]
         return found
 
-    # what becomes of the VMs
+    # VmListener hooks
 
-    def lives_in(self, group: str) -> bool:
-        """Whether a guest node runs in this VM."""
+    def has_guest_node(self, group: str) -> bool:
         return group in self._names
 
-    def _living_in(self, sim: HostedVm) -> GuestNode | None:
-        """The node that runs in this very VM; it may be a stale node."""
+    def _node_in(self, sim: HostedVm) -> GuestNode | None:
+        """Return the node, possibly a stale one, that runs in this VM instance."""
         self.guests.now = self.hosts.now
         node = self.guests.nodes[sim.group]
-        return next((each for each in (node, *self.guests.stale_nodes) if each.body is sim), None)
+        return next((each for each in (node, *self.guests.stale_nodes) if each.vm is sim), None)
 
     def came_up(self, sim: HostedVm, effect: gio.Online) -> None:
-        """The VM has booted: its node starts from the disk. Or it goes on from its memory, and its node with it."""
+        """Start the node from the disk if the VM booted, or continue it if the VM resumed from memory."""
         self.guests.now = self.hosts.now
         node = self.guests.nodes[sim.group]
         self._booted_at[sim.group] = sim.guest.sequence
-        body = node.body
-        elsewhere = body is not None and body.lives
+        vm = node.vm
+        elsewhere = vm is not None and vm.exists
         if effect.resumed or effect.restored:
             node.resume(sim)
             self.counts["moved nodes"] += 1
@@ -89,84 +86,79 @@ class NestedLab(VmListener):
             node = self.guests.take_over(node, saved)
             self.counts["stale_nodes"] += 1
         elif node.alive:
-            node.kill()  # its memory was kept, and is of no use any more
+            node.kill()  # the VM booted instead of resuming, so its saved memory is discarded
         node.boot(sim, saved)
 
     def held(self, sim: HostedVm, why: str) -> None:
-        """A VM stands still."""
-        node = self._living_in(sim)
+        node = self._node_in(sim)
         if node is not None:
             node.hold(why)
 
     def released(self, sim: HostedVm, why: str) -> None:
-        """A VM goes on where it was."""
-        node = self._living_in(sim)
+        node = self._node_in(sim)
         if node is not None:
             node.release(why)
 
     def left(self, sim: HostedVm) -> None:
-        """A VM is off here, and its memory is kept."""
-        node = self._living_in(sim)
+        node = self._node_in(sim)
         if node is not None and node.stale:
             self._end(node)
         elif node is not None:
             node.hold("move")
 
     def off(self, sim: HostedVm) -> None:
-        """A VM is off."""
-        node = self._living_in(sim)
+        node = self._node_in(sim)
         if node is not None and node.moving and not node.stale:
-            node.body = None
+            node.vm = None
         elif node is not None:
             self._end(node)
 
     def _end(self, node: GuestNode) -> None:
         node.kill()
-        node.body = None
+        node.vm = None
         if node in self.guests.stale_nodes:
             self.guests.stale_nodes.remove(node)
 
     def service_failed(self, sim: HostedVm) -> None:
-        """The cluster service in a VM has crashed."""
-        node = self._living_in(sim)
+        node = self._node_in(sim)
         if node is not None:
             node.kill()
 
-    # what guest nodes save
+    # Guest node saves
 
     def write(self, node: GuestNode, saved: SavedState, save: ef.Save) -> None:
-        """Write a record that stands for a saved state to the disk of a node's VM."""
-        self._tickets -= 1  # clients count upwards
+        """Write a record that represents `saved` to the disk of the node's VM."""
+        self._tickets -= 1  # negative, to stay distinct from client tickets
         node.ticket = self._tickets
-        if node.body is None or not node.body.lives:
-            return  # its VM is just ending
+        if node.vm is None or not node.vm.exists:
+            return  # the VM is shutting down
         payload = MARK + b"%d" % -self._tickets
         self._kept[payload] = saved, save
-        self._unheard.add(payload)
+        self._unacknowledged.add(payload)
         self._writing[self._tickets] = node
-        node.body.deliver(gio.Append(self._tickets, payload))
+        node.vm.deliver(gio.Append(self._tickets, payload))
 
     def written(self, ticket: int, sequence: int) -> bool:
-        """A record is on the disk of a VM; whether it was a guest node's."""
+        """Complete a guest node's save, checking that it does not come from a fenced stale node."""
         node = self._writing.pop(ticket, None)
         if node is None:
             return ticket < 0
         self.guests.now = self.hosts.now
         payload = MARK + b"%d" % -ticket
-        self.hosts.judge.acknowledged(node.name, sequence, payload)
+        self.hosts.checker.acknowledged(node.name, sequence, payload)
         if node.stale and sequence > self._booted_at[node.name]:
-            raise self.guests.broken(
-                f"the old life of {node.name} saved record {sequence}, "
+            raise self.guests.violation(
+                f"a stale copy of {node.name} saved record {sequence}, "
                 f"after its VM had booted elsewhere with record {self._booted_at[node.name]}"
             )
         if node.ticket == ticket:
-            self._unheard.discard(payload)
+            self._unacknowledged.discard(payload)
             self.counts["saves"] += 1
             node.saved_now()
         return True
 
     def refused(self, ticket: int, code: str) -> bool:
-        """A record will not be written. Where its VM goes on elsewhere it is written there; else the node is over."""
+        """Kill the node whose save was refused, unless its VM is moving or stopping."""
         node = self._writing.pop(ticket, None)
         if node is None:
             return ticket < 0
@@ -177,7 +169,7 @@ class NestedLab(VmListener):
         return True
 
     def _on_disk(self, sim: HostedVm, node: GuestNode) -> SavedState:
-        """The newest saved state on the disk of a VM that has just booted; the first one where there is none."""
+        """Return the newest saved state on a booting VM's disk, or the initial state if there is none."""
         group = self._disks[sim.group]
         medium = self.hosts.array.media[group.lun]
         for sequence in range(sim.guest.sequence, 0, -1):
@@ -185,9 +177,9 @@ class NestedLab(VmListener):
             record = decode(medium[at : at + BLOCK_BYTES])
             if record is not None and record.payload.startswith(MARK):
                 saved, save = self._kept[record.payload]
-                if record.payload in self._unheard:
-                    self._unheard.discard(record.payload)
-                    before, node.saved = node.saved, saved  # judged as it is on the disk
+                if record.payload in self._unacknowledged:
+                    self._unacknowledged.discard(record.payload)
+                    before, node.saved = node.saved, saved  # the checker must see the state on disk
                     node.has_saved(save)
                     node.saved = before
                 return saved
@@ -195,6 +187,6 @@ class NestedLab(VmListener):
 
 
 def _place(group: GroupDefinition, sequence: int) -> int:
-    """The block of a record on the LUN of its VM."""
+    """Return the LBA of a journal record on its VM's LUN."""
     first = group.extent.disk_first if group.extent is not None else 0
     return first + JOURNAL_LBA + sequence - 1

@@ -1,1 +1,1 @@
-"""Scenario files played in virtual time."""
+"""Runs scenario files in virtual time."""

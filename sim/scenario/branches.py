@@ -1,6 +1,6 @@
-"""What if: a history is played again up to an instant, and goes on from there in another way.
+"""What-if branches: replays a history up to a point, then continues it differently.
 
-The same lab, seed and faults at the same times give the same history: nothing else has to be kept of it.
+The lab, the seed and the timed faults fully determine a history, so no other state is stored.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from model.scenario.faults import Fault
 from model.scenario.scenario import Scenario
 from sim.faults.injector import NoSuchTarget
 from sim.faults.schedule import ScheduledFault
-from sim.world.interface import Broken
+from sim.world.interface import InvariantViolation
 
 from .cluster import OneCluster, TwoClusters
 
 APART_S: Final = 20
-"""Between two faults that bring a lab to where it is, times time_scale: each is noticed, and votes have changed."""
-LOOK_EVERY_US: Final = US_PER_S // 4
+"""Gap between setup faults, scaled by `time_scale`: long enough for detection and vote changes."""
+POLL_US: Final = US_PER_S // 4
 
 
 @dataclass(frozen=True, slots=True)
-class Start:
-    """Where branches leave a history. `scenario`: its lab, whose own steps are not played.
+class BranchPoint:
+    """The point at which branches leave a history, `at_us` microseconds after the lab started.
 
-    `faults`: everything that was done to the lab, also after `at_us`, the microseconds since it was switched on.
+    `scenario` supplies only the lab; its steps are ignored. `faults` lists all faults, including those after `at_us`.
     """
 
     scenario: Scenario
@@ -41,10 +41,13 @@ class Start:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What is otherwise in a branch.
+    """How a branch differs from the original history.
 
-    `faults` happen where it begins. `witness` (none, disk, file share, cloud) and `profile` are so from when the lab
-    was switched on; "": as they were. `later`: whether what was done to the lab later happens here as well.
+    Attributes:
+        faults: Faults injected at the branch point.
+        witness: "none", "disk", "file share" or "cloud", applied from the start; "" keeps the original.
+        profile: The Windows Server profile, applied from the start; "" keeps the original.
+        later: Whether the original faults after the branch point are also injected.
     """
 
     faults: tuple[Fault, ...] = ()
@@ -55,7 +58,7 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Branch:
-    """What came of it. `problem`: the invariant that broke, "" for none."""
+    """The result of a branch. `problem` describes the violated invariant, or is ""."""
 
     definition: ClusterDefinition
     facts: tuple[Fact, ...]
@@ -65,40 +68,39 @@ class Branch:
     problem: str = ""
 
 
-def play(start: Start, change: Change, for_us: int) -> Branch:
-    """Play the history anew with this change, and `for_us` virtual microseconds on from where the branch begins."""
+def play(start: BranchPoint, change: Change, for_us: int) -> Branch:
+    """Replay the history with `change`, until `for_us` virtual microseconds after the branch point."""
     definition = changed(start.scenario.definition, change)
-    story = _Story(replace(start.scenario, definition=definition), start.seed)
+    replay = _Replay(replace(start.scenario, definition=definition), start.seed)
     before = [each for each in start.faults if each.at_us <= start.at_us]
     after = [each for each in start.faults if each.at_us > start.at_us] if change.later else []
     now = [ScheduledFault(start.at_us, fault) for fault in change.faults]
     end = start.at_us + for_us
-    problem = story.played([*before, *now, *(each for each in after if each.at_us <= end)], end)
-    return Branch(definition, story.lab.facts(), tuple(story.performed), start.at_us, story.lab.now, problem)
+    problem = replay.played([*before, *now, *(each for each in after if each.at_us <= end)], end)
+    return Branch(definition, replay.lab.facts(), tuple(replay.performed), start.at_us, replay.lab.now, problem)
 
 
-def play_all(start: Start, changes: Sequence[Change], for_us: int) -> list[Branch]:
-    """Several branches of one history."""
+def play_all(start: BranchPoint, changes: Sequence[Change], for_us: int) -> list[Branch]:
     return [play(start, change, for_us) for change in changes]
 
 
-def brought_to(definition: ClusterDefinition, deviations: Iterable[Fault]) -> Start:
-    """A lab that was well and to which all this has happened, one after the other: how a running one is taken up."""
+def branch_point_after(definition: ClusterDefinition, deviations: Iterable[Fault]) -> BranchPoint:
+    """Reproduce a running lab's state: start a healthy lab and inject `deviations` one at a time."""
     scenario = Scenario("now", "", definition, ())
-    story, scale = _Story(scenario, 1), definition.properties.time_scale
-    story.lab.start()
-    limit = int(story.lab.healthy_within_s * scale * US_PER_S)
-    while story.lab.problems() and story.lab.now < limit:
-        story.lab.run_until(story.lab.now + LOOK_EVERY_US)
+    replay, scale = _Replay(scenario, 1), definition.properties.time_scale
+    replay.lab.start()
+    limit = int(replay.lab.healthy_within_s * scale * US_PER_S)
+    while replay.lab.problems() and replay.lab.now < limit:
+        replay.lab.run_until(replay.lab.now + POLL_US)
     for fault in deviations:
-        story.lab.run_until(story.lab.now + int(APART_S * scale * US_PER_S))
-        story.inject(fault)
-    story.lab.run_until(story.lab.now + int(2 * APART_S * scale * US_PER_S))
-    return Start(scenario, tuple(story.performed), story.lab.now)
+        replay.lab.run_until(replay.lab.now + int(APART_S * scale * US_PER_S))
+        replay.inject(fault)
+    replay.lab.run_until(replay.lab.now + int(2 * APART_S * scale * US_PER_S))
+    return BranchPoint(scenario, tuple(replay.performed), replay.lab.now)
 
 
 def changed(definition: ClusterDefinition, change: Change) -> ClusterDefinition:
-    """The lab with another witness or another version; what its file says of other properties stays."""
+    """Apply the change's witness and profile, keeping the lab's own property overrides."""
     if change.profile:
         was, usual = definition.properties, defaults(definition.properties.profile)
         names = [field.name for field in fields(was) if field.name != "profile"]
@@ -113,8 +115,8 @@ def changed(definition: ClusterDefinition, change: Change) -> ClusterDefinition:
     return definition
 
 
-class _Story:
-    """One history under way."""
+class _Replay:
+    """Replays one history."""
 
     def __init__(self, scenario: Scenario, seed: int) -> None:
         guests = scenario.guests
@@ -122,19 +124,19 @@ class _Story:
         self.performed: list[ScheduledFault] = []
 
     def played(self, faults: Iterable[ScheduledFault], end_us: int) -> str:
-        """Play from the start to the end; returns what broke an invariant."""
+        """Run from the start until `end_us`. Return the violation message, or ""."""
         try:
             self.lab.start()
             for scheduled in faults:
                 self.lab.run_until(max(scheduled.at_us, self.lab.now))
                 self.inject(scheduled.fault)
             self.lab.run_until(end_us)
-        except Broken as error:
+        except InvariantViolation as error:
             return str(error)
         return ""
 
     def inject(self, fault: Fault) -> None:
-        """Make a fault; one whose target does not exist here does not happen."""
+        """Inject a fault, skipping it if its target does not exist in this branch."""
         try:
             self.performed.append(ScheduledFault(self.lab.now, self.lab.inject(fault)))
         except NoSuchTarget:

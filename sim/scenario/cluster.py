@@ -1,6 +1,6 @@
-"""The simulated cluster of a scenario, with its guest cluster if it has one: faults go in, observations come out.
+"""Injects a scenario's faults into its simulated cluster, and guest cluster if any, and observes the result.
 
-Does so when it is told to; `model.scenario` judges what an observation means.
+`model.scenario` decides whether an observation meets an expectation.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from model.scenario.faults import LAB_WIDE_FAULTS, Fault, FaultKind
 from model.scenario.guest_cluster import merge_observations, targets_guests
 from model.scenario.scenario import GroupObservation, Observation, Scenario
 from node.core.status import shown_node_state, shown_state
-from sim.checkers.lab import Lab, Sides
-from sim.checkers.liveness import Joining, Keeping, Majority
+from sim.checkers.lab import Lab, PartitionChecker
+from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker
 from sim.faults.injector import FaultInjector
 from sim.nested.run_seed import OF_THE_ARRAY
 from sim.nested.world import NestedLab
@@ -26,8 +26,8 @@ from .health import client_error, lab_state
 HEALTHY_WITHIN_S = 60
 
 
-class Level:
-    """One cluster, and what injects faults into it."""
+class SimulatedCluster:
+    """One cluster and its fault injector."""
 
     def __init__(self, world: Lab) -> None:
         self.world = world
@@ -37,8 +37,7 @@ class Level:
         """Return the reasons why this cluster is not healthy."""
         return [problem.text for problem in health.problems(lab_state(self.world))]
 
-    def look(self) -> Observation:
-        """What is seen of it now."""
+    def observe(self) -> Observation:
         leader, world = self.injector.leader(), self.world
         running: dict[str, list[str]] = {}
         unserved: set[str] = set()
@@ -49,7 +48,7 @@ class Level:
                     unserved |= {name} if client_error(world, machine, name) else set()
             for name in sorted(machine.monitor.groups()) if not machine.frozen else ():
                 running.setdefault(name, []).append(machine.name)
-        refused = frozenset(world.judge.refused)
+        refused = frozenset(world.checker.refused)
         names = {initiator_name(m.name): m.name for m in world.machines.values()}
         seen = frozenset(names[name] for name in refused if name in names)
         where = {name: tuple(nodes) for name, nodes in running.items()}
@@ -65,69 +64,61 @@ class Level:
 
 
 class OneCluster:
-    """The lab of a scenario without a guest cluster."""
-
     healthy_within_s = HEALTHY_WITHIN_S
 
     def __init__(self, scenario: Scenario, seed: int) -> None:
         every_us = int(scenario.requests_every_s * US_PER_S)
-        self._level = Level(Lab(scenario.definition, seed, append_every_us=every_us))
+        self._level = SimulatedCluster(Lab(scenario.definition, seed, append_every_us=every_us))
 
     def start(self) -> None:
-        """Switch everything on."""
+        """Start the lab and its liveness checkers."""
         self._level.world.start()
-        Sides(self._level.world)
-        Joining(self._level.world)
-        Keeping(self._level.world)
-        Majority(self._level.world)
+        PartitionChecker(self._level.world)
+        JoinChecker(self._level.world)
+        WitnessReleaseChecker(self._level.world)
+        MajorityChecker(self._level.world)
 
     @property
     def now(self) -> int:
-        """Microseconds since it was switched on."""
+        """Microseconds since the lab started."""
         return self._level.world.now
 
     def run_until(self, when: int) -> None:
-        """Let time pass."""
         self._level.world.run_until(when)
 
     def problems(self) -> list[str]:
         """Return why the lab is not healthy or, if it is, what the liveness checker still finds."""
-        return self._level.problems() or self._level.world.judge.problems()
+        return self._level.problems() or self._level.world.checker.problems()
 
     def waits_for(self, fault: Fault | None) -> str:
         """Return what must finish before `fault` is made; see `FaultInjector.waits_for`."""
         return self._level.injector.waits_for(fault)
 
     def inject(self, fault: Fault) -> Fault:
-        """Make one fault; returns it with the name of whom it hit. Raises NoSuchTarget."""
-        fault = self._level.injector.named(fault)
+        """Inject a fault and return it with its target resolved. Raises NoSuchTarget."""
+        fault = self._level.injector.resolve(fault)
         self._level.injector.inject(fault)
         return fault
 
     @property
     def other_side(self) -> tuple[str, ...]:
-        """Names of the nodes that the last partition did not name."""
+        """The nodes on the other side of the last partition."""
         return self._level.injector.other_side
 
-    def look(self) -> Observation:
-        """What is seen now."""
-        return self._level.look()
+    def observe(self) -> Observation:
+        return self._level.observe()
 
     def facts(self) -> tuple[Fact, ...]:
-        """What has been decided."""
         return tuple(self._level.world.facts)
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Plays a scenario with a guest cluster: each fault hits the cluster that it is meant for, and a look shows both.
-#
-# A fault of a wire or of the array that both clusters use hits both.
+# Faults on the links and the array that both clusters use.
 
 SHARED: Final = LAB_WIDE_FAULTS | OF_THE_ARRAY | {FaultKind.BUS_KILL, FaultKind.BUS_START}
 
 
 class TwoClusters:
-    """The hosts of a scenario, and the cluster of some of their VMs."""
+    """The lab of a scenario with a guest cluster. Each fault goes to the cluster that it targets, or to both."""
 
     healthy_within_s = 120
 
@@ -135,22 +126,20 @@ class TwoClusters:
         every_us = int(scenario.requests_every_s * US_PER_S)
         self._definition = guests
         self._nested = NestedLab(scenario.definition, guests, seed, every_us)
-        self._hosts, self._guests = Level(self._nested.hosts), Level(self._nested.guests)
+        self._hosts, self._guests = SimulatedCluster(self._nested.hosts), SimulatedCluster(self._nested.guests)
         self._partitioned = self._hosts
 
     def start(self) -> None:
-        """Switch everything on."""
         self._nested.start()
-        Sides(self._nested.hosts)
-        Sides(self._nested.guests)
+        PartitionChecker(self._nested.hosts)
+        PartitionChecker(self._nested.guests)
 
     @property
     def now(self) -> int:
-        """Microseconds since it was switched on."""
+        """Microseconds since the lab started."""
         return self._nested.hosts.now
 
     def run_until(self, when: int) -> None:
-        """Let time pass in both."""
         self._nested.run_until(when)
 
     def problems(self) -> list[str]:
@@ -162,14 +151,14 @@ class TwoClusters:
         level = self._guests if fault is not None and targets_guests(fault, self._definition) else self._hosts
         return level.injector.waits_for(fault) or self._guests.injector.waits_for(None)
 
-    def inject(self, asked: Fault) -> Fault:
-        """Make one fault; returns it as it was asked for. Raises NoSuchTarget."""
-        fault = asked
+    def inject(self, original: Fault) -> Fault:
+        """Inject a fault and return it unchanged. Raises NoSuchTarget."""
+        fault = original
         if fault.kind is FaultKind.KILL and targets_guests(fault, self._definition):
-            # The process of a guest node is what runs in its VM, and the VM ends with it.
+            # Killing a guest node's process also ends its VM.
             node = self._guests.injector.machine(fault.target)
             if not node.alive:
-                return asked
+                return original
             fault = Fault(FaultKind.CRASH_VM, node.name)
         level = self._guests if targets_guests(fault, self._definition) else self._hosts
         if fault.kind is FaultKind.PARTITION:
@@ -179,17 +168,16 @@ class TwoClusters:
             self._nested.guests.disturbances.disturbed()
             if fault.kind in SHARED and (fault.kind is not FaultKind.HEAL or not fault.target):
                 self._guests.injector.inject(fault)
-        return asked
+        return original
 
     @property
     def other_side(self) -> tuple[str, ...]:
-        """Names of the nodes that the last partition did not name."""
+        """The nodes on the other side of the last partition."""
         return self._partitioned.injector.other_side
 
-    def look(self) -> Observation:
-        """What is seen now."""
-        return merge_observations(self._hosts.look(), self._guests.look())
+    def observe(self) -> Observation:
+        return merge_observations(self._hosts.observe(), self._guests.observe())
 
     def facts(self) -> tuple[Fact, ...]:
-        """What has been decided in both, in its order."""
+        """Return the facts of both clusters in time order."""
         return tuple(sorted([*self._nested.hosts.facts, *self._nested.guests.facts], key=lambda fact: fact.at))

@@ -1,1 +1,1 @@
-"""The simulated world: clock, network, array, machines and clients around the real cores."""
+"""The simulated environment of the real cores: clock, network, array, machines and clients."""

@@ -1,7 +1,7 @@
-"""The simulated array and the paths of nodes to it.
+"""The simulated array, which runs the real array core, and the nodes' paths to it.
 
-Drives the array's real core. A path is one stream and keeps its order. When a session breaks, everything outstanding on
-it is answered UNKNOWN; a new login of the same nexus makes the array drop what is still under way on the old session.
+Each path is an ordered stream. When a session breaks, its outstanding commands complete as UNKNOWN. A new login on the
+same nexus makes the array drop commands still in flight on the old session.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ NO_INCARNATION = -1
 OPERATOR = Nexus("iqn.2026-01.lab.hvcluster:operator", PathName("A"))
 
 Batch = list[tuple[int, LunId, Command]]
-"""Commands that travel together, each with its tag and unit."""
+"""Commands sent together, each with its tag and LUN."""
 
 
 class SimArray:
-    """The array's process and its medium."""
+    """The array process and its media."""
 
     def __init__(self, world: Simulation) -> None:
         self._world = world
@@ -42,9 +42,9 @@ class SimArray:
         self.crash_in: int | None = None
         self._sessions = 0
         self._blank: set[LunId] = set()
-        """LUNs that were never written. To read their media would make the kernel map each page."""
+        """LUNs that were never written. Reading their media would make the kernel map every page."""
         self._cache: dict[tuple[LunId, int], bytes] = {}
-        """What blocks held before writes that nobody has asked to be flushed: power loss may bring it back."""
+        """Previous contents of blocks with unflushed writes. A power loss may restore them."""
         self._performs: dict[type, Callable[[Any], None]] = {
             array_io.Respond: self._respond,
             array_io.JournalEntry: world.watcher.journal,
@@ -57,7 +57,7 @@ class SimArray:
         }
 
     def start(self) -> None:
-        """First start: make the LUNs and let every node see them."""
+        """Start for the first time: create the LUNs and unmask them for every node."""
         definition = self._world.definition
         self.alive = True
         luns = [(group.lun, self._world.lun_blocks) for group in definition.groups if group.extent is None]
@@ -72,7 +72,7 @@ class SimArray:
                 self.feed(array_io.Unmask(0, lun, initiator_name(node.name)))
 
     def kill(self) -> None:
-        """SIGKILL: sessions and everything in memory are gone; written blocks are not, nor registrations with APTPL."""
+        """Simulate SIGKILL. Sessions are lost; written blocks and APTPL registrations survive."""
         if not self.alive:
             return
         self.alive = False
@@ -82,7 +82,7 @@ class SimArray:
             links[session].broken()
 
     def lose_power(self) -> None:
-        """Everything in memory is gone, and about half of the blocks that were written but not flushed."""
+        """Kill the array and roll back about half of the unflushed blocks."""
         self.kill()
         for (lun, block), before in self._cache.items():
             if self._world.random.random() < 0.5 and lun in self.media:
@@ -98,7 +98,7 @@ class SimArray:
         self._world.watcher.powered_on()
 
     def login(self, link: Link, nexus: Nexus) -> int | None:
-        """A new session for a nexus, or None when the array is not there."""
+        """Return a new session id for the nexus, or None if the array is down."""
         if not self.alive:
             return None
         self._sessions += 1
@@ -111,14 +111,13 @@ class SimArray:
             self.feed(array_io.Logout(session))
 
     def receive(self, session: int, commands: Batch) -> None:
-        """Commands arrive on a session."""
         for tag, lun, command in commands:
             if not self.alive:
                 return
             self.feed(array_io.CommandReceived(session, tag, lun, command))
 
     def from_operator(self, lun: LunId, *commands: Command) -> None:
-        """An operator's tool logs in, reads the unit attentions away, sends commands and leaves."""
+        """Send commands in a temporary operator session, after clearing its unit attentions."""
         self._sessions += 1
         self.feed(array_io.Unmask(0, lun, OPERATOR.initiator))
         self.feed(array_io.Login(OPERATOR, self._sessions))
@@ -126,7 +125,7 @@ class SimArray:
         self.feed(array_io.Logout(self._sessions))
 
     def put(self, lun: LunId, where: slice, data: bytes) -> None:
-        """An operator copies bytes onto a medium, past all reservations."""
+        """Copy bytes directly onto a LUN, bypassing reservations."""
         self._blank.discard(lun)
         self.media[lun][where] = data
 
@@ -142,13 +141,13 @@ class SimArray:
                     self.kill()
                     return
             perform = self._performs.get(type(effect))
-            if perform is not None:  # the other effects answer an administrator, whom the simulator does not have
+            if perform is not None:  # the other effects are replies to management requests, which are not simulated
                 perform(effect)
 
     def _respond(self, effect: array_io.Respond) -> None:
         link = self.links.get(effect.session)
         if link is not None:
-            link.answer_leaves(effect.tag, effect.result)
+            link.send_result(effect.tag, effect.result)
 
     def _write(self, effect: array_io.WriteBlocks) -> None:
         at = effect.lba * BLOCK_BYTES
@@ -160,7 +159,7 @@ class SimArray:
         medium[at : at + len(effect.data)] = effect.data
 
     def _tear(self, effect: array_io.WriteBlocks) -> None:
-        """The crash comes in the middle of a write: some of its first blocks are on the medium."""
+        """Simulate a torn write: only a random prefix of the blocks reaches the medium."""
         blocks = len(effect.data) // BLOCK_BYTES
         done = self._world.random.randrange(blocks + 1)
         if done:
@@ -184,7 +183,7 @@ class SimArray:
         self.feed(array_io.BlocksRead(effect.token, data))
 
     def _allocate(self, effect: array_io.AllocateBlocks) -> None:
-        self.media[effect.lun] = mmap(-1, effect.blocks * BLOCK_BYTES, access=ACCESS_COPY)  # no memory until written
+        self.media[effect.lun] = mmap(-1, effect.blocks * BLOCK_BYTES, access=ACCESS_COPY)  # allocated lazily
         self._blank.add(effect.lun)
 
     def _end(self, effect: array_io.EndSession) -> None:
@@ -198,16 +197,16 @@ class SimArray:
 
 
 class Link:
-    """One path of one node: an I_T nexus, its session, and what is outstanding on it."""
+    """One path from a node to the array: an I_T nexus, its session and its outstanding commands."""
 
     redirected: ClassVar[bool] = False
-    """Whether another node carries what is sent."""
+    """True if the path goes through another node."""
 
     def __init__(self, world: Simulation, array: SimArray, machine: NodeProcess, path: PathName) -> None:
         self._array = array
         self._world = world
         self._machine = machine
-        self._life = machine.life
+        self._run_id = machine.run_id
         self.path = path
         self.nexus = Nexus(initiator_name(machine.name), path)
         self.node = machine.node
@@ -217,23 +216,23 @@ class Link:
         self._tags = 0
         self._outstanding: dict[int, tuple[int, Vm | None, int]] = {}  # tag -> (deadline, owner, token)
         self._batch: Batch | None = None
-        self._answers: list[tuple[int, Result]] | None = None
+        self._results: list[tuple[int, Result]] | None = None
         self._arrival = 0
         self._return = 0
         self._watching = False
-        self._held: dict[int, int] = {}  # sessions whose stream stands still, and until when
-        self._waiting: dict[int, list[Batch | None]] = {}  # the batches that wait in such a stream, in order
+        self._held: dict[int, int] = {}  # stalled session -> end of the stall
+        self._waiting: dict[int, list[Batch | None]] = {}  # batches queued on each stalled session
         self._logins_from = 0
 
     @property
     def _dead(self) -> bool:
-        return self._life != self._machine.life
+        return self._run_id != self._machine.run_id
 
     def connect(self) -> None:
-        """Log in, again and again until the array answers."""
+        """Log in, retrying until the array accepts."""
         if self._dead or self.session is not None:
             return
-        if not self._lets_in():
+        if not self._can_log_in():
             self._world.after(LOGIN_EVERY_US, self.connect)
             return
         self.session = self._array.login(self, self.nexus)
@@ -242,25 +241,24 @@ class Link:
             return
         self._machine.path_changed(self.path, True)
 
-    def _lets_in(self) -> bool:
-        """Whether a login would get through."""
+    def _can_log_in(self) -> bool:
         return not (self._machine.frozen or self.cut_out or self.cut_in or self._world.now < self._logins_from)
 
     @property
     def works(self) -> bool:
-        """Logged in, and nothing is cut."""
+        """True if the path is logged in and not cut."""
         return self.session is not None and not self.cut_out and not self.cut_in
 
     @property
     def held(self) -> bool:
-        """Whether batches or logins are held back on this path."""
+        """True if commands or logins on this path are stalled."""
         now = self._world.now
         return now < self._logins_from or any(now < until for until in self._held.values())
 
     def submit(self, owner: Vm | None, token: int, lun: LunId, command: Command) -> None:
-        """Send one command; its one answer goes to `owner`."""
+        """Send a command. Its result goes to `owner`, or to the node if `owner` is None."""
         if self.session is None:
-            self._world.after(1, self._machine.scsi_answered, self._life, owner, token, UNKNOWN)
+            self._world.after(1, self._machine.scsi_completed, self._run_id, owner, token, UNKNOWN)
             return
         self._tags += 1
         self._outstanding[self._tags] = (self._world.now + self._machine.scsi_timeout_us, owner, token)
@@ -277,15 +275,15 @@ class Link:
         self._world.at(self._arrival, self._arrives, self.session, self._batch)
 
     def _detour(self) -> int:
-        """How much longer a batch takes than on a path of the node's own, in microseconds."""
+        """Return the extra latency compared with a direct path, in microseconds."""
         return 0
 
     def sent(self) -> None:
-        """The event that submitted is over: what follows travels in the next batch."""
+        """Close the current batch; later commands start a new one."""
         self._batch = None
 
     def hold(self, us: int, *, logins: bool) -> None:
-        """Keep what is sent on this session on the wire for `us`; with `logins` no new session gets through either."""
+        """Stall the current session for `us` microseconds. With `logins`, also block new sessions."""
         until = self._world.now + us
         if self.session is not None:
             self._held[self.session] = max(until, self._held.get(self.session, 0))
@@ -293,14 +291,14 @@ class Link:
             self._logins_from = max(until, self._logins_from)
 
     def _arrives(self, session: int, batch: Batch | None) -> None:
-        """A batch reaches the array, or the end of the session does (`batch` is None). A stream keeps its order."""
+        """Deliver a batch to the array in stream order. A `batch` of None ends the session."""
         if self._held:
             if session in self._waiting:
                 self._waiting[session].append(batch)
                 return
             if self._held.get(session, 0) > self._world.now:
                 self._waiting[session] = [batch]
-                self._world.at(self._held[session], self._let_go, session)
+                self._world.at(self._held[session], self._release_held, session)
                 return
         array = self._array
         if batch is None:
@@ -308,39 +306,39 @@ class Link:
         elif not self.cut_out:
             if array.alive:
                 array.receive(session, batch)
-                self._answers = None
+                self._results = None
             elif session == self.session:
                 self.broken()
 
-    def _let_go(self, session: int) -> None:
-        """What was held goes on, unless it was held anew meanwhile."""
+    def _release_held(self, session: int) -> None:
+        """Deliver the stalled batches, unless the stall was extended."""
         if self._held[session] > self._world.now:
-            self._world.at(self._held[session], self._let_go, session)
+            self._world.at(self._held[session], self._release_held, session)
             return
         for batch in self._waiting.pop(session):
             self._arrives(session, batch)
 
-    def answer_leaves(self, tag: int, result: Result) -> None:
+    def send_result(self, tag: int, result: Result) -> None:
         if self.cut_in:
             return
-        if self._answers is not None:
-            self._answers.append((tag, result))
+        if self._results is not None:
+            self._results.append((tag, result))
             return
-        self._answers = [(tag, result)]
+        self._results = [(tag, result)]
         delay = LINK_LOW_US + int(self._world.random.random() * (LINK_HIGH_US - LINK_LOW_US))
         self._return = max(self._return, self._world.now + delay)
-        self._world.at(self._return, self._answers_arrive, self.session, self._answers)
+        self._world.at(self._return, self._results_arrive, self.session, self._results)
 
-    def _answers_arrive(self, session: int | None, answers: list[tuple[int, Result]]) -> None:
+    def _results_arrive(self, session: int | None, results: list[tuple[int, Result]]) -> None:
         if session != self.session or self._dead or self.cut_in:
             return
-        for tag, result in answers:
+        for tag, result in results:
             waiting = self._outstanding.pop(tag, None)
             if waiting is not None:
-                self._machine.scsi_answered(self._life, waiting[1], waiting[2], result)
+                self._machine.scsi_completed(self._run_id, waiting[1], waiting[2], result)
 
     def _watch(self) -> None:
-        """Give up the session when a command gets no answer in time, as the real initiator does."""
+        """Abandon the session when a command times out, as the real initiator does."""
         self._watching = False
         if self._dead or not self._outstanding:
             return
@@ -354,7 +352,7 @@ class Link:
             self._world.at(max(first, self._world.now + 1000), self._watch)
 
     def broken(self) -> None:
-        """The stream is gone: every outstanding command is UNKNOWN; log in anew."""
+        """Handle a lost session: complete outstanding commands as UNKNOWN and log in again."""
         if self._dead:
             return
         had, self.session = self.session, None
@@ -362,26 +360,26 @@ class Link:
         self._batch = None
         for tag in sorted(outstanding):
             _, owner, token = outstanding[tag]
-            self._machine.scsi_answered(self._life, owner, token, UNKNOWN)
+            self._machine.scsi_completed(self._run_id, owner, token, UNKNOWN)
         if had is not None:
             self._machine.path_changed(self.path, False)
             self._world.after(LOGIN_EVERY_US, self.connect)
 
     def carrier_died(self, node: NodeId) -> None:
-        """A node's process is gone. Changes nothing here: this path goes through no other node."""
+        """Handle the death of another node. A direct path is not affected."""
 
     def give_up(self) -> None:
-        """The node gives up this path: what is outstanding becomes UNKNOWN, and the node hears no more of the path."""
+        """Abandon this path for good. Outstanding commands complete as UNKNOWN."""
         outstanding, self._outstanding = self._outstanding, {}
-        life = self._life
+        run_id = self._run_id
         self.close()
-        self._life = NO_INCARNATION
+        self._run_id = NO_INCARNATION
         for tag in sorted(outstanding):
             _, owner, token = outstanding[tag]
-            self._world.after(1, self._machine.scsi_answered, life, owner, token, UNKNOWN)
+            self._world.after(1, self._machine.scsi_completed, run_id, owner, token, UNKNOWN)
 
     def close(self) -> None:
-        """The node's process is gone; the array sees the stream end, unless the wire is cut."""
+        """End the session. The array sees the logout unless the link is cut."""
         if self.session is not None and not self.cut_out:
             self._world.after(LINK_HIGH_US, self._arrives, self.session, None)
         self.session = None

@@ -1,6 +1,6 @@
-"""What the parts of a world know of a node's process and of a VM, and what they tell whoever watches them.
+"""Base classes shared by the parts of a simulated world, and the observer interface that the checkers implement.
 
-A `Watcher` alone does nothing; `sim.checkers` extends it. Nothing in a world depends on what a watcher makes of it.
+Nothing in a world depends on what its `Watcher` does.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from node.core.node import NodeCore
 from san.core.interface import JournalEntry
 
 
-class Broken(AssertionError):
-    """An invariant does not hold."""
+class InvariantViolation(AssertionError):
+    """An invariant checker found a violation."""
 
 
 class Vm:
-    """One generation of a VM, as paths and watchers know it. `vm.SimGuest` is one."""
+    """One run of a VM, as seen by paths and watchers. Implemented by `vm.SimGuest`."""
 
     __slots__ = ()
 
@@ -37,11 +37,11 @@ class Vm:
 
     @abstractmethod
     def deliver(self, event: GuestEvent) -> None:
-        """Something happened to the guest."""
+        """Deliver an event to the guest."""
 
 
 class NodeProcess:
-    """A node's process and its disk, as wires and watchers know them. `machine.Machine` is one."""
+    """A node's process and store, as seen by links and watchers. Implemented by `machine.Machine`."""
 
     node: NodeId
     name: str
@@ -50,7 +50,7 @@ class NodeProcess:
     saved: SavedState
     alive: bool
     frozen: bool
-    life: int
+    run_id: int
     started_at: int
     died_at: int
     forced_in: set[int]
@@ -59,65 +59,65 @@ class NodeProcess:
 
     @abstractmethod
     def clock(self) -> Instant:
-        """What its own monotonic clock says, in microseconds."""
+        """Return the node's monotonic time in microseconds."""
 
     @abstractmethod
     def deliver(self, event: Event) -> None:
-        """Something happened to the node."""
+        """Deliver an event to the node."""
 
     @abstractmethod
     def path_changed(self, path: PathName, up: bool) -> None:
-        """A path to the array has got a session, or lost it."""
+        """Report that a path to the array gained or lost its session."""
 
     @abstractmethod
-    def scsi_answered(self, life: int, owner: Vm | None, token: int, result: Result) -> None:
-        """The answer to a command of that life: of a VM, or of the node itself (None)."""
+    def scsi_completed(self, run_id: int, owner: Vm | None, token: int, result: Result) -> None:
+        """Deliver a command's result to a VM, or to the node if `owner` is None. Ignored after that run has ended."""
 
 
 class Watcher:
-    """Is told all that happens in one world."""
+    """Observes everything that happens in a world. By default, every hook does nothing."""
 
     def journal(self, entry: JournalEntry) -> None:
-        """The array executed or refused a command."""
+        """Called when the array executes or rejects a command."""
 
     def powered_on(self) -> None:
-        """The array is there again after a loss of power."""
+        """Called when the array restarts."""
 
     def written(self, lun: LunId, lba: int, data: bytes, medium: mmap) -> None:
-        """Blocks are about to be written."""
+        """Called before blocks are written."""
 
     def tag_written(self, data: bytes) -> None:
-        """A new version of the witness's file stands there."""
+        """Called when the witness file has a new version."""
 
     def acknowledged(self, group: str, sequence: int, payload: bytes) -> None:
-        """A client was told that its record is on the LUN."""
+        """Called when a record is acknowledged to a client."""
 
     def vm_started(self, machine: NodeProcess, start: StartVm) -> None:
-        """A VM boots."""
+        """Called when a VM boots."""
 
     def vm_paused(self, sim: Vm) -> None:
-        """A VM is paused for its migration."""
+        """Called when a VM pauses for live migration."""
 
     def vm_continued(self, group: str, generation: Generation) -> None:
-        """A paused VM goes on where it was."""
+        """Called when a paused VM resumes on the same host."""
 
     def resource_called(self, machine: NodeProcess, call: CallResource, online: dict[str, Generation]) -> None:
-        """A node calls an entry point of a resource. `online`: what of its group is online there."""
+        """Called when a node calls a resource entry point. `online` lists the group's online resources there."""
 
     def saved(self, machine: NodeProcess, save: Save) -> None:
-        """A node's disk changed."""
+        """Called when a node saves state to its store."""
 
-    def said(self, machine: NodeProcess, send: Send) -> None:
-        """A node says something to a peer."""
+    def message_sent(self, machine: NodeProcess, send: Send) -> None:
+        """Called when a node sends a message to a peer."""
 
     def published(self, machine: NodeProcess, term: int) -> None:
-        """A node publishes a heartbeat of a term."""
+        """Called when a node publishes a heartbeat."""
 
     def started(self, machine: NodeProcess) -> None:
-        """A new life of a node's service begins."""
+        """Called when a node's cluster service starts."""
 
-    def after(self, machine: NodeProcess, core: NodeCore, votes: Quorums) -> None:
-        """A node has applied entries. `votes`: in force when the event came."""
+    def entries_applied(self, machine: NodeProcess, core: NodeCore, votes: Quorums) -> None:
+        """Called after a node applies entries. `votes` are the configurations in effect before the event."""
 
     def fact(self, fact: Fact) -> None:
-        """A core recorded a fact."""
+        """Called when a core records a fact."""

@@ -1,7 +1,7 @@
-"""A simulated machine: one node's process with its clock, timers, VMs and paths, and the node's disk.
+"""A simulated machine: one node's process, with its clock, timers, VMs, storage paths and store.
 
-Performs the effects of the core in order, and can crash or freeze before any of them. Only what `Save` effects wrote
-survives a crash.
+The machine executes the core's effects in order and can crash or freeze before any of them. Only state written by
+`Save` effects survives a crash.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ from node.core.quorum.force_quorum import Start
 from .array import Link
 from .interface import Vm
 from .migration_stream import Migrations
-from .redirected_io import Ways
+from .redirected_io import Redirection
 from .resource_monitor import SimMonitor
-from .vm import Cables, Datacenter, Host, SimGuest, asked_to_end, switched_on
+from .vm import Cables, Datacenter, Host, SimGuest, graceful_stop_event, switched_on
 
-CLOCK_APART_US = (
-    1_000_003_000  # clocks count from when a machine was switched on; an instant of one means nothing elsewhere
+CLOCK_OFFSET_US = (
+    1_000_003_000  # offset between the machines' clocks, so that comparing instants across machines fails visibly
 )
 
 
 class Machine(Host):
-    """One node's machine. `life` rises with every start and death, so that what belongs to an older life is ignored."""
+    """One node's machine. `run_id` increases with every start and death, so events of earlier runs can be ignored."""
 
     def __init__(self, world: Datacenter, node: NodeId, saved: SavedState) -> None:
         self._world = world
@@ -46,31 +46,31 @@ class Machine(Host):
         self.timing = Timing.of(world.definition.properties)
         self.scsi_timeout_us = self.timing.scsi
         self.alive = self.frozen = False
-        self.life = 0
+        self.run_id = 0
         self.exited = False
-        self.forced_in = set()  # lives that an administrator began with forced quorum
+        self.forced_in = set()  # runs started with forced quorum
         self.started_at = self.died_at = -1_000_000
         self.crash_in: int | None = None
         self._freeze_in: int | None = None
         self.off_us = 0
-        """How long turning a VM off takes."""
+        """Upper bound on the time it takes to turn off a VM."""
         self._timers: dict[str, int] = {}
         self._pending: dict[str, int] = {}
         self._waiting: list[tuple[str, Any]] = []
         self._within = 0
-        """Events within the present one that were not finished when the machine froze: they are finished before it."""
+        """Number of nested events interrupted by a freeze. They are finished before the enclosing event."""
         self.guests = {}
         self.links = {}
-        self.ways = Ways(world, self)
+        self.redirection = Redirection(world, self)
         self.migrations = Migrations(world, self)
         self.monitor = SimMonitor(world, self)
         self.cables = Cables(world, self)
         self.replies: dict[int, ef.Reply] = {}
         self._wipes = 0
         self.batching = False
-        """Commands were submitted since the last event ended; they travel together."""
+        """True while the current event has submitted commands, which are sent as one batch."""
         self._rate = 1.0
-        self._rate_since = (0, int(node) * CLOCK_APART_US)  # the world's clock and ours when the rate was set
+        self._rate_since = (0, int(node) * CLOCK_OFFSET_US)  # world time and local time at the last rate change
         self._performs: dict[type, Callable[[Any], None]] = {
             ef.SetTimer: self._set_timer,
             ef.CancelTimer: self._cancel_timer,
@@ -83,7 +83,7 @@ class Machine(Host):
             ef.StopVm: self._stop_vm,
             ef.SubmitScsi: self._submit,
             **self.migrations.performs(),
-            **self.ways.performs(),
+            **self.redirection.performs(),
             ef.CheckVm: self._check_vm,
             ef.CallResource: self.monitor.call,
             ef.RestartMonitor: self.monitor.restart,
@@ -94,30 +94,30 @@ class Machine(Host):
             ef.EndProcess: self._end,
         }
 
-    # clock
+    # Clock
 
     def clock(self) -> Instant:
-        """What this machine's monotonic clock says, in microseconds; no two machines' clocks agree."""
+        """Return this machine's monotonic time in microseconds. No two machines' clocks agree."""
         world, ours = self._rate_since
         passed = self._world.now - world
         return Instant(ours + (passed if self._rate == 1.0 else int(passed * self._rate)))
 
     def drift(self, share: float) -> None:
-        """Let the clock run faster by a share from now on, or slower."""
+        """Make the clock run faster by the fraction `share`, or slower if it is negative."""
         self._rate_since = (self._world.now, self.clock())
         self._rate = 1.0 + share
 
     def in_world(self, at: int) -> int:
-        """The world's time at which this clock shows `at`; now, if that has passed."""
+        """Convert local time `at` to world time, but no earlier than now."""
         world, ours = self._rate_since
         passed = at - ours
         due = world + (passed if self._rate == 1.0 else int(passed / self._rate) + 1)
         return max(due, self._world.now)
 
-    # power
+    # Power
 
     def start(self, how: Start = Start.NORMAL) -> None:
-        """Start the process; does nothing when it runs already."""
+        """Start the process, unless it is already running."""
         if self.alive:
             return
         self.alive = True
@@ -126,20 +126,20 @@ class Machine(Host):
         self.crash_in = self._freeze_in = None
         for path in self._world.definition.paths:
             old = self.links.get(path)
-            link = self.links[path] = self._plugged_in(path)
-            link._life = self.life + 1
+            link = self.links[path] = self._new_link(path)
+            link._run_id = self.run_id + 1
             if old is not None:
                 link.cut_out, link.cut_in = old.cut_out, old.cut_in
         if how is Start.FORCED:
-            self.forced_in.add(self.life + 1)
+            self.forced_in.add(self.run_id + 1)
         self._begin(how)
 
-    def _plugged_in(self, path: PathName) -> Link:
-        """A path as it is when the process starts."""
+    def _new_link(self, path: PathName) -> Link:
+        """Create a storage path for a starting process."""
         return Link(self._world, self._world.array, self, path)
 
     def _begin(self, how: Start) -> None:
-        self.life += 1
+        self.run_id += 1
         self._timers = {}
         self._pending = {}
         self._waiting = []
@@ -148,53 +148,53 @@ class Machine(Host):
         self.monitor.begin()
         self.migrations.streams = {}
         self.core = NodeCore(self._world.definition, self.node, self.saved, how)
-        self.ways.end()
+        self.redirection.end()
         self._world.watcher.started(self)
         self._event(ev.Started())
         self.cables.begin()
         for link in self.links.values():
-            link._life = self.life
+            link._run_id = self.run_id
             if link.session is None:
                 self._world.after(1000, link.connect)
             else:
                 self._event(ev.PathChanged(link.path, True, link.session))
 
     def kill(self) -> None:
-        """SIGKILL."""
+        """Simulate SIGKILL."""
         if not self.alive:
             return
         self.alive = self.frozen = False
         self.died_at = self._world.now
-        self.life += 1
+        self.run_id += 1
         self.guests = {}
         self.monitor.begin()
         for link in self.links.values():
             link.close()
-        self.ways.carrier_died()
+        self.redirection.carrier_died()
         self._world.network.will(self.node, self.core.incarnation)
 
     def wipe(self) -> None:
-        """The disk is lost; the machine must be down. It comes back under a new identity."""
-        assert not self.alive, "a running node's disk is not wiped"
+        """Erase the store and give it a new id. The machine must be down."""
+        assert not self.alive, "cannot wipe a running node"
         self._wipes += 1
         store = StoreId((self.node << 40) + self._world.seed * 1000 + self._wipes)
         self.saved = wiped(store, Incarnation(self._wipes * 1_000_000))
 
     def freeze(self, effects: int = 0) -> None:
-        """SIGSTOP, at once or right before the effect of that number from now."""
+        """Simulate SIGSTOP, either now or just before the `effects`-th effect from now."""
         if self.alive and effects:
             self._freeze_in = effects
         elif self.alive:
             self.frozen = True
 
     def thaw(self) -> None:
-        """SIGCONT: everything that waited comes at once, in order."""
+        """Simulate SIGCONT and process the queued events in order."""
         self._freeze_in = None
         if not self.frozen:
             return
         self.frozen = False
-        life = self.life
-        while self._waiting and self.alive and self.life == life and not self.frozen:
+        run_id = self.run_id
+        while self._waiting and self.alive and self.run_id == run_id and not self.frozen:
             kind, event = self._waiting.pop(0)
             if kind == "rest":
                 self._finish(*event)
@@ -204,10 +204,9 @@ class Machine(Host):
                 sim, event = event
                 sim.handle(event)
 
-    # events
+    # Events
 
     def deliver(self, event: ev.Event) -> None:
-        """Something happened to the node."""
         if not self.alive:
             return
         if self.frozen:
@@ -216,7 +215,7 @@ class Machine(Host):
         self._event(event)
 
     def wait(self, kind: str, event: Any) -> None:
-        """Keep what happens to a frozen machine until it thaws."""
+        """Queue an event until the machine thaws."""
         self._waiting.append((kind, event))
 
     def _event(self, event: ev.Event) -> None:
@@ -227,30 +226,29 @@ class Machine(Host):
             self._finish(core, effects, applied, votes)
 
     def _finish(self, core: NodeCore, effects: Sequence[ef.Effect], applied: int, votes: Quorums) -> None:
-        """Perform what one event asked for, and have it judged."""
-        life = self.life
+        """Execute an event's effects, then notify the watcher of applied entries."""
+        run_id = self.run_id
         around, self._within = self._within, 0
         done = self._perform(core, effects)
         within, self._within = self._within, self._within + around
         if done < len(effects):
             self._waiting.insert(within, ("rest", (core, effects[done:], applied, votes)))
             self._within += 1
-        elif core.replica.applied == applied or self.life != life:
-            return  # the process has died or started anew: what it thought and did not save does not count
+        elif core.replica.applied == applied or self.run_id != run_id:
+            return  # nothing was applied, or the process died or restarted and lost its unsaved state
         elif unfinished := [at for at, (kind, event) in enumerate(self._waiting) if kind == "rest" and event[1]]:
-            # The machine froze in the middle of an event within this one. Until that event is finished, the core knows
-            # of entries that are not on its disk.
+            # The machine froze during a nested event. Until that event finishes, the core has unsaved entries.
             self._waiting.insert(unfinished[-1] + 1, ("rest", (core, (), applied, votes)))
         else:
-            self._world.watcher.after(self, core, votes)
+            self._world.watcher.entries_applied(self, core, votes)
 
     def _perform(self, core: NodeCore, effects: Sequence[ef.Effect]) -> int:
-        """Perform effects until all are done, or the process is dead or frozen; returns how many are dealt with."""
-        life = self.life
+        """Execute effects until the process dies or freezes. Return how many were executed or discarded."""
+        run_id = self.run_id
         for done, effect in enumerate(effects):
             if self.crash_in is not None or self._freeze_in is not None:
                 self._count_down()
-            if self.life != life:
+            if self.run_id != run_id:
                 return len(effects)
             if self.frozen:
                 return done
@@ -260,7 +258,7 @@ class Machine(Host):
         return len(effects)
 
     def _count_down(self) -> None:
-        """One more effect is about to be performed: crash or freeze if it is the one that was chosen."""
+        """Count one effect, and crash or freeze if a pending fault is due."""
         if self.crash_in is not None:
             self.crash_in -= 1
             if self.crash_in <= 0:
@@ -272,7 +270,7 @@ class Machine(Host):
                 self.frozen = self.alive
 
     def sent(self) -> None:
-        """An event is over: commands that are submitted from now on travel in the next batch."""
+        """Close the current batch of commands on every path."""
         self.batching = False
         for link in self.links.values():
             link.sent()
@@ -286,7 +284,7 @@ class Machine(Host):
 
     def _send(self, effect: ef.Send) -> None:
         core = self.core
-        self._world.watcher.said(self, effect)
+        self._world.watcher.message_sent(self, effect)
         self._world.network.send(self.node, core.state.store, core.incarnation, effect.to, effect.message)
 
     def _save(self, effect: ef.Save) -> None:
@@ -294,7 +292,7 @@ class Machine(Host):
         self._world.watcher.saved(self, effect)
 
     def _ask_witness(self, effect: ef.CallWitness) -> None:
-        self._world.share.ask(self, effect.token, effect.request)
+        self._world.share.submit(self, effect.token, effect.request)
 
     def _record(self, effect: ef.Record) -> None:
         fact = effect.fact
@@ -319,7 +317,7 @@ class Machine(Host):
         self.exited = True
         self.kill()
 
-    # timers
+    # Timers
 
     def _set_timer(self, effect: ef.SetTimer) -> None:
         name, at = effect.name, effect.at
@@ -327,10 +325,10 @@ class Machine(Host):
         pending = self._pending.get(name)
         if pending is None or pending > at:
             self._pending[name] = at
-            self._world.at(self.in_world(at), self._due, self.life, name, at)
+            self._world.at(self.in_world(at), self._due, self.run_id, name, at)
 
-    def _due(self, life: int, name: str, at: int) -> None:
-        if life != self.life or self._pending.get(name) != at:
+    def _due(self, run_id: int, name: str, at: int) -> None:
+        if run_id != self.run_id or self._pending.get(name) != at:
             return
         del self._pending[name]
         due = self._timers.get(name)
@@ -338,18 +336,18 @@ class Machine(Host):
             return
         if due > self.clock():
             self._pending[name] = due
-            self._world.at(self.in_world(due), self._due, life, name, due)
+            self._world.at(self.in_world(due), self._due, run_id, name, due)
             return
         del self._timers[name]
         self.deliver(ev.TimerFired(name))
 
-    # storage
+    # Storage
 
     def submit(self, effect: ef.SubmitScsi, owner: Vm | None) -> None:
-        """Send a command down its path; on one that was given up it is UNKNOWN."""
+        """Send a command on its path. On an abandoned path it completes as UNKNOWN."""
         link = self.links.get(effect.path)
         if link is None:
-            self._world.after(1, self.scsi_answered, self.life, owner, effect.token, UNKNOWN)
+            self._world.after(1, self.scsi_completed, self.run_id, owner, effect.token, UNKNOWN)
         else:
             link.submit(owner, effect.token, effect.lun, effect.command)
 
@@ -363,8 +361,8 @@ class Machine(Host):
             for sim in tuple(self.guests.values()):
                 sim.deliver(ev.PathChanged(path, False))
 
-    def scsi_answered(self, life: int, owner: Vm | None, token: int, result: Result) -> None:
-        if life != self.life or not self.alive:
+    def scsi_completed(self, run_id: int, owner: Vm | None, token: int, result: Result) -> None:
+        if run_id != self.run_id or not self.alive:
             return
         event = ev.ScsiCompleted(token, result)
         if owner is None:
@@ -392,7 +390,7 @@ class Machine(Host):
             delay = int(self.off_us * self._world.random.random())
             self._world.after(delay, sim.deliver, off)
             return
-        sim.handle(asked_to_end(effect) if effect.graceful else off)
+        sim.handle(graceful_stop_event(effect) if effect.graceful else off)
 
     def _check_vm(self, effect: ef.CheckVm) -> None:
         sim = self.guests.get(effect.group)
@@ -400,8 +398,8 @@ class Machine(Host):
             self.deliver(ev.VmChecked(effect.group, effect.generation, sim.injected.health, sim.injected.failed))
 
     def break_vm(self, group: str, how: str) -> None:
-        """Break a VM in a way that `InjectedFaults` knows, if it runs here."""
+        """Inject a fault known to `InjectedFaults` into a VM, if the VM runs here."""
         sim = self.guests.get(group)
-        heard = sim.injected.inject_fault(how) if self.alive and sim is not None else None
-        if sim is not None and heard is not None:
-            sim.deliver(heard)
+        event = sim.injected.inject_fault(how) if self.alive and sim is not None else None
+        if sim is not None and event is not None:
+            sim.deliver(event)

@@ -1,7 +1,7 @@
-"""The simulated migration network: how long the memory of a VM takes from one machine to another.
+"""The simulated live migration network. It models transfer time only; no bytes are copied.
 
-Moves no bytes, only time passes. Each chunk needs both machines and the wires between them; a stream that stands still
-for a second is given up, as a real call is at its deadline.
+Each chunk needs both machines and the links between them. A stream that stalls for one second fails, like a real call
+at its deadline.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from node.core.interface import events as ev
 
 from .vm import Datacenter, Host
 
-BYTES_PER_S = 100 << 20  # a network of 1 Gbit/s
+BYTES_PER_S = 100 << 20  # 1 Gbit/s
 CHUNK_US = 20_000
-LEAST_US = 200  # how long any transfer takes at least
+MIN_TRANSFER_US = 200  # minimum duration of a transfer
 STALL_US = US_PER_S
-MOST_SLOWNESS = 20.0  # a slow network delays every message; a stream suffers less
+MAX_SLOWNESS = 20.0  # added latency slows a stream less than it slows single messages
 
 
 class MemoryStream:
-    """One SendMemory under way."""
+    """One `SendMemory` effect in progress."""
 
     def __init__(
         self, world: Datacenter, machine: Host, effect: ef.SendMemory, streams: dict[int, MemoryStream]
@@ -32,20 +32,20 @@ class MemoryStream:
         self._streams = streams
         self._world = world
         self._machine = machine
-        self._life = machine.life
+        self._run_id = machine.run_id
         self._token = effect.token
         self._to = effect.to
-        self._left_us = max(LEAST_US, effect.size * US_PER_S // BYTES_PER_S)
+        self._left_us = max(MIN_TRANSFER_US, effect.size * US_PER_S // BYTES_PER_S)
         self._stalled_us = 0
         self._over = False
         self._next()
 
     def _next(self) -> None:
         part_us = min(CHUNK_US, self._left_us)
-        self._world.after(int(part_us * min(self._world.network.slowness, MOST_SLOWNESS)), self._moved, part_us)
+        self._world.after(int(part_us * min(self._world.network.slowness, MAX_SLOWNESS)), self._moved, part_us)
 
     def _moved(self, part_us: int) -> None:
-        if self._over or self._machine.life != self._life:
+        if self._over or self._machine.run_id != self._run_id:
             return
         network, sender, target = self._world.network, self._machine, self._world.hosts[self._to]
         ways = ((sender.node, self._to), (self._to, sender.node))
@@ -55,7 +55,7 @@ class MemoryStream:
         if sender.frozen or target.frozen or any(way in network.peer_cut for way in ways):
             self._stalled_us += CHUNK_US
             if self._stalled_us >= STALL_US and not sender.frozen:
-                self.end(False, "nothing was taken for a second")
+                self.end(False, "the transfer stalled for one second")
                 return
             self._world.after(CHUNK_US, self._moved, 0)
             return
@@ -67,7 +67,7 @@ class MemoryStream:
             self._next()
 
     def end(self, ok: bool, reason: str) -> None:
-        """Answer, once."""
+        """Report the result, at most once."""
         if not self._over:
             self._over = True
             self._streams.pop(self._token, None)
@@ -75,7 +75,7 @@ class MemoryStream:
 
 
 class Migrations:
-    """How a machine performs the effects that live migration needs."""
+    """Executes a machine's live migration effects."""
 
     def __init__(self, world: Datacenter, machine: Host) -> None:
         self._world = world
@@ -83,10 +83,10 @@ class Migrations:
         self.streams: dict[int, MemoryStream] = {}
 
     def performs(self) -> dict[type, Callable[[Any], None]]:
-        """What to do for each kind of effect."""
+        """Return the handler for each effect type."""
         return {
             ef.PauseVm: self._pause,
-            ef.ContinueVm: self._go_on,
+            ef.ContinueVm: self._resume,
             ef.RedirectVm: self._redirect,
             ef.SendMemory: self._send,
             ef.CancelMemory: self._cancel,
@@ -100,7 +100,7 @@ class Migrations:
     def _pause(self, effect: ef.PauseVm) -> None:
         self._to_vm(effect, gio.Pause(effect.move))
 
-    def _go_on(self, effect: ef.ContinueVm) -> None:
+    def _resume(self, effect: ef.ContinueVm) -> None:
         self._world.watcher.vm_continued(effect.group, effect.generation)
         self._to_vm(effect, gio.Continue())
 
@@ -113,4 +113,4 @@ class Migrations:
     def _cancel(self, effect: ef.CancelMemory) -> None:
         stream = self.streams.get(effect.token)
         if stream is not None:
-            stream.end(False, "it was cancelled")
+            stream.end(False, "the transfer was cancelled")

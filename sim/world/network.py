@@ -1,7 +1,7 @@
 """The simulated networks: heartbeat buses and direct links between nodes.
 
-Decides only whether and when a message arrives: it may be lost, late, doubled or overtaken. A cut is per wire and
-direction; what is on its way when a wire is cut is lost.
+Messages can be lost, delayed, duplicated or reordered. A cut applies to one link in one direction, and also drops
+messages already in flight.
 """
 
 from __future__ import annotations
@@ -17,13 +17,11 @@ from .simulation import Simulation
 
 BUS_LOW_US, BUS_HIGH_US = 300, 3_000
 PEER_LOW_US, PEER_HIGH_US = 200, 2_000
-LINGER_US = 15_000  # how long a killed process may hold its port after its bus connections are gone
+LINGER_US = 15_000  # how long a killed process may keep its port open after losing its bus connections
 WILL_LOW_US, WILL_HIGH_US = 500, 20_000
 
 
 class Network:
-    """Buses and peer links of one lab."""
-
     def __init__(self, world: Simulation, machines: Mapping[NodeId, NodeProcess], buses: tuple[str, ...]) -> None:
         self._machines = machines
         self._world = world
@@ -31,7 +29,7 @@ class Network:
         self.bus_cut: set[tuple[str, NodeId, str]] = set()  # bus, node, "in" | "out"
         self.peer_cut: set[tuple[NodeId, NodeId]] = set()  # from, to
         self.loss = 0.0
-        self.doubling = 0.0
+        self.duplication = 0.0
         self.slowness = 1.0
 
     def _delay(self, low: int, high: int) -> int:
@@ -40,18 +38,18 @@ class Network:
     def _lost(self) -> bool:
         return self.loss > 0.0 and self._world.random.random() < self.loss
 
-    # buses
+    # Buses
 
     def _carries(self, bus: str, node: NodeId, way: str) -> bool:
         return self.buses[bus] and not (self.bus_cut and (bus, node, way) in self.bus_cut)
 
     def publish(self, sender: NodeId, beat: Heartbeat, to: NodeId = NO_NODE) -> None:
-        """A heartbeat on every bus that is up, for one node alone or for all (NO_NODE)."""
+        """Publish a heartbeat on every working bus, to one node or to all (NO_NODE)."""
         for bus in self.buses:
             if self._carries(bus, sender, "out"):
-                self._world.after(self._delay(BUS_LOW_US, BUS_HIGH_US), self._heard, bus, sender, beat, to)
+                self._world.after(self._delay(BUS_LOW_US, BUS_HIGH_US), self._heartbeat_arrives, bus, sender, beat, to)
 
-    def _heard(self, bus: str, sender: NodeId, beat: Heartbeat, to: NodeId) -> None:
+    def _heartbeat_arrives(self, bus: str, sender: NodeId, beat: Heartbeat, to: NodeId) -> None:
         if not self._carries(bus, sender, "out"):
             return
         event = ev.HeartbeatReceived(bus, beat)
@@ -60,26 +58,26 @@ class Network:
                 machine.deliver(event)
 
     def will(self, node: NodeId, incarnation: Incarnation) -> None:
-        """The connections of a dead process break: each bus publishes its last will."""
+        """Publish a dead process's MQTT last will on every bus."""
         for bus in self.buses:
-            self._world.after(self._delay(WILL_LOW_US, WILL_HIGH_US), self._will_heard, bus, node, incarnation)
+            self._world.after(self._delay(WILL_LOW_US, WILL_HIGH_US), self._will_arrives, bus, node, incarnation)
 
-    def _will_heard(self, bus: str, gone: NodeId, incarnation: Incarnation) -> None:
+    def _will_arrives(self, bus: str, gone: NodeId, incarnation: Incarnation) -> None:
         if not self.buses[bus] or (bus, gone, "out") in self.bus_cut:
             return
         for node, machine in self._machines.items():
             if node != gone and machine.alive and (bus, node, "in") not in self.bus_cut:
                 machine.deliver(ev.LastWillReceived(bus, gone, incarnation))
 
-    # peers
+    # Peer links
 
     def send(self, sender: NodeId, store: StoreId, incarnation: Incarnation, to: NodeId, message: Message) -> None:
-        """A direct message; it may be lost, doubled, or overtaken."""
+        """Send a direct message, which may be lost, duplicated or reordered."""
         if (sender, to) in self.peer_cut or self._lost():
             return
         event = ev.MessageReceived(sender, store, incarnation, message)
         self._world.after(self._delay(PEER_LOW_US, PEER_HIGH_US), self._received, sender, to, event)
-        if self.doubling > 0.0 and self._world.random.random() < self.doubling:
+        if self.duplication > 0.0 and self._world.random.random() < self.duplication:
             self._world.after(self._delay(PEER_LOW_US, PEER_HIGH_US * 50), self._received, sender, to, event)
 
     def _received(self, sender: NodeId, to: NodeId, event: ev.MessageReceived) -> None:
@@ -88,7 +86,7 @@ class Network:
             machine.deliver(event)
 
     def probe(self, prober: NodeId, target: NodeId) -> None:
-        """A connection attempt to a peer's port."""
+        """Try to connect to a peer's port."""
         delay = self._delay(PEER_LOW_US, PEER_HIGH_US)
         if (prober, target) in self.peer_cut or (target, prober) in self.peer_cut:
             self._world.after(200_000, self._probed, prober, target, ev.ProbeOutcome.UNKNOWN)
@@ -105,7 +103,7 @@ class Network:
         if machine.alive:
             machine.deliver(ev.PeerProbed(target, outcome))
 
-    # cuts
+    # Cuts
 
     def cut_bus(self, node: NodeId, bus: str, direction: str) -> None:
         for way in ("in", "out") if direction == "both" else (direction,):
@@ -119,10 +117,9 @@ class Network:
                 self.peer_cut.add((other, node))
 
     def partition(self, side: tuple[NodeId, ...], other: tuple[NodeId, ...]) -> None:
-        """Nothing passes between two sides.
+        """Cut every link between two sets of nodes.
 
-        A bus cannot serve both sides apart, so only `other` keeps the buses. The nodes of `side` are cut off from them
-        and speak to each other directly. Every direct link between the sides is cut.
+        A bus cannot be split, so only `other` keeps the buses. The nodes in `side` communicate over direct links.
         """
         for node in side:
             for bus in self.buses:
@@ -130,16 +127,16 @@ class Network:
             self.cut_peers(node, other, "both")
 
     def heal(self) -> None:
-        """Mend every cut."""
+        """Remove all cuts."""
         self.bus_cut.clear()
         self.peer_cut.clear()
 
     def heal_node(self, node: NodeId) -> None:
-        """Mend every cut of one node."""
+        """Remove all cuts that involve a node."""
         self.bus_cut = {cut for cut in self.bus_cut if cut[1] != node}
         self.peer_cut = {cut for cut in self.peer_cut if node not in cut}
 
     def restore(self) -> None:
-        """Lose, double and delay nothing any more."""
-        self.loss = self.doubling = 0.0
+        """Turn off message loss, duplication and added latency."""
+        self.loss = self.duplication = 0.0
         self.slowness = 1.0

@@ -1,8 +1,7 @@
-"""The paths of a simulated machine to the array, including redirected ones that another machine carries.
+"""Simulated redirected I/O: paths to the array that go through another node, the carrier.
 
-A redirected path behaves like any other, with one more wire and the carrier's process in between. A frozen carrier
-passes on what it has taken once it thaws, in order and however late. When a carrier dies, the stream breaks on both
-sides.
+A redirected path adds a peer link and the carrier's process to a normal path. A frozen carrier queues commands and
+forwards them in order when it thaws, however late. If the carrier dies, both ends lose the session.
 """
 
 from __future__ import annotations
@@ -19,33 +18,31 @@ from .array import LINK_HIGH_US, Batch, Link
 from .network import PEER_HIGH_US, PEER_LOW_US
 from .vm import Datacenter, Host
 
-LOOK_EVERY_US = 20_000
-"""How soon a frozen carrier is looked at again."""
+POLL_US = 20_000
+"""Polling interval while the carrier is frozen."""
 
 
 class RedirectedLink(Link):
-    """One node's path through a carrier."""
-
     redirected: ClassVar[bool] = True
 
     def __init__(self, world: Datacenter, machine: Host, path: PathName, carrier: NodeId) -> None:
         super().__init__(world, world.array, machine, path)
         self._datacenter = world
         self._carrier = carrier
-        self._way: Link | None = None  # the carrier's own path that this session goes over
-        self._stuck: list[tuple[int, Batch | None]] = []  # what a frozen carrier has taken
+        self._way: Link | None = None  # the carrier's direct path that this session uses
+        self._stuck: list[tuple[int, Batch | None]] = []  # batches queued at a frozen carrier
 
-    def _lets_in(self) -> bool:
+    def _can_log_in(self) -> bool:
         own = (link for link in self._via.links.values() if not link.redirected and link.works)
         self._way = next(own, None)
-        return super()._lets_in() and not self._via.frozen and self._passes(out=True, back=True)
+        return super()._can_log_in() and not self._via.frozen and self._passes(out=True, back=True)
 
     @property
     def _via(self) -> Host:
         return self._datacenter.hosts[self._carrier]
 
     def _passes(self, *, out: bool = False, back: bool = False) -> bool:
-        """Whether the carrier lets through what is sent to the array (`out`) and what it answers (`back`)."""
+        """Return True if the carrier forwards commands (`out`) and results (`back`)."""
         cut, carrier = self._datacenter.network.peer_cut, self._via
         if (out and (self.node, self._carrier) in cut) or (back and (self._carrier, self.node) in cut):
             return False
@@ -59,27 +56,27 @@ class RedirectedLink(Link):
         if self._via.frozen or self._stuck:
             self._stuck.append((session, batch))
             if len(self._stuck) == 1:
-                self._world.after(LOOK_EVERY_US, self._pass_on)
+                self._world.after(POLL_US, self._forward_queued)
         elif self._passes(out=True):
             super()._arrives(session, batch)
 
-    def _pass_on(self) -> None:
-        """Pass on what a frozen carrier has taken, or look again later if it is still frozen."""
+    def _forward_queued(self) -> None:
+        """Forward the queued batches, or retry later if the carrier is still frozen."""
         if self._via.frozen and self._stuck:
-            self._world.after(LOOK_EVERY_US, self._pass_on)
+            self._world.after(POLL_US, self._forward_queued)
             return
         stuck, self._stuck = self._stuck, []
         for session, batch in stuck:
             self._arrives(session, batch)
 
-    def _answers_arrive(self, session: int | None, answers: list[tuple[int, Result]]) -> None:
+    def _results_arrive(self, session: int | None, results: list[tuple[int, Result]]) -> None:
         if self._via.frozen:
-            self._world.after(LOOK_EVERY_US, self._answers_arrive, session, answers)
+            self._world.after(POLL_US, self._results_arrive, session, results)
         elif self._passes(back=True):
-            super()._answers_arrive(session, answers)
+            super()._results_arrive(session, results)
 
     def carrier_died(self, node: NodeId) -> None:
-        """The stream breaks on both sides; what the carrier had taken dies with it."""
+        """Break the session at both ends and drop the queued batches."""
         if node != self._carrier:
             return
         self._stuck = []
@@ -92,15 +89,15 @@ class RedirectedLink(Link):
             self.broken()
 
 
-class Ways:
-    """All paths of one machine, its own and those that others carry."""
+class Redirection:
+    """Executes a machine's effects that open, close and select storage paths."""
 
     def __init__(self, world: Datacenter, machine: Host) -> None:
         self._world = world
         self._machine = machine
 
     def performs(self) -> dict[type, Callable[[Any], None]]:
-        """What to do for each kind of effect."""
+        """Return the handler for each effect type."""
         return {
             ef.OpenRedirection: self._open,
             ef.CloseRedirection: self._close,
@@ -125,15 +122,15 @@ class Ways:
 
     def _close(self, effect: ef.CloseRedirection) -> None:
         if self._give_up(effect.path):
-            self._world.after(1, self._tell, self._machine.life, effect.path)
+            self._world.after(1, self._notify_vms, self._machine.run_id, effect.path)
 
     def end(self) -> None:
-        """Give up all redirected paths: the cluster service starts anew and knows of none."""
+        """Abandon all redirected paths, because a restarted cluster service does not know them."""
         for path in [path for path, link in self._machine.links.items() if link.redirected]:
             self._give_up(path)
 
     def carrier_died(self) -> None:
-        """The process of this machine is gone, and with it what it carries for others."""
+        """Break the paths that this machine carried for other nodes."""
         for machine in self._world.hosts.values():
             for link in machine.links.values():
                 link.carrier_died(self._machine.node)
@@ -144,9 +141,9 @@ class Ways:
             link.give_up()
         return link is not None
 
-    def _tell(self, life: int, path: PathName) -> None:
-        """Tell the VMs that the path is gone; the cluster service knows already."""
+    def _notify_vms(self, run_id: int, path: PathName) -> None:
+        """Notify the VMs that the path is gone. The cluster service already knows."""
         machine = self._machine
-        if life == machine.life and path not in machine.links:
+        if run_id == machine.run_id and path not in machine.links:
             for sim in tuple(machine.guests.values()):
                 sim.deliver(ev.PathChanged(path, False))

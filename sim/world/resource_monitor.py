@@ -1,7 +1,7 @@
-"""A simulated resource monitor: the resources that it hosts on one machine, how long calls take, and how it dies.
+"""A simulated resource monitor (RHS).
 
-Carries out each call after a random time and answers it once; calls to a monitor that dies get no answer. It knows
-nothing of dependencies or policies: `resource_control` in the core decides which calls are made.
+Each call completes once, after a random delay, unless the monitor dies first. Dependencies and restart policies are
+handled by the node core.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from .interface import NodeProcess
 from .simulation import Simulation
 
 SLOWEST_US: Final = 200 * US_PER_MS
-"""The longest time that a call takes, unless the monitor is stuck."""
-REBORN_US: Final = 20 * US_PER_MS
-"""Time from the death of a monitor to the start of the next one."""
+"""Maximum duration of a call, unless the monitor hangs."""
+RESTART_US: Final = 20 * US_PER_MS
+"""Delay between the death of a monitor and the start of its replacement."""
 
 
 class Hosted:
-    """One resource that was called at least once."""
+    """The state of a resource that has been called at least once."""
 
     __slots__ = ("call", "dead", "generation", "online")
 
@@ -31,45 +31,42 @@ class Hosted:
         self.generation = generation
         self.online = False
         self.dead = False
-        """It is online and does not work any more."""
+        """True if the resource is online but has silently failed."""
         self.call = 0
-        """Token of the newest call that changes it: an older one takes no effect any more."""
+        """Token of the latest state-changing call. Earlier calls have no effect."""
 
 
 class SimMonitor:
-    """The resource monitor of one machine."""
-
     def __init__(self, world: Simulation, machine: NodeProcess) -> None:
         self._world = world
         self._machine = machine
-        self.life = 0
+        self.run_id = 0
         self._dead = False
-        """It has died, and nobody has noticed: calls reach nobody."""
+        """True between a crash and its detection. Calls are dropped."""
         self.stuck = False
-        """No call returns, until the monitor is ended."""
+        """While True, no call returns."""
         self.hosted: dict[tuple[str, str], Hosted] = {}
         self.refuses: set[str] = set()
-        """Resources that do not come online here."""
+        """Resources that fail to come online on this machine."""
 
     def begin(self) -> None:
-        """A new life of the machine's service: nothing of the last one is left."""
-        self.life += 1
+        """Reset the monitor, dropping all resources and pending calls."""
+        self.run_id += 1
         self._dead = self.stuck = False
         self.hosted = {}
 
     def online(self, group: str) -> dict[str, Generation]:
-        """The resources of a group that are online here, each with its generation."""
+        """Return the group's online resources with their fencing tokens."""
         found = self.hosted.items()
         return {name: each.generation for (of, name), each in found if of == group and each.online}
 
     def groups(self) -> set[str]:
-        """Groups of which anything is online here."""
+        """Return the groups that have an online resource here."""
         return {group for (group, _), each in self.hosted.items() if each.online}
 
-    # effects
+    # Effects
 
     def call(self, effect: ef.CallResource) -> None:
-        """CallResource."""
         if self._dead:
             return
         self._world.watcher.resource_called(self._machine, effect, self.online(effect.group))
@@ -78,51 +75,50 @@ class SimMonitor:
         if effect.entry in (EntryPoint.ONLINE, EntryPoint.OFFLINE, EntryPoint.TERMINATE):
             hosted.call = effect.token
         delay = 1 + int(self._world.random.random() * SLOWEST_US)
-        self._world.after(delay, self._done, self.life, effect, hosted)
+        self._world.after(delay, self._done, self.run_id, effect, hosted)
 
     def restart(self, _: ef.RestartMonitor) -> None:
-        """RestartMonitor."""
         self.crash()
 
     def crash(self) -> None:
-        """The monitor dies with all that it hosts; its node starts another one."""
+        """Kill the monitor and its resources. The node starts a new one."""
         if self._machine.alive and not self._dead:
             self.begin()
             self._dead = True
-            self._world.after(REBORN_US, self._reborn, self._machine.life)
+            self._world.after(RESTART_US, self._restarted, self._machine.run_id)
 
-    def _reborn(self, life: int) -> None:
-        if self._machine.life == life and self._machine.frozen:
-            self._world.after(REBORN_US, self._reborn, life)  # a frozen node starts no other monitor
-        elif self._machine.life == life:
+    def _restarted(self, run_id: int) -> None:
+        if self._machine.run_id == run_id and self._machine.frozen:
+            self._world.after(RESTART_US, self._restarted, run_id)  # a frozen node cannot restart it
+        elif self._machine.run_id == run_id:
             self._dead = False
-            self._machine.deliver(ev.MonitorDied("its process has ended"))
+            self._machine.deliver(ev.MonitorDied("its process exited"))
 
-    def _done(self, life: int, effect: ef.CallResource, hosted: Hosted) -> None:
-        if life != self.life:
+    def _done(self, run_id: int, effect: ef.CallResource, hosted: Hosted) -> None:
+        if run_id != self.run_id:
             return
         if self.stuck:
-            self._world.after(SLOWEST_US, self._done, life, effect, hosted)
+            self._world.after(SLOWEST_US, self._done, run_id, effect, hosted)
             return
         entry, name = effect.entry, effect.resource.name
         ok, reason = True, ""
         changes = entry in (EntryPoint.ONLINE, EntryPoint.OFFLINE, EntryPoint.TERMINATE)
         if changes and hosted.call != effect.token:
-            ok, reason = False, "it was overtaken"
+            ok, reason = False, "a later call superseded this one"
         elif entry is EntryPoint.ONLINE and name in self.refuses:
-            ok, reason = False, "it refuses"
+            ok, reason = False, "the resource failed to come online"
         elif changes:
             hosted.online, hosted.dead = entry is EntryPoint.ONLINE, False
             hosted.generation = effect.generation
         else:
             ok = hosted.online and not hosted.dead
-            reason = "" if ok else "it does not work any more"
+            reason = "" if ok else "the resource has stopped working"
         self._machine.deliver(ev.ResourceReplied(effect.token, ok, reason))
 
-    # faults
+    # Faults
 
     def kill_resource(self, name: str) -> bool:
-        """A resource stops working without a word, if it is online here."""
+        """Make a resource fail silently. Return False if it is not online here."""
         for (_, of), hosted in self.hosted.items():
             if of == name and hosted.online:
                 hosted.dead = True

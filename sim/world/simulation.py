@@ -1,7 +1,7 @@
-"""The clock and the heap of events by which every part of a simulated lab lives.
+"""The virtual clock and event queue of a simulated lab.
 
-Time passes only between events; events of one instant run in the order in which they were scheduled. All randomness
-comes from one seeded generator, drawn in the order of events.
+Time advances only between events. Events due at the same instant run in the order they were scheduled. All randomness
+comes from one seeded generator.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S, Instant
 from model.history.facts import Fact
 
-from .interface import Broken, Watcher
+from .interface import InvariantViolation, Watcher
 
-LUN_BLOCKS = 2048  # 1 MiB: room for some two thousand journal records, more than a run of ten minutes writes
+LUN_BLOCKS = 2048  # 1 MiB, or about 2,000 journal records: more than a ten-minute run writes
 WITNESS_BLOCKS = 32_768
-STORM = 5_000  # events of one node within one second; the busiest labs have some hundred
+STORM = 5_000  # limit on events per node per second; the busiest labs reach a few hundred
 
 
 class Due(NamedTuple):
-    """A call that is to be made at an instant. `order` counts all that were ever due, so no two are equal in both."""
+    """A scheduled call. `order` is a sequence number that breaks ties."""
 
     at: int
     order: int
@@ -32,7 +32,7 @@ class Due(NamedTuple):
 
 
 class Simulation:
-    """Time, dice and facts of one lab. `now` is in microseconds since the lab was switched on."""
+    """The clock, random generator and facts of one lab. `now` is in microseconds since the lab started."""
 
     def __init__(self, definition: ClusterDefinition, seed: int) -> None:
         self.definition = definition
@@ -47,12 +47,12 @@ class Simulation:
         self.facts: list[Fact] = []
         self.watcher = Watcher()
 
-    def broken(self, what: str) -> Broken:
-        """The error that says what is wrong now."""
-        return Broken(f"seed {self.seed}, {self.now / US_PER_S:.3f} s: {what}")
+    def violation(self, what: str) -> InvariantViolation:
+        """Return an exception for a violated invariant, labelled with the seed and the current time."""
+        return InvariantViolation(f"seed {self.seed}, {self.now / US_PER_S:.3f} s: {what}")
 
     def at(self, when: int, run: Callable[..., None], *arguments: Any) -> None:
-        """Run something at an instant, not before now."""
+        """Schedule a call at time `when`, which must not be in the past."""
         self._order += 1
         heappush(self._heap, Due(when, self._order, run, arguments))
 
@@ -61,7 +61,7 @@ class Simulation:
         heappush(self._heap, Due(self.now + delay, self._order, run, arguments))
 
     def run_until(self, when: int) -> None:
-        """Let time pass; raises `Broken` when it cannot, because the nodes answer each other without an end."""
+        """Run all events up to time `when`. Raises `InvariantViolation` if a message storm stalls time."""
         heap = self._heap
         second, limit = 0, 0
         while heap and heap[0].at <= when:
@@ -72,7 +72,7 @@ class Simulation:
             if at >= second:
                 second, limit = at + US_PER_S, self.events + STORM * len(self.definition.nodes)
             elif self.events > limit:
-                raise self.broken(f"a storm: more than {STORM} events a node within a second")
+                raise self.violation(f"message storm: more than {STORM} events per node within a second")
             run(*due.arguments)
         self.now = Instant(when)
 
@@ -80,6 +80,5 @@ class Simulation:
         self.run_until(self.now + us)
 
     def record(self, fact: Fact) -> None:
-        """A core recorded a fact."""
         self.facts.append(fact)
         self.watcher.fact(fact)

@@ -1,6 +1,6 @@
-"""Simulated VMs: each guest on its host, the cables to its network, and the clients that write to it.
+"""Simulated VMs, their network cables and the clients that write to them.
 
-Performs the effects of the guest in order. Once its machine no longer lists a guest, no event reaches it.
+A VM executes its guest's effects in order. It receives no events once its machine has removed it.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from .simulation import Simulation
 from .witness_file import SimShare
 
 STALE = 0.1
-"""Share of requests that go where the VM was served before: not everybody has heard of the newest address."""
+"""Fraction of client requests sent to the VM's previous host, as if through a stale ARP entry."""
 
 
 class Host(NodeProcess):
-    """A machine as its VMs and their clients know it."""
+    """A machine, as seen by its VMs and their clients."""
 
     guests: dict[str, SimGuest]
     links: dict[PathName, Link]
@@ -36,11 +36,11 @@ class Host(NodeProcess):
 
     @abstractmethod
     def in_world(self, at: int) -> int:
-        """The world's time at which its clock shows `at`."""
+        """Convert local time `at` to world time."""
 
     @abstractmethod
     def wait(self, kind: str, event: Any) -> None:
-        """Keep what happens to it while it is frozen."""
+        """Queue an event until the machine thaws."""
 
     @abstractmethod
     def submit(self, effect: ef.SubmitScsi, owner: Vm | None) -> None:
@@ -48,15 +48,15 @@ class Host(NodeProcess):
 
     @abstractmethod
     def sent(self) -> None:
-        """The batch of commands of one event is complete."""
+        """Close the current batch of commands."""
 
     @abstractmethod
     def break_vm(self, group: str, how: str) -> None:
-        """Break a VM, if it runs here."""
+        """Inject a fault into a VM, if it runs here."""
 
 
 class Datacenter(Simulation):
-    """A lab as its machines and VMs know it. `world.World` builds one."""
+    """A lab, as seen by its machines and VMs. Implemented by `world.World`."""
 
     network: Network
     array: SimArray
@@ -66,12 +66,12 @@ class Datacenter(Simulation):
 
 
 def switched_on(world: Datacenter, machine: Host, effect: ef.StartVm) -> SimGuest:
-    """The VM of a StartVm; it has not booted yet."""
+    """Create the VM for a `StartVm` effect, without booting it."""
     return SimGuest(world, machine, effect.group, effect.generation, guest_of(machine, effect))
 
 
 def guest_of(machine: Host, effect: ef.StartVm) -> Guest:
-    """The guest that a StartVm asks for, with those of its paths whose logins are still valid."""
+    """Create the guest for a `StartVm` effect, with the paths whose sessions are still valid."""
     links = machine.links
     paths = tuple(path for path, login in effect.paths if path in links and links[path].session == login)
     timing = machine.timing
@@ -81,16 +81,14 @@ def guest_of(machine: Host, effect: ef.StartVm) -> Guest:
     )  # fmt: skip
 
 
-def asked_to_end(effect: ef.StopVm) -> gio.Save | gio.ShutDown:
-    """The event that asks a guest to save itself or to shut down."""
+def graceful_stop_event(effect: ef.StopVm) -> gio.Save | gio.ShutDown:
+    """Return the event that asks a guest to save its state or shut down."""
     if effect.saving_us:
         return gio.Save(effect.reason, effect.saving_us)
     return gio.ShutDown(effect.reason, effect.forced)
 
 
 class SimGuest(Vm):
-    """One VM on a machine."""
-
     __slots__ = ("_machine", "_performs", "_world", "generation", "group", "guest", "injected", "timers")
 
     def __init__(self, world: Datacenter, machine: Host, group: str, generation: Generation, guest: Guest) -> None:
@@ -121,14 +119,14 @@ class SimGuest(Vm):
         return self._machine.guests.get(self.group) is not self
 
     def deliver(self, event: gio.GuestEvent) -> None:
-        """Something happened to the guest; when its machine is frozen, it has to wait."""
+        """Handle an event now, or queue it if the machine is frozen."""
         if self._machine.frozen:
             self._machine.wait("guest", (self, event))
         else:
             self.handle(event)
 
     def handle(self, event: gio.GuestEvent) -> None:
-        """Let the guest take in an event, and do what it asks for."""
+        """Pass an event to the guest and execute the resulting effects."""
         if self._over:
             return
         taken, refusals = self.injected.filtered(event)
@@ -139,7 +137,7 @@ class SimGuest(Vm):
         if self._machine.batching:
             self._machine.sent()
 
-    # effects
+    # Effects
 
     def _submit(self, effect: ef.SubmitScsi) -> None:
         self._machine.submit(effect, self)
@@ -180,7 +178,7 @@ class SimGuest(Vm):
                 if machine.cables.carries(other):
                     machine.break_vm(other, "virus")
 
-    # timers
+    # Timers
 
     def _set_timer(self, effect: ef.SetTimer) -> None:
         self.timers[effect.name] = effect.at
@@ -200,7 +198,7 @@ class SimGuest(Vm):
 
 
 class Cables:
-    """The cables of one machine to the networks of VMs. One that is out stays out when its host dies."""
+    """A machine's cables to the VM networks. An unplugged cable stays unplugged across restarts."""
 
     def __init__(self, world: Datacenter, machine: Host) -> None:
         self._machine = machine
@@ -208,28 +206,28 @@ class Cables:
         self._out: set[str] = set()
 
     def begin(self) -> None:
-        """A cluster service begins, and learns which cables are out."""
+        """Report the unplugged cables to a starting cluster service."""
         for network in sorted(self._out):
             self._machine.deliver(ev.LinkChanged(network, False))
 
     def pull(self, networks: Iterable[str]) -> None:
-        """The cables to these networks are out."""
+        """Unplug the cables to these networks."""
         for network in networks:
             self._out.add(network)
             self._machine.deliver(ev.LinkChanged(network, False))
 
     def plug_in(self) -> None:
-        """Every cable is in its socket again."""
+        """Reconnect all cables."""
         for network in sorted(self._out):
             self._machine.deliver(ev.LinkChanged(network, True))
         self._out.clear()
 
     def carries(self, group: str) -> bool:
-        """Whether the cable to the network of a VM is in its socket."""
+        """Return True if the cable to the VM's network is connected."""
         return self._network[group] not in self._out
 
     def append(self, group: str, generation: Generation, ticket: int, payload: bytes) -> bool:
-        """A client's request reaches the VM; False when it does not, or nothing listens."""
+        """Deliver a client's write to the VM. Return False if the VM is unreachable or not running here."""
         machine = self._machine
         sim = machine.guests.get(group)
         if not machine.alive or sim is None or sim.generation != generation or not self.carries(group):
@@ -239,10 +237,9 @@ class Cables:
 
 
 class Clients:
-    """One client per VM: it appends records, and tells the watcher what was acknowledged.
+    """One client per VM, which appends records and reports acknowledgements to the watcher.
 
-    Clients know only announcements. They go to the newest generation that was announced, and now and then to the one
-    before, as a client does that has not yet heard of the newest.
+    Clients locate a VM only through its announcements. They use the newest one, and occasionally the previous one.
     """
 
     def __init__(self, world: Datacenter, every_us: int) -> None:
@@ -253,7 +250,7 @@ class Clients:
         self._open: dict[int, tuple[str, bytes]] = {}
         self._held: dict[str, list[int]] = {}
         self._tickets = 0
-        self.asked = 0
+        self.request_count = 0
         self.acknowledged_count = 0
 
     def start(self) -> None:
@@ -261,7 +258,7 @@ class Clients:
             self._world.after(self._world.random.randrange(self._every_us), self._append, group.name)
 
     def announced(self, group: str, generation: Generation, node: NodeId) -> None:
-        """A node serves the VM from now on; older generations are not believed any more."""
+        """Record a VM's new location, unless a higher fencing token was already announced."""
         if generation > self.serving.get(group, (0, 0))[0]:
             if group in self.serving:
                 self._before[group] = self.serving[group]
@@ -274,7 +271,7 @@ class Clients:
             return
         self._tickets += 1
         payload = b"%d" % self._tickets
-        self.asked += 1
+        self.request_count += 1
         before = self._before.get(group)
         if before is not None and self._world.random.random() < STALE:
             where = before
@@ -284,27 +281,26 @@ class Clients:
             del self._open[self._tickets]
 
     def acknowledged(self, group: str, ticket: int, sequence: int) -> None:
-        """The VM says that a record is on the LUN."""
-        asked = self._open.pop(ticket, None)
-        if asked is not None:
+        request = self._open.pop(ticket, None)
+        if request is not None:
             self.acknowledged_count += 1
-            self._world.watcher.acknowledged(group, sequence, asked[1])
+            self._world.watcher.acknowledged(group, sequence, request[1])
 
     def refused(self, group: str, ticket: int, code: str) -> None:
-        """The VM will not write it; where it has moved, its old host keeps the request for the new one."""
+        """Drop a refused write. If the VM is migrating, its old host keeps the write for the new one."""
         if code == "moved" and ticket in self._open:
             self._held.setdefault(group, []).append(ticket)
         else:
             self._open.pop(ticket, None)
 
     def redirected(self, group: str) -> None:
-        """The old host knows where the VM is served now, and passes on what it has kept."""
+        """Forward the writes that the old host kept during a live migration."""
         where = self.serving.get(group)
-        self._before.pop(group, None)  # from now on the old host passes on late requests as well
+        self._before.pop(group, None)  # the old host now forwards late requests too
         for ticket in self._held.pop(group, []):
-            asked = self._open.get(ticket)
-            if asked is None or where is None:
+            request = self._open.get(ticket)
+            if request is None or where is None:
                 continue
             generation, node = where
-            if not self._world.hosts[node].cables.append(group, generation, ticket, asked[1]):
+            if not self._world.hosts[node].cables.append(group, generation, ticket, request[1]):
                 del self._open[ticket]

@@ -1,8 +1,8 @@
-"""The simulated process that keeps a file share or cloud witness, and the wires to it.
+"""The simulated server of a file share or cloud witness, and the links to it.
 
-The process can die, be slow or out of reach. The file changes only as `execute_request` of `model.storage.witness_file`
-says, and survives a crash. A question has one answer. It is UNKNOWN when none came in time: what was asked may have
-been carried out, or may still be.
+The server can be dead, slow or unreachable. The file follows the rules in `model.storage.witness_file` and survives a
+crash. Each request gets exactly one reply. After a timeout the reply is UNKNOWN: the request may have been executed, or
+may still be.
 """
 
 from __future__ import annotations
@@ -14,86 +14,84 @@ from node.core.interface import events as ev
 from .interface import NodeProcess
 from .simulation import Simulation
 
-WIRE_LOW_US, WIRE_HIGH_US = 200, 3_000
+LINK_LOW_US, LINK_HIGH_US = 200, 3_000
 
 
 class SimShare:
-    """One file, and who can reach it."""
+    """The witness file and its server."""
 
     def __init__(self, world: Simulation) -> None:
         self._world = world
         self.alive = True
-        self.life = 0
+        self.run_id = 0
         self.file = StoredFile()
         self.slow_us = 0
-        self.barred = False
-        """Whether the key of the cluster's account is no more: everybody is turned away."""
+        self.key_revoked = False
+        """True if the cluster's credentials were revoked, so that every request is denied."""
         self.cut_out: set[NodeId] = set()
-        """Nodes whose questions are lost."""
+        """Nodes whose requests are dropped."""
         self.cut_in: set[NodeId] = set()
-        """Nodes to which no answer gets."""
+        """Nodes whose replies are dropped."""
 
     def kill(self) -> None:
-        """SIGKILL: answers that have not left are lost, the file is not."""
+        """Simulate SIGKILL. Pending replies are lost; the file survives."""
         if self.alive:
             self.alive = False
-            self.life += 1
+            self.run_id += 1
 
     def start(self) -> None:
-        """Start it again."""
         self.alive = True
 
     def heal(self, node: NodeId) -> None:
-        """Mend the wire to a node."""
+        """Remove the cuts between the server and a node."""
         self.cut_out.discard(node)
         self.cut_in.discard(node)
 
     @property
-    def well(self) -> bool:
-        """Whether nothing is wrong with it."""
-        return self.alive and not self.slow_us and not self.barred and not self.cut_out and not self.cut_in
+    def healthy(self) -> bool:
+        return self.alive and not self.slow_us and not self.key_revoked and not self.cut_out and not self.cut_in
 
-    def ask(self, machine: NodeProcess, token: int, request: ShareRequest) -> None:
-        """A node asks for something."""
-        question = _Question(self._world, machine, token)
-        self._world.after(machine.timing.witness_call, question.answer, NO_REPLY)
-        self._world.after(self._wire() + self.slow_us, self._arrives, machine, question, request)
+    def submit(self, machine: NodeProcess, token: int, request: ShareRequest) -> None:
+        """Send a node's request to the server."""
+        call = _PendingCall(self._world, machine, token)
+        self._world.after(machine.timing.witness_call, call.complete, NO_REPLY)
+        self._world.after(self._latency() + self.slow_us, self._arrives, machine, call, request)
 
-    def _wire(self) -> int:
-        return WIRE_LOW_US + int(self._world.random.random() * (WIRE_HIGH_US - WIRE_LOW_US))
+    def _latency(self) -> int:
+        return LINK_LOW_US + int(self._world.random.random() * (LINK_HIGH_US - LINK_LOW_US))
 
-    def _arrives(self, machine: NodeProcess, question: _Question, request: ShareRequest) -> None:
+    def _arrives(self, machine: NodeProcess, call: _PendingCall, request: ShareRequest) -> None:
         if machine.node in self.cut_out:
             return
         if not self.alive:
-            self._world.after(self._wire(), question.answer, NO_REPLY)  # nobody listens there
+            self._world.after(self._latency(), call.complete, NO_REPLY)  # connection refused
             return
-        if self.barred:
-            self._world.after(self._wire(), self._returns, machine.node, self.life, question, ACCESS_DENIED)
+        if self.key_revoked:
+            self._world.after(self._latency(), self._returns, machine.node, self.run_id, call, ACCESS_DENIED)
             return
         before = self.file
         self.file, answer = execute_request(before, request)
         if self.file is not before:
             self._world.watcher.tag_written(self.file.data)
-        self._world.after(self._wire(), self._returns, machine.node, self.life, question, answer)
+        self._world.after(self._latency(), self._returns, machine.node, self.run_id, call, answer)
 
-    def _returns(self, node: NodeId, life: int, question: _Question, answer: ShareReply) -> None:
-        if life == self.life and node not in self.cut_in:
-            question.answer(answer)
+    def _returns(self, node: NodeId, run_id: int, call: _PendingCall, answer: ShareReply) -> None:
+        if run_id == self.run_id and node not in self.cut_in:
+            call.complete(answer)
 
 
-class _Question:
-    """One question of one life of a node; only the first answer counts."""
+class _PendingCall:
+    """A pending request from one run of a node. Only the first reply counts."""
 
     def __init__(self, world: Simulation, machine: NodeProcess, token: int) -> None:
         self._world = world
         self._machine = machine
-        self._life = machine.life
+        self._run_id = machine.run_id
         self._token = token
         self._open = True
 
-    def answer(self, answer: ShareReply) -> None:
-        """The answer, or the end of the time for it."""
-        if self._open and self._machine.life == self._life:
+    def complete(self, answer: ShareReply) -> None:
+        """Deliver the reply or the timeout."""
+        if self._open and self._machine.run_id == self._run_id:
             self._open = False
             self._machine.deliver(ev.WitnessReplied(self._token, answer))

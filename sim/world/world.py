@@ -1,4 +1,4 @@
-"""Puts one simulated lab together: its machines, networks, array, witness and clients, on one `simulation`."""
+"""Assembles a simulated lab from its machines, networks, array, witness and clients."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from .witness_file import SimShare
 
 
 class World(Datacenter):
-    """A whole lab, switched off until `start`."""
+    """A complete lab. Nothing runs until `start` is called."""
 
     def __init__(
         self,
@@ -37,11 +37,11 @@ class World(Datacenter):
         self.clients = Clients(self, append_every_us)
 
     def watch(self) -> Watcher:
-        """Who is told what happens here; nobody, unless this is a `sim.checkers.lab.Lab`."""
+        """Create the watcher. `sim.checkers.lab.Lab` overrides this to attach the checkers."""
         return Watcher()
 
     def start(self) -> None:
-        """Switch everything on: the array, then the nodes within a tenth of a second."""
+        """Start the array, then each node within the next 100 ms."""
         self.array.start()
         for machine in self.machines.values():
             self.after(self.random.randrange(100_000), machine.start)

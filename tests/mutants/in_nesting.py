@@ -29,7 +29,7 @@ def said_before_it_is_on_the_disk(patch: Patch) -> None:
         if node.ticket:
             node.ticket = 0
             node.saved = saved
-            self.guests.judge.saved(node, save)
+            self.guests.checker.saved(node, save)
 
     patch.set(NestedLab, "write", write)
 

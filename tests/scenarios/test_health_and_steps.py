@@ -10,13 +10,13 @@ import pytest
 from model.history.facts import FactKind
 from model.scenario.read_file import parse
 from model.scenario.scenario import Expectation
-from sim.scenario.run import Outcome, run
+from sim.scenario.run import SimulationResult, run
 from tests.scenarios.unmet_cases import CASES, scenario_with
 
 HEALTHY = "expect = { within_s = 120, healthy = true }"
 
 
-def play(*steps: str, lab: str = "nodes = 3, vms = 1, owners = [1]", seed: int = 1) -> Outcome:
+def play(*steps: str, lab: str = "nodes = 3, vms = 1, owners = [1]", seed: int = 1) -> SimulationResult:
     """Run a scenario whose steps are given as the contents of inline tables."""
     tables = ", ".join(f"{{ {step} }}" for step in steps)
     return run(parse("test", f'why = "a test"\nlab = {{ {lab} }}\nstep = [{tables}]\n'), seed)

@@ -10,7 +10,7 @@ import pytest
 
 from model.scenario.read_file import parse
 from model.scenario.scenario import Scenario, ScenarioError
-from sim.scenario.run import Outcome, run
+from sim.scenario.run import SimulationResult, run
 from tests.conftest import amount
 
 SCENARIOS = sorted((Path(__file__).parents[2] / "examples" / "scenarios").glob("*.toml"))
@@ -22,7 +22,7 @@ def read(path: Path) -> Scenario:
 
 
 @cache
-def played(path: Path) -> Outcome:
+def played(path: Path) -> SimulationResult:
     """A story in the simulator; it is played once for all tests that read its facts."""
     return run(read(path))
 

@@ -27,7 +27,7 @@ def running(plan: Plan, *owners: int, seed: int = 1) -> Lab:
     world = Lab(definition, seed)
     world.start()
     wait(world, 60)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     return world
 
 

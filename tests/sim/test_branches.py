@@ -11,19 +11,19 @@ from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.faults import Fault, FaultKind
 from model.scenario.read_file import parse
-from sim.scenario.branches import Change, Start, brought_to, changed, play
+from sim.scenario.branches import BranchPoint, Change, branch_point_after, changed, play
 from sim.scenario.run import run
 from tests.conftest import amount
 
 STORIES = sorted((Path(__file__).parents[2] / "examples" / "scenarios").glob("*.toml"))
 
 
-def start_of(file: Path, at: float) -> tuple[Start, int]:
+def start_of(file: Path, at: float) -> tuple[BranchPoint, int]:
     """A story that has been told, to branch off after this share of its time; and when it ended."""
     scenario = parse(str(file), file.read_bytes())
     outcome = run(scenario)
     end = int(outcome.virtual_s * US_PER_S)
-    return Start(scenario, outcome.performed, int(end * at), 1 if scenario.seed is None else scenario.seed), end
+    return BranchPoint(scenario, outcome.performed, int(end * at), 1 if scenario.seed is None else scenario.seed), end
 
 
 @pytest.mark.parametrize("file", STORIES[:: amount(8, 1)], ids=lambda file: file.stem)
@@ -67,7 +67,7 @@ def test_a_lab_is_brought_to_where_a_running_one_is() -> None:
     """What if: hosts that are dead or paused are so before a branch begins."""
     start, _ = start_of(next(file for file in STORIES if file.stem == "node-killed"), 0.2)
     faults = [Fault(FaultKind.PAUSE, "HyperV-1"), Fault(FaultKind.KILL, "HyperV-2")]
-    begun = brought_to(start.scenario.definition, faults)
+    begun = branch_point_after(start.scenario.definition, faults)
     assert [each.fault for each in begun.faults] == faults
     branch = play(begun, Change(), 10 * US_PER_S)
     kinds = {(fact.kind.name, dict(fact.about).get("peer")) for fact in branch.facts if fact.at < begun.at_us}

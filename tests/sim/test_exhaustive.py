@@ -20,13 +20,13 @@ from node.core.leader import planner
 from node.core.raft.replication import Replication
 from sim.exhaustive import steps
 from sim.exhaustive.fingerprint import digests, fingerprint
-from sim.exhaustive.search import BOUNDS, Bound, Limits, Report, Search, start
+from sim.exhaustive.search import BOUNDS, Bound, Limits, Search, SearchReport, start
 from tests.conftest import WHOLE, amount
 
 BY_NAME = {bound.name: bound for bound in BOUNDS}
 
 
-def _search(bound: Bound, *, states: int = 0, depth: int = 0) -> Report:
+def _search(bound: Bound, *, states: int = 0, depth: int = 0) -> SearchReport:
     world, until = start(bound)
     return Search(bound.name, world, bound.faults, Limits(until, states, depth)).run()
 
@@ -37,7 +37,7 @@ def _search(bound: Bound, *, states: int = 0, depth: int = 0) -> Report:
 def test_every_order_of_events_within_the_bound_keeps_the_invariants(name: str) -> None:
     """Issue 3, a model: exhaustive breadth-first exploration of the real cores: 2 nodes and a witness, 3 nodes."""
     report = _search(BY_NAME[name])
-    assert report.broken == "", "\n".join([report.broken, *report.story])
+    assert report.broken == "", "\n".join([report.broken, *report.counterexample])
     assert report.cut_off == ""
     assert report.transitions >= report.states > 400
     assert report.served > 0, "in no end a new owner served the VM: the search did not get to where it matters"
@@ -49,7 +49,7 @@ def test_every_order_of_events_within_the_bound_keeps_the_invariants(name: str) 
 def test_larger_bounds_hold_as_far_as_they_are_searched(name: str) -> None:
     """Issue 3, a model: a frozen owner wakes anywhere in the takeover; votes change. `hvc sim exhaust` goes on."""
     report = _search(BY_NAME[name], states=amount(150, 500))
-    assert report.broken == "", "\n".join([report.broken, *report.story])
+    assert report.broken == "", "\n".join([report.broken, *report.counterexample])
     assert report.states >= amount(150, 500)
 
 
@@ -110,8 +110,8 @@ def test_a_deliberate_fault_is_found_and_told(
     mutant(monkeypatch)
     report = Search(name, world, bound.faults, Limits(until)).run()
     assert words in report.broken
-    assert report.story[-1].strip() == f"BROKEN: {report.broken}"
-    assert sum("node" in line for line in report.story) >= 2
+    assert report.counterexample[-1].strip() == f"BROKEN: {report.broken}"
+    assert sum("node" in line for line in report.counterexample) >= 2
 
 
 @pytest.mark.parametrize("bound", BOUNDS, ids=lambda bound: bound.name)

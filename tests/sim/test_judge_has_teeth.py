@@ -10,10 +10,10 @@ from typing import Final
 import pytest
 
 from model.scenario.faults import Fault, FaultKind
-from sim.checkers.liveness import Majority
+from sim.checkers.liveness import MajorityChecker
 from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
-from sim.world.interface import Broken
+from sim.world.interface import InvariantViolation
 from tests.mutants.catalogue import MUTANTS, named
 from tests.mutants.hunt import hunted, known_seeds
 from tests.mutants.patching import Patch, put_on
@@ -68,7 +68,7 @@ def test_the_judge_sees_who_gives_up_when_a_rack_is_lost(after_s: float) -> None
     """It needs a long calm before. `after_s`: since the judge last looked."""
     with put_on(named("nobody_waits_for_the_arbitration_of_another")):
         world = running(Plan(nodes=4, vms=4))
-        Majority(world)
+        MajorityChecker(world)
         injector = FaultInjector(world)
         wait(world, 60 + after_s)
         first = leader(world)
@@ -76,7 +76,7 @@ def test_the_judge_sees_who_gives_up_when_a_rack_is_lost(after_s: float) -> None
         for machine in (first, second):
             injector.inject(Fault(FaultKind.KILL, world.definition.node_name(machine.node)))
             wait(world, 0.01)
-        with pytest.raises(Broken, match="lost quorum, although"):
+        with pytest.raises(InvariantViolation, match="lost quorum, although"):
             wait(world, 40)
 
 

@@ -46,7 +46,7 @@ def test_nodes_that_start_do_not_call_all_others() -> None:
     counts = tapped(world)
     world.start()
     wait(world, 20)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     assert counts["direct"] < nodes * (nodes - 1) / 2
 
 
@@ -94,7 +94,7 @@ def test_many_voters_hold_back_for_the_first() -> None:
         machine.start()
         wait(world, 0.7)
     wait(world, 20)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     assert {fact.node for fact in since(world, 0, FactKind.PRE_VOTE_STARTED)} == {1}
 
 

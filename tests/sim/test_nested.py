@@ -6,7 +6,7 @@ import pytest
 
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.faults import OWNER_OF, Fault, FaultKind
-from sim.explore.campaign import Assignment, Pool, explore
+from sim.explore.campaign import Campaign, Pool, explore
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.nested.labs import NestedPlan, random_nested
@@ -58,12 +58,12 @@ def test_a_guest_node_that_is_migrated_goes_on_in_the_same_life(how: str) -> Non
     """Issue 6: live migration of a guest node; its service does not start again."""
     lab = Lab()
     node = lab.nested.guests.nodes["G1"]
-    life, host = node.life, lab.hosts.machine(OWNER_OF + "G1").name
+    life, host = node.run_id, lab.hosts.machine(OWNER_OF + "G1").name
     lab.hosts.inject(Fault(FaultKind.MOVE, "G1", type=how))
     lab.wait(30)
     assert lab.hosts.machine(OWNER_OF + "G1").name != host
     assert lab.nested.counts["moved nodes"] == 1
-    assert (node.life == life) is (how == ""), "a node that was away for long begins anew, as the same process"
+    assert (node.run_id == life) is (how == ""), "a node that was away for long begins anew, as the same process"
     lab.well_within(60)
 
 
@@ -111,6 +111,6 @@ def test_the_same_nested_seed_is_the_same_history() -> None:
 
 def test_nested_labs_hold_every_invariant_at_both_levels() -> None:
     """Issue 6: hosts and guests killed, frozen and migrated; `hvc sim explore --nested` runs thousands of these."""
-    report = explore(Assignment(Plan(minutes=2.0), False, 1, 12, nested=True), Pool(2), None, lambda *_: None)
+    report = explore(Campaign(Plan(minutes=2.0), False, 1, 12, nested=True), Pool(2), None, lambda *_: None)
     assert len(report.done) == 12
     assert report.broken == []

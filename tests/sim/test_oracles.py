@@ -110,7 +110,7 @@ def test_vms_of_a_node_that_is_back_in_time_have_never_stopped(victim: int) -> N
     assert [fact.get("groups") for fact in since(world, began, FactKind.VMS_MONITORED)] == [f"D{victim}"]
     for kind in (FactKind.VM_STOPPED, FactKind.SERVICE_STARTED, FactKind.NODE_DOWN, FactKind.GROUP_ASSIGNED):
         assert since(world, began, kind) == []
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     assert len(leader(world).core.state.log.configuration.voters) == 3, "its vote is back"
 
 
@@ -132,7 +132,7 @@ def test_an_isolated_node_turns_its_vms_off_when_the_period_is_over() -> None:
     assert alone.alive
     injector.inject(Fault(FaultKind.HEAL))
     wait(world, 60)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("unmonitored")
@@ -156,7 +156,7 @@ def test_an_isolated_node_starts_nothing() -> None:
     assert list(alone.guests) == ["D2"]
     injector.inject(Fault(FaultKind.HEAL))
     wait(world, 60)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("isolated")
@@ -185,7 +185,7 @@ def test_a_service_that_starts_again_is_not_waited_for() -> None:
     assert owners(world)["D3"] == 3
     victim.start()
     wait(world, 20)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     assert [fact.kind.event_id for fact in since(world, 0, FactKind.VMS_MONITORED)] == [1682]
     assert leader(world).core.replica.database.groups["D3"].generation == 2
 
@@ -203,7 +203,7 @@ def test_a_cluster_without_quorum_runs_its_vms_for_the_period_and_goes_on_when_i
     injector.inject(Fault(FaultKind.HEAL))
     wait(world, 60)
     assert since(world, began, FactKind.VM_STOPPED) == []
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.parametrize("profile", ["ws2008r2", "ws2012r2"])
@@ -213,7 +213,7 @@ def test_a_dead_witness_counts_only_where_votes_are_static(profile: str) -> None
     world = running(Plan(nodes=3, vms=3, profile=profile), 1, 2, 3)
     hide(world, 1, 1, 2, 3)
     wait(world, 60)
-    assert world.judge.problems() == [], "the loss of the witness alone costs nothing"
+    assert world.checker.problems() == [], "the loss of the witness alone costs nothing"
     world.machines[NodeId(3)].kill()
     wait(world, 60)
     if profile == "ws2008r2":
@@ -283,7 +283,7 @@ def test_a_node_that_dies_three_times_within_an_hour_rejoins_each_time() -> None
         victim.start()
         wait(world, 60)
         assert leader(world).core.replica.database.members[victim.node].up
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("oracle-16", "quarantine")
@@ -306,7 +306,7 @@ def test_a_node_that_dies_three_times_within_an_hour_is_kept_out_for_two() -> No
     world.run_until(quarantined.at + 7_190 * US_PER_S)
     assert not leader(world).core.replica.database.members[victim.node].up
     wait(world, 60)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("quarantine")
@@ -362,7 +362,7 @@ def test_a_node_without_weight_is_a_member_and_never_votes() -> None:
     world = Lab(replace(definition, nodes=nodes, groups=(group, *definition.groups[1:])), 1)
     world.start()
     wait(world, 60)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     assert owners(world)["D1"] == 4
     silent = world.machines[NodeId(4)]
     assert silent.core.replica.database.encode() == leader(world).core.replica.database.encode()
@@ -373,8 +373,8 @@ def test_a_node_without_weight_is_a_member_and_never_votes() -> None:
         else:
             silent.start()
         wait(world, 60)
-    assert world.judge.problems() == []
-    assert world.judge.counts.get("VOTES_CHANGED", 0) == 0
+    assert world.checker.problems() == []
+    assert world.checker.counts.get("VOTES_CHANGED", 0) == 0
 
 
 @pytest.mark.conforms("preferred-owners", "possible-owners")
@@ -422,6 +422,6 @@ def test_a_vm_whose_disk_is_away_for_five_minutes_is_frozen_from_2016_on(profile
         assert phases == {"PAUSED"}
     injector.inject(Fault(FaultKind.SAN_START))
     wait(world, 130)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     resumed = {str(fact.get("group")) for fact in since(world, began, FactKind.VM_RESUMED)}
     assert resumed == frozen

@@ -47,7 +47,7 @@ def test_every_node_has_a_change_and_keeps_it() -> None:
         now = machine.core.settings.now
         assert (now.cluster_enforced_anti_affinity, now.maximum_parallel_migrations) == (True, 4)
         assert now.same_subnet_delay_ms == world.definition.properties.same_subnet_delay_ms
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.parametrize(
@@ -110,4 +110,4 @@ def test_quarantine_that_is_switched_off_ends_when_it_would_have_ended() -> None
     assert asked(world, ev.SetClusterProperty("quarantine_threshold", 0), seconds=5).ok
     wait(world, 150)
     assert lost.core.replica.member
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []

@@ -38,14 +38,14 @@ from node.core.quorum.lease import Quorum
 from node.core.quorum.witness import HoldState, Witness
 from node.core.raft.election import Election
 from node.core.raft.replication import Replication
-from sim.checkers.disks import Disks
-from sim.checkers.lab import Disturbances, Lab, Sides
-from sim.checkers.liveness import Joining, Majority
-from sim.checkers.raft import Consensus
+from sim.checkers.disks import DiskChecker
+from sim.checkers.lab import Disturbances, Lab, PartitionChecker
+from sim.checkers.liveness import JoinChecker, MajorityChecker
+from sim.checkers.raft import RaftChecker
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.scenario.run import run as run_scenario
-from sim.world.interface import Broken
+from sim.world.interface import InvariantViolation
 from sim.world.machine import Machine
 from tests.model.test_votes import electorate, voter
 from tests.mutants.patching import Patch
@@ -73,7 +73,7 @@ def fails_with(owner: type, name: str, fixed: str, buggy: str) -> Callable[[Test
             patch = Patch()
             patch.edit(owner, name, fixed, buggy)
             try:
-                with pytest.raises((AssertionError, Broken)):
+                with pytest.raises((AssertionError, InvariantViolation)):
                     test()
             finally:
                 patch.undo()
@@ -451,7 +451,7 @@ def test_schedule_does_not_wipe_the_only_store_that_knows_of_forced_quorum() -> 
     assert not FaultInjector(world).wipe_is_survivable(forced.node)
 
 
-@fails_with(Consensus, "changes_hands", "2 * machine.timing.delay", "0")
+@fails_with(RaftChecker, "changes_hands", "2 * machine.timing.delay", "0")
 def test_checker_allows_a_hand_over_that_loses_its_election() -> None:
     """The old leader accepted one more entry, so its successor loses and no node leads for a moment."""
     world = running(Plan(nodes=2, vms=2, witness=False))
@@ -462,30 +462,32 @@ def test_checker_allows_a_hand_over_that_loses_its_election() -> None:
         assert world.now < began + 30 * US_PER_S
         world.run_until(world._heap[0].at)
     successor.core.state.resign("it lost the election")
-    assert world.judge.leadership_changes_hands()
+    assert world.checker.leadership_transfer_pending()
 
 
-@fails_with(Majority, "_needs_evicted", "inside | voting", "set(nodes)")
+@fails_with(MajorityChecker, "_needs_evicted", "inside | voting", "set(nodes)")
 def test_checker_expects_no_leader_when_only_an_evicted_node_has_the_last_entry() -> None:
     """An evicted node does not lead, and the voter's log is too old."""
     world = only_non_voter_has_last_entry(ev.EvictNode)
-    Majority(world)
+    MajorityChecker(world)
     wait(world, 90)
     assert not anyone_leads(world)
 
 
-@fails_with(Majority, "_needs_evicted", "not evicted(node, database, entries)", "not evicted(node, database, ())")
+@fails_with(
+    MajorityChecker, "_needs_evicted", "not evicted(node, database, entries)", "not evicted(node, database, ())"
+)
 def test_checker_remembers_an_eviction_that_no_running_node_has_applied() -> None:
     """After a restart without a leader, nodes have applied only their snapshots."""
     world, evicted = disk_only_with_evicted_node()
     kill_all(world)
     inject(world, FaultKind.START, evicted)
-    Majority(world)
+    MajorityChecker(world)
     wait(world, 90)
     assert not anyone_leads(world)
 
 
-@fails_with(Majority, "_in_sight", "m.frozen, m.node in reaching", "m.frozen")
+@fails_with(MajorityChecker, "_observe", "m.frozen, m.node in reaching", "m.frozen")
 def test_checker_sees_a_forced_leader_lose_the_witness() -> None:
     """That may unseat the leader, so it is a disturbance although the checker does not count a forced node."""
     world = running(Plan(nodes=2, vms=0))
@@ -494,24 +496,24 @@ def test_checker_sees_a_forced_leader_lose_the_witness() -> None:
     inject(world, FaultKind.START_FORCED, forced)
     inject(world, FaultKind.START_ALL)
     wait(world, 60)
-    checker = Majority(world)
-    before = checker._in_sight()
+    checker = MajorityChecker(world)
+    before = checker._observe()
     inject(world, FaultKind.CUT_ARRAY, forced)
-    assert checker._in_sight() != before
+    assert checker._observe() != before
 
 
-@fails_with(Joining, "_answered", " and reaches_witness(self._world, leader)", "")
+@fails_with(JoinChecker, "_answered", " and reaches_witness(self._world, leader)", "")
 def test_checker_expects_no_join_under_a_leader_that_lost_the_witness() -> None:
     """The leader's lease is still valid, but it cannot commit."""
     world = running(Plan(nodes=2, vms=0))
-    checker = Joining(world)
+    checker = JoinChecker(world)
     inject(world, FaultKind.KILL, followers(world)[0])
     assert checker._leader() is not None
     inject(world, FaultKind.CUT_ARRAY, leader(world))
     assert checker._leader() is None
 
 
-@fails_with(Disks, "_written", "(unwritten and ", "(False and ")
+@fails_with(DiskChecker, "_written", "(unwritten and ", "(False and ")
 def test_checker_allows_a_write_when_the_forced_owner_never_wrote() -> None:
     """The array has forgotten the forced side's reservation, and that side left nothing on the disk."""
     world = without_aptpl.forget_forced_owner(FactKind.DISK_ONLINE)
@@ -519,11 +521,11 @@ def test_checker_allows_a_write_when_the_forced_owner_never_wrote() -> None:
     assert "D1" in owners(world)
 
 
-@fails_with(Sides, "__init__", "lab.disturbances.watch(self._notice)", "")
+@fails_with(PartitionChecker, "__init__", "lab.disturbances.watch(self._notice)", "")
 def test_checker_sees_a_link_that_was_up_between_two_polls() -> None:
     """A node may have renewed its lease in that moment, so its time without quorum starts again."""
     world = running(Plan(nodes=3, vms=0))
-    checker = Sides(world)
+    checker = PartitionChecker(world)
     inject(world, FaultKind.PARTITION, side=("HyperV-3",))
     wait(world, 5.2)
     inject(world, FaultKind.HEAL)

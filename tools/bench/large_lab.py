@@ -9,9 +9,9 @@ from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDef
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import US_PER_MS, US_PER_S, LunId, NodeId
 from model.history.facts import FactKind
-from sim.checkers.lab import Lab, Sides
-from sim.checkers.liveness import Joining, Keeping, Majority
-from sim.faults.run_seed import collecting_rarely
+from sim.checkers.lab import Lab, PartitionChecker
+from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker
+from sim.faults.run_seed import infrequent_gc
 from sim.world.machine import Machine
 
 VMS_OF_A_VOLUME = 125
@@ -49,7 +49,7 @@ class LargeLab:
     def up(self) -> set[NodeId]:
         """Switch everything on."""
         self.world.start()
-        for watch in (Sides, Majority, Joining, Keeping):
+        for watch in (PartitionChecker, MajorityChecker, JoinChecker, WitnessReleaseChecker):
             watch(self.world)
         return set()
 
@@ -97,11 +97,11 @@ class LargeLab:
         """How many problems are left in the end."""
         for _ in range(PATIENCE_S // 5):
             self.wait(5)
-            if not self.world.judge.problems():
+            if not self.world.checker.problems():
                 return 0
-        return len(self.world.judge.problems())
+        return len(self.world.checker.problems())
 
-    @collecting_rarely()
+    @infrequent_gc()
     def measured(self, story: Callable[[], set[NodeId]]) -> dict[str, float]:
         """Tell a story in a lab whose hosts all run, until all is well again. Raises Broken."""
         world = self.world

@@ -118,7 +118,7 @@ def main() -> int:
     first = known_seeds() if asked.again else {}
     hunts = [Hunt(mutant, asked.limit, first.get(mutant.name, 0)) for mutant in mutants]
     clean = Hunt(None, asked.clean)
-    labs = "; ".join(lab.sentence() for lab in LABS)
+    labs = "; ".join(lab.describe() for lab in LABS)
     print(f"{len(hunts)} mutants, at most {asked.limit} seeds each, in turn over: {labs}")
     began = time.perf_counter()
     hunt_all([clean, *hunts], asked.workers)

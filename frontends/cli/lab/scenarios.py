@@ -15,7 +15,7 @@ from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
     from model.scenario.scenario import Scenario
-    from orchestrator.scenario.run import Outcome
+    from orchestrator.scenario.run import ScenarioResult
 
 
 def read_scenario(file: Path) -> Scenario:
@@ -118,7 +118,7 @@ def run(
     return Exit.OK if passed else Exit.FAILED
 
 
-def _line(outcome: Outcome, where: str, as_json: bool) -> str:
+def _line(outcome: ScenarioResult, where: str, as_json: bool) -> str:
     if as_json:
         fields = {"scenario": outcome.name, "on": where, "ok": not outcome.broken, "problem": outcome.broken}
         return json.dumps({**fields, "seconds": round(outcome.seconds, 1), "disturbed": outcome.stalled_s > 0})

@@ -12,15 +12,15 @@ import click
 
 from frontends.cli.terminal.options import F, FiniteRange
 from model.formats.suggestions import suggest
-from sim.exhaustive.search import BOUNDS, Bound, Limits, Report, Search, start
-from sim.exhaustive.steps import Faults
+from sim.exhaustive.search import BOUNDS, Bound, Limits, Search, SearchReport, start
+from sim.exhaustive.steps import FaultBudget
 
 from . import status_line
 
 
 def _fault_options(function: F) -> F:
     """Add an option for each kind of fault, to override a bound's budget."""
-    for fault in reversed(fields(Faults)):
+    for fault in reversed(fields(FaultBudget)):
         text = f"Maximum number of {fault.name}. Default: set by the bound."
         function = click.option(f"--{fault.name}", type=click.IntRange(0, 9), metavar="N", help=text)(function)
     return function
@@ -89,7 +89,7 @@ def command(
     return int(bool(broken))
 
 
-def _search(bound: Bound, states: int, depth: int, *, as_json: bool) -> Report:
+def _search(bound: Bound, states: int, depth: int, *, as_json: bool) -> SearchReport:
     began = time.perf_counter()
     world, until = start(bound)
     search = Search(bound.name, world, bound.faults, Limits(until, states, depth))
@@ -100,24 +100,24 @@ def _search(bound: Bound, states: int, depth: int, *, as_json: bool) -> Report:
         return report
     r = report
     print(f"{r.name:17}{r.states:9}{r.transitions:13}{r.depth:7}{r.ends:7}{took:8.1f}  {_format_result(r)}", flush=True)
-    for line in r.story:
+    for line in r.counterexample:
         print(f"  {line}")
     return report
 
 
-def _progress(report: Report) -> None:
+def _progress(report: SearchReport) -> None:
     text = f"{report.name}: depth {report.depth}, {report.states} states, {report.transitions} transitions"
     status_line.show(text)
 
 
-def _format_result(report: Report) -> str:
+def _format_result(report: SearchReport) -> str:
     if report.broken:
         return f"FAILED: {report.broken}"
     verdict = f"no violation so far, cut off at {report.cut_off}" if report.cut_off else "passed, complete"
     return f"{verdict}; end states with a new owner: {report.served}, with a fenced write: {report.refused}"
 
 
-def _report_json(report: Report, took_s: float) -> dict[str, Any]:
+def _report_json(report: SearchReport, took_s: float) -> dict[str, Any]:
     return {
         "bound": report.name,
         "states": report.states,
@@ -129,6 +129,6 @@ def _report_json(report: Report, took_s: float) -> dict[str, Any]:
         "complete": not report.cut_off and report.ok,
         "cut_off": report.cut_off,
         "broken": report.broken,
-        "story": report.story,
+        "story": report.counterexample,
         "wall_s": round(took_s, 2),
     }

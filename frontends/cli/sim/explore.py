@@ -13,7 +13,17 @@ import click
 
 from frontends.cli.terminal.options import FiniteRange
 from model.cluster.properties import DEFAULT_PROFILE, PROFILES
-from sim.explore.campaign import Assignment, Done, Journal, Pool, Report, Workers, explore, table, unusable
+from sim.explore.campaign import (
+    Campaign,
+    CampaignReport,
+    Journal,
+    Pool,
+    SeedResult,
+    Workers,
+    explore,
+    journal_problem,
+    table,
+)
 from sim.faults.labs import Plan
 
 from . import status_line, workers_option
@@ -92,9 +102,9 @@ def command(
         raise click.UsageError("VMs cannot run without an array path; add --vms 0")
     if facts and seeds != 1:
         raise click.UsageError("--facts prints a single seed; add --seeds 1")
-    if journal and (reason := unusable(journal)):
+    if journal and (reason := journal_problem(journal)):
         raise click.UsageError(f"--journal {journal} {reason}")
-    assignment = Assignment(_plan(lab), random_lab, first, seeds, nested)
+    assignment = Campaign(_plan(lab), random_lab, first, seeds, nested)
     if facts:
         return (print_nested_seed if nested else print_seed)(assignment, as_json)
     screen = _Screen(assignment, as_json)
@@ -152,14 +162,14 @@ def _dask_cluster(address: str) -> Workers:
 class _Screen:
     """Prints a campaign's progress and summary."""
 
-    def __init__(self, assignment: Assignment, as_json: bool) -> None:
+    def __init__(self, assignment: Campaign, as_json: bool) -> None:
         self._assignment = assignment
         self._json = as_json
         self._began = time.monotonic()
         self._bar = sys.stderr.isatty() and not as_json
         self.count = 0
 
-    def update(self, report: Report, warning: str) -> None:
+    def update(self, report: CampaignReport, warning: str) -> None:
         """Report a finished seed or, if `warning` is set, a worker's death."""
         self.count = len(report.done)
         if warning:
@@ -184,7 +194,7 @@ class _Screen:
         if self._bar:
             status_line.show("")
 
-    def finish(self, report: Report) -> None:
+    def finish(self, report: CampaignReport) -> None:
         """Print the summary."""
         wall = time.monotonic() - self._began
         values: dict[str, Any] = {
@@ -209,7 +219,7 @@ class _Screen:
             print(line)
 
 
-def _seed_json(done: Done) -> dict[str, Any]:
+def _seed_json(done: SeedResult) -> dict[str, Any]:
     return {
         "seed": done.seed,
         "ok": not done.broken,

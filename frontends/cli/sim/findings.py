@@ -10,9 +10,9 @@ from pathlib import Path
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
 from model.scenario.write_file import format_scenario
-from sim.explore.campaign import Assignment, Done
+from sim.explore.campaign import Campaign, SeedResult
 from sim.explore.shrink import DoesNotFail, History, NestedShrinker, Shrinker, as_scenario
-from sim.explore.trace import DULL, sentence, story, trace
+from sim.explore.trace import ROUTINE_FACTS, describe_fault, timeline, trace
 from sim.faults.run_seed import Verdict, run_seed
 from sim.faults.schedule import ScheduledFault
 from sim.nested.labs import random_nested
@@ -22,7 +22,7 @@ from sim.scenario.run import run
 from .replay import trace_path
 
 
-def print_seed(assignment: Assignment, as_json: bool) -> int:
+def print_seed(assignment: Campaign, as_json: bool) -> int:
     """Run one seed, print its faults and facts, and return the exit status."""
     plan = assignment.plan_of(assignment.first)
     verdict = run_seed(plan, assignment.first, keep_facts=True)
@@ -33,13 +33,13 @@ def print_seed(assignment: Assignment, as_json: bool) -> int:
             print(json.dumps({"at_s": fact.at / US_PER_S, **about}))
         print(json.dumps({"seed": verdict.seed, "ok": verdict.ok, "broken": verdict.broken, "counts": verdict.counts}))
     else:
-        print(f"seed {assignment.first}: {plan.sentence()}")
-        for line in story(verdict.performed, verdict.facts, ending):
+        print(f"seed {assignment.first}: {plan.describe()}")
+        for line in timeline(verdict.performed, verdict.facts, ending):
             print(line)
     return int(not verdict.ok)
 
 
-def shrink(assignment: Assignment, done: Done, directory: Path, as_json: bool) -> None:
+def shrink(assignment: Campaign, done: SeedResult, directory: Path, as_json: bool) -> None:
     """Shrink a failing seed, write it as a scenario with its trace, and print its timeline."""
     plan = assignment.plan_of(done.seed)
     verdict: Verdict = run_seed(plan, done.seed)
@@ -67,7 +67,7 @@ def shrink(assignment: Assignment, done: Done, directory: Path, as_json: bool) -
         print(json.dumps({"finding": str(file), "seed": done.seed, "size": small.size(), "problem": outcome.problem}))
         return
     print(f"\nseed {done.seed}, shrunk ({small.size()}, {shrinker.runs} runs), in {file}:")
-    for line in story(outcome.performed, outcome.facts, outcome.problem):
+    for line in timeline(outcome.performed, outcome.facts, outcome.problem):
         print(line)
     print(f"See it step by step: hvc sim run --console {file}")
 
@@ -86,13 +86,13 @@ def _timeline_entries(
     level: str, node: str, schedule: Iterable[ScheduledFault], facts: Iterable[Fact]
 ) -> Iterator[tuple[int, int, str]]:
     for scheduled in schedule:
-        yield scheduled.at_us, 0, f"* {level}: {sentence(scheduled.fault)}"
+        yield scheduled.at_us, 0, f"* {level}: {describe_fault(scheduled.fault)}"
     for fact in facts:
-        if fact.kind not in DULL:
+        if fact.kind not in ROUTINE_FACTS:
             yield fact.at, 1, f"  {node}{fact.node}: {fact.line()}"
 
 
-def print_nested_seed(assignment: Assignment, as_json: bool) -> int:
+def print_nested_seed(assignment: Campaign, as_json: bool) -> int:
     """Run one nested seed, print its faults and facts, and return the exit status."""
     plan = random_nested(assignment.first, assignment.plan.minutes)
     found = run_nested(plan, assignment.first)
@@ -104,13 +104,13 @@ def print_nested_seed(assignment: Assignment, as_json: bool) -> int:
         result = found.verdict
         print(json.dumps({"seed": result.seed, "ok": result.ok, "broken": result.broken, "counts": result.counts}))
     else:
-        print(f"seed {assignment.first}: {plan.sentence()}")
+        print(f"seed {assignment.first}: {plan.describe()}")
         for line in _nested_timeline(found):
             print(line)
     return int(not found.verdict.ok)
 
 
-def shrink_nested(assignment: Assignment, done: Done, directory: Path, as_json: bool) -> None:
+def shrink_nested(assignment: Campaign, done: SeedResult, directory: Path, as_json: bool) -> None:
     """Shrink a failing nested seed, and write and print its timeline."""
     plan = random_nested(done.seed, assignment.plan.minutes)
     try:
@@ -124,7 +124,7 @@ def shrink_nested(assignment: Assignment, done: Done, directory: Path, as_json: 
     small = shrinker.shrink(lambda text: print(f"  shrinking seed {done.seed}: {text}", file=sys.stderr))
     directory.mkdir(parents=True, exist_ok=True)
     file = directory / f"finding-nested-{done.seed}.txt"
-    lines = [f"seed {done.seed}: {shrinker.plan.sentence()}", *_nested_timeline(small)]
+    lines = [f"seed {done.seed}: {shrinker.plan.describe()}", *_nested_timeline(small)]
     file.write_text("\n".join(lines) + "\n", encoding="utf-8")
     if as_json:
         print(json.dumps({"finding": str(file), "seed": done.seed, "faults": len(shrinker.schedule)}))

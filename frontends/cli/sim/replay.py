@@ -10,7 +10,8 @@ import click
 
 from frontends.cli.lab.scenarios import read_scenario
 from frontends.cli.terminal.options import json_option
-from sim.explore.trace import HEAD, difference, digest, story, trace
+from sim.explore.trace import HEAD, difference, digest, trace
+from sim.explore.trace import timeline as format_timeline
 from sim.scenario.run import run
 
 
@@ -49,7 +50,7 @@ def command(file: Path, write: bool, timeline: bool, as_json: bool) -> int:
     saved = trace_path(file)
     verdict = outcome.problem or "every invariant held"
     if timeline:
-        print("\n".join(story(outcome.performed, outcome.facts, verdict)))
+        print("\n".join(format_timeline(outcome.performed, outcome.facts, verdict)))
     if write:
         saved.write_text("\n".join(lines) + "\n")
     mismatch = "" if write else _compare(file, lines)

@@ -12,7 +12,7 @@ from frontends.cli.lab.scenarios import read_scenario
 from frontends.cli.terminal.examples import FileOrExample
 from model.cluster.vocabulary import US_PER_S
 from sim.explore.trace import digest, trace
-from sim.scenario.branches import Start
+from sim.scenario.branches import BranchPoint
 from sim.scenario.run import run
 
 
@@ -78,7 +78,9 @@ def command(files: tuple[Path, ...], first_seed: int, count: int, facts: bool, a
             verdict = f"FAILED: {outcome.problem}" if outcome.problem else "as expected"
             print(f"{scenario.name}: {verdict} ({outcome.virtual_s:.1f} virtual seconds, seed {seed})")
             if console:
-                show_history(outcome.facts, Start(scenario, outcome.performed, int(outcome.virtual_s * US_PER_S), seed))
+                show_history(
+                    outcome.facts, BranchPoint(scenario, outcome.performed, int(outcome.virtual_s * US_PER_S), seed)
+                )
         if not as_json:
             print(f"  {scenario.why}")
     return int(failed)

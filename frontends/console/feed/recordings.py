@@ -21,7 +21,7 @@ from model.scenario.faults import Fault, FaultKind
 from orchestrator.lab.lab import BUS_NAMES
 from orchestrator.observe.records import RecordedFact
 from sim.faults.schedule import ScheduledFault
-from sim.scenario.branches import Start
+from sim.scenario.branches import BranchPoint
 
 # ----------------------------------------------------------------------------------------------------------------------
 # What is over and can be looked at: nothing changes any more.
@@ -123,7 +123,7 @@ def _lives(fault: Fault, nodes: list[str]) -> Iterator[tuple[str, str]]:
 class History(Recording):
     """A history of the simulator. `start`: from which it can be played again."""
 
-    def __init__(self, facts: Iterable[Fact], start: Start) -> None:
+    def __init__(self, facts: Iterable[Fact], start: BranchPoint) -> None:
         self.start = start
         told = recorded(start.scenario.definition, facts, start.faults)
         calm = len(told)

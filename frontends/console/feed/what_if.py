@@ -19,8 +19,8 @@ from model.cluster.definition import EXTENT_BLOCKS, ClusterDefinition, Extent
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.faults import Fault, FaultKind
 from orchestrator.errors import Exit, Failure
-from sim.scenario.branches import Branch, Change, brought_to, play_all
-from sim.world.interface import Broken
+from sim.scenario.branches import Branch, Change, branch_point_after, play_all
+from sim.world.interface import InvariantViolation
 
 FOR_S: Final = 300.0
 """How long a branch is followed, times time_scale: since 2016, an isolated host keeps its VMs for 240 s."""
@@ -80,12 +80,14 @@ async def play(shown: Shown, at: int, changes: Sequence[Change]) -> list[Played]
             instant = shown.reel.facts[at - 1].wall_us if at else 0
             start = replace(shown.start, at_us=instant)
         else:
-            start = await running.run_in_executor(pool, brought_to, placed(shown.definition, scene), deviations(scene))
+            start = await running.run_in_executor(
+                pool, branch_point_after, placed(shown.definition, scene), deviations(scene)
+            )
         length = int(FOR_S * shown.definition.properties.time_scale * US_PER_S)
         branches = await running.run_in_executor(pool, play_all, start, changes, length)
     except (OSError, BrokenProcessPool) as error:
         raise Failure(Exit.FAILED, f"the simulator's process did not answer: {error}", "try again") from None
-    except Broken as error:
+    except InvariantViolation as error:
         remedy = "the branches of another instant may be played"
         raise Failure(Exit.FAILED, f"an invariant broke on the way to where the lab is: {error}", remedy) from None
     finally:

@@ -129,7 +129,7 @@ def downtime_s(cluster: Topology, timeline: list[tuple[float, Part[Component], b
     world.lun_blocks = 65_536
     world.start()
     world.run_for(60 * US_PER_S)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     begin, down_s, step = world.now, 0.0, US_PER_S
     left = sorted(timeline, key=lambda event: event[0])
     while (world.now - begin) / US_PER_S < until_s:

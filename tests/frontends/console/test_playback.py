@@ -14,7 +14,7 @@ from model.cluster.vocabulary import US_PER_S
 from orchestrator.observe.inventory import state_name
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan, random_plan
-from sim.faults.run_seed import Play
+from sim.faults.run_seed import FaultPlayer
 from sim.faults.schedule import draw
 from tests.conftest import amount
 
@@ -25,12 +25,12 @@ PATIENCE_S = 1_200
 def played(plan: Plan, seed: int) -> tuple[Lab, Reel]:
     """A lab after its faults, healthy again, and what its facts tell."""
     lab = Lab(plan.definition(), seed)
-    play = Play(lab, draw(plan, seed))
+    play = FaultPlayer(lab, draw(plan, seed))
     lab.start()
     play.until(int(plan.minutes * 60 * US_PER_S))
-    play.mend()
+    play.repair_all()
     for _ in range(PATIENCE_S):
-        if not lab.judge.problems():
+        if not lab.checker.problems():
             break
         lab.run_for(US_PER_S)
     lab.run_for(20 * US_PER_S)

@@ -16,7 +16,7 @@ from model.cluster.properties import defaults
 from model.cluster.vocabulary import US_PER_S, LunId, NodeId
 from model.scenario.faults import Fault, FaultKind
 from orchestrator.errors import Failure
-from sim.scenario.branches import Change, brought_to, play
+from sim.scenario.branches import Change, branch_point_after, play
 
 SECONDS = 60
 
@@ -45,9 +45,9 @@ def places(scene: Scene) -> dict[str, tuple[str, str]]:
 @pytest.mark.parametrize("trouble", TROUBLES, ids=str)
 def test_a_lab_in_trouble_is_taken_up_as_it_is(trouble: tuple[Fault, ...]) -> None:
     """What if: from the committed state of a lab alone, a simulated one gets to the same place."""
-    lab = what_if.told(play(brought_to(DEFINITION, trouble), Change(), US_PER_S))
+    lab = what_if.told(play(branch_point_after(DEFINITION, trouble), Change(), US_PER_S))
     scene = lab.after(SECONDS)
-    begun = brought_to(what_if.placed(DEFINITION, scene), what_if.deviations(scene))
+    begun = branch_point_after(what_if.placed(DEFINITION, scene), what_if.deviations(scene))
     again = what_if.told(play(begun, Change(), US_PER_S)).after(SECONDS)
     assert places(again) == places(scene)
     assert {name: (look["state"], look["process"]) for name, look in again["nodes"].items()} == {
@@ -57,19 +57,19 @@ def test_a_lab_in_trouble_is_taken_up_as_it_is(trouble: tuple[Fault, ...]) -> No
 
 
 def test_terabyte_disks_on_a_volume_need_no_memory_in_the_simulator() -> None:
-    scene = what_if.told(play(brought_to(DEFINITION, ()), Change(), US_PER_S)).after(SECONDS)
+    scene = what_if.told(play(branch_point_after(DEFINITION, ()), Change(), US_PER_S)).after(SECONDS)
     groups = tuple(
         replace(group, lun=LunId(2), extent=Extent(1 + (index << 31), 1 << 31))
         for index, group in enumerate(DEFINITION.groups)
     )
     large = replace(DEFINITION, groups=groups, volumes=(VolumeDefinition("Volume1", LunId(2)),))
-    again = what_if.told(play(brought_to(what_if.placed(large, scene), ()), Change(), US_PER_S)).after(SECONDS)
+    again = what_if.told(play(branch_point_after(what_if.placed(large, scene), ()), Change(), US_PER_S)).after(SECONDS)
     assert places(again) == places(scene)
 
 
 async def test_branches_of_a_history_are_played_beside_it() -> None:
     """What if: the VMs of a killed host are away for a while, those of others never."""
-    start = brought_to(DEFINITION, ())
+    start = branch_point_after(DEFINITION, ())
     history = History(play(start, Change(), US_PER_S).facts, start)
     scene = history.scene
     lost = scene["groups"]["D1"]["owner"]
@@ -91,7 +91,7 @@ async def test_branches_of_a_history_are_played_beside_it() -> None:
 
 async def test_a_simulator_that_dies_is_told_of(monkeypatch: pytest.MonkeyPatch) -> None:
     """What if: a page says so, and waits no more."""
-    start = brought_to(DEFINITION, ())
+    start = branch_point_after(DEFINITION, ())
     history = History(play(start, Change(), US_PER_S).facts, start)
     monkeypatch.setattr(what_if, "play_all", _killed)
     with pytest.raises(Failure, match="the simulator's process did not answer"):
@@ -104,7 +104,7 @@ def _killed(*_: object) -> None:
 
 def test_branches_of_a_history_begin_where_nothing_was_wrong_yet() -> None:
     """What if: nobody has to look for the instant first."""
-    start = brought_to(DEFINITION, [Fault(FaultKind.KILL, "HyperV-2")])
+    start = branch_point_after(DEFINITION, [Fault(FaultKind.KILL, "HyperV-2")])
     history = History(play(start, Change(), US_PER_S).facts, start)
     reel = history.reel
     at = what_if.beginning(history)

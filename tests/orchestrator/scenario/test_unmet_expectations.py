@@ -23,9 +23,9 @@ async def test_every_kind_of_expectation_fails_on_processes(tmp_path: Path, monk
     options = launcher.StartOptions(tied=True)
     async with launcher.tied(lab_for(setup), LabDir(tmp_path / "lab"), options) as driver, Observer(driver) as observer:
         await observer.until_healthy(run.HEALTHY_S)
-        runner = run.ScenarioRunner(setup, [run.Level(driver, observer, launcher.silent)])
+        runner = run.ScenarioRunner(setup, [run.ClusterUnderTest(driver, observer, launcher.silent)])
         try:
-            assert await runner.tell(0.0) == ""
+            assert await runner.run_steps(0.0) == ""
             monkeypatch.setattr(run, "SLACK_S", 0.0)
             for kind, case in CASES.items():
                 for hold in (False, True):

@@ -40,7 +40,7 @@ def test_no_invariant_breaks_in_labs_that_nobody_has_seen_before(part: int) -> N
         plan = random_plan(seed, Plan(minutes=3))
         verdict = run_seed(plan, seed)
         again = f"hvc sim explore --random-lab --minutes 3 --seeds 1 --first {seed}"
-        assert verdict.ok, f"{verdict.broken}\n{plan.sentence()}\n{again}"
+        assert verdict.ok, f"{verdict.broken}\n{plan.describe()}\n{again}"
 
 
 def test_a_seed_is_one_history() -> None:

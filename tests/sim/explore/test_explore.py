@@ -18,15 +18,15 @@ from frontends import cli
 from model.cluster.definition import FileWitnessKind
 from model.scenario.faults import FaultKind
 from sim.explore.campaign import (
-    FEWEST_BATCHES,
+    MIN_BATCHES,
     PAIR_LINES,
     PAIRED,
-    Assignment,
+    Campaign,
+    CampaignReport,
     Coverage,
-    Done,
     Journal,
     Pool,
-    Report,
+    SeedResult,
     coverage_of,
     explore,
     run_one,
@@ -36,15 +36,15 @@ from sim.faults.labs import Plan, random_plan
 from sim.faults.schedule import draw
 
 SMALL = Plan(nodes=2, vms=1, minutes=0.5, fault_every_s=8)
-ASSIGNMENT = Assignment(SMALL, random_lab=False, first=1, count=6)
+ASSIGNMENT = Campaign(SMALL, random_lab=False, first=1, count=6)
 EVERY_PAIR = {f"{first} then {then}" for first in PAIRED for then in PAIRED}
 
 
-def quietly(_: Report, __: str) -> None:
+def quietly(_: CampaignReport, __: str) -> None:
     """Nobody looks on."""
 
 
-def without_time(report: Report) -> list[Done]:
+def without_time(report: CampaignReport) -> list[SeedResult]:
     """What came of every seed, but for how long it took."""
     return [replace(report.done[seed], cpu_s=0.0) for seed in sorted(report.done)]
 
@@ -57,16 +57,16 @@ def die_of_seed_3(seed: int) -> None:
         os._exit(9)
 
 
-def dies(assignment: Assignment, seed: int) -> Done:
+def dies(assignment: Campaign, seed: int) -> SeedResult:
     """A worker that dies of one seed."""
     die_of_seed_3(seed)
     return run_one(assignment, seed)
 
 
-def dies_among_many(_: Assignment, seed: int) -> Done:
+def dies_among_many(_: Campaign, seed: int) -> SeedResult:
     """The same without histories, for campaigns of so many seeds that they go in batches."""
     die_of_seed_3(seed)
-    return Done(seed, "", 1.0, 0.0, 1, 0.0, {})
+    return SeedResult(seed, "", 1.0, 0.0, 1, 0.0, {})
 
 
 def test_the_report_does_not_depend_on_the_number_of_workers() -> None:
@@ -102,9 +102,9 @@ def test_a_seed_that_kills_its_worker_costs_no_other_seed_of_its_batch(
     """Batches of two seeds, and a last one that is short: each seed is handed in once, and only one is guilty."""
     monkeypatch.setenv("HVC_TEST_MARK", str(tmp_path / "mark"))
     monkeypatch.setenv("HVC_TEST_ALWAYS", "1")
-    seeds = range(1, 2 * FEWEST_BATCHES + 2)
+    seeds = range(1, 2 * MIN_BATCHES + 2)
     news = list(Pool(1, dies_among_many).run(ASSIGNMENT, seeds))
-    done = [each for each in news if isinstance(each, Done)]
+    done = [each for each in news if isinstance(each, SeedResult)]
     assert any("3, 4" in each for each in news if isinstance(each, str))
     assert sorted(each.seed for each in done) == list(seeds)
     assert [each.seed for each in done if each.broken] == [3]
@@ -117,7 +117,7 @@ def test_an_interrupted_campaign_goes_on_where_it_stopped(tmp_path: Path) -> Non
     class Interrupted(Exception):
         """Ctrl-C, as far as the campaign can tell."""
 
-    def stop_after_two(report: Report, _: str) -> None:
+    def stop_after_two(report: CampaignReport, _: str) -> None:
         if len(report.done) == 2:
             raise Interrupted
 

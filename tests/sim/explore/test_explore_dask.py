@@ -10,12 +10,12 @@ from dataclasses import replace
 import pytest
 
 from frontends import cli
-from sim.explore.campaign import Assignment, Pool, Report, explore
+from sim.explore.campaign import Campaign, CampaignReport, Pool, explore
 from sim.faults.labs import Plan
 
 distributed = pytest.importorskip("distributed", reason="the extra `dask` is not installed")
 
-ASSIGNMENT = Assignment(Plan(nodes=2, vms=1, minutes=0.5, fault_every_s=8), random_lab=False, first=1, count=6)
+ASSIGNMENT = Campaign(Plan(nodes=2, vms=1, minutes=0.5, fault_every_s=8), random_lab=False, first=1, count=6)
 
 
 @pytest.fixture(scope="module")
@@ -32,7 +32,7 @@ def test_a_dask_cluster_gives_the_same_report(address: str) -> None:
     """Scale out: who does the work leaves no trace in the result."""
     from sim.explore.dask_workers import DaskCluster
 
-    def quietly(_: Report, __: str) -> None:
+    def quietly(_: CampaignReport, __: str) -> None:
         """Nobody looks on."""
 
     far = explore(ASSIGNMENT, DaskCluster(address), None, quietly)
@@ -50,7 +50,7 @@ def test_a_worker_that_is_killed_loses_no_seed_and_counts_none_twice(address: st
         victim = next(iter(client.run(os.getpid).values()))
     told: list[int] = []
 
-    def kill_after_three(report: Report, sentence: str) -> None:
+    def kill_after_three(report: CampaignReport, sentence: str) -> None:
         told.append(next(reversed(report.done)))
         if len(told) == 3:
             os.kill(victim, signal.SIGKILL)

@@ -13,7 +13,7 @@ from model.scenario.read_file import parse
 from model.scenario.write_file import format_scenario
 from node.core.raft.log import Log
 from sim.explore.shrink import History, Shrinker, as_scenario, kind_of
-from sim.explore.trace import story
+from sim.explore.trace import timeline
 from sim.faults.labs import random_plan
 from sim.faults.run_seed import Plan, run_seed
 from sim.faults.schedule import draw
@@ -47,7 +47,7 @@ def test_a_failing_seed_becomes_a_small_scenario_that_fails_alike(
         file.write_text(format_scenario(scenario))
         assert parse(str(file), file.read_bytes()) == scenario
         assert run(scenario).problem == shrinker.verdict.broken, "the same history, from a file"
-        told = "\n".join(story(small.schedule, run(scenario).facts, "the end"))
+        told = "\n".join(timeline(small.schedule, run(scenario).facts, "the end"))
         assert told.count(" s * ") == len(small.schedule)
         assert cli.run(["sim", "replay", str(file), "--write"]) == 0
         assert cli.run(["sim", "replay", str(file)]) == 0

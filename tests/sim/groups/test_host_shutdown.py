@@ -51,7 +51,7 @@ def test_a_host_that_shuts_down_is_drained_from_2012_r2_on(profile: str, way: st
     assert boots(world, "D1") == before
     world.machines[ONE].start()
     wait(world, 60)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_the_last_host_shuts_down_and_its_vm_goes_on_when_it_is_back() -> None:
@@ -78,7 +78,7 @@ def test_a_vm_that_nobody_else_may_run_is_saved() -> None:
     wait(world, 120)
     assert owners(world) == {"D1": ONE}
     assert boots(world, "D1") == before
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_a_host_that_shuts_down_saves_no_vm_that_it_may_have_handed_over() -> None:
@@ -100,7 +100,7 @@ def test_a_host_that_shuts_down_saves_no_vm_that_it_may_have_handed_over() -> No
     world.machines[ONE].start()
     wait(world, 120)
     assert list(owners(world)) == ["D1"]
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_a_host_without_quorum_shuts_down_all_the_same() -> None:
@@ -117,7 +117,7 @@ def test_a_host_without_quorum_shuts_down_all_the_same() -> None:
     world.network.heal()
     world.machines[ONE].start()
     wait(world, 60)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_hosts_that_shut_down_elect_a_leader_where_no_other_voter_stays() -> None:

@@ -48,13 +48,13 @@ def test_a_live_migrated_vm_goes_on_and_its_clients_are_all_answered() -> None:
     """8 Live migration: setup, copy, a brief pause, and on elsewhere: no boot, no failed request, no quorum trouble."""
     world = lab(1)
     boots = world.machines[ONE].guests["D1"].guest.boots
-    begun, asked, acknowledged = world.now, world.clients.asked, world.clients.acknowledged_count
+    begun, asked, acknowledged = world.now, world.clients.request_count, world.clients.acknowledged_count
     ask(world, ev.MoveGroup("D1", TWO))
     wait(world, 10)
     assert leader(world).replies[TICKET].ok
     assert owners(world) == {"D1": TWO}
     assert world.machines[TWO].guests["D1"].guest.boots == boots
-    served, answered = world.clients.asked - asked, world.clients.acknowledged_count - acknowledged
+    served, answered = world.clients.request_count - asked, world.clients.acknowledged_count - acknowledged
     assert served > 100
     assert served - answered <= 1  # one may be under way
     paused = next(f.at for f in since(world, begun) if f.kind is FactKind.MIGRATION_PAUSED)

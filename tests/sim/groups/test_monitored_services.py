@@ -49,7 +49,7 @@ def test_a_service_that_is_watched_fails_its_vm_and_is_named() -> None:
     (reason,) = fail(world, SPOOLER)
     assert reason.endswith(": spooler")
     assert generation(world) == 2
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("vm-monitoring")

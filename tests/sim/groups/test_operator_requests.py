@@ -208,7 +208,7 @@ def test_a_vm_without_auto_start_waits_for_its_operator() -> None:
     world.machines[ONE].kill()
     wait(world, 60)
     assert owners(world) == {"D2": TWO}
-    assert world.judge.problems() == [], "that is as it should be"
+    assert world.checker.problems() == [], "that is as it should be"
 
 
 @pytest.mark.conforms("groupsets")

@@ -38,4 +38,4 @@ def test_vms_of_a_quarantined_node_are_live_migrated_off() -> None:
     assert boots(world, "D1") == before
     member = leader(world).core.replica.database.members[THREE]
     assert (member.up, member.quarantined) == (False, True)
-    assert world.judge.problems() == ["node 3 has not joined"]
+    assert world.checker.problems() == ["node 3 has not joined"]

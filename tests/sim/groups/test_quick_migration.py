@@ -53,7 +53,7 @@ def test_a_quick_migrated_vm_is_saved_and_goes_on_elsewhere() -> None:
     assert owners(world) == {"D1": TWO}
     assert boots(world, "D1") == before
     assert 20.48 <= gap_s(world, begun) < 21.5
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.parametrize("kind", [MoveKind.SHUTDOWN, MoveKind.SHUTDOWN_FORCE, MoveKind.TURN_OFF])
@@ -66,7 +66,7 @@ def test_a_vm_that_is_not_saved_for_its_move_boots_on_the_other_node(kind: MoveK
     assert leader(world).replies[TICKET].ok
     assert owners(world) == {"D1": TWO}
     assert boots(world, "D1") == before + 1
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.parametrize("seconds", [1.0, 9.0, 11.0, 19.0])
@@ -81,7 +81,7 @@ def test_a_node_that_dies_during_a_quick_migration_loses_nothing(victim: NodeId,
     assert owners(world)["D1"] in (ONE, TWO, THREE)
     world.machines[victim].start()
     wait(world, 60)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_a_vm_that_was_saved_offline_goes_on_when_it_is_wanted_again() -> None:

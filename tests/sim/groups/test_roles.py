@@ -43,7 +43,7 @@ def lab(*resources: ResourceDefinition, nodes: int = 3, profile: str = "ws2012r2
     world = Lab(definition, 1)
     world.start()
     wait(world, 60)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     return world
 
 
@@ -135,7 +135,7 @@ def test_a_role_fails_over_once_the_restarts_of_a_resource_are_spent() -> None:
     assert [fact.get("resource") for fact in since(world, at, FactKind.RESTARTS_SPENT)] == ["Web"]
     assert (shop(world).owner, shop(world).generation) == (2, 2)
     assert states(world) == ALL_ONLINE
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_a_resource_that_must_not_be_restarted_stays_failed_and_the_rest_stays_online() -> None:
@@ -293,7 +293,7 @@ def test_resources_end_with_quorum_although_their_monitor_hangs_and_vms_go_on() 
     assert set(host.guests) == {"D1"}
     FaultInjector(world).inject(Fault(FaultKind.REPAIR))
     wait(world, 120)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_a_monitor_that_is_ended_twice_dies_once() -> None:

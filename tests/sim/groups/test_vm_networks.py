@@ -59,7 +59,7 @@ def test_a_vm_whose_network_has_no_link_is_live_migrated_to_a_host_that_has_it()
     (critical,) = since(world, began, FactKind.NETWORK_CRITICAL)
     assert critical.kind.event_id == 1255
     assert "'Production' has no link on node 1; the VM is live-migrated to node 3" in critical.reason
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("vm-network-health")
@@ -78,7 +78,7 @@ def test_a_vm_stays_where_no_host_has_its_link_until_one_has() -> None:
     inject(world, HEAL, 2)
     wait(world, 10)
     assert owners(world)["D1"] == 2
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("vm-network-health")
@@ -141,7 +141,7 @@ def test_a_new_leader_and_a_service_that_starts_again_know_the_link() -> None:
     inject(world, PULL, *(node for node in (1, 3) if owners(world)["D1"] == node))
     wait(world, 30)
     assert owners(world)["D1"] != 2
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("vm-network-health")

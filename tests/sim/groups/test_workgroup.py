@@ -29,7 +29,7 @@ def moved(profile: str, *, workgroup: bool, drain: bool) -> tuple[bool, list[str
     request = ev.SetNodePaused(NodeId(1), True, drain=True) if drain else ev.MoveGroup("D1", TWO)
     assert asked(world, request).ok
     assert owners(world) == {"D1": TWO}
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     saved = [fact for fact in since(world, began, FactKind.VM_STOPPED) if dict(fact.about).get("cause") == "saved"]
     return bool(saved), [fact.reason for fact in since(world, began, FactKind.GROUP_MOVING)]
 

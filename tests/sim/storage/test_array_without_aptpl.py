@@ -16,7 +16,7 @@ from node.core.quorum.lease import Quorum
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from sim.world.interface import Broken
+from sim.world.interface import InvariantViolation
 from tests.sim.lab import leader, owners, running, since, wait
 
 LATE = NodeId(5)
@@ -88,7 +88,7 @@ def test_checker_reports_a_superseded_owner_that_takes_the_disk(group: str, monk
     """Without the confirmation the same faults break an invariant."""
     monkeypatch.setattr(Quorum, "is_current", lambda *_: True)
     world = _thaw_superseded_owner(group)
-    with pytest.raises(Broken, match=f"took {group} after generation"):
+    with pytest.raises(InvariantViolation, match=f"took {group} after generation"):
         wait(world, 60)
 
 
@@ -129,5 +129,5 @@ def test_checker_reports_a_write_behind_the_forced_side(monkeypatch: pytest.Monk
     """Taking the forgotten disk is allowed; writing behind a newer generation is not."""
     world = forget_forced_owner(FactKind.VM_ONLINE)
     monkeypatch.setattr(guest, "superseded_reason", lambda *_: None)
-    with pytest.raises(Broken, match="falls back from generation"):
+    with pytest.raises(InvariantViolation, match="falls back from generation"):
         wait(world, 10)

@@ -74,7 +74,7 @@ def struck(seed: int, *, volumes: int = 0) -> Lab:
                 case 0:
                     stranger.take(lun, draw.choice(tuple(ReservationType)))
                 case 1 | 2 | 3:
-                    injector.ask(injector.machine(node), ev.ClearDiskReservation(lun))
+                    injector.send_request(injector.machine(node), ev.ClearDiskReservation(lun))
                 case 4:
                     injector.inject(Fault(FaultKind.ONLINE, draw.choice(("D1", "D2", "D3"))))
                 case 5:
@@ -92,7 +92,7 @@ def struck(seed: int, *, volumes: int = 0) -> Lab:
     injector.inject(Fault(FaultKind.REPAIR))
     world.run_for(120 * US_PER_S)
     for lun in luns:
-        injector.ask(injector.machine("leader"), ev.ClearDiskReservation(lun))
+        injector.send_request(injector.machine("leader"), ev.ClearDiskReservation(lun))
     world.run_for(10 * US_PER_S)
     for name in ("D1", "D2", "D3"):
         injector.inject(Fault(FaultKind.ONLINE, name))
@@ -107,7 +107,7 @@ def test_nobody_writes_beside_anybody_and_what_is_cleared_comes_online(volumes: 
     for seed in range(SEEDS):
         world = struck(seed, volumes=volumes)
         cleared += sum("is cleared of" in fact.reason for fact in world.facts)
-        assert world.judge.problems() == [], f"seed {seed}"
+        assert world.checker.problems() == [], f"seed {seed}"
         for group in world.definition.groups:
             assert ITS_KEY not in [key for _, key in world.array.core.image_of(group.lun).registrations]
     assert cleared >= SEEDS, "there was something to clear"

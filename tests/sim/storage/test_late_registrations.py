@@ -84,7 +84,7 @@ def lab(*, volumes: int = 0) -> Lab:
     world = Lab(replace(definition, groups=groups), 1)
     world.start()
     wait(world, 60)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     return world
 
 

@@ -91,7 +91,7 @@ def test_another_node_carries_on_when_the_carrier_cannot(how: str) -> None:
     before = world.clients.acknowledged_count
     wait(world, 10)
     assert world.clients.acknowledged_count > before + 30
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("csv-redirection")
@@ -109,7 +109,7 @@ def test_a_redirected_node_is_fenced_like_any_other() -> None:
     wait(world, 60)
     assert owners(world)["D1"] != ONE
     assert states(world)[1] is VolumeState.BLOCK_REDIRECTED
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("csv-redirection")
@@ -125,7 +125,7 @@ def test_vms_leave_a_redirected_node_and_stay_away() -> None:
     world.machines[THREE].kill()
     wait(world, 40)
     assert owners(world) == {"D1": TWO, "D2": ONE}
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("csv-redirection")
@@ -156,7 +156,7 @@ def test_without_anybody_who_could_carry_the_volume_is_paused() -> None:
     wait(world, 60)
     assert states(world) == ALL_DIRECT
     assert set(owners(world)) == {"D1", "D2", "D3"}
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("csv-redirection")

@@ -32,5 +32,5 @@ def test_a_frozen_owner_is_fenced_although_no_host_can_take_its_disk(volumes: in
     ):
         injector.inject(Fault(word, target))
         wait(world, seconds)
-    assert initiator_name("HyperV-1") in world.judge.refused
-    assert world.judge.problems() == []
+    assert initiator_name("HyperV-1") in world.checker.refused
+    assert world.checker.problems() == []

@@ -88,7 +88,7 @@ def test_a_vm_moves_without_its_volume_and_without_the_others(kind: MoveKind) ->
     assert not since(world, begun, FactKind.DISK_PREEMPTED)
     assert not since(world, begun, FactKind.RESOURCE_FAILED)
     assert [fact.node for fact in since(world, begun, FactKind.VOLUME_JOINED)] == [ONE], "who lost it has another key"
-    assert world.judge.counts.get("refused writes", 0) == 0
+    assert world.checker.counts.get("refused writes", 0) == 0
 
 
 @pytest.mark.conforms("csv")

@@ -51,7 +51,7 @@ def test_the_last_node_with_the_disk_goes_on(static: bool) -> None:
     wait(world, 60)
     assert all(machine.core.replica.member for machine in world.machines.values())
     assert votes(world) == ALONE
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("disk-only")
@@ -67,7 +67,7 @@ def test_without_the_disk_there_is_no_quorum() -> None:
     wait(world, 90)
     assert set(owners(world)) == {"D1", "D2", "D3"}
     assert votes(world) == ALONE
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("disk-only")
@@ -82,7 +82,7 @@ def test_the_side_with_the_disk_goes_on_however_small_it_is() -> None:
     injector.inject(Fault(FaultKind.HEAL))
     wait(world, 60)
     assert len({machine.core.state.leader for machine in world.machines.values()}) == 1
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("disk-only")
@@ -96,7 +96,7 @@ def test_a_leader_that_cannot_reach_the_disk_gives_way_to_one_that_can() -> None
     assert first not in {NodeId(owner) for owner in owners(world).values()}
     injector.inject(Fault(FaultKind.HEAL))
     wait(world, 60)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("disk-only")
@@ -109,7 +109,7 @@ def test_a_polite_stop_hands_the_disk_over() -> None:
     assert leader(world).node != first
     assert set(owners(world)) == {"D1", "D2", "D3"}
     assert since(world, began, FactKind.QUORUM_LOST) == []
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("disk-only")
@@ -128,7 +128,7 @@ def test_the_nodes_get_their_votes_back(static: bool) -> None:
     assert asked(world, ev.SetQuorum(False)).ok
     wait(world, 5)
     assert votes(world) == (({1, 2, 3, 4}, False) if static else ({1, 2, 3}, False))
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("disk-only")
@@ -150,7 +150,7 @@ def test_quorum_is_forced_without_the_disk_and_goes_back_to_it() -> None:
     wait(world, 120)
     assert votes(world) == ALONE
     assert set(owners(world)) == {"D1", "D2", "D3"}
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("disk-only")

@@ -38,7 +38,7 @@ def test_an_evicted_node_has_no_vote_and_no_vm() -> None:
     (fact,) = since(world, began, FactKind.NODE_EVICTED)
     assert fact.get("peer") == gone
     assert "not in the cluster" in asked(world, ev.MoveGroup("D1", gone), seconds=5).text
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     for machine in (world.machines[gone], leader(world)):
         machine.kill()
         machine.start()
@@ -49,7 +49,7 @@ def test_an_evicted_node_has_no_vote_and_no_vm() -> None:
     assert asked(world, ev.AddNode(gone)).ok
     wait(world, 60)
     assert votes(world) == ({1, 2, 3}, False)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.parametrize("static", [False, True])
@@ -63,7 +63,7 @@ def test_a_leader_that_is_evicted_hands_over(static: bool) -> None:
     assert first not in votes(world)[0]
     assert first not in owners(world).values()
     assert since(world, began, FactKind.QUORUM_LOST) == []
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_a_node_with_vms_is_not_evicted_without_force() -> None:
@@ -119,7 +119,7 @@ def test_two_evictions_at_once_leave_one_node(only: bool) -> None:
     assert [member.id for member in members if not member.outside] == [ONE]
     assert leader(world).node == ONE
     assert set(owners(world).values()) == {ONE}
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_an_evicted_node_that_is_away_waits_when_it_returns() -> None:
@@ -150,7 +150,7 @@ def test_a_cluster_grows_from_one_node() -> None:
         assert asked(world, ev.AddNode(node), node=node).ok, "any node may be asked, the new one as well"
         wait(world, 20)
         assert votes(world) == expected
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_quorum_is_not_forced_on_a_node_that_was_evicted() -> None:
@@ -180,7 +180,7 @@ def test_who_is_evicted_while_nobody_else_has_the_log_helps_to_elect_another() -
     wait(world, 90)
     assert leader(world).node == other
     assert votes(world)[0] == {int(other)}
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.parametrize("kind", [None, *FileWitnessKind])

@@ -22,7 +22,7 @@ def running(plan: Plan) -> tuple[Lab, FaultInjector]:
     world = Lab(plan.definition(), 1)
     world.start()
     world.run_for(60 * US_PER_S)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     return world, FaultInjector(world)
 
 
@@ -119,7 +119,7 @@ def test_a_key_that_was_changed_fails_the_cloud_witness_and_says_so() -> None:
     """1569, not 1568: the service answers. Nothing is written, and the right key brings the witness back."""
     plan = Plan(nodes=2, vms=2, profile="ws2016", file_witness=FileWitnessKind.CLOUD)
     world, injector = running(plan)
-    world.share.barred = True
+    world.share.key_revoked = True
     version = world.share.file.version
     world.run_for(60 * US_PER_S)
     assert seen(world, FactKind.CLOUD_WITNESS_BARRED) == 1
@@ -129,10 +129,10 @@ def test_a_key_that_was_changed_fails_the_cloud_witness_and_says_so() -> None:
     leader = injector.leader()
     assert leader is not None
     assert not leader.core.state.log.configuration.witness
-    world.share.barred = False
+    world.share.key_revoked = False
     world.run_for((RESTART_S + 60) * US_PER_S)
     assert leader.core.state.log.configuration.witness
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_a_failed_witness_is_tried_at_once_when_its_vote_is_needed() -> None:

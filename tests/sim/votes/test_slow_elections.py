@@ -72,7 +72,7 @@ def test_half_of_the_nodes_go_on_without_the_others(nodes: int, kind: FileWitnes
         since = [fact.kind for fact in world.facts[before:]]
         assert FactKind.LEADER_ELECTED in since
         assert FactKind.QUORUM_LOST not in since, f"seed {seed}"
-        assert world.judge.problems() == []
+        assert world.checker.problems() == []
 
 
 @pytest.mark.parametrize("nodes", [2, 4])
@@ -89,7 +89,7 @@ def test_a_dead_node_that_returns_meanwhile_costs_the_others_nothing(nodes: int,
     leader.start()
     world.run_for(60 * US_PER_S)
     assert FactKind.QUORUM_LOST not in [fact.kind for fact in world.facts[before:]]
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.parametrize("profile", ["ws2008r2", "ws2012r2"])
@@ -115,7 +115,7 @@ def test_a_leader_that_needs_the_witness_again_waits_until_it_has_won_it(profile
     assert FactKind.WITNESS_CHALLENGED in since
     assert FactKind.LEADER_RESIGNED not in since
     assert FactKind.QUORUM_LOST not in since
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_a_node_that_is_being_stopped_stays_when_the_others_die() -> None:
@@ -221,7 +221,7 @@ def test_a_witness_that_was_won_slowly_keeps_its_vote(answers_s: float, later_s:
     world.array.slow_us = int(later_s * US_PER_S)
     wait(world, 40)
     assert since(world, before, FactKind.VOTES_CHANGED) == []
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.parametrize(("seed", "amount"), [(2, 18), (2, 19), (2, 20)])

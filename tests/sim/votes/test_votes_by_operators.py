@@ -13,7 +13,7 @@ from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
-from sim.checkers.liveness import Majority
+from sim.checkers.liveness import MajorityChecker
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from tests.sim.lab import asked, database, leader, owners, since, votes, wait
@@ -61,7 +61,7 @@ def test_a_leader_without_weight_hands_over_and_keeps_its_vms() -> None:
 def test_nobody_misses_a_leader_that_is_handing_over() -> None:
     """The judge looks before every fault, also when one node has resigned and the next is not elected yet."""
     world = lab(3, witness=False)
-    Majority(world)
+    MajorityChecker(world)
     wait(world, 60)
     first = leader(world)
     first.deliver(ev.Requested(9, ev.SetNodeWeight(first.node, 0)))
@@ -197,4 +197,4 @@ def test_a_leader_without_weight_gives_the_witness_to_its_successor(kind: FileWi
     assert leader(world).node == successor
     assert since(world, began, FactKind.QUORUM_LOST) == []
     assert len(owners(world)) == len(world.definition.groups)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []

@@ -95,7 +95,7 @@ def test_voters_that_have_met_again_do_not_wait_for_the_witness() -> None:
     assert _leader(world) is not None
     world.array.slow_us = 0
     world.run_for(60 * US_PER_S)
-    assert not world.judge.problems()
+    assert not world.checker.problems()
 
 
 def test_a_node_that_votes_for_nobody_holds_up_no_election() -> None:
@@ -111,7 +111,7 @@ def test_a_node_that_votes_for_nobody_holds_up_no_election() -> None:
     injector.inject(Fault(FaultKind.START, "HyperV-1"))
     world.run_for(60 * US_PER_S)
     assert _leader(world) is not None
-    assert not world.judge.problems()
+    assert not world.checker.problems()
 
 
 def test_a_wiped_node_counts_as_no_voter_within_reach() -> None:
@@ -164,7 +164,7 @@ def test_a_voter_that_dies_in_a_change_of_votes_strands_nobody(events: int) -> N
     world, other, dead = _in_a_change_of_votes(events)
     survivors = {machine.node for machine in world.machines.values()} - {other.node}
     other.kill()
-    enough = world.judge.votes_of(survivors, witness=True)
+    enough = world.checker.votes_of(survivors, witness=True)
     world.array.restart()
     dead.start()
     world.run_for(90 * US_PER_S)

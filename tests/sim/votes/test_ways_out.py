@@ -21,7 +21,7 @@ def running(plan: Plan) -> Lab:
     world = Lab(plan.definition(), seed=1)
     world.start()
     world.run_for(60 * US_PER_S)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     return world
 
 
@@ -41,7 +41,7 @@ def test_the_only_voter_hands_its_vote_over_and_leaves() -> None:
     assert first.exited
     assert first.replies[TICKET].ok
     assert [m for m in world.machines.values() if m.alive] == [leader(world)]
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_a_host_shuts_down_at_once_when_nobody_can_take_its_vms() -> None:
@@ -56,7 +56,7 @@ def test_a_host_shuts_down_at_once_when_nobody_can_take_its_vms() -> None:
     world.run_for(60 * US_PER_S)
     assert owner.exited
     assert leader(world).core.replica.database.groups["D1"].state is GroupState.OFFLINE
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.parametrize("nodes", [2, 3, 4])
@@ -76,8 +76,8 @@ def test_a_node_that_returns_costs_the_last_one_nothing(nodes: int, witness: boo
         for machine in others:
             machine.start()
             world.run_for(60 * US_PER_S)
-        assert world.judge.problems() == []
-        assert world.judge.counts.get("QUORUM_LOST", 0) == 0
+        assert world.checker.problems() == []
+        assert world.checker.counts.get("QUORUM_LOST", 0) == 0
         assert world.clients.serving == generations, "every VM ran on, where it was"
 
 
@@ -90,7 +90,7 @@ def test_a_path_that_returns_costs_the_last_node_neither_the_witness_nor_its_quo
     first, second = node.links.values()
     first.cut_out = first.cut_in = True
     world.run_for(60 * US_PER_S)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
     generations = dict(world.clients.serving)
     for back, lost in ((first, None), (None, second), (second, first)):
         if back is not None:
@@ -102,10 +102,10 @@ def test_a_path_that_returns_costs_the_last_node_neither_the_witness_nor_its_quo
             node.deliver(ev.Requested(TICKET, ev.SetNodePaused(node.node, paused)))
             world.run_for(10 * US_PER_S)
             assert node.replies.pop(TICKET).ok
-    assert world.judge.counts.get("QUORUM_LOST", 0) == 0
-    assert world.judge.counts.get("WITNESS_LOST", 0) == 0
+    assert world.checker.counts.get("QUORUM_LOST", 0) == 0
+    assert world.checker.counts.get("WITNESS_LOST", 0) == 0
     assert world.clients.serving == generations, "the VM ran on"
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("oracle-8")
@@ -120,7 +120,7 @@ def test_a_polite_stop_ends_although_votes_never_change() -> None:
     assert second.replies[TICKET].ok
     assert len(leader(world).core.state.log.configuration.voters) == 3
     assert sum(machine.alive for machine in world.machines.values()) == 2, "two of three votes are needed"
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_a_node_that_leaves_does_not_count_for_the_next_stop() -> None:
@@ -149,8 +149,8 @@ def test_two_nodes_that_leave_do_not_leave_the_lead_to_each_other(profile: str) 
     first.kill()
     world.run_for(300 * US_PER_S)
     assert leader(world) in others
-    assert world.judge.counts.get("QUORUM_LOST", 0) == 0
-    assert world.judge.problems() == []
+    assert world.checker.counts.get("QUORUM_LOST", 0) == 0
+    assert world.checker.problems() == []
 
 
 def test_a_polite_stop_right_after_an_unnoticed_death_costs_no_quorum() -> None:
@@ -166,8 +166,8 @@ def test_a_polite_stop_right_after_an_unnoticed_death_costs_no_quorum() -> None:
     leaving = world.machines[voters[1]]
     leaving.deliver(ev.Requested(TICKET, ev.StopNode(leaving.node)))
     world.run_for(120 * US_PER_S)
-    assert world.judge.problems() == []
-    assert world.judge.counts.get("QUORUM_LOST", 0) == 0
+    assert world.checker.problems() == []
+    assert world.checker.counts.get("QUORUM_LOST", 0) == 0
     assert leaving.replies[TICKET].ok
 
 
@@ -202,11 +202,11 @@ def test_regroup_delay_puts_the_products_delay_back() -> None:
         began = world.now
         victim.kill()
         world.run_for(1)
-        while world.judge.problems():
+        while world.checker.problems():
             world.run_for(US_PER_S // 10)
         while any(g.owner == victim.node for g in leader(world).core.replica.database.groups.values()):
             world.run_for(US_PER_S // 10)
-        while world.judge.problems():
+        while world.checker.problems():
             world.run_for(US_PER_S // 10)
         taken.append((world.now - began) / US_PER_S)
     assert 3.8 < taken[1] - taken[0] < 4.8
@@ -230,10 +230,10 @@ def test_a_late_write_in_the_middle_of_a_planned_move_meets_the_reservation() ->
         world.run_for(US_PER_S // 100)
     frozen.thaw()
     world.run_for(120 * US_PER_S)
-    assert world.judge.counts.get("refused writes", 0) > 0, "it was tried, and refused"
+    assert world.checker.counts.get("refused writes", 0) > 0, "it was tried, and refused"
     world.array.slow_us = 0
     world.run_for(60 * US_PER_S)
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_the_nodes_do_not_talk_themselves_to_a_standstill_over_a_changed_disk() -> None:
@@ -252,7 +252,7 @@ def test_a_leader_that_resigns_has_not_lost_quorum() -> None:
     first.core.state.see_term(first.core.state.term + 1, "a test says so")
     world.run_for(30 * US_PER_S)
     assert not [fact for fact in world.facts if fact.at > began and fact.kind is FactKind.QUORUM_LOST]
-    assert world.judge.problems() == []
+    assert world.checker.problems() == []
 
 
 def test_a_node_that_is_frozen_between_two_deeds_is_judged_when_it_has_done_both() -> None:
