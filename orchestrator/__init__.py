@@ -1,1 +1,1 @@
-"""`hvc`: starts labs, breaks them, watches them. No cluster depends on anything here."""
+"""Start labs, inject faults and observe the results. The orchestrator takes no part in a failover."""

@@ -1,6 +1,6 @@
-"""The failures that `hvc` reports to a person or a script, each with its exit status.
+"""The errors that `hvc` reports, and their exit statuses.
 
-Every failure says what happened and what to do next. A status never changes its meaning, because scripts rely on it.
+Scripts rely on the statuses, so a status never changes its meaning.
 """
 
 from __future__ import annotations
@@ -10,30 +10,30 @@ from enum import IntEnum
 
 
 class Exit(IntEnum):
-    """Exit statuses of `hvc`. Documented in `hvc --help`; scripts may rely on them."""
+    """Exit statuses of `hvc`, as documented in `hvc --help`."""
 
     OK = 0
-    """Done, and what was promised held."""
+    """The command succeeded."""
     FAILED = 1
-    """Something promised did not hold, or failed without a status of its own."""
+    """A check failed, or an error has no more specific status."""
     USAGE = 2
-    """The command line does not fit the command."""
+    """The command line is invalid."""
     NOT_FOUND = 3
-    """No such lab, node, VM, bus, ... (near names are suggested)."""
+    """There is no lab, node, VM or other object with that name."""
     REFUSED = 4
-    """The cluster, or a process, said no."""
+    """The cluster or a process refused the request."""
     TIMEOUT = 5
-    """It was not done in time; it may still be going on."""
+    """The operation timed out; it may still be in progress."""
     LAB_INVALID = 6
-    """The lab file, or the scenario file, has problems; nothing was started."""
+    """The lab or scenario file is invalid; nothing was started."""
     PORT_BUSY = 7
-    """A port the lab needs is held by another process; nothing stays started."""
+    """Another process uses a port that the lab needs; nothing is left running."""
     UNREACHABLE = 8
-    """No process that could answer was reached."""
+    """No process that could handle the request was reachable."""
 
 
 class Failure(Exception):
-    """A failure with its status and its remedy."""
+    """An expected error. `text` describes what happened, and `remedy` what the user can do about it."""
 
     def __init__(self, status: Exit, text: str, remedy: str = "") -> None:
         self.status = status
@@ -43,14 +43,14 @@ class Failure(Exception):
 
 
 def find(what: str, name: str, known: Iterable[str]) -> str:
-    """The known name that is meant, whatever its case. Raises Failure NOT_FOUND, with near names."""
-    from model.formats.suggestions import suggest
+    """Return the entry of `known` that matches `name`, ignoring case. Raises Failure NOT_FOUND with suggestions."""
+    from model.formats.suggestions import suggest  # imported lazily, because every command loads this module
 
     names = list(known)
     for candidate in names:
         if candidate.lower() == name.lower():
             return candidate
-    remedy = suggest(name, names) or (f"there are {', '.join(names[:10])}" if names else "")
+    remedy = suggest(name, names) or (f"choose from: {', '.join(names[:10])}" if names else "")
     raise Failure(Exit.NOT_FOUND, f"there is no {what} {name!r}", remedy)
 
 

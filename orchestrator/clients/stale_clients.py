@@ -87,7 +87,7 @@ class StaleClients:
         """Connect to the VMs of a host that is about to freeze. Raises Failure if it does not say which it has."""
         if not self.wanted:
             return
-        snapshot = await self._observer.until(lambda seen: node in seen.replies, "an answer of the host", ANSWER_S)
+        snapshot = await self._observer.until(lambda seen: node in seen.replies, "a reply from the host", ANSWER_S)
         answer = snapshot.replies[node]
         host = (await self._driver.addresses()).nodes.get(node)
         for vm in answer.vms if host is not None else ():

@@ -1,1 +1,1 @@
-"""Stories of failures, told step by step on real processes: by `hvc demo`, and as lessons on a page."""
+"""Guided failure demos on real processes, used by `hvc demo` and by the console's lessons."""

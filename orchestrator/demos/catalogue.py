@@ -1,7 +1,4 @@
-"""The stories that there are, each with what it shows.
-
-A story's own module is imported only when it is played.
-"""
+"""The list of demos. A demo's module is imported only when the demo runs."""
 
 from __future__ import annotations
 
@@ -22,7 +19,7 @@ DEFAULT: Final = "host-cluster"
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One story: the module and function that make its steps, its lab in `lab_files`, and what it shows."""
+    """A demo. `module.function` returns its steps, `lab` names a constant in `lab_files`, and `shows` summarizes it."""
 
     module: str
     function: str
@@ -31,7 +28,7 @@ class Entry:
     shows: str
 
     def steps(self) -> tuple[DemoStep, ...]:
-        """The steps of one telling; they share what they remember."""
+        """Return the steps for one run. They share state, so do not reuse them."""
         make = getattr(importlib.import_module(f".{self.module}", __package__), self.function)
         return cast("Callable[[], tuple[DemoStep, ...]]", make)()
 
@@ -42,58 +39,57 @@ DEMOS: Final = {
         "steps",
         "HOST_CLUSTER",
         "Host cluster",
-        "a VM whose host dies or freezes restarts on the next one",
+        "a host dies or freezes, and its VM restarts on another host",
     ),
     "inside-failure": Entry(
         "inside_failure",
         "follows_its_disk",
         "INSIDE_FAILURE",
-        "Why a failure inside a VM follows its disk",
-        "a corrupted VM is as broken on every host; a guest cluster goes on",
+        "Why failover cannot repair a corrupted VM",
+        "a corrupted VM fails on every host; a guest cluster survives",
     ),
     "guest-cluster": Entry(
         "guest_clusters",
         "guest_cluster",
         "GUEST_CLUSTER",
         "Guest cluster on two hosts",
-        "a cluster of VMs: one dies, then a host; their role goes on",
+        "a clustered role survives the loss of a VM, then of a host",
     ),
     "single-host": Entry(
         "guest_clusters",
         "single_host",
         "SINGLE_HOST",
         "Guest cluster on one host",
-        "all its VMs on one host: that survives a VM, not the host",
+        "a guest cluster survives the loss of a VM, but not of its only host",
     ),
     "recovery": Entry(
         "inside_failure",
         "recovery",
         "RECOVERY",
-        "Recovery from one VHD file",
-        "a file brings a corrupted VM back, as it was when it was written",
+        "Recovery from a VHD file",
+        "a corrupted VM is restored from a checkpoint; newer writes are lost",
     ),
     "both": Entry(
         "guest_clusters",
         "both",
         "BOTH",
         "Guest cluster on a host cluster",
-        "VMs clustered on clustered hosts: the role goes on, the lost VM returns",
+        "the role fails over, and the host cluster restarts the lost VM",
     ),
 }
 
 
 def lab_text(name: str) -> str:
-    """The lab file of one of DEMOS."""
+    """Return the lab file of a demo."""
     from . import lab_files
 
     return cast("str", getattr(lab_files, DEMOS[name].lab))
 
 
 async def run(name: str, home: Path, connection_loss: bool) -> bool:
-    """Play one of DEMOS in a terminal; True if every promise held. Leaves no process, port or file behind.
+    """Run a demo in the terminal and return True if all checks passed. The lab is removed afterwards.
 
-    Who owns what is drawn whenever that has changed. Raises Failure for a story that did not come to its first broken
-    promise.
+    The topology is drawn whenever it has changed. Raises Failure if an error occurs before any check has failed.
     """
     from orchestrator.observe.terminal_narrator import TerminalNarrator
 
@@ -111,10 +107,10 @@ async def run(name: str, home: Path, connection_loss: bool) -> bool:
                 if scene != drawn:
                     narrator.show(topology.draw(scene))
                     drawn = scene
-            narrator.chapter("What each fault did")
+            narrator.chapter("Summary")
             narrator.show(table(stage.outcomes))
     except Failure as error:
         if not narrator.failures:
             raise
-        narrator.check(False, "", f"the story cannot go on: {error.text}")
+        narrator.check(False, "", f"the demo cannot continue: {error.text}")
     return narrator.end()

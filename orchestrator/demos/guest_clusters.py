@@ -1,4 +1,4 @@
-"""The stories `guest-cluster`, `single-host` and `both`: a role of a guest cluster, and the same faults each time."""
+"""The demos `guest-cluster`, `single-host` and `both`: the same faults, applied to three guest cluster layouts."""
 
 from __future__ import annotations
 
@@ -14,73 +14,75 @@ from orchestrator.operate import faults, groups
 
 from .outcomes import FaultOutcome
 from .stage import HEALTHY_S, Owner, Recovery, Stage
-from .steps import DemoStep, Plan, kept, noticed
+from .steps import DemoStep, Plan, detection_phrase, verify_data
 
 ROLE: Final = "Orders"
-GONE_S: Final = 4.0
-"""A role that no cluster brings back is waited for this long: several times what a failover takes."""
+OUTAGE_S: Final = 4.0
+"""How long to wait before concluding that the role is down: several times the duration of a failover."""
 
 
 def guest_cluster() -> tuple[DemoStep, ...]:
-    """Two hosts that do nothing for each other, a guest node on each: a guest dies, then a host."""
+    """Return the steps for two guest nodes that are each pinned to a host: a VM fails, then a host."""
     return (
-        DemoStep("Who owns what", looked),
-        DemoStep("A VM crashes", guest_killed),
-        DemoStep("A host dies", host_killed),
-        DemoStep("The host returns", host_returned),
-        DemoStep("What the clients were promised", kept(ROLE)),
+        DemoStep("The starting point", inspect),
+        DemoStep("A VM crashes", crash_guest),
+        DemoStep("A host dies", kill_host),
+        DemoStep("The host returns", restart_host),
+        DemoStep("Verify the data", verify_data(ROLE)),
     )
 
 
 def single_host() -> tuple[DemoStep, ...]:
-    """Both guest nodes on one host: the failure of a guest is survived, that of the host is not."""
+    """Return the steps for two guest nodes on one host: the role survives a VM failure but not a host failure."""
     alone = OnlyHost()
     return (
-        DemoStep("Who owns what", looked),
-        DemoStep("A VM crashes", guest_killed),
-        DemoStep("The only host dies", alone.killed),
-        DemoStep("Somebody starts the host again", alone.started),
-        DemoStep("What the clients were promised", kept(ROLE)),
+        DemoStep("The starting point", inspect),
+        DemoStep("A VM crashes", crash_guest),
+        DemoStep("The only host dies", alone.kill),
+        DemoStep("The host is restarted", alone.start),
+        DemoStep("Verify the data", verify_data(ROLE)),
     )
 
 
 def both() -> tuple[DemoStep, ...]:
-    """A guest cluster on a host cluster: the role fails over at once, and the lost guest node comes back elsewhere."""
+    """Return the steps for a guest cluster on a host cluster: the role fails over and the lost VM restarts."""
     return (
-        DemoStep("Who owns what", looked),
-        DemoStep("A host dies, and its VM returns without it", host_killed),
-        DemoStep("The host returns, and its VM moves back", host_returned),
-        DemoStep("A VM crashes", guest_killed),
-        DemoStep("What the clients were promised", kept(ROLE)),
+        DemoStep("The starting point", inspect),
+        DemoStep("A host dies, and its VM restarts on the other host", kill_host),
+        DemoStep("The host returns, and its VM moves back", restart_host),
+        DemoStep("A VM crashes", crash_guest),
+        DemoStep("Verify the data", verify_data(ROLE)),
     )
 
 
-async def looked(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """Who serves the role, and a client that starts to write."""
-    assert stage.guests is not None, "all of these have a guest cluster"
+async def inspect(stage: Stage) -> AsyncGenerator[Plan, None]:
+    """Describe both clusters and check that the role's client is served."""
+    assert stage.guests is not None, "this demo needs a guest cluster"
     hosts, guests = stage.hosts.driver.definition, stage.guests.driver.definition
     names = " and ".join(node.name for node in guests.nodes)
-    below = "The hosts are a cluster as well, and restart the VMs of one that dies."
+    host_layout = "The hosts also form a cluster, which restarts the VMs of a failed host."
     if len(hosts.nodes) == 1:
-        below = "Both VMs run on one host."
-    elif any(_bound(vm) for vm in hosts.groups):
-        below = "Each VM is bound to its host: no other one restarts it."
+        host_layout = "Both VMs run on one host."
+    elif any(_is_pinned(vm) for vm in hosts.groups):
+        host_layout = "Each VM is pinned to its host, so no other host restarts it."
     yield Plan(
-        "Look at both clusters",
-        f"{names} are VMs, and the nodes of the cluster {guests.name}. {ROLE} is a role of that cluster, and a client "
-        f"appends to it. {below}",
-        f"{ROLE} runs in one VM, and could go on in the other one.",
+        "Inspect both clusters",
+        (
+            f"The VMs {names} are the nodes of the guest cluster {guests.name}. A client appends records to "
+            f"{ROLE}, a role of that cluster. {host_layout}"
+        ),
+        f"{ROLE} runs in one VM and can fail over to the other.",
     )
     for warning in stage.warnings:
         stage.narrator.note(f"`hvc check` warns: {warning}")
     vm = await stage.owner(ROLE)
     host = await stage.owner(vm.name)
-    stage.narrator.note(f"{ROLE} runs in {vm.name}, which runs on {host.name}")
+    stage.narrator.note(f"{ROLE} runs in {vm.name}, which runs on {host.name}.")
     await stage.warm(ROLE)
 
 
-def _bound(vm: GroupDefinition) -> bool:
-    """Whether one host alone may run a VM."""
+def _is_pinned(vm: GroupDefinition) -> bool:
+    """Return True if the VM has only one possible owner."""
     return len(vm.possible) == 1
 
 
@@ -88,119 +90,119 @@ def _vm(stage: Stage, name: str) -> GroupDefinition:
     return next(group for group in stage.hosts.driver.definition.groups if group.name == name)
 
 
-def _guest_noticed(stage: Stage) -> str:
-    assert stage.guests is not None, "all of these have a guest cluster"
-    return noticed(stage.guests.driver.definition.properties)
+def _guest_detection(stage: Stage) -> str:
+    assert stage.guests is not None, "this demo needs a guest cluster"
+    return detection_phrase(stage.guests.driver.definition.properties)
 
 
 async def _rejoined(stage: Stage) -> bool:
-    """Wait until every guest node is one again."""
-    assert stage.guests is not None, "all of these have a guest cluster"
+    """Wait until all guest nodes have rejoined. Fail a check and return False on timeout."""
+    assert stage.guests is not None, "this demo needs a guest cluster"
     try:
         await stage.guests.until_healthy(HEALTHY_S)
     except Failure as error:
-        stage.narrator.check(False, "", f"the guest cluster did not become whole again: {error.text}")
+        stage.narrator.check(False, "", f"the guest cluster did not recover: {error.text}")
         return False
     return True
 
 
-async def _stayed(stage: Stage, before: Owner, promise: str) -> None:
-    """Whether the role is still where it was."""
+async def _check_not_moved(stage: Stage, before: Owner, success: str) -> None:
+    """Check that the role has not moved."""
     now = await stage.owner(ROLE)
-    stage.narrator.check(now == before, promise, f"{ROLE} went to {now.name} without a reason")
+    stage.narrator.check(now == before, success, f"{ROLE} moved to {now.name} unexpectedly")
 
 
-def _went_on(stage: Stage, recovery: Recovery, lost: str) -> None:
-    """The role has left a VM; what its client saw of that."""
+def _check_failed_over(stage: Stage, recovery: Recovery, lost: str) -> None:
+    """Check that the role has left the VM `lost`, and report the client's downtime."""
     successor = recovery.owner.name
-    stage.narrator.check(successor != lost, f"{ROLE} goes on in {successor}", f"{ROLE} is still in {lost}")
-    stage.narrator.note(
-        f"its client, which knows one address and keeps it, saw no answer for {recovery.gap.seconds * 1000:.0f} ms"
-    )
+    stage.narrator.check(successor != lost, f"{ROLE} failed over to {successor}", f"{ROLE} is still in {lost}")
+    stage.narrator.note(f"The client kept the same address and got no reply for {recovery.gap.seconds * 1000:.0f} ms.")
 
 
-async def guest_killed(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """The VM that serves dies; the role goes on in the other one, and its host restarts it."""
-    assert stage.guests is not None, "all of these have a guest cluster"
+async def crash_guest(stage: Stage) -> AsyncGenerator[Plan, None]:
+    """Crash the VM that runs the role. The role fails over, and the host restarts the VM."""
+    assert stage.guests is not None, "this demo needs a guest cluster"
     driver = stage.guests.driver
     lost = await stage.owner(ROLE)
     yield Plan(
         f"Crash {lost.name}",
-        f"`hvc kill {lost.name} --lab {driver.definition.name}`: the VM that serves {ROLE} crashes.",
-        f"The other VM misses it {_guest_noticed(stage)}, and {ROLE} goes on there. The host starts {lost.name} again, "
-        "which takes nothing back.",
+        f"`hvc kill {lost.name} --lab {driver.definition.name}` crashes the VM that runs {ROLE}.",
+        (
+            f"The other VM detects the failure {_guest_detection(stage)} and takes over {ROLE}. The host restarts "
+            f"{lost.name}, and {ROLE} does not fail back."
+        ),
     )
     recovery = await stage.inject(ROLE, lambda: faults.kill(driver, lost.name))
     if recovery is None:
         return
-    _went_on(stage, recovery, lost.name)
+    _check_failed_over(stage, recovery, lost.name)
     if not await _rejoined(stage):
         return
-    await _stayed(stage, recovery.owner, f"{lost.name} was restarted by its host, rejoined, and took nothing back")
-    told = f"{ROLE} goes on in {recovery.owner.name}"
+    await _check_not_moved(stage, recovery.owner, f"{lost.name} restarted and rejoined; {ROLE} did not fail back")
+    guest_action = f"fails {ROLE} over to {recovery.owner.name}"
     stage.outcomes.append(
-        FaultOutcome(f"{lost.name} crashes", ROLE, f"restarts {lost.name}", told, recovery.gap.seconds)
+        FaultOutcome(f"{lost.name} crashes", ROLE, f"restarts {lost.name}", guest_action, recovery.gap.seconds)
     )
 
 
-async def host_killed(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """The host of the VM that serves dies. If another host may run that VM, it returns there."""
+async def kill_host(stage: Stage) -> AsyncGenerator[Plan, None]:
+    """Kill the host of the VM that runs the role. The VM restarts on another host unless it is pinned."""
     vm = (await stage.owner(ROLE)).name
     host = (await stage.owner(vm)).name
-    bound = _bound(_vm(stage, vm))
-    then = f"{vm} is lost with its host" if bound else f"Meanwhile the other host starts {vm}, which rejoins"
+    pinned = _is_pinned(_vm(stage, vm))
+    then = f"{vm} is lost with its host" if pinned else f"{vm} stays down with its host"
     yield Plan(
         f"Kill {host}",
-        f"`hvc kill {host}`: it dies as in a power cut, and with it the VM {vm}, which serves {ROLE}.",
-        f"The other VM misses {vm} {_guest_noticed(stage)}, and {ROLE} goes on there. {then}.",
+        f"`hvc kill {host}` simulates a power failure. This also stops the VM {vm}, which runs {ROLE}.",
+        f"The other VM detects the failure {_guest_detection(stage)} and takes over {ROLE}. {then}.",
     )
     recovery = await stage.inject(ROLE, lambda: faults.kill(stage.hosts.driver, host))
     if recovery is None:
         return
-    _went_on(stage, recovery, vm)
-    does = f"nothing: {vm} is bound to {host}" if bound else f"restarts {vm} on the other host"
-    told = f"{ROLE} goes on in {recovery.owner.name}"
-    stage.outcomes.append(FaultOutcome(f"{host} dies", ROLE, does, told, recovery.gap.seconds))
-    if bound:
+    _check_failed_over(stage, recovery, vm)
+    host_action = f"nothing: {vm} is pinned to {host}" if pinned else f"restarts {vm} on the other host"
+    guest_action = f"fails {ROLE} over to {recovery.owner.name}"
+    stage.outcomes.append(FaultOutcome(f"{host} dies", ROLE, host_action, guest_action, recovery.gap.seconds))
+    if pinned:
         row = (await stage.hosts.snapshot()).group(vm)
         running = row is not None and row.state == "ONLINE"
-        promise = f"{vm} is lost with {host}, and {ROLE} does not need it"
-        stage.narrator.check(not running, promise, f"{vm} runs elsewhere")
+        success = f"{vm} is down with {host}, and {ROLE} runs without it"
+        stage.narrator.check(not running, success, f"{vm} is unexpectedly running on another host")
         return
-    whole = await _rejoined(stage)
+    healthy = await _rejoined(stage)
     owner = await stage.owner(vm)
     stage.narrator.check(
-        whole and owner.name != host,
-        f"{vm} was restarted on {owner.name} and is a node of its cluster again: one more fault may come",
+        healthy and owner.name != host,
+        f"{vm} restarted on {owner.name} and rejoined, so the guest cluster can survive another failure",
         f"{vm} did not rejoin",
     )
     seconds = (stage.narrator.now_us() - recovery.fault_us) / US_PER_S
-    stage.narrator.note(f"that took {seconds:.1f} s, and no client waited for it")
+    stage.narrator.note(f"Restoring redundancy took {seconds:.1f} s; the client did not have to wait for it.")
 
 
-async def _dead(stage: Stage) -> Member | None:
-    """A host whose process is dead."""
+async def _dead_host(stage: Stage) -> Member | None:
+    """Return a host whose process is dead, if any."""
     members = await stage.hosts.driver.members()
     return next((each for each in members if each.node and each.life is Life.DEAD), None)
 
 
-async def host_returned(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """The dead host returns, and a VM that went to the other one moves home."""
-    host = await _dead(stage)
+async def restart_host(stage: Stage) -> AsyncGenerator[Plan, None]:
+    """Start the dead host, and move its VM back if the VM failed over."""
+    host = await _dead_host(stage)
     if host is None:
         return
     owner = await stage.owner(ROLE)
     vm = next(each for each in stage.hosts.driver.definition.groups if each.owner == host.node)
-    then = f"{vm.name} boots there" if _bound(vm) else f"{vm.name} moves there while it runs"
-    move = "" if _bound(vm) else f", then `hvc move {vm.name} --to {host.name}`"
+    then = f"{vm.name} boots there" if _is_pinned(vm) else f"{vm.name} is live-migrated back"
+    move = "" if _is_pinned(vm) else f", then `hvc move {vm.name} --to {host.name}` returns its VM"
     yield Plan(
         f"Start {host.name}",
-        f"`hvc start {host.name}`{move}: the host has power again.",
-        f"{then}, and its cluster has two nodes again. {ROLE} stays in {owner.name}.",
+        f"`hvc start {host.name}` powers the host on{move}.",
+        f"{then}, so each host runs one guest node again. {ROLE} stays in {owner.name}.",
     )
     stage.narrator.reset_clock()
     stage.narrator.action((await faults.start(stage.hosts.driver, host.name)).text)
-    if not _bound(vm):
+    if not _is_pinned(vm):
         try:
             await stage.hosts.until_healthy(HEALTHY_S)
             stage.narrator.action((await groups.move(stage.hosts, vm.name, host.name)).text)
@@ -208,11 +210,11 @@ async def host_returned(stage: Stage) -> AsyncGenerator[Plan, None]:
             stage.narrator.check(False, "", f"{vm.name} did not move: {error.text}")
             return
     if await _rejoined(stage):
-        await _stayed(stage, owner, f"the VMs are on different hosts again, and {ROLE} stays in {owner.name}")
+        await _check_not_moved(stage, owner, f"the VMs are on different hosts again, and {ROLE} stays in {owner.name}")
 
 
 class OnlyHost:
-    """The host below both VMs, which nobody replaces."""
+    """The steps that kill and restart the only host."""
 
     def __init__(self) -> None:
         self._died_us = 0
@@ -223,46 +225,46 @@ class OnlyHost:
         (host,) = stage.hosts.driver.definition.nodes
         return host
 
-    async def killed(self, stage: Stage) -> AsyncGenerator[Plan, None]:
-        """Nobody is left: the role is gone."""
+    async def kill(self, stage: Stage) -> AsyncGenerator[Plan, None]:
+        """Kill the host, and check that the role is down."""
         narrator, seen, host = stage.narrator, stage.probe.seen[ROLE], self._host(stage).name
         yield Plan(
             f"Kill {host}",
-            f"`hvc kill {host}`: it dies as in a power cut, and with it both VMs.",
-            f"{ROLE} is gone. Its cluster has two nodes and a witness, and all of that needs {host}.",
+            f"`hvc kill {host}` simulates a power failure. This stops both VMs.",
+            f"{ROLE} goes down. Its cluster has two nodes and a witness, but both nodes depend on {host}.",
         )
         self._generation = (await stage.owner(ROLE)).generation
         async with stage.narrating() as self._died_us:
             narrator.action((await faults.kill(stage.hosts.driver, host)).text)
-            await stage.probe.until_unanswered(ROLE, GONE_S)  # an answer that left before the host died still arrives
-            answers = seen.answers
-            await stage.probe.until_acknowledged(ROLE, narrator.now_us() / US_PER_S, GONE_S)
+            await stage.probe.until_unanswered(ROLE, OUTAGE_S)  # a reply may still be in flight
+            replies = seen.answers
+            await stage.probe.until_acknowledged(ROLE, narrator.now_us() / US_PER_S, OUTAGE_S)
         narrator.check(
-            seen.answers == answers,
-            f"nobody answers the client of {ROLE}: both VMs died with {host}",
-            f"{ROLE} was served although nothing runs",
+            seen.answers == replies,
+            f"{ROLE} does not respond: both VMs died with {host}",
+            f"{ROLE} responded although its host is dead",
         )
 
-    async def started(self, stage: Stage) -> AsyncGenerator[Plan, None]:
-        """The role is back once its host is."""
+    async def start(self, stage: Stage) -> AsyncGenerator[Plan, None]:
+        """Start the host, and wait for the role to return."""
         host = self._host(stage).name
-        if await _dead(stage) is None:
+        if await _dead_host(stage) is None:
             return
         yield Plan(
             f"Start {host}",
-            f"`hvc start {host}`: somebody has found the fault.",
-            f"The VMs boot, form their cluster again, and {ROLE} is back with everything it had.",
+            f"`hvc start {host}` powers the host on after the repair.",
+            f"The VMs boot and form their cluster again. {ROLE} comes back with all its data.",
         )
         async with stage.narrating():
             stage.narrator.action((await faults.start(stage.hosts.driver, host)).text)
-            recovery = await stage.back(ROLE, self._generation, self._died_us)
+            recovery = await stage.await_recovery(ROLE, self._generation, self._died_us)
         if recovery is None:
             return
         stage.narrator.note(
-            f"{ROLE} is back in {recovery.owner.name}; its client saw no answer for {recovery.gap.seconds:.1f} s"
+            f"{ROLE} is back in {recovery.owner.name}. The client got no reply for {recovery.gap.seconds:.1f} s."
         )
         until = f"{host} is started"
         stage.outcomes.append(
-            FaultOutcome(f"{host} dies", ROLE, "no other host", "no other VM lives", recovery.gap.seconds, until)
+            FaultOutcome(f"{host} dies", ROLE, "no other host", "no VM left", recovery.gap.seconds, until)
         )
         await _rejoined(stage)

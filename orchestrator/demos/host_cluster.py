@@ -1,4 +1,4 @@
-"""The story `host-cluster`: VM D1 on LUN 2, its host killed, its host frozen; told from what the processes record."""
+"""The demo `host-cluster`: the host of VM D1 is killed, restarted and frozen while a client writes to the VM."""
 
 from __future__ import annotations
 
@@ -19,74 +19,81 @@ from orchestrator.operate import faults
 
 from .outcomes import NO_CLUSTER, FaultOutcome
 from .stage import Owner, Recovery, Stage, owner_in
-from .steps import DemoStep, Plan, kept, noticed
+from .steps import DemoStep, Plan, detection_phrase, verify_data
 
 VM: Final = "D1"
-BACK_S: Final = 60.0
+REJOIN_S: Final = 60.0
 FREEZES: Final = 3
 
 
 def steps() -> tuple[DemoStep, ...]:
-    """The whole story."""
+    """Return the steps of the demo."""
     return (
-        DemoStep("Who owns what", looked),
-        DemoStep("The host of D1 dies", killed),
-        DemoStep("The dead host returns", returned),
-        DemoStep("The host of D1 freezes, and wakes up late", frozen),
-        DemoStep("What the client was promised", kept(VM)),
+        DemoStep("The starting point", inspect),
+        DemoStep("The host of D1 dies", kill_host),
+        DemoStep("The dead host returns", restart_host),
+        DemoStep("The host of D1 freezes and wakes up too late", freeze_host),
+        DemoStep("Verify the data", verify_data(VM)),
     )
 
 
 def _holder(snapshot: Snapshot) -> tuple[str, int]:
-    """Who holds the reservation of LUN 2, from the array: initiator and key."""
+    """Return the initiator and key that hold the reservation on LUN 2."""
     row = snapshot.lun(2)
     found = next((r for r in row.registrations if r.holder), None) if row is not None else None
-    return ("nobody", 0) if found is None else (found.nexus.initiator, found.key)
+    return ("no initiator", 0) if found is None else (found.nexus.initiator, found.key)
 
 
-def _tell_holder(stage: Stage, snapshot: Snapshot) -> None:
+def _show_holder(stage: Stage, snapshot: Snapshot) -> None:
     initiator, key = _holder(snapshot)
     parts = ReservationKey.decode(key) if key else None
-    meaning = f"generation {parts.generation}, node {parts.node}" if parts else "not one of ours"
-    stage.narrator.note(f"LUN 2 is reserved by {initiator}, key {key:016x}: {meaning}  (the array says)")
+    meaning = f"fencing token {parts.generation}, node {parts.node}" if parts else "not an hvcluster key"
+    stage.narrator.note(f"array    LUN 2 is reserved by {initiator} with key {key:016x} ({meaning})")
 
 
-async def looked(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """Who owns what, and a client that starts to write."""
+async def inspect(stage: Stage) -> AsyncGenerator[Plan, None]:
+    """Describe the cluster and check that the client is served."""
     narrator, definition = stage.narrator, stage.hosts.driver.definition
     yield Plan(
-        "Look at the cluster",
-        f"{len(definition.nodes)} hosts share an array. A client appends to {VM} {1 / INTERVAL_S:.0f} times a second, "
-        "and keeps one address to the end.",
-        f"One host runs {VM}. The array lets that host alone write to LUN {definition.groups[0].lun}, its disk.",
+        "Inspect the cluster",
+        (
+            f"{len(definition.nodes)} hosts share a SAN array. A client appends {1 / INTERVAL_S:.0f} records "
+            f"per second to the VM {VM}, always at the same address."
+        ),
+        (
+            f"One host runs {VM}. The array allows only that host to write to the VM's disk, LUN "
+            f"{definition.groups[0].lun}."
+        ),
     )
     snapshot = await stage.hosts.snapshot()
     best = snapshot.best
     assert best is not None, "the lab was healthy a moment ago"
     row, owner = best.quorum_row, owner_in(snapshot, VM)
     states = ", ".join(f"{n.name} {n.state.lower()}" for n in best.nodes)
-    narrator.note(f"nodes    {states}; {snapshot.node_name(best.leader)} leads")
-    witness = f"witness on LUN {row.witness_lun} (vote {row.witness_dynamic_weight})"
-    narrator.note(f"quorum   {row.needed} of {row.votes} votes, {witness}")
-    where = f"runs on {owner.name}, generation {owner.generation}"
+    narrator.note(f"nodes    {states}; {snapshot.node_name(best.leader)} is the leader")
+    witness = f"the witness on LUN {row.witness_lun} has {'a' if row.witness_dynamic_weight else 'no'} vote"
+    narrator.note(f"quorum   {row.needed} of {row.votes} votes needed; {witness}")
+    where = f"runs on {owner.name} with fencing token {owner.generation}"
     narrator.note(f"{VM}       {where}; its VHD is on LUN {definition.groups[0].lun}")
-    _tell_holder(stage, snapshot)
+    _show_holder(stage, snapshot)
     address = (await stage.hosts.driver.addresses()).vms[VM]
     narrator.note(f"client   appends to http://{address}/")
     await stage.warm(VM)
 
 
-async def killed(stage: Stage) -> AsyncGenerator[Plan, None]:
+async def kill_host(stage: Stage) -> AsyncGenerator[Plan, None]:
     """Kill the owner's process and follow the VM to its next host."""
     narrator = stage.narrator
     snapshot = await stage.hosts.snapshot()
     lost = owner_in(snapshot, VM)
-    leads = " and leads the cluster" if snapshot.best is not None and snapshot.best.leader == lost.node else ""
+    leads = " and is the leader" if snapshot.best is not None and snapshot.best.leader == lost.node else ""
     yield Plan(
         f"Kill {lost.name}",
-        f"`hvc kill {lost.name}`: it dies as in a power cut. It runs {VM}{leads}.",
-        f"The other hosts miss it {noticed(stage.hosts.driver.definition.properties)}. One of them takes the disk, and "
-        f"{VM} boots there. Its client finds it at the same address.",
+        f"`hvc kill {lost.name}` simulates a power failure. {lost.name} runs {VM}{leads}.",
+        (
+            f"The other hosts detect the failure {detection_phrase(stage.hosts.driver.definition.properties)}. One of "
+            f"them takes over the disk and boots {VM}. The client reconnects to the same address."
+        ),
     )
     recovery = await stage.inject(VM, lambda: faults.kill(stage.hosts.driver, lost.name))
     if recovery is None:
@@ -94,11 +101,11 @@ async def killed(stage: Stage) -> AsyncGenerator[Plan, None]:
     successor = recovery.owner
     narrator.check(
         successor.name != lost.name,
-        f"{VM} runs on {successor.name}, generation {successor.generation}",
-        f"{VM} is said to run on {successor.name}, which is dead",
+        f"{VM} runs on {successor.name} with fencing token {successor.generation}",
+        f"{VM} is still assigned to {successor.name}, which is dead",
     )
-    _tell_holder(stage, await stage.hosts.snapshot())
-    await _explain(stage, lost, recovery)
+    _show_holder(stage, await stage.hosts.snapshot())
+    await _show_downtime(stage, lost, recovery)
     stage.outcomes.append(
         FaultOutcome(
             f"{lost.name} is killed", VM, f"restarts {VM} on {successor.name}", NO_CLUSTER, recovery.gap.seconds
@@ -106,33 +113,33 @@ async def killed(stage: Stage) -> AsyncGenerator[Plan, None]:
     )
 
 
-async def _explain(stage: Stage, lost: Owner, recovery: Recovery) -> None:
+async def _show_downtime(stage: Stage, lost: Owner, recovery: Recovery) -> None:
     narrator, properties = stage.narrator, stage.hosts.driver.definition.properties
     timing = Timing.of(properties)
-    narrator.note(f"the client saw no answer for {recovery.gap.seconds * 1000:.0f} ms; from the fault on, that was:")
-    facts = [told.line for told in await stage.hosts.all_facts()]
+    narrator.note(f"The client got no reply for {recovery.gap.seconds * 1000:.0f} ms. Time spent after the fault:")
+    facts = [text.line for text in await stage.hosts.all_facts()]
     parts = split_downtime(facts, VM, recovery.owner.generation, lost.node, recovery.fault_us, recovery.gap.end_s)
     boot_ms = stage.hosts.driver.definition.groups[0].boot_delay_ms * properties.time_scale
-    silence = f"{timing.threshold} heartbeats of {timing.delay / 1000:.0f} ms missed on every route"
+    detection = f"{timing.threshold} missed heartbeats, {timing.delay / 1000:.0f} ms apart, on every network"
     if properties.connection_loss_detection:
-        silence = "last will and refused probe"
+        detection = "connection lost, and a probe was refused"
     narrator.downtime(
         parts,
         {
-            "detection": silence,
-            "decision": "votes, leader, placement, committed by a majority",
-            "reservation": "register, preempt the old key, nobody else left",
-            "VM start": f"of which {boot_ms:.0f} ms is the guest's boot delay",
-            "client": "found again by the switch at the same address",
+            "detection": detection,
+            "decision": "elect a leader if needed, commit the new owner",
+            "reservation": "register a new key, preempt the old one",
+            "VM start": f"includes the guest's boot delay of {boot_ms:.0f} ms",
+            "client": "reconnect through the switch",
         },
     )
     missing = [name for name, value in parts.steps() if value is None]
     if missing:
-        narrator.check(False, "", f"no fact for: {', '.join(missing)}")
+        narrator.check(False, "", f"these phases were not recorded: {', '.join(missing)}")
 
 
-async def returned(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """The dead node comes back and takes nothing."""
+async def restart_host(stage: Stage) -> AsyncGenerator[Plan, None]:
+    """Start the dead host, and check that the VM does not fail back."""
     narrator = stage.narrator
     snapshot = await stage.hosts.snapshot()
     dead = next((m for m in snapshot.members if m.node and m.node not in snapshot.replies), None)
@@ -141,60 +148,66 @@ async def returned(stage: Stage) -> AsyncGenerator[Plan, None]:
     before = owner_in(snapshot, VM)
     yield Plan(
         f"Start {dead.name}",
-        f"`hvc start {dead.name}`: the host has power again.",
-        f"{dead.name} joins the cluster, and takes nothing back: {VM} stays on {before.name}.",
+        f"`hvc start {dead.name}` powers the host on.",
+        f"{dead.name} rejoins the cluster. Failback is off, so {VM} stays on {before.name}.",
     )
     narrator.reset_clock()
     narrator.action((await faults.start(stage.hosts.driver, dead.name)).text)
     try:
-        after = await stage.hosts.until_healthy(BACK_S)
+        after = await stage.hosts.until_healthy(REJOIN_S)
     except Failure as error:
         narrator.check(False, "", f"{dead.name} did not rejoin: {error.text}")
         return
     best = after.best
     row = next((n for n in best.nodes if n.id == dead.node), None) if best is not None else None
     if row is not None:
-        narrator.note(f"{dead.name} is {row.state.lower()} as incarnation {row.incarnation}, vote {row.dynamic_weight}")
+        narrator.note(f"{dead.name} is {row.state.lower()} (incarnation {row.incarnation}, vote {row.dynamic_weight}).")
     now = owner_in(after, VM)
     narrator.check(
         now == before,
-        f"it took nothing back: {VM} stays on {now.name}, generation {now.generation}",
-        f"{VM} went to {now.name}, generation {now.generation}, without a reason",
+        f"{VM} stayed on {now.name} with fencing token {now.generation}",
+        f"{VM} moved to {now.name} unexpectedly (fencing token {now.generation})",
     )
 
 
-async def frozen(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """Freeze the owner, let another take over, thaw it, and let it try to write.
+async def freeze_host(stage: Stage) -> AsyncGenerator[Plan, None]:
+    """Freeze the owner until another host takes over, then thaw it and let it try to write.
 
-    A node that wakes has two fences: its own lease, which it may look at before the first write leaves, and the array.
-    Which one is met first is a matter of microseconds, so the act is repeated until the array's has been seen.
+    Two mechanisms fence the thawed node: its expired lease and the array's reservation. Which one acts first is a race,
+    so the step is repeated, up to FREEZES times, until the array has rejected a write.
     """
     name = (await stage.owner(VM)).name
     yield Plan(
         f"Freeze {name}",
-        f"`hvc freeze {name}`: it stands still, {VM} running and writes in hand. Once another host has {VM}, "
-        f"`hvc thaw {name}` lets it go on where it was.",
-        f"{VM} boots elsewhere. {name} wakes up and does not know that: the array refuses what it still writes, and it "
-        f"turns its {VM} off.",
+        (
+            f"`hvc freeze {name}` stalls the host while {VM} has writes in flight. After another host has taken "
+            f"over, `hvc thaw {name}` resumes it."
+        ),
+        (
+            f"{VM} boots on another host. {name} wakes up believing that it still owns {VM}. The array rejects "
+            f"its late writes, and it turns off its copy of {VM}."
+        ),
     )
     late: int | None = None
     for _ in range(FREEZES):
         late = await _freeze_once(stage)
         if late is None or late:
             break
-        stage.narrator.note("this time its own lease ended the VM before a write left: nothing to refuse; once more")
+        stage.narrator.note("The host's expired lease stopped the VM before it could write. Trying again.")
     stage.narrator.check(
-        bool(late), "its late write met RESERVATION CONFLICT", "no late write met RESERVATION CONFLICT"
+        bool(late),
+        "the array rejected a late write with RESERVATION CONFLICT",
+        "no late write was rejected by the array",
     )
 
 
 async def _freeze_once(stage: Stage) -> int | None:
-    """One freeze and one late awakening; how many writes the array refused, None if there was no takeover."""
+    """Freeze and thaw the owner once. Return the number of rejected writes, or None if no failover happened."""
     narrator, driver = stage.narrator, stage.hosts.driver
     snapshot = await stage.hosts.snapshot()
     lost = owner_in(snapshot, VM)
-    answer = snapshot.replies[NodeId(lost.node)]
-    guest = next((vm.address for vm in answer.vms if vm.group == VM and vm.generation == lost.generation), "")
+    reply = snapshot.replies[NodeId(lost.node)]
+    guest = next((vm.address for vm in reply.vms if vm.group == VM and vm.generation == lost.generation), "")
     async with LateWriter(guest) as late:
         await late.warm()
         recovery = await stage.inject(VM, lambda: faults.freeze(driver, lost.name))
@@ -202,41 +215,43 @@ async def _freeze_once(stage: Stage) -> int | None:
             await faults.thaw(driver, lost.name)
             return None
         successor = recovery.owner
-        downtime = f"{recovery.gap.seconds * 1000:.0f} ms without an answer for the client"
-        promise = f"{VM} runs on {successor.name}, generation {successor.generation}, {downtime}"
-        narrator.check(successor.name != lost.name, promise, f"{VM} is still said to be on {lost.name}")
+        downtime = f"the client got no reply for {recovery.gap.seconds * 1000:.0f} ms"
+        success = f"{VM} runs on {successor.name} with fencing token {successor.generation}; {downtime}"
+        narrator.check(successor.name != lost.name, success, f"{VM} is still assigned to {lost.name}")
         mark = max((row.sequence for row in await stage.hosts.journal()), default=0)
         await late.replay_writes()
-        narrator.note(f"now {lost.name} wakes up and does not know; an old client hands it more writes")
+        narrator.note(f"{lost.name} now wakes up, unaware of the failover, and an old client sends it more writes.")
         async with stage.narrating():
             narrator.action((await faults.thaw(driver, lost.name)).text)
             with contextlib.suppress(Failure):
-                await stage.hosts.until_healthy(BACK_S)
+                await stage.hosts.until_healthy(REJOIN_S)
         acknowledged = await late.acknowledged()
-    told = f"restarts {VM} on {successor.name}, and the array refuses the late write"
-    refused = await _judge_late_writes(stage, lost.name, mark, acknowledged)
+    text = f"restarts {VM} on {successor.name}; the array rejects late writes"
+    refused = await _check_late_writes(stage, lost.name, mark, acknowledged)
     if refused:
         stage.outcomes.append(
-            FaultOutcome(f"{lost.name} is frozen, and wakes up", VM, told, NO_CLUSTER, recovery.gap.seconds)
+            FaultOutcome(f"{lost.name} freezes, then wakes up", VM, text, NO_CLUSTER, recovery.gap.seconds)
         )
     return refused
 
 
-async def _judge_late_writes(stage: Stage, name: str, mark: int, acknowledged: int) -> int:
-    """What the array's own journal says about the frozen node, from the takeover on; how many writes it refused."""
+async def _check_late_writes(stage: Stage, name: str, mark: int, acknowledged: int) -> int:
+    """Check that the thawed node was fenced. Return the number of its writes that the array rejected."""
     narrator = stage.narrator
     rows = await stage.hosts.journal(mark + 1)
     late = writes(rows, 2, initiator_name(name))
     executed = len(accepted(late))
-    narrator.note(f"the array's journal after the takeover, {name} on LUN 2: {len(late)} write(s)")
+    narrator.note(f"Writes from {name} to LUN 2 after the failover, according to the array's journal: {len(late)}")
     narrator.journal(journal_line(row) for row in late)
-    narrator.check(not executed, f"no late write of {name} was executed", f"{executed} late writes were executed")
-    told = f"{acknowledged} late writes were acknowledged"
-    narrator.check(acknowledged == 0, "nothing was acknowledged to its old client", told)
+    narrator.check(
+        not executed, f"no late write from {name} reached the disk", f"{executed} late writes reached the disk"
+    )
+    text = f"{acknowledged} late writes were acknowledged"
+    narrator.check(acknowledged == 0, "no late write was acknowledged to the old client", text)
     snapshot = await stage.hosts.snapshot()
-    answer = next((a for a in snapshot.replies.values() if a.name == name), None)
-    running = [vm.group for vm in answer.vms] if answer is not None else []
-    narrator.check(not running, f"{name} turned its VM off", f"{name} still runs {', '.join(running)}")
+    reply = next((a for a in snapshot.replies.values() if a.name == name), None)
+    running = [vm.group for vm in reply.vms] if reply is not None else []
+    narrator.check(not running, f"{name} turned its VM off", f"{name} turned off its copy of {VM}")
     missing = snapshot.unhealthy()
-    narrator.check(not missing, "every node is up again", f"not healthy: {'; '.join(missing)}")
+    narrator.check(not missing, "every node is up again", "the cluster is healthy again")
     return len(conflicts(late))

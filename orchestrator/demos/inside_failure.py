@@ -1,6 +1,4 @@
-"""The stories `inside-failure` and `recovery`: a fault on the disk of a VM, which a host cluster carries from host to
-host, and the one file that mends it.
-"""
+"""The demos `inside-failure` and `recovery`: corruption on a VM's disk survives failover, and needs a restore."""
 
 from __future__ import annotations
 
@@ -15,154 +13,170 @@ from orchestrator.operate import faults
 
 from .outcomes import NO_CLUSTER, FaultOutcome
 from .stage import TAKEOVER_S, Stage
-from .steps import DemoStep, Plan, kept, noticed
+from .steps import DemoStep, Plan, detection_phrase, verify_data
 
 ROLE: Final = "Orders"
 SYSTEM: Final = "os-corruption"
 APPLICATION: Final = "app-corruption"
-UNSERVED_S: Final = 1.0
-"""How long an answer is waited for before a client counts as not served; one that is waits some milliseconds."""
+OUTAGE_S: Final = 1.0
+"""How long to wait before concluding that a VM is down. A healthy VM replies in milliseconds."""
 
 
 def follows_its_disk() -> tuple[DemoStep, ...]:
-    """The same fault in VMs of a host cluster and in one of a guest cluster; only a file mends the first ones."""
-    first, second = BrokenVm("D1", "system", SYSTEM), BrokenVm("D2", "application", APPLICATION)
+    """Return the steps that corrupt two standalone VMs, which need a restore, and a guest node, which does not."""
+    first, second = BrokenVm("D1", "operating system", SYSTEM), BrokenVm("D2", "application", APPLICATION)
     return (
-        DemoStep("Who owns what", looked),
-        DemoStep("D1 is written to a file, as every night", first.written),
-        DemoStep("The system of D1 is corrupted, on its disk", first.corrupted),
-        DemoStep("The disk of D1 is restored", first.restored),
-        DemoStep("D2 is written to a file", second.written),
-        DemoStep("The application of D2 is corrupted, on its disk", second.corrupted),
-        DemoStep("The disk of D2 is restored", second.restored),
-        DemoStep("The same in a node of the guest cluster", guest_corrupted),
-        DemoStep("What the clients were promised", kept(ROLE)),
+        DemoStep("The starting point", inspect),
+        DemoStep("The nightly checkpoint of D1", first.save),
+        DemoStep("The operating system of D1 is corrupted", first.corrupt),
+        DemoStep("D1 is restored", first.restore),
+        DemoStep("The nightly checkpoint of D2", second.save),
+        DemoStep("The application in D2 is corrupted", second.corrupt),
+        DemoStep("D2 is restored", second.restore),
+        DemoStep("A node of the guest cluster is corrupted", corrupt_guest),
+        DemoStep("Verify the data", verify_data(ROLE)),
     )
 
 
 def recovery() -> tuple[DemoStep, ...]:
-    """What one file brings back, and what it does not."""
-    vm = BrokenVm("D1", "system", SYSTEM)
+    """Return the steps that show what a checkpoint restores and what it loses."""
+    vm = BrokenVm("D1", "operating system", SYSTEM)
     return (
-        DemoStep("D1 is written to one file", vm.written),
-        DemoStep("The system of D1 is corrupted, on its disk", vm.corrupted),
-        DemoStep("D1 is recovered from the file", vm.restored),
+        DemoStep("D1 is saved to a VHD file", vm.save),
+        DemoStep("The operating system of D1 is corrupted", vm.corrupt),
+        DemoStep("D1 is restored from the file", vm.restore),
     )
 
 
-async def looked(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """Which cluster protects what."""
-    assert stage.guests is not None, "its lab has a guest cluster"
+async def inspect(stage: Stage) -> AsyncGenerator[Plan, None]:
+    """Describe which cluster protects each workload."""
+    assert stage.guests is not None, "this demo needs a guest cluster"
     guests = stage.guests.driver.definition
     nodes = [node.name for node in guests.nodes]
     alone = [vm.name for vm in stage.hosts.driver.definition.groups if vm.name not in nodes]
     yield Plan(
-        "Look at both clusters",
-        f"{' and '.join(alone)} are protected by the cluster of the hosts alone. {ROLE} is a role of {guests.name}, a "
-        f"cluster whose nodes are the VMs {' and '.join(nodes)}.",
-        "Everything is served.",
+        "Inspect both clusters",
+        (
+            f"{' and '.join(alone)} are protected only by the host cluster. {ROLE} is a role of the guest "
+            f"cluster {guests.name}, whose nodes are the VMs {' and '.join(nodes)}."
+        ),
+        "All clients are served.",
     )
     await stage.warm(*alone, ROLE)
 
 
 class BrokenVm:
-    """A VM of the hosts' cluster, with its last checkpoint. `part` of it is corrupted, which `how` says to `hvc`."""
+    """The steps that checkpoint, corrupt and restore one VM. `part` describes the damage; `how` is the fault name."""
 
     def __init__(self, vm: str, part: str, how: str) -> None:
         self._vm, self._part, self._how = vm, part, how
         self._fault_us = 0
-        self._kept: frozenset[str] = frozenset()
-        """The appends that had been acknowledged when the file was written."""
+        self._checkpointed: frozenset[str] = frozenset()
+        """The appends that were acknowledged before the checkpoint."""
 
     def _file(self, stage: Stage) -> Path:
         return stage.directory.path / f"{self._vm}.vhd"
 
-    async def written(self, stage: Stage) -> AsyncGenerator[Plan, None]:
-        """Write the VM to a file, and let its client go on."""
+    async def save(self, stage: Stage) -> AsyncGenerator[Plan, None]:
+        """Checkpoint the VM, and let its client write more."""
         vm = self._vm
         yield Plan(
-            f"Write {vm} to a file",
-            f"`hvc checkpoint vm {vm}`: {vm} is taken offline, its disk is copied to one VHD file, and it goes on.",
-            f"The file has everything that {vm} is. What its client writes from now on is on the disk alone.",
+            f"Checkpoint {vm}",
+            f"`hvc checkpoint vm {vm}` takes {vm} offline, copies its disk to a VHD file, and brings it online again.",
+            f"The file is a complete copy of {vm}. Later writes exist only on the live disk.",
         )
         await stage.warm(vm)
-        self._kept = frozenset(stage.probe.seen[vm].acknowledged)
+        self._checkpointed = frozenset(stage.probe.seen[vm].acknowledged)
         size, absence = await checkpoint.checkpoint(stage.hosts, vm, self._file(stage), lambda _: None, force=True)
-        away = "" if absence.seconds is None else f"; {vm} was away for {absence.seconds:.1f} s"
-        stage.narrator.note(f"{self._file(stage).name} has {size >> 20} MiB and {len(self._kept)} appends{away}")
+        away = "" if absence.seconds is None else f"; {vm} was offline for {absence.seconds:.1f} s"
+        stage.narrator.note(
+            f"{self._file(stage).name} ({size >> 20} MiB) contains {len(self._checkpointed)} appends{away}."
+        )
         await stage.warm(vm)
 
-    async def corrupted(self, stage: Stage) -> AsyncGenerator[Plan, None]:
-        """Corrupt something in the VM and follow it until the hosts give it up."""
+    async def corrupt(self, stage: Stage) -> AsyncGenerator[Plan, None]:
+        """Corrupt the VM, and wait until the cluster leaves it in the Failed state."""
         narrator, vm, hosts = stage.narrator, self._vm, stage.hosts.driver.definition.nodes
         owner = await stage.owner(vm)
         yield Plan(
             f"Corrupt the {self._part}",
-            f"`hvc break vm {vm} --{self._how}`: the {self._part} of {vm} is damaged, on its disk. {vm} runs on "
-            f"{owner.name}.",
-            f"The hosts start {vm} again, on {' and on '.join(node.name for node in hosts)}, in vain: each starts it "
-            "from the same disk. Then they give it up.",
+            (
+                f"`hvc break vm {vm} --{self._how}` damages the {self._part} on the disk of {vm}, which runs on "
+                f"{owner.name}."
+            ),
+            (
+                f"The cluster tries {vm} on {' and '.join(node.name for node in hosts)}. Every host boots the "
+                "same disk, so every attempt fails, and the cluster gives up."
+            ),
         )
         async with stage.narrating() as self._fault_us:
             narrator.action((await faults.break_vm(stage.hosts, vm, self._how)).text)
             given_up = await stage.recorded(FactKind.GROUP_FAILED, vm, self._fault_us, TAKEOVER_S)
-        narrator.check(bool(given_up), f"the hosts have given {vm} up", f"nobody gave {vm} up in {TAKEOVER_S:g} s")
-        starts = [told.node for told in await stage.recorded(FactKind.VM_STARTING, vm, self._fault_us)]
+        narrator.check(bool(given_up), f"the cluster gave up on {vm}", f"{vm} did not fail in {TAKEOVER_S:g} s")
+        starts = [entry.node for entry in await stage.recorded(FactKind.VM_STARTING, vm, self._fault_us)]
         tried = ", ".join(stage.hosts.driver.definition.node_name(node) for node in sorted(set(starts)))
         narrator.check(
             len(set(starts)) == len(hosts),
-            f"it was started {len(starts)} times, on {tried}, and is as broken on each: the fault moves with the disk",
-            f"it was started on {tried or 'no host'} only",
+            f"{vm} failed in all {len(starts)} attempts, on {tried}: the fault is on its disk",
+            f"{vm} was not tried on every host (tried: {tried or 'none'})",
         )
 
-    async def restored(self, stage: Stage) -> AsyncGenerator[Plan, None]:
-        """Restore the VM from its file. What was written since then is lost."""
+    async def restore(self, stage: Stage) -> AsyncGenerator[Plan, None]:
+        """Restore the VM from its checkpoint. Later writes are lost."""
         narrator, vm = stage.narrator, self._vm
         if not self._fault_us:
             return
         yield Plan(
             f"Restore {vm}",
-            f"`hvc restore vm {vm} {self._file(stage).name}`: its disk is replaced by the file.",
-            f"{vm} serves again, with everything that it had when the file was written. What came after that is lost.",
+            f"`hvc restore vm {vm} {self._file(stage).name}` replaces the disk of {vm} with the checkpoint.",
+            f"{vm} runs again with the data that it had at the checkpoint. Later writes are lost.",
         )
-        served = await stage.probe.until_acknowledged(vm, narrator.now_us() / US_PER_S, UNSERVED_S)
-        narrator.check(not served, f"until now no client of {vm} is served", f"{vm} is served, broken as it is")
+        served = await stage.probe.until_acknowledged(vm, narrator.now_us() / US_PER_S, OUTAGE_S)
+        narrator.check(not served, f"{vm} is down before the restore", f"{vm} responds despite the corruption")
         await checkpoint.restore(stage.hosts, vm, self._file(stage), lambda _: None)
         await stage.warm(vm)
-        gap = stage.absence(vm, self._fault_us)
-        assert gap is not None, "it was away, and has answered"
+        gap = stage.longest_outage(vm, self._fault_us)
+        assert gap is not None, "the VM was down and has replied since"
         verdict = await stage.probe.verify(vm)
         narrator.check(
-            not verdict.lost & self._kept,
-            f"{vm} has all {len(self._kept)} appends that it had when the file was written",
+            not verdict.lost & self._checkpointed,
+            f"{vm} has all {len(self._checkpointed)} appends from before the checkpoint",
             "appends from before the checkpoint are lost",
         )
         lost = f"{len(verdict.lost)} appends since the checkpoint"
-        narrator.note(f"lost: {lost}; {vm} was away for {gap.seconds:.1f} s")
-        does = f"restarts {vm}, fails it over, gives it up"
+        narrator.note(f"Lost: {lost}. {vm} was down for {gap.seconds:.1f} s.")
+        host_action = f"restarts {vm}, fails it over, then gives up"
         fault = f"{self._part} of {vm} corrupted"
-        stage.outcomes.append(FaultOutcome(fault, vm, does, NO_CLUSTER, gap.seconds, "it is restored", lost))
+        stage.outcomes.append(FaultOutcome(fault, vm, host_action, NO_CLUSTER, gap.seconds, "it is restored", lost))
 
 
-async def guest_corrupted(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """The VM that serves the role breaks in the same way, and the role has another one."""
-    assert stage.guests is not None, "its lab has a guest cluster"
+async def corrupt_guest(stage: Stage) -> AsyncGenerator[Plan, None]:
+    """Corrupt the VM that runs the role, and check that the role fails over."""
+    assert stage.guests is not None, "this demo needs a guest cluster"
     narrator = stage.narrator
     vm = (await stage.owner(ROLE)).name
     yield Plan(
-        f"Corrupt the system of {vm}",
-        f"`hvc break vm {vm} --{SYSTEM}`: {vm} serves {ROLE}, and is now as broken as the others were.",
-        f"The hosts cannot mend {vm} either. But its cluster misses it "
-        f"{noticed(stage.guests.driver.definition.properties)}, and {ROLE} goes on in the other VM, which has its own "
-        "disk.",
+        f"Corrupt {vm}",
+        f"`hvc break vm {vm} --{SYSTEM}` damages the operating system of {vm}, which runs {ROLE}.",
+        (
+            f"The host cluster cannot repair {vm} either. But the guest cluster detects the failure "
+            f"{detection_phrase(stage.guests.driver.definition.properties)} and moves {ROLE} to the other VM, "
+            "which has its own system disk."
+        ),
     )
     recovery = await stage.inject(ROLE, lambda: faults.break_vm(stage.hosts, vm, SYSTEM))
     if recovery is None:
         return
     successor = recovery.owner.name
-    downtime = f"its client saw no answer for {recovery.gap.seconds * 1000:.0f} ms"
-    narrator.check(successor != vm, f"{ROLE} goes on in {successor}; {downtime}", f"{ROLE} is in {vm}")
-    told = f"{ROLE} goes on in {successor}"
+    downtime = f"the client got no reply for {recovery.gap.seconds * 1000:.0f} ms"
+    narrator.check(successor != vm, f"{ROLE} failed over to {successor}; {downtime}", f"{ROLE} is still in {vm}")
+    entry = f"fails {ROLE} over to {successor}"
     stage.outcomes.append(
-        FaultOutcome(f"system of {vm} corrupted", ROLE, f"restarts {vm}, in vain", told, recovery.gap.seconds)
+        FaultOutcome(
+            f"operating system of {vm} corrupted",
+            ROLE,
+            f"restarts {vm}, which fails again",
+            entry,
+            recovery.gap.seconds,
+        )
     )

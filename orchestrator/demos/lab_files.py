@@ -1,7 +1,4 @@
-"""The lab files of the demos, written as anybody would write them; `hvc demo NAME --show-lab` prints them.
-
-`orchestrator.lab.lab_file` reads them.
-"""
+"""The lab files of the demos, which `hvc demo NAME --show-lab` prints."""
 
 from __future__ import annotations
 
@@ -58,16 +55,16 @@ name = "HyperV-2"
 lun = 1
 
 [[lun]]
-id = 1                          # the witness of the hosts
+id = 1                          # the host cluster's witness
 size = "16 MiB"
 """
 _DISKS: Final = """
 [[lun]]
-id = 2                          # the VM G1
+id = 2                          # the disk of VM G1
 size = "16 GiB"
 
 [[lun]]
-id = 3                          # the VM G2
+id = 3                          # the disk of VM G2
 size = "16 GiB"
 """
 _GUESTS: Final = """
@@ -80,7 +77,7 @@ witness.lun = 10
 name = "G1"
 lun = 2
 owner = "HyperV-1"
-boot_delay_ms = 15000           # a system takes longer to boot than a cluster to fail over{first}
+boot_delay_ms = 15000           # booting takes longer than a failover{first}
 
 [[guest_cluster.node]]
 name = "G2"
@@ -89,7 +86,7 @@ owner = "{host}"
 boot_delay_ms = 15000{second}
 
 [[guest_cluster.lun]]
-id = 10                         # the witness of the guests: no host sees it
+id = 10                         # the guest cluster's witness, masked from the hosts
 size = "16 MiB"
 
 [[guest_cluster.lun]]
@@ -108,7 +105,7 @@ id = 4
 size = "2 MiB"
 
 [[vm]]
-name = "D1"                     # no cluster but that of the hosts protects it
+name = "D1"                     # protected only by the host cluster
 lun = 4
 owner = "HyperV-1"
 """
@@ -124,12 +121,12 @@ owner = "HyperV-2"
 """
 
 
-def _bound(host: str) -> str:
-    return f'\npossible = ["{host}"]         # a VM of that host alone: no other one restarts it'
+def _pinned(host: str) -> str:
+    return f'\npossible = ["{host}"]         # pinned: no other host restarts this VM'
 
 
 GUEST_CLUSTER: Final = (
-    _HOST_1 + _HOST_2 + _DISKS + _GUESTS.format(host="HyperV-2", first=_bound("HyperV-1"), second=_bound("HyperV-2"))
+    _HOST_1 + _HOST_2 + _DISKS + _GUESTS.format(host="HyperV-2", first=_pinned("HyperV-1"), second=_pinned("HyperV-2"))
 )
 SINGLE_HOST: Final = _HOST_1 + _DISKS + _GUESTS.format(host="HyperV-1", first="", second="")
 BOTH: Final = _HOST_1 + _HOST_2 + _DISKS + _GUESTS.format(host="HyperV-2", first="", second="")
@@ -138,10 +135,10 @@ RECOVERY: Final = _HOST_1 + _HOST_2 + _D1
 
 
 def read(text: str, connection_loss: bool = False) -> Lab:
-    """The lab that one of these texts describes, with or without detection of lost connections at both levels."""
+    """Parse a lab file, and set connection loss detection for the host cluster and its guest clusters."""
 
-    def set_in(lab: Lab) -> Lab:
+    def configure(lab: Lab) -> Lab:
         properties = replace(lab.properties, connection_loss_detection=connection_loss)
-        return replace(lab, properties=properties, guests=tuple(set_in(guest) for guest in lab.guests))
+        return replace(lab, properties=properties, guests=tuple(configure(guest) for guest in lab.guests))
 
-    return set_in(lab_file.parse(text))
+    return configure(lab_file.parse(text))

@@ -9,14 +9,15 @@ from rich import box
 from rich.table import Table
 
 NO_CLUSTER = "-"
-"""There is no cluster of that kind."""
+"""Shown in the column of a cluster that the demo does not have or use."""
 
 
 @dataclass(frozen=True, slots=True)
 class FaultOutcome:
-    """One fault. `client`: the group whose client measured it; `until`: what ended it where no cluster did.
+    """A row of the summary. `hosts` and `guests` describe how each cluster reacted.
 
-    `lost`: what data was lost, "" until it is known.
+    `client` is the group whose client measured the downtime. `until` is the manual action that ended it, if any. `lost`
+    describes the data loss, and is "" until the data has been verified.
     """
 
     fault: str
@@ -29,15 +30,15 @@ class FaultOutcome:
 
     @property
     def downtime(self) -> str:
-        """As people read it."""
+        """The downtime, formatted for display."""
         length = f"{self.downtime_s * 1000:.0f} ms" if self.downtime_s < 1 else f"{self.downtime_s:.1f} s"
         return f"{length}, until {self.until}" if self.until else length
 
 
 def table(outcomes: Iterable[FaultOutcome]) -> Table:
-    """A row for each fault."""
-    columns = ("Fault", "The host cluster", "The guest cluster", "Downtime", "Data lost")
-    shown = Table(*columns, box=box.ASCII2, show_lines=True)
+    """Return a table with a row for each fault."""
+    columns = ("Fault", "Host cluster", "Guest cluster", "Downtime", "Data lost")
+    result = Table(*columns, box=box.ASCII2, show_lines=True)
     for row in outcomes:
-        shown.add_row(row.fault, row.hosts, row.guests, row.downtime, row.lost or "not known")
-    return shown
+        result.add_row(row.fault, row.hosts, row.guests, row.downtime, row.lost or "unknown")
+    return result

@@ -1,7 +1,6 @@
-"""What all stories share: a lab that lives as long as its story, its clients, and what each fault did.
+"""The environment of a demo: a temporary lab, its clients, and helpers to inject faults and check the results.
 
-Every sentence comes from an answer or a recorded row, and a promise is checked after the fact. The outcome of a fault
-says at which level it was mended, and what it cost the clients, as a client measured it.
+Everything that a demo reports comes from a status reply, a recorded fact or a client's measurement.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ from . import topology
 from .outcomes import FaultOutcome
 
 HEALTHY_S: Final = 120.0
-"""A guest node starts when its VM has booted, and on a busy machine each of them takes seconds."""
+"""Guest nodes start only after their VMs have booted, which is slow on a busy machine."""
 TAKEOVER_S: Final = 60.0
 WARM_WRITES: Final = 25
 WARM_S: Final = 30.0
@@ -42,7 +41,7 @@ WARM_S: Final = 30.0
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """Where a group is. `name`: of the node."""
+    """The node that owns a group, and the group's fencing token."""
 
     node: int
     name: str
@@ -51,7 +50,7 @@ class Owner:
 
 @dataclass(frozen=True, slots=True)
 class Recovery:
-    """What became of a group after a fault. `gap`: when its clients had no answer."""
+    """The result of a failover. `gap` is the period in which the client got no reply."""
 
     owner: Owner
     gap: Gap
@@ -60,9 +59,7 @@ class Recovery:
 
 @dataclass(slots=True)
 class Stage:
-    """Everything the steps need. `guests`: the guest cluster, if the lab has one. `warnings`: what `hvc check` says of
-    the lab.
-    """
+    """The shared state of a demo. `guests` is None without a guest cluster; `warnings` come from `hvc check`."""
 
     directory: LabDir
     hosts: Observer
@@ -73,13 +70,13 @@ class Stage:
     outcomes: list[FaultOutcome] = field(default_factory=list)
 
     def level(self, group: str) -> Observer:
-        """The cluster that a group is one of."""
+        """Return the observer of the cluster that contains a group."""
         if self.guests is not None and any(each.name == group for each in self.guests.driver.definition.groups):
             return self.guests
         return self.hosts
 
     async def owner(self, group: str) -> Owner:
-        """Who has a group now. Raises Failure after a while without an answer."""
+        """Wait until a group has an owner, and return it. Raises Failure TIMEOUT."""
         level = self.level(group)
 
         def owned(snapshot: Snapshot) -> bool:
@@ -89,13 +86,13 @@ class Stage:
         return owner_in(await level.until(owned, f"an owner of {group}", TAKEOVER_S), group)
 
     async def scene(self) -> topology.Scene:
-        """Both levels as they are now."""
+        """Return the current topology of both clusters."""
         return topology.scene(
             await self.hosts.snapshot(), None if self.guests is None else await self.guests.snapshot()
         )
 
     async def warm(self, *groups: str) -> None:
-        """Wait until the clients of these groups have written for a moment."""
+        """Check that the client of each group gets WARM_WRITES more appends acknowledged."""
         for group in groups:
             seen = self.probe.seen[group]
             before = len(seen.acknowledged)
@@ -106,73 +103,72 @@ class Stage:
             count = len(seen.acknowledged) - before
             self.narrator.check(
                 count >= WARM_WRITES,
-                f"the client of {group} is served: {count} appends acknowledged",
+                f"{group} serves its client: {count} appends acknowledged",
                 f"only {count} appends to {group} were acknowledged in {WARM_S:g} s",
             )
 
     @contextlib.asynccontextmanager
     async def narrating(self) -> AsyncIterator[int]:
-        """Tell what the nodes of both levels record while the block runs; the instant it began in microseconds."""
+        """Show the facts that nodes record while the block runs. Yield the start time in microseconds."""
         levels = [self.hosts] if self.guests is None else [self.hosts, self.guests]
         zero_us = self.narrator.reset_clock()
-        task = asyncio.create_task(self.narrator.follow(*levels), name="the story")
+        task = asyncio.create_task(self.narrator.follow(*levels), name="narrator")
         try:
             yield zero_us
-            await asyncio.sleep(0.25)  # the last lines are on their way; nothing depends on them
+            await asyncio.sleep(0.25)  # let the last facts print; no check depends on them
         finally:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
 
     async def inject(self, group: str, fault: Callable[[], Awaitable[Done]]) -> Recovery | None:
-        """Make a fault and follow a group until it is online anew and its client served; None, and a broken promise, if
-        that does not happen.
-        """
+        """Inject a fault, show the failover, and return the result of `await_recovery`."""
         before = await self.owner(group)
         async with self.narrating() as fault_us:
             self.narrator.action((await fault()).text)
-            return await self.back(group, before.generation, fault_us)
+            return await self.await_recovery(group, before.generation, fault_us)
 
-    async def back(self, group: str, generation: int, fault_us: int) -> Recovery | None:
-        """Wait until a group is online in a newer generation and its client served; None, and a broken promise, if that
-        does not happen.
+    async def await_recovery(self, group: str, generation: int, fault_us: int) -> Recovery | None:
+        """Wait until a group is online with a fencing token above `generation` and serves its client.
+
+        On timeout, fail a check and return None.
         """
         try:
             after = await self.level(group).until_online_after(group, generation, TAKEOVER_S)
         except Failure as error:
-            self.narrator.check(False, "", f"{group} did not come back: {error.text}")
+            self.narrator.check(False, "", f"{group} did not recover: {error.text}")
             return None
         served = await self.probe.until_acknowledged(group, time.monotonic(), TAKEOVER_S)
-        gap = self.absence(group, fault_us)
+        gap = self.longest_outage(group, fault_us)
         if not served or gap is None:
-            self.narrator.check(False, "", f"the client of {group} was not served again")
+            self.narrator.check(False, "", f"{group} is online, but its client gets no reply")
             return None
         return Recovery(owner_in(after, group), gap, fault_us)
 
     async def recorded(self, kind: FactKind, group: str, since_us: int, wait_s: float = 0.0) -> list[NodeFact]:
-        """What the cluster of a group has recorded of that kind since an instant; with `wait_s`, once there is any."""
+        """Return a group's facts of one kind since `since_us`, waiting up to `wait_s` for the first one."""
         end = time.monotonic() + wait_s
         while True:
-            facts = [told for told in await self.level(group).all_facts() if told.line.monotonic_us >= since_us]
+            facts = [fact for fact in await self.level(group).all_facts() if fact.line.monotonic_us >= since_us]
             found = [t for t in facts if t.line.kind == kind.name and t.line.about.get("group") == group]
             if found or time.monotonic() >= end:
                 return found
             await asyncio.sleep(POLL_S)
 
-    def absence(self, group: str, fault_us: int) -> Gap | None:
-        """The longest time without answers to a client of a group that ended after a fault."""
+    def longest_outage(self, group: str, fault_us: int) -> Gap | None:
+        """Return the client's longest outage that ended after `fault_us`, if any."""
         gaps = [gap for gap in self.probe.seen[group].gaps if gap.end_s > fault_us / US_PER_S]
         return max(gaps, key=lambda gap: gap.seconds, default=None)
 
     async def verify(self, group: str) -> Verdict:
-        """Stop the clients, read the journal of a group back, and check that all they were promised is there."""
+        """Stop the clients, read a group's records back, and check that every acknowledged append is there."""
         await self.probe.pause()
         verdict = await self.probe.verify(group)
         generations = ", ".join(map(str, verdict.generations))
-        counts = f"{verdict.records} records of generations {generations}; {verdict.acknowledged} were acknowledged"
-        self.narrator.note(f"{group}: {counts} to this client")
+        counts = f"{verdict.records} records, written with fencing tokens {generations}"
+        self.narrator.note(f"{group} holds {counts}. The client saw {verdict.acknowledged} acknowledgements.")
         self.narrator.check(
             not verdict.problems,
-            "one chain, generations never fall, every acknowledged append is in it",
+            "every acknowledged append is on disk, in one unbroken chain, and fencing tokens never decrease",
             "; ".join(verdict.problems[:3]),
         )
         lost = f"{len(verdict.lost)} appends" if verdict.lost else "none"
@@ -183,7 +179,7 @@ class Stage:
 
 
 def owner_in(snapshot: Snapshot, group: str) -> Owner:
-    """Who has a group, as a snapshot with a leader says."""
+    """Return the owner of a group. The snapshot must have quorum."""
     row = snapshot.group(group)
     assert row is not None, "a cluster with quorum knows its groups"
     return Owner(row.owner, snapshot.node_name(row.owner), row.generation)
@@ -191,7 +187,7 @@ def owner_in(snapshot: Snapshot, group: str) -> Owner:
 
 @contextlib.asynccontextmanager
 async def open_stage(home: Path, lab: Lab, narrator: Narrator) -> AsyncIterator[Stage]:
-    """A healthy lab with a client for everything that serves. Leaves no process, port or file behind."""
+    """Start a lab with a client for each VM and role, and wait until it is healthy. Remove the lab on exit."""
     directory = launcher.demo_directory(home)
     async with contextlib.AsyncExitStack() as stack:
         driver = await stack.enter_async_context(launcher.tied(lab, directory, StartOptions(tied=True), narrator.note))

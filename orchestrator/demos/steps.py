@@ -17,7 +17,7 @@ from .stage import Stage
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What a step will do now. `button`: in a few words; `does`: in sentences; `expect`: what should come of it."""
+    """The announcement of a step: a button label, a description of the action, and the expected result."""
 
     button: str
     does: str
@@ -25,18 +25,18 @@ class Plan:
 
 
 Act: TypeAlias = Callable[[Stage], AsyncGenerator[Plan, None]]
-"""Looks at the lab and yields one plan; carries it out when it goes on. Yields none where nothing is left to do."""
+"""Yields one plan, then executes it when resumed. Yields nothing if there is nothing to do."""
 
 
 @dataclass(frozen=True, slots=True)
 class DemoStep:
-    """One step of a story. `act` may be begun any number of times: until its plan is taken up it changes nothing."""
+    """A step of a demo. `act` changes nothing before it yields its plan, so it can be started repeatedly."""
 
     title: str
     act: Act
 
     async def plan(self, stage: Stage) -> Plan | None:
-        """What it would do if it were played now."""
+        """Return the step's plan for the lab's current state, without executing it."""
         act = self.act(stage)
         try:
             return await anext(act, None)
@@ -44,28 +44,28 @@ class DemoStep:
             await act.aclose()
 
     async def play(self, stage: Stage) -> None:
-        """Say what it will do, and do it. Raises Failure."""
+        """Announce the step and execute it. Raises Failure."""
         stage.narrator.chapter(self.title)
         async for plan in self.act(stage):
             stage.narrator.announce(plan.does, plan.expect)
 
 
-def noticed(properties: Properties) -> str:
-    """How soon nodes with these properties miss one of theirs, as the end of a sentence."""
+def detection_phrase(properties: Properties) -> str:
+    """Return a phrase that completes "The other nodes detect the failure ..."."""
     if properties.connection_loss_detection:
-        return "at once, as its connections break"
+        return "as soon as the connections break"
     timing = Timing.of(properties)
     return f"after {timing.detection / US_PER_S:g} s without a heartbeat"
 
 
-def kept(group: str) -> Act:
-    """The last act of a story: what the clients of a group were promised is read back."""
+def verify_data(group: str) -> Act:
+    """Return the final action of a demo, which verifies the data of a group."""
 
     async def act(stage: Stage) -> AsyncGenerator[Plan, None]:
         yield Plan(
-            f"Read {group} back",
-            f"The client of {group} stops, and reads back all that is on the disk.",
-            "Each append that was acknowledged is there, once and in its order.",
+            f"Verify {group}",
+            f"The client of {group} stops writing and reads all records back from the disk.",
+            "Every acknowledged append is there exactly once, in order.",
         )
         await stage.verify(group)
 

@@ -1,7 +1,6 @@
-"""Draws who owns what: hosts, the VMs on them, the roles of a guest cluster in those, and the LUNs below.
+"""Draw a lab's topology: the hosts, their VMs, the guest cluster roles inside the VMs, and the LUNs.
 
-Asks nothing: snapshots of a lab become values, and values become boxes. What no snapshot says is drawn as lost, not
-guessed.
+Anything that no snapshot confirms is drawn as lost.
 """
 
 from __future__ import annotations
@@ -24,21 +23,21 @@ from orchestrator.observe.snapshot import Snapshot
 
 
 class Mark(Enum):
-    """How something is used: (sign, colour, words)."""
+    """The status of an item, as (symbol, colour, legend text)."""
 
     IN_USE = ("*", "green", "in use")
-    STANDS_BY = ("o", "cyan", "stands by")
+    STANDBY = ("o", "cyan", "standby")
     LOST = ("x", "red", "lost")
 
     @property
     def sign(self) -> Text:
-        """The sign in its colour."""
+        """The coloured symbol."""
         return Text(self.value[0], style=self.value[1])
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """Something that runs, or could, on a host. `inside`: in the VM of the row above it."""
+    """A VM or role that runs or could run on a host. `inside` marks a role in the VM of the preceding row."""
 
     mark: Mark
     name: str
@@ -48,7 +47,7 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """A host and its child partitions."""
+    """A host and its VMs."""
 
     name: str
     state: str
@@ -57,7 +56,7 @@ class Host:
 
 @dataclass(frozen=True, slots=True)
 class Disk:
-    """A LUN: what is on it, and who has reserved it."""
+    """A LUN, its purpose, and the holder of its reservation."""
 
     lun: int
     use: str
@@ -67,14 +66,12 @@ class Disk:
 
 @dataclass(frozen=True, slots=True)
 class Scene:
-    """All that is drawn."""
-
     hosts: tuple[Host, ...]
     disks: tuple[Disk, ...]
 
 
 def scene(hosts: Snapshot, guests: Snapshot | None = None) -> Scene:
-    """What one look at both levels shows. `guests`: of the guest cluster, if there is one."""
+    """Return the topology in the snapshots of the host cluster and, if there is one, the guest cluster."""
     found = tuple(
         Host(node.name, _state(hosts, node.id), tuple(_rows(hosts, guests, node.id))) for node in hosts.definition.nodes
     )
@@ -83,20 +80,20 @@ def scene(hosts: Snapshot, guests: Snapshot | None = None) -> Scene:
 
 def _state(snapshot: Snapshot, node: NodeId) -> str:
     life = next((m.life for m in snapshot.members if m.node == node), Life.DEAD)
-    answer, best = snapshot.replies.get(node), snapshot.best
-    if life is not Life.RUNNING or answer is None:
-        return life.value if life is not Life.RUNNING else "silent"
+    reply, best = snapshot.replies.get(node), snapshot.best
+    if life is not Life.RUNNING or reply is None:
+        return life.value if life is not Life.RUNNING else "not responding"
     leads = best is not None and best.leader == node and best.quorum
-    return answer.service.lower() + (", leads" if leads else "")
+    return reply.service.lower() + (", leader" if leads else "")
 
 
 def _up(snapshot: Snapshot, node: NodeId) -> bool:
-    answer = snapshot.replies.get(node)
-    return answer is not None and answer.service == "UP"
+    reply = snapshot.replies.get(node)
+    return reply is not None and reply.service == "UP"
 
 
 def _owner(snapshot: Snapshot, group: GroupDefinition) -> tuple[NodeId, str]:
-    """Where a group is and how; where nobody answers, it was last where it began and is lost."""
+    """Return a group's owner and state. Without quorum, show it as lost on a node from the lab file."""
     row = snapshot.group(group.name)
     if row is None or not snapshot.quorum:
         return group.owner or group.possible[0] if group.possible else NodeId(1), "LOST"
@@ -104,7 +101,7 @@ def _owner(snapshot: Snapshot, group: GroupDefinition) -> tuple[NodeId, str]:
 
 
 def _rows(hosts: Snapshot, guests: Snapshot | None, node: NodeId) -> Iterator[Row]:
-    """The VMs that run on a host, each with what runs in it; then those that could."""
+    """Yield the VMs that run on a host, each followed by its roles, and then the VMs that could run there."""
     standing_by = []
     for group in hosts.definition.groups:
         owner, state = _owner(hosts, group)
@@ -115,12 +112,12 @@ def _rows(hosts: Snapshot, guests: Snapshot | None, node: NodeId) -> Iterator[Ro
             if guests is not None:
                 yield from _roles(guests, group.name, runs)
         elif state != "FAILED" and _up(hosts, node) and (not group.possible or node in group.possible):
-            standing_by.append(Row(Mark.STANDS_BY, group.name, "could start here"))
+            standing_by.append(Row(Mark.STANDBY, group.name, "can fail over here"))
     yield from standing_by
 
 
 def _roles(guests: Snapshot, vm: str, runs: bool) -> Iterator[Row]:
-    """The roles of the guest cluster as the guest node in a VM has them."""
+    """Yield the guest cluster roles that run or could run in a VM."""
     node = next((node.id for node in guests.definition.nodes if node.name == vm), None)
     if node is None:
         return
@@ -132,7 +129,7 @@ def _roles(guests: Snapshot, vm: str, runs: bool) -> Iterator[Row]:
             here = alive and state == "ONLINE"
             yield Row(Mark.IN_USE if here else Mark.LOST, role.name, note, inside=True)
         elif alive:
-            yield Row(Mark.STANDS_BY, role.name, "could go on here", inside=True)
+            yield Row(Mark.STANDBY, role.name, "can fail over here", inside=True)
 
 
 def _disks(hosts: Snapshot, guests: Snapshot | None) -> Iterator[Disk]:
@@ -146,24 +143,24 @@ def _disks(hosts: Snapshot, guests: Snapshot | None) -> Iterator[Disk]:
         use = next((text for level in levels if (text := _use(level, row.lun))), "free")
         holder = next((r.nexus.initiator for r in row.registrations if r.holder), "")
         name, up = nodes.get(holder, (holder, True))
-        mark = Mark.STANDS_BY if not holder else Mark.IN_USE if up else Mark.LOST
+        mark = Mark.STANDBY if not holder else Mark.IN_USE if up else Mark.LOST
         yield Disk(row.lun, use, mark, name)
 
 
 def _use(snapshot: Snapshot, lun: int) -> str:
-    """What a LUN is to one of the clusters; "" for nothing."""
+    """Return the purpose of a LUN in one cluster, or "" if that cluster does not use it."""
     use = lun_use(snapshot, lun)
     if use == "free":
         return ""
     return f"witness of {snapshot.definition.name}" if use == "witness" else f"disk of {use}"
 
 
-def draw(shown: Scene) -> RenderableType:
-    """Hosts side by side as boxes, the array below them, and what the signs mean."""
+def draw(topology: Scene) -> RenderableType:
+    """Return the hosts side by side, with the array and a legend below them."""
     grid = Table.grid(padding=(0, 1))
-    grid.add_row(*(_box(host, max(len(each.rows) for each in shown.hosts)) for host in shown.hosts))
+    grid.add_row(*(_box(host, max(len(each.rows) for each in topology.hosts)) for host in topology.hosts))
     disks = Table.grid(padding=(0, 2))
-    for disk in shown.disks:
+    for disk in topology.disks:
         held = f"reserved by {disk.holder}" if disk.holder else "not reserved"
         disks.add_row(disk.mark.sign, f"LUN {disk.lun}", disk.use, held)
     array = Panel(disks, title="array", title_align="left", box=box.ASCII, expand=False)

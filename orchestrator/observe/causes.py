@@ -1,6 +1,8 @@
-"""Finds out why a group is where it is, from its newest assignment back to the first recorded cause, and tells it.
+"""Reconstruct from recorded facts why a group was assigned to its owner.
 
-Reads facts and orders them, and adds nothing to what nodes recorded. What no fact says is listed as not known.
+The analysis starts at the group's GROUP_ASSIGNED fact. It searches back to the previous assignment for the trigger and
+the root causes, then forward until the group is online. It infers nothing: gaps in the records are listed in
+`Account.unknown`.
 """
 
 from __future__ import annotations
@@ -18,19 +20,19 @@ from .records import RecordedFact, with_node_names
 
 
 class Trigger(Enum):
-    """What made a group look for an owner."""
+    """The reason why a group needed a new owner."""
 
-    MOVE = "somebody wanted it elsewhere"
-    NODE = "the node that had it was removed from membership"
-    FAILURE = "it failed where it was"
-    PREEMPTED = "it gave up its place to a group of higher priority"
-    ONLINE = "it had been taken offline on purpose, and was wanted online again"
+    MOVE = "a planned move"
+    NODE = "its owner was removed from membership"
+    FAILURE = "it failed on its owner"
+    PREEMPTED = "a group with a higher priority preempted it"
+    ONLINE = "it was taken offline and brought online again"
     FORMED = "the cluster formed"
-    UNKNOWN = "no fact that can be read says so"
+    UNKNOWN = "the logs do not show the cause"
 
 
 class Phase(Enum):
-    """What a step of an account belongs to."""
+    """The phase of a failover that a fact belongs to."""
 
     CAUSE = "cause"
     DETECTION = "detection"
@@ -77,36 +79,37 @@ _PHASES: Final[dict[str, Phase]] = {
     "DISK_SUPERSEDED": Phase.DISK,
     "DISK_OFFLINE": Phase.DISK,
 }
-_SHARED: Final = frozenset(
+_CLUSTER_WIDE: Final = frozenset(
     name for name, phase in _PHASES.items() if phase in (Phase.ELECTION, Phase.WITNESS, Phase.VOTES)
 )
-"""Facts of the whole cluster that belong to the account while it lasts."""
+"""Cluster-wide facts, which are included if they occur during the failover."""
 _LOSSES: Final = frozenset({"QUORUM_LOST", "NODE_REMOVED", "SERVICE_STOPPED", "SERVICE_STARTED", "PATH_DOWN"})
-"""What a node that was lost may have recorded itself."""
-_HELD_UP: Final = frozenset(
+"""Facts that a lost node may have recorded about its own failure."""
+_DELAYS: Final = frozenset(
     {"GROUP_WAITING", "GROUP_FAILED", "GROUP_CONFLICT", "GROUP_PREEMPTED", "GROUP_NOT_ONLINE", "GROUP_MOVED_OFFLINE"}
 )
-"""Why a group that should have run did not yet."""
+"""Facts that explain why a group was not started sooner."""
 _FAILURES: Final = frozenset({"RESOURCE_FAILED", "DISK_LOST", "DISK_SUPERSEDED", "VM_STOPPED", "PATH_DOWN"})
 _ENDED_BY: Final = {
     "PATH_DOWN": ("PATH_UP", "path"),
     "NODE_UNREACHABLE": ("ROUTE_UP", "peer"),
     "CONNECTION_LOST": ("ROUTE_UP", "peer"),
 }
-"""What the same node recorded when a cause was over, and what both are about."""
+"""Maps a cause to the fact that ends it on the same node, and to the attribute on which the two must match."""
 
 
 @dataclass(frozen=True, slots=True)
 class TimelineEntry:
-    """One fact and what it is to the account."""
-
     phase: Phase
     fact: RecordedFact
 
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """Why one generation of a group is where it is. `zero_us` is the wall time of the first step."""
+    """The history of one assignment of a group. `zero_us` and `online_us` are wall-clock times.
+
+    `zero_us` is the time of the first recorded cause. `online_us` is None if the group was not seen to come online.
+    """
 
     group: str
     generation: int
@@ -130,15 +133,15 @@ def explain(
     generation: int = 0,
     unread: Sequence[NodeId] = (),
 ) -> Account | None:
-    """The account of a generation, the newest that is recorded for 0; None when its assignment is in no record.
+    """Explain the assignment with fencing token `generation` (0: the latest). Return None if it was not recorded.
 
-    `facts` are those of all nodes, in order of time; `unread` the nodes whose record could not be had.
+    `facts` holds the facts of all nodes in time order. `unread` lists the nodes whose logs could not be read.
     """
-    return _Inquiry(facts, definition, group, unread).account(generation)
+    return _Analysis(facts, definition, group, unread).account(generation)
 
 
-class _Inquiry:
-    """One question about one group. Everything is looked up in the facts; nothing is kept between questions."""
+class _Analysis:
+    """The analysis of one assignment. Use each instance once."""
 
     def __init__(
         self, facts: Sequence[RecordedFact], definition: ClusterDefinition, group: str, unread: Sequence[NodeId]
@@ -153,40 +156,42 @@ class _Inquiry:
             if fact.kind == "GROUP_ASSIGNED" and fact.about.get("group") == group
         }
         self._unknown: list[str] = [
-            f"what {definition.node_name(node)} recorded: its log cannot be read" for node in sorted(self._unread)
+            f"the log of {definition.node_name(node)} cannot be read" for node in sorted(self._unread)
         ]
 
     def account(self, generation: int) -> Account | None:
         generation = generation or max(self._assigned, default=0)
-        chosen = self._assigned.get(generation)
-        if chosen is None:
+        assignment = self._assigned.get(generation)
+        if assignment is None:
             return None
-        owner = NodeId(chosen.number("owner"))
+        owner = NodeId(assignment.number("owner"))
         before = self._assigned.get(generation - 1)
         previous = NodeId(before.number("owner")) if before is not None else NO_NODE
         if before is None and generation > 1:
-            self._unknown.append(f"who had it before: the assignment of generation {generation - 1} is in no log")
+            self._unknown.append(f"no log shows the previous owner (fencing token {generation - 1})")
         since = before.wall_us if before is not None else 0
-        trigger, cause = self._trigger(chosen, previous, since)
-        roots = self._roots(trigger, cause, previous, since, chosen)
-        zero_us = min(fact.wall_us for fact in (*roots, chosen))
-        end_us = self._end(chosen, generation)
-        steps = self._steps(roots, chosen, previous, zero_us, end_us)
+        trigger, cause = self._trigger(assignment, previous, since)
+        roots = self._roots(trigger, cause, previous, since, assignment)
+        zero_us = min(fact.wall_us for fact in (*roots, assignment))
+        end_us = self._end(assignment, generation)
+        steps = self._steps(roots, assignment, previous, zero_us, end_us)
         online = self._online(generation)
         if trigger is Trigger.UNKNOWN:
-            self._unknown.append("what led to it: no fact before the decision is about this group or its node")
-        said, _, rule = chosen.reason.rpartition("; ")
-        able = tuple(NodeId(int(part)) for part in chosen.about.get("candidates", "").split(",") if part.isdigit())
+            self._unknown.append("no log shows what caused this assignment")
+        decision, _, rule = assignment.reason.rpartition("; ")
+        candidates = tuple(
+            NodeId(int(part)) for part in assignment.about.get("candidates", "").split(",") if part.isdigit()
+        )
         return Account(
             group=self._group,
             generation=generation,
             owner=owner,
             previous=previous,
             trigger=trigger,
-            reason=self._reason(trigger, cause, said or rule),
+            reason=self._reason(trigger, cause, decision or rule),
             rule=rule,
-            candidates=able,
-            leader=chosen.node,
+            candidates=candidates,
+            leader=assignment.node,
             steps=steps,
             zero_us=zero_us,
             online_us=None if online is None or online.wall_us > end_us else online.wall_us,
@@ -194,85 +199,90 @@ class _Inquiry:
         )
 
     def _online(self, generation: int) -> RecordedFact | None:
-        """The fact that a generation came online: its VM's, or its owner's report, which is all that a role has."""
-        mine = [fact for fact in self._facts if self._is(fact, generation)]
-        serves = [fact for fact in mine if fact.kind == "VM_ONLINE"]
-        reports = [fact for fact in mine if fact.kind == "GROUP_REPORTED" and fact.about.get("state") == "ONLINE"]
-        return next(iter(serves + reports), None)
+        """Return the fact that shows the group online: VM_ONLINE, or the owner's report for a role without a VM."""
+        matching = [fact for fact in self._facts if self._matches(fact, generation)]
+        started = [fact for fact in matching if fact.kind == "VM_ONLINE"]
+        reports = [fact for fact in matching if fact.kind == "GROUP_REPORTED" and fact.about.get("state") == "ONLINE"]
+        return next(iter(started + reports), None)
 
-    def _is(self, fact: RecordedFact, generation: int) -> bool:
+    def _matches(self, fact: RecordedFact, generation: int) -> bool:
         return fact.about.get("group") == self._group and fact.number("generation") == generation
 
-    def _reason(self, trigger: Trigger, cause: RecordedFact | None, said: str) -> str:
-        """The leader's own words, or those of the fact where a failed resource said more."""
-        more = trigger in (Trigger.FAILURE, Trigger.PREEMPTED)
-        words = cause.reason if more and cause is not None and cause.reason not in said else ""
-        return with_node_names("; ".join(text for text in (said, words) if text), self._definition)
+    def _reason(self, trigger: Trigger, cause: RecordedFact | None, decision: str) -> str:
+        """Return the leader's reason, followed by the reason of a failure or preemption if that adds detail."""
+        has_detail = trigger in (Trigger.FAILURE, Trigger.PREEMPTED)
+        detail = cause.reason if has_detail and cause is not None and cause.reason not in decision else ""
+        return with_node_names("; ".join(text for text in (decision, detail) if text), self._definition)
 
-    def _trigger(self, chosen: RecordedFact, previous: NodeId, since: int) -> tuple[Trigger, RecordedFact | None]:
-        """The newest fact of its time that made the leader look for an owner."""
-        seen = chosen.number("generation") - 1
-        window = [f for f in self._facts if since <= f.wall_us <= chosen.wall_us]
+    def _trigger(self, assignment: RecordedFact, previous: NodeId, since: int) -> tuple[Trigger, RecordedFact | None]:
+        """Return the trigger and its fact: the latest one before the assignment that explains it."""
+        old_token = assignment.number("generation") - 1
+        window = [f for f in self._facts if since <= f.wall_us <= assignment.wall_us]
         for fact in reversed(window):
-            if fact.kind == "GROUP_MOVING" and self._is(fact, seen):
+            if fact.kind == "GROUP_MOVING" and self._matches(fact, old_token):
                 return Trigger.MOVE, fact
-            if fact.kind == "GROUP_PREEMPTED" and self._is(fact, seen):
+            if fact.kind == "GROUP_PREEMPTED" and self._matches(fact, old_token):
                 return Trigger.PREEMPTED, fact
             if fact.kind == "CLUSTER_FORMED":
                 return Trigger.FORMED, fact
             if fact.kind == "NODE_DOWN" and previous and fact.number("peer") == previous:
                 return Trigger.NODE, fact
-            if fact.kind in _FAILURES and previous and fact.node == previous and self._failure(fact, seen, chosen):
+            if (
+                fact.kind in _FAILURES
+                and previous
+                and fact.node == previous
+                and self._is_failure(fact, old_token, assignment)
+            ):
                 return Trigger.FAILURE, fact
-        stopped = [f for f in window if f.kind == "VM_STOPPED" and self._is(f, seen)]
+        stopped = [f for f in window if f.kind == "VM_STOPPED" and self._matches(f, old_token)]
         return (Trigger.ONLINE, stopped[-1]) if stopped else (Trigger.UNKNOWN, None)
 
-    def _failure(self, fact: RecordedFact, seen: int, chosen: RecordedFact) -> bool:
+    def _is_failure(self, fact: RecordedFact, old_token: int, assignment: RecordedFact) -> bool:
         if fact.kind == "PATH_DOWN":
-            return "path to the array" in chosen.reason
-        return self._is(fact, seen) and fact.about.get("cause") not in ("shutdown", "saved")
+            return "path to the array" in assignment.reason
+        return self._matches(fact, old_token) and fact.about.get("cause") not in ("shutdown", "saved")
 
     def _roots(
-        self, trigger: Trigger, cause: RecordedFact | None, previous: NodeId, since: int, chosen: RecordedFact
+        self, trigger: Trigger, cause: RecordedFact | None, previous: NodeId, since: int, assignment: RecordedFact
     ) -> list[RecordedFact]:
-        """The facts that come before all others of the account."""
-        window = [f for f in self._facts if since <= f.wall_us <= chosen.wall_us]
+        """Return the root causes that were still in effect at the time of the assignment."""
+        window = [f for f in self._facts if since <= f.wall_us <= assignment.wall_us]
         roots = [] if cause is None else [cause]
         if trigger is Trigger.NODE and cause is not None:
             roots += self._detection(window, previous, cause)
         if trigger is Trigger.MOVE and cause is not None:
-            roots += [f for f in window if self._leaves(f, previous)][-1:]
-        roots += [f for f in window if f.kind in _HELD_UP and self._about(f)]
-        roots += [f for f in window if f.kind in _FAILURES and f.node == previous and self._failed_here(f, chosen)]
-        return [fact for fact in roots if fact is cause or not self._is_over(fact, window)]
+            roots += [f for f in window if self._is_leaving(f, previous)][-1:]
+        roots += [f for f in window if f.kind in _DELAYS and self._is_about_group(f)]
+        roots += [f for f in window if f.kind in _FAILURES and f.node == previous and self._failed_here(f, assignment)]
+        return [fact for fact in roots if fact is cause or not self._has_ended(fact, window)]
 
-    def _is_over(self, cause: RecordedFact, window: Sequence[RecordedFact]) -> bool:
-        """Whether a cause had ended before the decision: a path that came back, a group that was online again since."""
+    def _has_ended(self, cause: RecordedFact, window: Sequence[RecordedFact]) -> bool:
+        """Return True if a cause ended before the assignment, for example because a path came back."""
         later = [fact for fact in window if fact.wall_us > cause.wall_us]
         if cause.kind in _ENDED_BY:
             end, about = _ENDED_BY[cause.kind]
             return any(
                 f.kind == end and f.node == cause.node and f.about.get(about) == cause.about.get(about) for f in later
             )
-        if not self._about(cause):
+        if not self._is_about_group(cause):
             return False
-        reported = [fact for fact in later if fact.kind == "GROUP_REPORTED" and self._about(fact)]
-        served = any(fact.kind == "VM_ONLINE" and self._about(fact) for fact in later)
+        reported = [fact for fact in later if fact.kind == "GROUP_REPORTED" and self._is_about_group(fact)]
+        served = any(fact.kind == "VM_ONLINE" and self._is_about_group(fact) for fact in later)
         return served or any(fact.about.get("state") == "ONLINE" for fact in reported)
 
-    def _leaves(self, fact: RecordedFact, node: NodeId) -> bool:
-        """Whether an operator wanted a node empty: it was asked to stop, or paused."""
+    def _is_leaving(self, fact: RecordedFact, node: NodeId) -> bool:
+        """Return True if the fact shows that an operator paused or stopped `node`."""
         paused = fact.kind == "NODE_PAUSED" and fact.number("peer") == node and fact.number("paused") == 1
         return paused or (fact.kind == "NODE_LEAVING" and fact.node == node)
 
-    def _about(self, fact: RecordedFact) -> bool:
+    def _is_about_group(self, fact: RecordedFact) -> bool:
         return fact.about.get("group") == self._group
 
-    def _failed_here(self, fact: RecordedFact, chosen: RecordedFact) -> bool:
-        return self._failure(fact, chosen.number("generation") - 1, chosen)
+    def _failed_here(self, fact: RecordedFact, assignment: RecordedFact) -> bool:
+        return self._is_failure(fact, assignment.number("generation") - 1, assignment)
 
     def _detection(self, window: list[RecordedFact], lost: NodeId, down: RecordedFact) -> list[RecordedFact]:
-        """Who noticed that a node was gone, each observer's newest word; and what the node itself said about it."""
+        """Return each peer's latest detection of the lost node, and the facts that the node itself recorded."""
         noticed: dict[tuple[NodeId, str], RecordedFact] = {}
         for fact in window:
             if _PHASES.get(fact.kind) is Phase.DETECTION and fact.number("peer") == lost:
@@ -282,50 +292,52 @@ class _Inquiry:
             return found
         timing = Timing.of(self._definition.properties)
         first = min((fact.wall_us for fact in found), default=down.wall_us)
-        at_once = any(fact.kind == "CONNECTION_LOST" for fact in found)
-        quiet = first - (0 if at_once else timing.detection - 2 * timing.delay)
-        later = [f for f in self._facts if f.node == lost and f.wall_us >= quiet]
+        immediate = any(fact.kind == "CONNECTION_LOST" for fact in found)
+        silent_since = first - (0 if immediate else timing.detection - 2 * timing.delay)
+        later = [f for f in self._facts if f.node == lost and f.wall_us >= silent_since]
         name = self._definition.node_name(lost)
         if not later:
-            self._unknown.append(f"what became of {name}: it recorded nothing since; it is dead, frozen or wiped")
+            self._unknown.append(f"{name} has logged nothing since the failure; it is dead, frozen or wiped")
         elif later[0].kind == "SERVICE_STARTED":
-            self._unknown.append(f"how {name} died: it recorded nothing until its service was started again")
+            self._unknown.append(
+                f"no log shows how {name} failed; its next entry is the restart of its cluster service"
+            )
         started = next((at for at, f in enumerate(later) if f.kind == "SERVICE_STARTED"), len(later))
         return found + [f for f in later[: started + 1] if f.kind in _LOSSES]
 
-    def _end(self, chosen: RecordedFact, generation: int) -> int:
-        """Until when facts belong to this generation's account: it is online, or another generation came."""
+    def _end(self, assignment: RecordedFact, generation: int) -> int:
+        """Return the time at which the group came online or was assigned again, or else the time of the last fact."""
         later = self._assigned.get(generation + 1)
         limit = later.wall_us if later is not None else max(fact.wall_us for fact in self._facts)
         online = self._online(generation)
         return limit if online is None else min(limit, online.wall_us)
 
     def _steps(
-        self, roots: list[RecordedFact], chosen: RecordedFact, previous: NodeId, zero_us: int, end_us: int
+        self, roots: list[RecordedFact], assignment: RecordedFact, previous: NodeId, zero_us: int, end_us: int
     ) -> tuple[TimelineEntry, ...]:
-        generation = chosen.number("generation")
+        generation = assignment.number("generation")
         newest = generation + 1 not in self._assigned
-        picked = {id(fact): fact for fact in (*roots, chosen)}
+        picked = {id(fact): fact for fact in (*roots, assignment)}
         for fact in self._facts:
             if fact.wall_us < zero_us:
                 continue
-            group = self._about(fact) and fact.kind != "GROUP_REPORTED"
-            taking = group and fact.kind == "DISK_PREEMPTED" and fact.node == chosen.number("owner")
-            mine = group and fact.kind != "DISK_PREEMPTED" and self._is(fact, generation)
-            own = mine and (newest or fact.wall_us <= end_us)
-            old = group and self._is(fact, generation - 1) and fact.node == previous
-            shared = fact.kind in _SHARED and fact.wall_us <= end_us
+            group = self._is_about_group(fact) and fact.kind != "GROUP_REPORTED"
+            taking = group and fact.kind == "DISK_PREEMPTED" and fact.node == assignment.number("owner")
+            matching = group and fact.kind != "DISK_PREEMPTED" and self._matches(fact, generation)
+            own = matching and (newest or fact.wall_us <= end_us)
+            old = group and self._matches(fact, generation - 1) and fact.node == previous
+            shared = fact.kind in _CLUSTER_WIDE and fact.wall_us <= end_us
             if own or old or shared or (taking and fact.wall_us <= end_us):
                 picked[id(fact)] = fact
         ordered = sorted(picked.values(), key=lambda f: (f.wall_us, f.node, f.sequence))
-        return tuple(TimelineEntry(self._phase(fact, chosen, previous), fact) for fact in ordered)
+        return tuple(TimelineEntry(self._phase(fact, assignment, previous), fact) for fact in ordered)
 
-    def _phase(self, fact: RecordedFact, chosen: RecordedFact, previous: NodeId) -> Phase:
-        generation = chosen.number("generation")
+    def _phase(self, fact: RecordedFact, assignment: RecordedFact, previous: NodeId) -> Phase:
+        generation = assignment.number("generation")
         known = _PHASES.get(fact.kind)
-        if known in (Phase.CAUSE, Phase.DETECTION, Phase.DECISION) or fact.kind in _SHARED:
-            assert known is not None, "these kinds are of the table"
+        if known in (Phase.CAUSE, Phase.DETECTION, Phase.DECISION) or fact.kind in _CLUSTER_WIDE:
+            assert known is not None, "all shared kinds are in _PHASES"
             return known
-        if fact.node == previous and not self._is(fact, generation) and fact.kind != "DISK_PREEMPTED":
-            return Phase.OLD_OWNER if fact.wall_us > chosen.wall_us else Phase.CAUSE
+        if fact.node == previous and not self._matches(fact, generation) and fact.kind != "DISK_PREEMPTED":
+            return Phase.OLD_OWNER if fact.wall_us > assignment.wall_us else Phase.CAUSE
         return known or Phase.VM

@@ -1,7 +1,7 @@
-"""Checks that a client can reach each running VM and role through the switch.
+"""Check that a client can reach each running VM and role through the switch.
 
-Every check opens a new connection, because an open one keeps working when the switch can accept no more. It changes
-nothing and causes no disk I/O.
+Every check opens a new connection, because an open one keeps working when the switch cannot accept new ones. A check
+changes nothing and causes no disk I/O.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ async def client_errors(addresses: Addresses, groups: Iterable[str]) -> dict[str
             return ""  # each type of service has its own protocol on top of HTTP; any reply shows that it is reached
         if status != HTTPStatus.OK:
             return f"HTTP {status} from {address}"
-        return "" if body == b"[]" else f"a wrong reply from {address}"
+        return "" if body == b"[]" else f"unexpected reply from {address}"
 
     names = [name for name in groups if addresses.of(name) is not None]
     errors = await asyncio.gather(*map(check, names))

@@ -1,4 +1,4 @@
-"""Describe the state of a group now, and its cause: the first line of `hvc why`."""
+"""Describe the current state of a group and its cause. This is the first line of `hvc why`."""
 
 from __future__ import annotations
 
@@ -13,32 +13,31 @@ from .snapshot import Snapshot
 
 
 def describe(snapshot: Snapshot, name: str) -> str:
-    """Return one sentence with the state, owner and generation of a group and, unless it is online, the cause."""
+    """Return one sentence with the group's state, owner and fencing token, and the cause if it is not online."""
     row = snapshot.group(name)
     if row is None:
-        return f"The state of {name} is unknown: no node that knows it answers."
+        return f"The state of {name} is unknown: no responding node has a record of it."
     if not snapshot.quorum:
         return f"{name} is {_without_quorum(snapshot, name)}: the cluster has no quorum."
     state = group_state(snapshot, row).lower().replace("_", " ")
     cause = with_node_names(_cause(snapshot, row), snapshot.definition)
-    return f"{name} is {state} on {snapshot.node_name(row.owner)}, generation {row.generation}{cause and f': {cause}'}."
+    owner = snapshot.node_name(row.owner)
+    return f"{name} is {state} on {owner}, fencing token {row.generation}{cause and f': {cause}'}."
 
 
 def _without_quorum(snapshot: Snapshot, name: str) -> str:
     """Return the state from what each node runs. Without quorum, a node's copy of the database may be out of date."""
-    for node, answer in sorted(snapshot.replies.items()):
-        if any(run.group == name for run in answer.vms):
+    for node, reply in sorted(snapshot.replies.items()):
+        if any(run.group == name for run in reply.vms):
             return f"unmonitored on {snapshot.node_name(node)}"
-    return (
-        "offline" if len(snapshot.replies) == len(snapshot.definition.nodes) else "offline on every node that answers"
-    )
+    return "offline" if len(snapshot.replies) == len(snapshot.definition.nodes) else "offline on every responding node"
 
 
 def _cause(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
     if row.unmonitored:
-        return "its owner is isolated, and it fails over when the resiliency period ends"
+        return "its owner is isolated; it will fail over when the resiliency period ends"
     if not row.desired_online:
-        return _why_unwanted(row)
+        return _why_left_offline(row)
     if row.problem:
         return row.problem
     if row.moving_to and row.state != "FAILED":
@@ -46,24 +45,24 @@ def _cause(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
     return _why_impaired(snapshot, row) or ("" if row.state == "ONLINE" else _last_change(row))
 
 
-def _why_unwanted(row: node_pb2.GroupRow) -> str:
+def _why_left_offline(row: node_pb2.GroupRow) -> str:
     if row.state in ("ONLINE", "PENDING"):
         return "it is being taken offline on request"
-    remedy = f"`hvc online {row.name}` starts it"
+    remedy = f"start it with `hvc online {row.name}`"
     if row.policy and canonical_json.load(Policy, row.policy.encode()).priority is Priority.NO_AUTO_START:
         return f"its priority is No Auto Start ({row.reason}); {remedy}"
     return f"an operator, a forced drain or a start that ignored persistent state left it offline; {remedy}"
 
 
 def _why_impaired(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
-    """Return what is wrong inside a group that its owner runs, or ""."""
+    """Return what is wrong inside a group that is running on its owner, or ""."""
     owner = snapshot.replies.get(NodeId(row.owner))
     if owner is None:
-        return "its owner does not answer" if row.state in ("ONLINE", "PENDING") else ""
+        return "its owner is not responding" if row.state in ("ONLINE", "PENDING") else ""
     if not any(run.group == row.name for run in owner.vms):
         return ""
     if any(run.group == row.name and run.phase == "PAUSED" for run in owner.vms):
-        return "its VM is paused (critical), because its disk does not answer"
+        return "its VM is paused (critical) because its disk is not responding"
     resources = next((each.resources for each in owner.groups if each.name == row.name), ())
     down = [each for each in resources if each.state in ("FAILED", "OFFLINE") and row.state != "PENDING"]
     return "; ".join(f"{each.name} is {each.state.lower()}{each.problem and f' ({each.problem})'}" for each in down)

@@ -7,21 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from hvcluster.v1 import node_pb2
 from model.history.facts import FactKind
-
-if TYPE_CHECKING:
-    pass
-
 
 _DETECTED = (FactKind.NODE_UNREACHABLE.name, FactKind.CONNECTION_LOST.name)
 
 
 @dataclass(frozen=True, slots=True)
 class DowntimeParts:
-    """Instants in seconds after the fault; None: no such fact."""
+    """The milestones of a failover, in seconds after the fault. None means that the milestone was not recorded."""
 
     detected_s: float | None
     decided_s: float | None
@@ -30,7 +25,7 @@ class DowntimeParts:
     client_s: float | None
 
     def steps(self) -> tuple[tuple[str, float | None], ...]:
-        """The parts as durations in the order they happen."""
+        """Return the name and duration in seconds of each phase, in order."""
         return (
             ("detection", self.detected_s),
             ("decision", _minus(self.decided_s, self.detected_s)),
@@ -47,9 +42,9 @@ def _minus(later: float | None, earlier: float | None) -> float | None:
 def split_downtime(
     facts: Iterable[node_pb2.FactLine], vm: str, generation: int, lost: int, fault_us: int, client_s: float | None
 ) -> DowntimeParts:
-    """Cut the takeover of `vm` that made `generation`, after node `lost` met a fault at `fault_us`.
+    """Return the milestones of the failover that gave `vm` the fencing token `generation`.
 
-    `client_s`: the monotonic second at which a client was answered again.
+    Node `lost` failed at `fault_us`. `client_s` is the monotonic time at which a client got its next reply.
     """
     after = sorted((line for line in facts if line.monotonic_us >= fault_us), key=lambda line: line.monotonic_us)
 

@@ -19,18 +19,18 @@ from .snapshot import Snapshot
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """The account of a group, what is not known beside it, and how the lab looked at that moment."""
+    """The result of `hvc why`, with the snapshot and records that it is based on."""
 
     account: Account
     unknown: list[str]
     snapshot: Snapshot
     records: Records
     now: str
-    """The state of the group now, and its cause."""
+    """The current state of the group and its cause."""
 
 
 class NeverStarted(Failure):
-    """The group has no history to explain. `now`: its state now, and the cause."""
+    """The group has no history to explain. `now` describes its current state."""
 
     def __init__(self, now: str) -> None:
         super().__init__(Exit.FAILED, f"{now} It has never been started")
@@ -38,12 +38,15 @@ class NeverStarted(Failure):
 
 
 async def why(observer: Observer, group: str, generation: int = 0) -> Explanation:
-    """Why a group is where it is, or was in that generation; 0: the newest. Raises Failure: nobody knows."""
+    """Explain the group's assignment with fencing token `generation` (0: the latest).
+
+    Raises NeverStarted, or Failure if the group is unknown or no readable log contains the assignment.
+    """
     definition = observer.driver.definition
     name = find("group", group, (each.name for each in definition.groups))
     found = await records.read(observer)
     if not found.facts and found.unread:
-        raise Failure(Exit.UNREACHABLE, "no node's record can be read", "see `hvc status`")
+        raise Failure(Exit.UNREACHABLE, "cannot read the log of any node", "see `hvc status`")
     snapshot = await observer.snapshot()
     account = explain(found.facts, definition, name, generation, found.unread)
     now = current_state.describe(snapshot, name)
@@ -51,18 +54,18 @@ async def why(observer: Observer, group: str, generation: int = 0) -> Explanatio
     if account is None and row is not None and not row.generation and not generation:
         raise NeverStarted(now)
     if account is None:
-        what = f"generation {generation} of {name}" if generation else name
-        raise Failure(Exit.FAILED, f"{now} Not known: no log that can be read says who got {what}", "see `hvc status`")
+        what = f"{name} with fencing token {generation}" if generation else name
+        raise Failure(Exit.FAILED, f"{now} No readable log shows the assignment of {what}", "see `hvc status`")
     unknown = list(account.unknown)
     if row is not None and not generation and row.generation > account.generation:
-        unknown.append(f"the newest: the database has generation {row.generation}, whose assignment is in no log")
+        unknown.append(f"the database has a newer assignment (fencing token {row.generation}) that no log shows")
     return Explanation(account, unknown, snapshot, found, now)
 
 
 def summary(account: Account, definition: ClusterDefinition) -> str:
-    """The account in one sentence."""
+    """Return a one-sentence explanation of the assignment."""
     owner = definition.node_name(account.owner)
-    name = f"{account.group} (generation {account.generation})"
+    name = f"{account.group} (fencing token {account.generation})"
     before = f" from {definition.node_name(account.previous)}" if account.previous else ""
     reason = account.reason
     match account.trigger:
@@ -70,29 +73,29 @@ def summary(account: Account, definition: ClusterDefinition) -> str:
             return f"{name} was moved{before} to {owner} as planned: {reason}."
         case Trigger.NODE:
             lost = definition.node_name(account.previous)
-            return f"{name} went{before} to {owner} because {lost} was removed from membership: {reason}."
+            return f"{name} failed over{before} to {owner} because {lost} was removed from membership: {reason}."
         case Trigger.FAILURE if account.previous == account.owner:
-            return f"{name} was started again on {owner} because it failed there: {reason}."
+            return f"{name} was restarted on {owner} after it failed there: {reason}."
         case Trigger.FAILURE:
-            return f"{name} went{before} to {owner} because it failed where it was: {reason}."
+            return f"{name} failed over{before} to {owner} after a resource failure: {reason}."
         case Trigger.PREEMPTED:
-            return f"{name} gave up its place{before} to a group of higher priority and got {owner}: {reason}."
+            return f"{name} was preempted by a group with a higher priority and moved{before} to {owner}: {reason}."
         case Trigger.ONLINE:
-            return f"{name} was brought online again on {owner}; it had been taken offline on purpose: {reason}."
+            return f"{name} was brought online on {owner} after being taken offline: {reason}."
         case Trigger.FORMED:
-            return f"{name} was given to {owner} when the cluster formed: {reason}."
+            return f"{name} was assigned to {owner} when the cluster formed: {reason}."
         case Trigger.UNKNOWN:
-            return f"{name} was given to {owner}; the leader recorded: {reason}."
+            return f"{name} was assigned to {owner}: {reason}."
 
 
 def format_lines(account: Account, definition: ClusterDefinition, unknown: list[str]) -> list[str]:
-    """The account as lines for people."""
-    able = ", ".join(definition.node_name(node) for node in account.candidates) or "nobody else"
+    """Return the text of `hvc why`: summary, placement decision, timeline and gaps in the logs."""
+    candidates = ", ".join(definition.node_name(node) for node in account.candidates) or "none"
     rule = with_node_names(account.rule, definition)
     lines = [
         summary(account, definition),
-        f"Chosen among {able} by {definition.node_name(account.leader)}; the rule: {rule}.",
-        f"Times from the first recorded cause, {stamp(account.zero_us)} GMT:",
+        f"Placed by {definition.node_name(account.leader)}. Candidates: {candidates}. Rule: {rule}.",
+        f"Timeline, from the first recorded cause at {stamp(account.zero_us)} GMT:",
     ]
     width = max(len(definition.node_name(step.fact.node)) for step in account.steps)
     for step in account.steps:
@@ -102,8 +105,8 @@ def format_lines(account: Account, definition: ClusterDefinition, unknown: list[
     if account.online_us is not None:
         lines.append(f"Online {(account.online_us - account.zero_us) / 1e6:.3f} s after the first recorded cause.")
     else:
-        lines.append("Nobody recorded that this generation came online.")
-    return lines + [f"Not known: {text}." for text in unknown]
+        lines.append("No log shows the group coming online after this assignment.")
+    return lines + [f"Note: {text}." for text in unknown]
 
 
 def _text(step: TimelineEntry, definition: ClusterDefinition) -> str:
@@ -113,12 +116,12 @@ def _text(step: TimelineEntry, definition: ClusterDefinition) -> str:
     return f"{with_node_names(f'{meaning}: {step.fact.reason}', definition)}{event}"
 
 
-def as_document(answer: Explanation, definition: ClusterDefinition) -> json_models.Explanation:
-    """The account as plain values."""
-    account = answer.account
+def as_document(result: Explanation, definition: ClusterDefinition) -> json_models.Explanation:
+    """Return the explanation in its JSON form."""
+    account = result.account
     return {
         "group": account.group,
-        "current_state": answer.now,
+        "current_state": result.now,
         "generation": account.generation,
         "owner": definition.node_name(account.owner),
         "previous_owner": definition.node_name(account.previous) if account.previous else None,
@@ -142,5 +145,5 @@ def as_document(answer: Explanation, definition: ClusterDefinition) -> json_mode
             }
             for step in account.steps
         ],
-        "unknown": [*answer.unknown],
+        "unknown": [*result.unknown],
     }

@@ -1,4 +1,4 @@
-"""The frame of a page that is one file: it loads nothing from anywhere, so it can be kept, and sent to a colleague."""
+"""The template for HTML reports. A page loads no external resources, so it can be archived or mailed as one file."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ details { margin: .4rem 0; } summary { cursor: pointer; }
 
 
 def page(title: str, body: str, style: str = "") -> str:
-    """A whole document. `title` is escaped here; `body` is HTML, `style` more CSS."""
+    """Return a complete HTML document. `title` is escaped; `body` (HTML) and `style` (CSS) are inserted as they are."""
     return f"""<!doctype html>
 <html lang="en">
 <head><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">

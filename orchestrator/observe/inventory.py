@@ -1,7 +1,6 @@
-"""Lists what a cluster consists of as the product does: nodes, groups, resources, quorum, networks and others.
+"""Build the tables of `hvc get` from a snapshot: nodes, groups, resources, quorum, networks and so on.
 
-Turns a snapshot into rows. Names of columns and of states are the product's, and so is their order. A row has every
-column; a table says which of them it shows.
+Column names, column order and state names follow the FailoverClusters cmdlets.
 """
 
 from __future__ import annotations
@@ -30,12 +29,12 @@ if TYPE_CHECKING:
 
 Row = dict[str, Json]
 NETWORK_PREFIX: Final = "Cluster Network "
-"""A heartbeat network's name is this and the letter of its bus."""
+"""Followed by the bus letter, this is the name of a heartbeat network."""
 
 
 @dataclass(frozen=True, slots=True)
 class Noun:
-    """One kind of thing. `columns` is what a table shows, `wide` what a wide one shows as well."""
+    """A table of `hvc get`: its default columns, the extra columns of the wide format, and its row function."""
 
     columns: tuple[str, ...]
     wide: tuple[str, ...]
@@ -43,17 +42,17 @@ class Noun:
 
 
 def state_name(state: str) -> str:
-    """A state as the product prints it: `ONLINE_PENDING` is OnlinePending."""
+    """Return a state as Windows Server prints it: `ONLINE_PENDING` becomes `OnlinePending`."""
     return "".join(part.capitalize() for part in state.split("_"))
 
 
 def _nodes(snapshot: Snapshot, _: Addresses) -> list[Row]:
     best = snapshot.best
     rows = {row.id: row for row in best.nodes} if best is not None else {}
-    lives = {member.node: member.life for member in snapshot.members}
+    processes = {member.node: member.life for member in snapshot.members}
     found: list[Row] = []
-    for node in members(snapshot):  # as in the product; `hvc status` shows the machines of others as well
-        row, answer = rows.get(node.id), snapshot.replies.get(node.id)
+    for node in members(snapshot):  # members only, as in Windows Server; `hvc status` also shows evicted nodes
+        row, reply = rows.get(node.id), snapshot.replies.get(node.id)
         found.append(
             {
                 "Name": node.name,
@@ -64,23 +63,23 @@ def _nodes(snapshot: Snapshot, _: Addresses) -> list[Row]:
                 "DrainStatus": None if row is None else state_name(row.drain),
                 "Site": node.site or None,
                 "Incarnation": None if row is None else row.incarnation,
-                "Service": None if answer is None else state_name(answer.service),
-                "Process": lives.get(node.id, Life.DEAD).value,
-                "Groups": [] if answer is None else [vm.group for vm in answer.vms],
-                "Transport": [] if answer is None else [*sorted({_carrier(path) for path in answer.paths})],
+                "Service": None if reply is None else state_name(reply.service),
+                "Process": processes.get(node.id, Life.DEAD).value,
+                "Groups": [] if reply is None else [vm.group for vm in reply.vms],
+                "Transport": [] if reply is None else [*sorted({_transport_name(path) for path in reply.paths})],
             }
         )
     return found
 
 
-def _carrier(path: node_pb2.PathRow) -> str:
-    """What carries a path, as the product writes it; for a path through another node, the path's own name."""
+def _transport_name(path: node_pb2.PathRow) -> str:
+    """Return the name of a path's transport, or the path's own name if it is redirected through another node."""
     known = {each.value: each.title for each in Transport}
     return known.get(path.transport, path.name)
 
 
 def policy_of(row: node_pb2.GroupRow) -> Policy | None:
-    """The policy of a group; None where a node of another version tells them otherwise."""
+    """Return a group's policy, or None if it is in the format of another version."""
     try:
         return canonical_json.load(Policy, row.policy.encode())
     except canonical_json.Malformed:
@@ -109,7 +108,7 @@ def _groups(snapshot: Snapshot, addresses: Addresses) -> list[Row]:
 
 
 def group_type(types: Collection[str]) -> str:
-    """The type of a group as the product calls it, by the resources that the group is there for."""
+    """Return the Windows Server GroupType of a group with the given resource types."""
     kinds = ("Virtual Machine", *SERVICES, "Generic Service", "Generic Application", "Generic Script")
     return next((kind.replace(" ", "") for kind in kinds if kind in types), "Unknown")
 
@@ -151,10 +150,10 @@ def _resources(snapshot: Snapshot, _: Addresses) -> list[Row]:
 
 
 def witness_name(snapshot: Snapshot) -> str | None:
-    """The witness as a resource, under the product's name; None without one."""
+    """Return the resource name of the witness, or None if the cluster has no witness."""
     definition = snapshot.definition
     if snapshot.best is not None and snapshot.best.quorum_row.mode == "NodeMajority":
-        return None  # an operator gave it up
+        return None  # an operator removed the witness
     if definition.file_witness is not None:
         return definition.file_witness.resource_name
     return None if definition.witness_lun is None else f"Cluster Disk {definition.witness_lun}"
@@ -183,7 +182,7 @@ def _quorum(snapshot: Snapshot, _: Addresses) -> list[Row]:
 
 
 def interface_state(snapshot: Snapshot, node: NodeId, bus: str) -> str:
-    """How one node's interface to a heartbeat network is: Up, Unreachable (nobody is heard there) or Unavailable."""
+    """Return the state of a node's interface to a heartbeat network: Up, Unreachable or Unavailable."""
     if node not in snapshot.replies:
         return "Unavailable"
     ups = [up for name, _, up in snapshot.routes(node) if name == bus]
@@ -193,12 +192,12 @@ def interface_state(snapshot: Snapshot, node: NodeId, bus: str) -> str:
 
 
 def _broker(snapshot: Snapshot, bus: str) -> Life:
-    """How the process of a bus lives; one that cannot be seen from here is taken for running."""
+    """Return the process state of a bus's broker. A broker that the driver does not list counts as running."""
     return next((m.life for m in snapshot.members if m.name == f"bus-{bus}"), Life.RUNNING)
 
 
 def network_state(snapshot: Snapshot, bus: str) -> str:
-    """How a heartbeat network is: Up, Partitioned (some routes are), Down (none is) or Unavailable (nobody answers)."""
+    """Return Up, Partitioned (some routes are down), Down (all are) or Unavailable (no node responds)."""
     if not snapshot.replies:
         return "Unavailable"
     ups = [up for node in members(snapshot) for name, _, up in snapshot.routes(node.id) if name == bus]
@@ -208,7 +207,7 @@ def network_state(snapshot: Snapshot, bus: str) -> str:
 
 
 def _shared_volumes(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    """One row for each volume, as the cluster has it."""
+    """Return a row for each Cluster Shared Volume."""
     nodes = {row.name: row.coordinator for row in (snapshot.best.volumes if snapshot.best is not None else ())}
     found: list[Row] = []
     for volume in snapshot.definition.volumes:
@@ -218,7 +217,7 @@ def _shared_volumes(snapshot: Snapshot, _: Addresses) -> list[Row]:
 
 
 def _owners(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    """The preferred owners of each group, then the possible ones of its resources."""
+    """Return the preferred owners of each group and the possible owners of its resources."""
     found: list[Row] = []
     for row in snapshot.best.groups if snapshot.best is not None else ():
         found.append({"ClusterObject": row.name, "OwnerNodes": [snapshot.node_name(node) for node in row.preferred]})
@@ -228,13 +227,13 @@ def _owners(snapshot: Snapshot, _: Addresses) -> list[Row]:
 
 
 def _volumes(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    """One row for each volume and node, as each node itself says."""
+    """Return the state of each volume as each node reports it."""
     found: list[Row] = []
     for volume in snapshot.definition.volumes:
         groups = [g.name for g in snapshot.definition.groups if g.extent is not None and g.lun == volume.lun]
         for node in members(snapshot):
-            answer = snapshot.replies.get(node.id)
-            row = next((v for v in answer.volumes if v.name == volume.name), None) if answer is not None else None
+            reply = snapshot.replies.get(node.id)
+            row = next((v for v in reply.volumes if v.name == volume.name), None) if reply is not None else None
             found.append(
                 {
                     "Name": volume.name,
@@ -275,10 +274,10 @@ def _interfaces(snapshot: Snapshot, _: Addresses) -> list[Row]:
 
 
 def properties_of(snapshot: Snapshot) -> Properties:
-    """The cluster's properties with what operators have changed since."""
-    made, best = snapshot.definition.properties, snapshot.best
+    """Return the cluster's current properties, including changes made at run time."""
+    initial, best = snapshot.definition.properties, snapshot.best
     known = {name: value for name, value in (best.changes if best is not None else {}).items() if name in CHANGEABLE}
-    return with_changes(made, tuple(sorted(known.items())))
+    return with_changes(initial, tuple(sorted(known.items())))
 
 
 def _cluster(snapshot: Snapshot, _: Addresses) -> list[Row]:
@@ -323,7 +322,7 @@ def _sets(snapshot: Snapshot, _: Addresses) -> list[Row]:
 
 
 def _domains(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    """Sites, racks and chassis, then the nodes in them."""
+    """Return the sites, racks and chassis, followed by the nodes."""
     found: list[Row] = []
     places: dict[tuple[str, ...], list[str]] = {}
     for level in FaultDomain:
@@ -338,21 +337,21 @@ def _domains(snapshot: Snapshot, _: Addresses) -> list[Row]:
         found.append({**row, "ChildrenNames": []})
     rows: list[Row] = []
     for domain in sorted(places, key=lambda domain: (len(domain), domain)):
-        around = _around(domain, places)
-        inside = [inner[-1] for inner in sorted(places) if _around(inner, places) == domain]
+        enclosing = _parent_domain(domain, places)
+        inside = [inner[-1] for inner in sorted(places) if _parent_domain(inner, places) == domain]
         rows.append(
             {
                 "Name": domain[-1],
                 "Type": tuple(FaultDomain)[len(domain) - 1].value.capitalize(),
-                "ParentName": around[-1] if around else None,
+                "ParentName": enclosing[-1] if enclosing else None,
                 "ChildrenNames": [*inside, *places[domain]],
             }
         )
     return rows + found
 
 
-def _around(domain: tuple[str, ...], places: Collection[tuple[str, ...]]) -> tuple[str, ...]:
-    """The narrowest fault domain around another one; empty where there is none."""
+def _parent_domain(domain: tuple[str, ...], places: Collection[tuple[str, ...]]) -> tuple[str, ...]:
+    """Return the innermost fault domain that contains `domain`, or () if there is none."""
     return next((outer for outer in (domain[:2], domain[:1]) if outer != domain and outer in places), ())
 
 
@@ -394,4 +393,4 @@ NOUNS: Final[dict[str, Noun]] = {
     "groupset": Noun(("Name", "GroupNames", "ProviderNames", "StartupDelayTrigger", "StartupDelay"), (), _sets),
     "cluster": Noun(("Name",), ("Id", "Profile", "Nodes", "Groups", "Healthy"), _cluster),
 }
-"""What `hvc get` lists, by its noun; each is a cmdlet of the product with `Get-Cluster` before it."""
+"""The tables of `hvc get` by noun. Most correspond to the cmdlet `Get-Cluster<Noun>`."""

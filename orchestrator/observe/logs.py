@@ -1,14 +1,12 @@
-"""The cluster log and the event log, made from recorded facts in the form of the product's.
+"""Format recorded facts as a Windows Server cluster log and event log.
 
-The cluster log has one file per node and one line per fact. A line is `PPPPPPPP.TTTTTTTT::YYYY/MM/DD-HH:MM:SS.mmm LVL
-[COMP] text`, process and thread in hexadecimal.
-
-The event log has one event for each fact that has an event id in the product; no event is made up from several facts.
-All times are those of the records.
+The cluster log has one file per node and one line per fact: `PPPPPPPP.TTTTTTTT::YYYY/MM/DD-HH:MM:SS.mmm LVL [COMP]
+text`, with the process and thread ids in hexadecimal. The event log has one event for each fact with an event id.
 """
 
 from __future__ import annotations
 
+import calendar
 import re
 import time
 from collections.abc import Iterable, Iterator
@@ -27,23 +25,23 @@ from .json_views import fact_attributes
 from .records import RecordedFact, with_node_names
 
 WITH_SECTIONS: Final = frozenset(PROFILES[PROFILES.index("ws2016") :])
-"""Versions whose log opens with what the cluster is, and shows verbose lines under a mark of their own."""
+"""Profiles whose log starts with summary sections and prefixes verbose lines."""
 VERBOSE: Final = "[Verbose] "
 
 
 def stamp(wall_us: int, local: bool = False, form: str = "%Y/%m/%d-%H:%M:%S") -> str:
-    """A time as the cluster log has it: to the millisecond, GMT unless it is to be the machine's own zone."""
+    """Format a time as in the cluster log, with milliseconds, in GMT unless `local` is set."""
     seconds, micros = divmod(wall_us, 1_000_000)
     return f"{time.strftime(form, time.localtime(seconds) if local else time.gmtime(seconds))}.{micros // 1000:03d}"
 
 
-SPEAKERS: Final = ("[CORE] ", "[QUORUM] ")
-"""Components whose messages begin with the number of the node that says so."""
+NODE_PREFIXED: Final = ("[CORE] ", "[QUORUM] ")
+"""Components whose messages start with the id of the logging node."""
 
 
 def text(fact: RecordedFact, definition: ClusterDefinition) -> str:
-    """The line's text. What is about a disk names its resource, and what is about members who says so, as there."""
-    for component in SPEAKERS:
+    """Return the message of a log line, with the node or disk prefix that Windows Server adds."""
+    for component in NODE_PREFIXED:
         if fact.line.startswith(component):
             return f"{component}Node {fact.node}: {fact.line.removeprefix(component)}"
     if not fact.line.startswith("[RES] ") or "lun" not in fact.about:
@@ -54,7 +52,7 @@ def text(fact: RecordedFact, definition: ClusterDefinition) -> str:
 
 
 def line(fact: RecordedFact, definition: ClusterDefinition, local: bool = False) -> str:
-    """One line of the log."""
+    """Return the log line for a fact."""
     level = level_of(fact.kind, fact.event_id)
     verbose = VERBOSE if level is Level.DEBUG and definition.properties.profile in WITH_SECTIONS else ""
     process = f"{fact.pid:08x}.{fact.pid:08x}"
@@ -62,7 +60,7 @@ def line(fact: RecordedFact, definition: ClusterDefinition, local: bool = False)
 
 
 def written(fact: RecordedFact, definition: ClusterDefinition, log_level: int = LOG_LEVEL) -> bool:
-    """Whether a line is in the log: from 2016 on verbose lines always are, before that at ClusterLogLevel 4."""
+    """Return True if the fact is logged at `log_level`. Verbose lines need level 4 before 2016, and level 1 since."""
     level = level_of(fact.kind, fact.event_id)
     verbose = level is Level.DEBUG and definition.properties.profile in WITH_SECTIONS and log_level > 0
     return verbose or level.number <= log_level
@@ -75,7 +73,7 @@ def of_node(
     local: bool = False,
     log_level: int = LOG_LEVEL,
 ) -> Iterator[str]:
-    """The whole log of one node, oldest first."""
+    """Yield the cluster log of one node, oldest line first."""
     mine = [fact for fact in facts if fact.node == node]
     if definition.properties.profile in WITH_SECTIONS:
         yield from _sections(mine, definition, node, local)
@@ -110,12 +108,12 @@ def _sections(facts: Iterable[RecordedFact], definition: ClusterDefinition, node
 
 _SPAN: Final = re.compile(r"(\d+(?:\.\d+)?)([smhd]?)")
 _UNITS: Final = {"s": 1.0, "m": 60.0, "": 60.0, "h": 3600.0, "d": 86400.0}
-_FORMS: Final = ("%Y/%m/%d-%H:%M:%S", "%Y-%m-%dT%H:%M:%S", "%Y-%m-%d %H:%M:%S", "%Y-%m-%dT%H:%M", "%Y-%m-%d")
+_TIME_FORMATS: Final = ("%Y/%m/%d-%H:%M:%S", "%Y-%m-%dT%H:%M:%S", "%Y-%m-%d %H:%M:%S", "%Y-%m-%dT%H:%M", "%Y-%m-%d")
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One event of one node."""
+    """An entry of a node's event log."""
 
     event: WindowsEvent
     fact: RecordedFact
@@ -124,7 +122,7 @@ class Entry:
 
 
 def entries(facts: Iterable[RecordedFact], definition: ClusterDefinition) -> Iterator[Entry]:
-    """The events among the facts, in their order."""
+    """Yield an entry for each fact that has an event id."""
     for fact in facts:
         if fact.event_id:
             event = event_of(fact.event_id)
@@ -132,7 +130,7 @@ def entries(facts: Iterable[RecordedFact], definition: ClusterDefinition) -> Ite
 
 
 def _message(event: WindowsEvent, fact: RecordedFact, definition: ClusterDefinition) -> str:
-    """The gist, whom it is about, and the reason that was recorded."""
+    """Return the event's summary, the objects that it concerns, and the recorded reason."""
     about = []
     if fact.number("peer"):
         about.append(f"node {definition.node_name(NodeId(fact.number('peer')))!r}")
@@ -145,12 +143,12 @@ def _message(event: WindowsEvent, fact: RecordedFact, definition: ClusterDefinit
         about.append(f"to node {definition.node_name(NodeId(target))!r}")
     if "lun" in fact.about:
         about.append(f"disk 'Cluster Disk {fact.about['lun']}'")
-    whom = f" ({', '.join(about)})" if about else ""
-    return f"{event.summary}{whom}: {with_node_names(fact.reason, definition)}"
+    subjects = f" ({', '.join(about)})" if about else ""
+    return f"{event.summary}{subjects}: {with_node_names(fact.reason, definition)}"
 
 
 def row(entry: Entry, definition: ClusterDefinition) -> json_models.Event:
-    """One event for scripts."""
+    """Return an event in its JSON form."""
     return {
         "time": stamp(entry.fact.wall_us, form="%Y-%m-%dT%H:%M:%S") + "Z",
         "id": entry.event.id,
@@ -166,24 +164,18 @@ def row(entry: Entry, definition: ClusterDefinition) -> json_models.Event:
 
 
 def since_us(text: str, now_us: int) -> int | None:
-    """The instant meant by `--since`, in microseconds since 1970; None for a text that means none.
+    """Parse a `--since` value into microseconds since the epoch. Return None if it is invalid.
 
-    `90` and `90m` are minutes ago, `30s`, `2h` and `1d` likewise; a time of day is GMT, as the log shows it.
+    The value is an age (`30s`, `90m`, `2h`, `1d`; minutes by default) or a date and time in GMT.
     """
     span = _SPAN.fullmatch(text.strip())
     if span is not None:
         return now_us - int(float(span[1]) * _UNITS[span[2]] * 1_000_000)
     plain = text.strip().rstrip("Z").partition(".")[0]
-    for form in _FORMS:
+    for form in _TIME_FORMATS:
         try:
             parsed = time.strptime(plain, form)
         except ValueError:
             continue
-        return _gmt_us(parsed)
+        return calendar.timegm(parsed) * 1_000_000
     return None
-
-
-def _gmt_us(parsed: time.struct_time) -> int:
-    import calendar
-
-    return calendar.timegm(parsed) * 1_000_000

@@ -1,11 +1,4 @@
-"""Tells people what happens while it happens, and cuts the downtime of a failover into its parts.
-
-Tells only what was observed: facts that nodes recorded, rows that the array recorded, answers that a client got. Where
-it is told, in a terminal or on a page, is up to the kind of `Narrator`.
-
-The parts are detection, decision, reservation, VM start and client. They follow from recorded facts and from what a
-client saw, all on the machine's monotonic clock. A part whose fact is missing is None, never a guess.
-"""
+"""The interface through which a demo reports its progress. The terminal and the console each implement it."""
 
 from __future__ import annotations
 
@@ -58,16 +51,16 @@ FAILOVER_FACTS: Final = frozenset(
         FactKind.LEADER_RESIGNED,
     )
 )
-"""What belongs to a failover's story; routes and reports are for `hvc log`."""
+"""The facts that a demo shows. Route changes and state reports appear only in `hvc log`."""
 
 SETTLE_S: Final = 0.1
-"""Lines of several nodes are held back this long so that they come out in order of time."""
+"""Facts are buffered this long, so that facts from different nodes can be sorted by time."""
 
 
 class Narrator(ABC):
-    """Tells steps, sentences, promises, and the facts of all nodes as they are recorded.
+    """Reports a demo's steps, its checks, and the facts that nodes record while it runs.
 
-    `broken`: what happened instead of promises that did not hold.
+    `failures` collects the messages of failed checks.
     """
 
     def __init__(self) -> None:
@@ -76,67 +69,65 @@ class Narrator(ABC):
 
     @abstractmethod
     def chapter(self, title: str) -> None:
-        """A new part of the story."""
+        """Start a new section."""
 
     @abstractmethod
     def announce(self, does: str, expect: str) -> None:
-        """What will be done now, and what to expect of it. Commands stand between backquotes."""
+        """Describe the next action and its expected result. Commands are in backquotes."""
 
     @abstractmethod
     def note(self, text: str) -> None:
-        """A plain sentence."""
+        """Show a line of text."""
 
     @abstractmethod
     def check_result(self, passed: bool, text: str) -> None:
-        """What was promised if it held, what happened instead if not."""
+        """Show the result of a check."""
 
     @abstractmethod
     def fact(self, fact: NodeFact, cluster: ClusterDefinition) -> None:
-        """One fact, recorded by a node of that cluster."""
+        """Show a fact recorded by a node of `cluster`."""
 
     @abstractmethod
     def action(self, text: str) -> None:
-        """What was just done to the lab."""
+        """Show an action that was just applied to the lab."""
 
     @abstractmethod
     def downtime(self, parts: DowntimeParts, explained: Mapping[str, str]) -> None:
-        """The downtime, cut into its parts, with a few words about each."""
+        """Show the phases of a failover. `explained` maps each phase to a short description."""
 
     @abstractmethod
     def journal(self, lines: Iterable[str]) -> None:
-        """Rows of the array's journal."""
+        """Show rows of the array's journal."""
 
-    def check(self, held: bool, promise: str, otherwise: str) -> None:
-        """A promise that can be judged now: what was promised, and what happened instead if it did not hold."""
-        if not held:
-            self.failures.append(otherwise)
-        self.check_result(held, promise if held else otherwise)
+    def check(self, passed: bool, success: str, failure: str) -> None:
+        """Report a check with the message `success` or `failure`, and record it if it failed."""
+        if not passed:
+            self.failures.append(failure)
+        self.check_result(passed, success if passed else failure)
 
     def now_us(self) -> int:
-        """The instant, on the clock of recorded facts."""
+        """Return the time on the monotonic clock that recorded facts use."""
         return time.monotonic_ns() // 1000
 
     def reset_clock(self) -> int:
-        """From here on, facts are told by the time since now; returns the instant in microseconds."""
+        """Measure the times of later facts from now. Return the current time in microseconds."""
         self._zero_us = self.now_us()
         return self._zero_us
 
     def elapsed_s(self, at_us: int | None = None) -> float:
-        """How long after the zero an instant was, in seconds; without one, how long ago the zero was."""
+        """Return the seconds from the last `reset_clock` to `at_us` (default: now)."""
         return ((self.now_us() if at_us is None else at_us) - self._zero_us) / 1_000_000
 
     async def follow(self, *levels: Observer) -> None:
-        """Tell the facts of all nodes of these clusters from now on; cancel it to end. A node that returns is heard
-        again.
-        """
-        held: list[tuple[NodeFact, ClusterDefinition]] = []
+        """Show new facts from all nodes of the given clusters until cancelled. Reconnect to nodes that restart."""
+        pending: list[tuple[NodeFact, ClusterDefinition]] = []
         arrived = asyncio.Event()
 
         async def listen(observer: Observer, node: NodeId, address: Address) -> None:
             while True:
-                async for told in observer.facts(node, address, follow=True):
-                    if told.line.kind in FAILOVER_FACTS and told.line.monotonic_us >= self._zero_us:
-                        held.append((told, observer.driver.definition))
+                async for fact in observer.facts(node, address, follow=True):
+                    if fact.line.kind in FAILOVER_FACTS and fact.line.monotonic_us >= self._zero_us:
+                        pending.append((fact, observer.driver.definition))
                         arrived.set()
                 await asyncio.sleep(SETTLE_S)
 
@@ -149,9 +140,9 @@ class Narrator(ABC):
                 await arrived.wait()
                 arrived.clear()
                 await asyncio.sleep(SETTLE_S)
-                now, held[:] = sorted(held, key=lambda t: (t[0].line.monotonic_us, t[1].name, t[0].node)), []
-                for told, cluster in now:
-                    identity = (cluster.node_name(told.node), told.line.sequence, told.line.monotonic_us)
-                    if identity not in seen and told.line.monotonic_us >= self._zero_us:
+                now, pending[:] = sorted(pending, key=lambda t: (t[0].line.monotonic_us, t[1].name, t[0].node)), []
+                for fact, cluster in now:
+                    identity = (cluster.node_name(fact.node), fact.line.sequence, fact.line.monotonic_us)
+                    if identity not in seen and fact.line.monotonic_us >= self._zero_us:
                         seen.add(identity)
-                        self.fact(told, cluster)
+                        self.fact(fact, cluster)

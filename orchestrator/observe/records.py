@@ -1,7 +1,7 @@
-"""Reads what all nodes of a lab have recorded, including nodes that can no longer be asked.
+"""Read the facts that the nodes of a lab have recorded, including nodes that are dead.
 
-A node's own file is read where it lies on this machine, because it outlives the node. A node that answers is asked as
-well; a fact that both have is told once. Nodes whose record cannot be had are named, never passed over.
+A node's fact log outlives its process, so it is read from disk if it is on this machine. Running nodes are queried too,
+and duplicates are removed.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ if TYPE_CHECKING:
 
 _NUMBERED: Final = re.compile(r"\bnode (\d+)\b")
 FILES: Final = ("facts.jsonl.1", "facts.jsonl")
-"""The older file first; a node begins a new one when the first is large."""
+"""Oldest first. A node rotates its log when it grows large."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecordedFact:
-    """One fact as a node recorded it; `wall_us` is microseconds since 1970, `pid` 0 where it is not known."""
+    """A fact from a node's log. `wall_us` is microseconds since the epoch; `pid` is 0 if unknown."""
 
     node: NodeId
     sequence: int
@@ -48,45 +48,45 @@ class RecordedFact:
     about: Mapping[str, str] = field(default_factory=dict)
 
     def number(self, name: str) -> int:
-        """A particular that is a number; 0 where it is missing or none."""
+        """Return an attribute as an integer, or 0 if it is missing or not a number."""
         text = self.about.get(name, "")
         return int(text) if text.isdigit() else 0
 
 
 @dataclass(frozen=True, slots=True)
 class Records:
-    """What could be read, in order of time, and the nodes whose record could not."""
+    """The facts of all nodes in time order, and the nodes whose logs could not be read."""
 
     facts: tuple[RecordedFact, ...]
     unread: tuple[NodeId, ...] = ()
 
 
 def with_node_names(text: str, definition: ClusterDefinition) -> str:
-    """A sentence with the names of nodes in place of their numbers, as people read it."""
+    """Replace each "node N" in `text` with the node's name."""
     return _NUMBERED.sub(lambda match: definition.node_name(NodeId(int(match[1]))), text)
 
 
 async def read(observer: Observer) -> Records:
-    """The record of every node of the lab."""
+    """Read the facts of every node in the lab."""
     driver = observer.driver
     addresses = await driver.addresses()
     members = {m.node: m for m in await driver.members() if m.role is Role.NODE}
 
-    async def of(node: NodeId) -> list[RecordedFact] | None:
+    async def read_node(node: NodeId) -> list[RecordedFact] | None:
         member, address = members.get(node), addresses.nodes.get(node)
-        asked = await _ask(observer, member, address)
-        kept = await asyncio.to_thread(from_folder, node, _folder(driver, member))
-        return None if asked is None and kept is None else merged([*(kept or ()), *(asked or ())])
+        live = await _query(observer, member, address)
+        stored = await asyncio.to_thread(from_folder, node, _folder(driver, member))
+        return None if live is None and stored is None else merged([*(stored or ()), *(live or ())])
 
     numbers = [node.id for node in driver.definition.nodes]
-    lists = await asyncio.gather(*(of(node) for node in numbers))
-    facts = [fact for told in lists for fact in told or ()]
-    unread = tuple(node for node, told in zip(numbers, lists, strict=True) if told is None)
+    lists = await asyncio.gather(*(read_node(node) for node in numbers))
+    facts = [fact for node_facts in lists for fact in node_facts or ()]
+    unread = tuple(node for node, node_facts in zip(numbers, lists, strict=True) if node_facts is None)
     return Records(tuple(sorted(facts, key=_order)), unread)
 
 
 def as_node_fact(fact: RecordedFact) -> NodeFact:
-    """The same fact as a node tells it."""
+    """Convert a recorded fact to its protobuf form."""
     from hvcluster.v1 import node_pb2
 
     return NodeFact(
@@ -125,27 +125,27 @@ def _order(fact: RecordedFact) -> tuple[int, int, int]:
 
 
 def merged(facts: Iterable[RecordedFact]) -> list[RecordedFact]:
-    """The facts of one node, each once, in the order it recorded them."""
-    once = {(fact.sequence, fact.monotonic_us): fact for fact in reversed(list(facts))}
-    return sorted(once.values(), key=lambda fact: (fact.sequence, fact.monotonic_us))
+    """Return one node's facts in recording order, without duplicates."""
+    unique = {(fact.sequence, fact.monotonic_us): fact for fact in reversed(list(facts))}
+    return sorted(unique.values(), key=lambda fact: (fact.sequence, fact.monotonic_us))
 
 
 def _folder(driver: Driver, member: Member | None) -> Path | None:
     return None if member is None else driver.kept(member.name)
 
 
-async def _ask(observer: Observer, member: Member | None, address: Address | None) -> list[RecordedFact] | None:
+async def _query(observer: Observer, member: Member | None, address: Address | None) -> list[RecordedFact] | None:
     if member is None or address is None or member.life is not Life.RUNNING:
         return None
-    told: list[RecordedFact] = []
+    node_facts: list[RecordedFact] = []
     async for fact in observer.facts(member.node, address):
-        told.append(_from_wire(fact.node, member.pid, fact.line))
-        if len(told) >= MAX_FACTS:
+        node_facts.append(_from_proto(fact.node, member.pid, fact.line))
+        if len(node_facts) >= MAX_FACTS:
             break
-    return told or None
+    return node_facts or None
 
 
-def _from_wire(node: NodeId, pid: int, line: node_pb2.FactLine) -> RecordedFact:
+def _from_proto(node: NodeId, pid: int, line: node_pb2.FactLine) -> RecordedFact:
     return RecordedFact(
         node=node,
         sequence=line.sequence,
@@ -161,18 +161,18 @@ def _from_wire(node: NodeId, pid: int, line: node_pb2.FactLine) -> RecordedFact:
 
 
 def from_folder(node: NodeId, folder: Path | None) -> list[RecordedFact] | None:
-    """What a node's own files say, or None where there are none to be read."""
+    """Return the facts in a node's log files, or None if no file is readable."""
     if folder is None:
         return None
     texts: list[str] = []
-    for name in reversed(FILES):  # the newer file first: a rotation in between then repeats facts and skips none
+    for name in reversed(FILES):  # newest first, so a concurrent rotation repeats facts instead of losing them
         with contextlib.suppress(OSError):
             texts.insert(0, (folder / name).read_text(encoding="utf-8", errors="replace"))
     return [fact for text in texts for fact in from_lines(node, text.splitlines())] if texts else None
 
 
 def from_lines(node: NodeId, lines: Iterable[str]) -> Iterator[RecordedFact]:
-    """Facts of a file. A line that a kill tore is none, and neither is one that makes no sense."""
+    """Parse the lines of a fact log. Skip invalid lines, such as one truncated by a kill."""
     for line in lines:
         try:
             row = json.loads(line)

@@ -1,7 +1,7 @@
-"""What a cluster looks like right now: the answers of its nodes and of the array, and which node to believe.
+"""A snapshot of a lab: the status replies of its nodes and its array.
 
-Merges answers, asks nothing. Believed first is a node that knows of a leader with quorum; among these the one with the
-newest term, then the leader itself, then the newest database.
+Nodes can disagree, so cluster-wide state comes from the most authoritative reply, `Snapshot.best`. Replies are ranked
+by quorum, then by term, then by whether the node is the leader, and then by commit index.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from runtime.iscsi.isid import path_of_port
 
 @dataclass(frozen=True, slots=True)
 class OnlineProblem:
-    """Why a group or a resource is not online now.
+    """The reason why a group or resource is not online.
 
-    `retry_s`: seconds until it is tried again by itself; 0: as soon as that has changed; None: not at all.
+    `retry_s` is the time until the next automatic attempt: 0 means as soon as the cause clears, and None means never.
     """
 
     name: str
@@ -33,15 +33,16 @@ class OnlineProblem:
 
     @property
     def remedy(self) -> str:
-        """The command that tries at once."""
+        """The command that retries immediately."""
         return f"hvc online {shlex.quote(self.name)}"
 
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """A lab at one moment.
+    """The state of a lab at one moment.
 
-    `luns` is None if the array did not reply. `client_errors`: the groups that failed a client's request, by name.
+    `luns` is None if the array did not reply. `client_errors` maps each group that failed the client check to its
+    error.
     """
 
     definition: ClusterDefinition
@@ -52,28 +53,28 @@ class Snapshot:
 
     @property
     def best(self) -> node_pb2.StatusReply | None:
-        """The answer to believe, None when no node answered."""
-        return max(self.replies.values(), key=_weight, default=None)
+        """The most authoritative reply, or None if no node replied."""
+        return max(self.replies.values(), key=_rank, default=None)
 
     @property
     def quorum(self) -> bool:
-        """Whether some node has evidence of quorum. That outlasts a leader by the time of an election."""
-        return any(answer.quorum for answer in self.replies.values())
+        """Whether any node has evidence of quorum. This stays true during the election after a leader fails."""
+        return any(reply.quorum for reply in self.replies.values())
 
     @property
     def has_leader(self) -> bool:
-        """Whether some node says that it leads the cluster, with quorum."""
-        return any(answer.quorum and answer.leader == node for node, answer in self.replies.items())
+        """Whether any node reports that it is the leader and has quorum."""
+        return any(reply.quorum and reply.leader == node for node, reply in self.replies.items())
 
     def group(self, name: str) -> node_pb2.GroupRow | None:
-        """A group as the node to believe has it."""
+        """Return a group's row from the most authoritative reply, or None."""
         best = self.best
         return None if best is None else next((g for g in best.groups if g.name == name), None)
 
     def migration(self, name: str) -> str:
-        """How far the migration of a VM is, or how its last one ended (MigrationState); "" when nobody answers.
+        """Return the MigrationState of a VM's current or last migration, or "" if the VM is unknown.
 
-        How far one under way is, its source alone knows.
+        Only the source node knows the progress of a running migration.
         """
         row = self.group(name)
         if row is None:
@@ -83,7 +84,9 @@ class Snapshot:
         return next((g.migration for g in rows if g.name == name and g.moving_to), row.migration)
 
     def problems(self) -> list[OnlineProblem]:
-        """What is not online now although it should be, and why: groups by their leader, resources by their owners."""
+        """Return the groups (as reported by the leader) and resources (by their owners) that should be online but are
+        not.
+        """
         best, found = self.best, list[OnlineProblem]()
         for row in best.groups if best is not None else ():
             if row.problem:
@@ -94,27 +97,27 @@ class Snapshot:
         return found
 
     def node_name(self, node: int) -> str:
-        """The name of a node, "-" for nobody."""
+        """Return a node's name, or "-" for NO_NODE."""
         return self.definition.node_name(NodeId(node)) if node else "-"
 
     def lun(self, number: int) -> san_pb2.LunRow | None:
-        """A LUN as the array has it."""
+        """Return the array's row for a LUN, or None."""
         return next((row for row in self.luns or () if row.lun == number), None)
 
     def routes(self, node: NodeId) -> list[tuple[str, int, bool]]:
-        """The bus routes a node should have, as (bus, peer, whether it is up): every bus to every peer that is up.
+        """Return (bus, peer, is_up) for each bus and each peer that is up or paused.
 
-        Direct calls stand in for a bus that fails; they are no route of their own here.
+        Direct gRPC calls, which replace a failed bus, are not listed as routes.
         """
-        best, answer = self.best, self.replies.get(node)
-        if best is None or answer is None:
+        best, reply = self.best, self.replies.get(node)
+        if best is None or reply is None:
             return []
-        up = {(route.bus, route.peer) for route in answer.routes if route.up}
+        up = {(route.bus, route.peer) for route in reply.routes if route.up}
         peers = [row.id for row in best.nodes if row.id != node and row.state in ("UP", "PAUSED")]
         return [(bus, peer, (bus, peer) in up) for bus in BUS_NAMES for peer in peers]
 
     def outside(self) -> set[int]:
-        """Nodes that do not belong to the cluster, by their ids."""
+        """Return the ids of the nodes that were evicted or never added."""
         return {row.id for row in self.best.nodes if row.outside} if self.best is not None else set()
 
     def running(self, node: NodeId) -> frozenset[str]:
@@ -129,9 +132,9 @@ class Snapshot:
             view=None if best is None else self._cluster_view(best),
             reports={
                 self.node_name(node): health.NodeReport(
-                    answer.service, self.running(node), frozenset(vm.group for vm in answer.vms if vm.disk_full)
+                    reply.service, self.running(node), frozenset(vm.group for vm in reply.vms if vm.disk_full)
                 )
-                for node, answer in sorted(self.replies.items())
+                for node, reply in sorted(self.replies.items())
             },
             stopped={m.name: m.condition for m in self.members if m.life is not Life.RUNNING},
             array_replies=self.luns is not None,
@@ -161,21 +164,21 @@ def _retry_s(row: node_pb2.GroupRow | node_pb2.ResourceRow) -> float | None:
     return row.retry_in_ms / 1000 if row.HasField("retry_in_ms") else None
 
 
-def _weight(answer: node_pb2.StatusReply) -> tuple[bool, int, bool, int]:
-    leads = answer.leader == answer.node
-    return health.view_rank(quorum=answer.quorum, term=answer.term, leads=leads, commit=answer.commit)
+def _rank(reply: node_pb2.StatusReply) -> tuple[bool, int, bool, int]:
+    leads = reply.leader == reply.node
+    return health.view_rank(quorum=reply.quorum, term=reply.term, leads=leads, commit=reply.commit)
 
 
 def key_text(key: int, shared: bool = False) -> str:
-    """A reservation key as people read it: hexadecimal, and what it says if it is one of ours."""
+    """Format a reservation key in hexadecimal, with its fields if it is an hvcluster key."""
     parts = ReservationKey.decode(key)
     if parts is None:
         return f"{key:016x}"
-    if shared:  # nobody owns the witness or a volume by generation
+    if shared:  # keys on the witness and on shared volumes carry no fencing token
         return f"{key:016x} (node {parts.node})"
-    return f"{key:016x} (generation {parts.generation}, node {parts.node})"
+    return f"{key:016x} (fencing token {parts.generation}, node {parts.node})"
 
 
 def port_text(nexus: san_pb2.ScsiNexus) -> str:
-    """An initiator port as people read it: the path's name, where the array knows it by an ISID that spells that."""
+    """Return the path name of an initiator port, decoding it from the ISID if necessary."""
     return path_of_port(PathName(nexus.port))

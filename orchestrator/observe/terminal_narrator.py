@@ -13,6 +13,7 @@ from orchestrator.safe_output import Styled, echo, rich_console, styled
 
 from .downtime import DowntimeParts
 from .narrator import Narrator
+from .records import with_node_names
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -24,9 +25,8 @@ if TYPE_CHECKING:
 
 MAX_LINE: Final = 150
 INDENT: Final = "   "
-MOST_ROWS: Final = 6
-"""Rows of the array's journal that are shown."""
-_LOUD: Final = {
+MAX_JOURNAL_ROWS: Final = 6
+_COLOURS: Final = {
     "VM_ONLINE": "green",
     "NODE_UNREACHABLE": "yellow",
     "DISK_PREEMPTED": "yellow",
@@ -40,19 +40,19 @@ _LOUD: Final = {
 
 
 class TerminalNarrator(Narrator):
-    """Prints everything as soon as it is told."""
+    """Prints each message immediately."""
 
     def __init__(self) -> None:
         super().__init__()
         self._began_s = time.monotonic()
 
     def chapter(self, title: str) -> None:
-        """A heading, with the time since the beginning."""
+        """Print a heading with the time since the demo started."""
         click.echo()
         echo(styled(f"== {title} ", bold=True), styled(f"[{time.monotonic() - self._began_s:.1f} s]", dim=True))
 
     def announce(self, does: str, expect: str) -> None:
-        """Both as sentences, as wide as the terminal."""
+        """Print the action and the expected result, wrapped to the terminal's width."""
         width = shutil.get_terminal_size((MAX_LINE, 0)).columns
         click.echo(click.wrap_text(does, width, INDENT, INDENT))
         label = f"{INDENT}expect  "
@@ -60,30 +60,32 @@ class TerminalNarrator(Narrator):
         echo(INDENT, styled("expect", fg="cyan"), "  ", wrapped.removeprefix(label))
 
     def note(self, text: str) -> None:
-        """A line."""
+        """Print an indented line."""
         click.echo(f"   {text}")
 
     def check_result(self, passed: bool, text: str) -> None:
-        """A line that begins with whether it held."""
-        verdict = styled("held  ", fg="green") if passed else styled("BROKEN", fg="red", bold=True)
+        """Print the result of a check, prefixed with PASS or FAIL."""
+        verdict = styled("PASS", fg="green") if passed else styled("FAIL", fg="red", bold=True)
         echo("   ", verdict, f"  {text}")
 
     def fact(self, fact: NodeFact, cluster: ClusterDefinition) -> None:
-        """A line as the cluster log has it."""
+        """Print a fact's cluster log message, with node names in place of ids."""
         line = fact.line
-        text = line.line if len(line.line) <= MAX_LINE else line.line[: MAX_LINE - 3] + "..."
-        colour = _LOUD.get(line.kind)
+        text = with_node_names(line.line, cluster)
+        if len(text) > MAX_LINE:
+            text = text[: MAX_LINE - 3] + "..."
+        colour = _COLOURS.get(line.kind)
         self._timed(line.monotonic_us, cluster.node_name(fact.node), styled(text, fg=colour) if colour else text)
 
     def action(self, text: str) -> None:
-        """A line among the facts."""
+        """Print an action in the timeline of facts."""
         self._timed(self.now_us(), "hvc", text)
 
-    def _timed(self, at_us: int, who: str, text: str) -> None:
-        echo(f"   {self.elapsed_s(at_us):+8.3f} s  {who:<9} ", text)
+    def _timed(self, at_us: int, source: str, text: str) -> None:
+        echo(f"   {self.elapsed_s(at_us):+8.3f} s  {source:<9} ", text)
 
     def downtime(self, parts: DowntimeParts, explained: Mapping[str, str]) -> None:
-        """A bar for each part."""
+        """Print a bar for each phase."""
         total = sum(value for _, value in parts.steps() if value is not None) or 1.0
         for name, value in parts.steps():
             if value is None:
@@ -93,33 +95,33 @@ class TerminalNarrator(Narrator):
             self.note(f"{name:<12}{value * 1000:8.0f} ms  {bar:<40}  {explained.get(name, '')}")
 
     def journal(self, lines: Iterable[str]) -> None:
-        """The first rows."""
+        """Print the first MAX_JOURNAL_ROWS rows."""
         rows = list(lines)
-        for row in rows[:MOST_ROWS]:
+        for row in rows[:MAX_JOURNAL_ROWS]:
             echo(styled("   array  ", dim=True), row)
-        if len(rows) > MOST_ROWS:
-            self.note(f"... and {len(rows) - MOST_ROWS} more")
+        if len(rows) > MAX_JOURNAL_ROWS:
+            self.note(f"... and {len(rows) - MAX_JOURNAL_ROWS} more")
 
-    def show(self, drawn: RenderableType) -> None:
-        """Something with lines of its own, as wide as the terminal; in a file as wide as it needs to be."""
+    def show(self, renderable: RenderableType) -> None:
+        """Print a rich renderable, at the terminal's width or at MAX_LINE if the output is redirected."""
         from rich.padding import Padding
 
         console = rich_console()
         if not console.is_terminal:
             console.width = MAX_LINE
         with console.capture() as captured:
-            console.print(Padding(drawn, (0, 0, 0, 3), expand=False))
+            console.print(Padding(renderable, (0, 0, 0, 3), expand=False))
         for line in captured.get().splitlines():
             echo(Styled(line.rstrip()))
 
     def end(self) -> bool:
-        """The last words; True if every promise held."""
+        """Print the summary. Return True if all checks passed."""
         click.echo()
         seconds = time.monotonic() - self._began_s
         if self.failures:
-            echo(styled(f"{len(self.failures)} promise(s) did not hold:", fg="red", bold=True))
+            echo(styled(f"Failed checks ({len(self.failures)}):", fg="red", bold=True))
             for text in self.failures:
                 click.echo(f"   {text}")
             return False
-        echo(styled(f"Every promise held. [{seconds:.1f} s]", fg="green", bold=True))
+        echo(styled(f"All checks passed. [{seconds:.1f} s]", fg="green", bold=True))
         return True

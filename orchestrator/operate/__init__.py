@@ -1,1 +1,1 @@
-"""What an operator does to a running lab, faults included, in as many requests as it takes."""
+"""Operations on a running lab, including fault injection. The CLI and the API both call these functions."""

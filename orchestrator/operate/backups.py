@@ -26,8 +26,6 @@ MAX_BYTES: Final = 16 << 20
 
 @dataclass(frozen=True, slots=True)
 class GroupSettings:
-    """What somebody has set for a group."""
-
     name: str
     policy: Policy
     preferred: tuple[NodeId, ...]
@@ -52,14 +50,14 @@ class Backup:
 
 @dataclass(frozen=True, slots=True)
 class RestoreStep:
-    """One difference, in words, and the request that ends it."""
+    """A request that restores one setting, and its description."""
 
     text: str
     request: node_pb2.OperatorRequest
 
 
 def backup_of(status: node_pb2.StatusReply, properties: Properties) -> Backup:
-    """The settings that a node tells of. Raises canonical_json.Malformed for what only a newer version can read."""
+    """Return the settings in a status reply. Raises canonical_json.Malformed for a policy from a newer version."""
     groups = tuple(
         GroupSettings(
             row.name,
@@ -90,45 +88,45 @@ def backup_of(status: node_pb2.StatusReply, properties: Properties) -> Backup:
 
 
 def save(path: Path, backup: Backup) -> None:
-    """Write the file; one that is there already is kept. Raises Failure."""
+    """Write a backup to a new file. Raises Failure if the file exists or cannot be written."""
     try:
         with path.open("xb") as file:
             file.write(canonical_json.dump(backup) + b"\n")
     except FileExistsError:
-        raise Failure(Exit.REFUSED, f"{path} is there already", "name another file") from None
+        raise Failure(Exit.REFUSED, f"{path} already exists", "choose another file name") from None
     except OSError as error:
-        raise Failure(Exit.REFUSED, f"{path} cannot be written: {error.strerror}") from None
+        raise Failure(Exit.REFUSED, f"cannot write {path}: {error.strerror}") from None
 
 
 def load(path: Path) -> Backup:
-    """Read the file. Raises Failure."""
+    """Read a backup. Raises Failure if the file is unreadable or invalid."""
     try:
         with path.open("rb") as file:
             data = file.read(MAX_BYTES + 1)
     except OSError as error:
-        raise Failure(Exit.NOT_FOUND, f"{path} cannot be read: {error.strerror}") from None
+        raise Failure(Exit.NOT_FOUND, f"cannot read {path}: {error.strerror}") from None
     try:
         backup = canonical_json.load(Backup, data)
     except canonical_json.Malformed as error:
         raise Failure(
-            Exit.USAGE, f"{path} is no backup of a cluster: {error}", "make one with `hvc checkpoint settings`"
+            Exit.USAGE, f"{path} is not a cluster backup: {error}", "make one with `hvc checkpoint settings`"
         ) from None
     if backup.form != FORM:
-        raise Failure(Exit.USAGE, f"{path} is a backup of form {backup.form}, and not {FORM}")
+        raise Failure(Exit.USAGE, f"{path} has backup format {backup.form}; this version reads format {FORM}")
     return backup
 
 
 def differences(backup: Backup, now: Backup) -> list[RestoreStep]:
-    """What has to be asked for so that `now` is as it was, in an order in which no step hinders a later one.
+    """Return the steps that turn `now` into `backup`, ordered so that no step blocks a later one.
 
-    Raises Failure for a backup of another cluster, or of groups that are not there any more.
+    Raises Failure if the backup is from another cluster or contains a group that no longer exists.
     """
     if backup.cluster_id != now.cluster_id:
-        text = f"the backup is of cluster {backup.cluster} ({backup.cluster_id}), and this is {now.cluster}"
-        raise Failure(Exit.REFUSED, f"{text} ({now.cluster_id})", "settings of one cluster are not those of another")
+        text = f"the backup is from cluster {backup.cluster} ({backup.cluster_id}), but this is {now.cluster}"
+        raise Failure(Exit.REFUSED, f"{text} ({now.cluster_id})", "use a backup of this cluster")
     missing = {each.name for each in backup.groups} - {each.name for each in now.groups}
     if missing:
-        raise Failure(Exit.REFUSED, f"{min(missing)} is not a group of this cluster any more", "see `hvc status`")
+        raise Failure(Exit.REFUSED, f"group {min(missing)} is in the backup but no longer exists", "see `hvc status`")
     return [
         *_properties(backup, now), *_rules(backup, now), *_groups(backup, now), *_votes(backup, now),
         *_states(backup, now),
@@ -136,8 +134,9 @@ def differences(backup: Backup, now: Backup) -> list[RestoreStep]:
 
 
 async def restore(observer: Observer, backup: Backup, progress: Callable[[str], None]) -> int:
-    """Put the settings back; how many steps that took. Raises Failure at the first that is refused, and names what is
-    left.
+    """Restore the settings and return the number of steps.
+
+    Raises Failure at the first step that fails; the message lists the remaining steps.
     """
     steps = differences(backup, await current(observer))
     for at, step in enumerate(steps):
@@ -146,30 +145,29 @@ async def restore(observer: Observer, backup: Backup, progress: Callable[[str], 
         except Failure as error:
             left = "; ".join(each.text for each in steps[at:][:3])
             text = f"{error.text}; not restored ({len(steps) - at} of {len(steps)}): {left}"
-            raise Failure(error.status, text, error.remedy or "mend that, and restore again") from None
+            raise Failure(error.status, text, error.remedy or "fix the problem and restore again") from None
         progress(step.text)
     return len(steps)
 
 
 async def current(observer: Observer) -> Backup:
-    """The settings now, as the node to believe has them. Raises Failure."""
+    """Return the cluster's current settings. Raises Failure if no node with quorum responds."""
     snapshot = await observer.snapshot()
     best = snapshot.best
     if best is None or not best.quorum:
-        raise Failure(Exit.UNREACHABLE, "no node with quorum answers", "see `hvc status`")
+        raise Failure(Exit.UNREACHABLE, "no node with quorum is responding", "see `hvc status`")
     return backup_of(best, properties_of(snapshot))
 
 
 def _properties(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
-    """Steps for the properties that may change while the cluster runs."""
     for name, value in backup.changes:
         if dict(now.changes).get(name) != value:
             wanted = node_pb2.SetClusterPropertyRequest(name=name, value=value)
-            yield RestoreStep(f"{name} is {value}", node_pb2.OperatorRequest(set_cluster_property=wanted))
+            yield RestoreStep(f"set {name} to {value}", node_pb2.OperatorRequest(set_cluster_property=wanted))
 
 
-def _level(said: str) -> FaultDomain:
-    return FaultDomain(said) if said else FaultDomain.SITE
+def _level(name: str) -> FaultDomain:
+    return FaultDomain(name) if name else FaultDomain.SITE
 
 
 def _rules(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
@@ -177,41 +175,43 @@ def _rules(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
     for rule in now.rules:
         if rule.name not in wanted:
             request = node_pb2.RemoveAffinityRuleRequest(name=rule.name)
-            yield RestoreStep(f"rule {rule.name} is removed", node_pb2.OperatorRequest(remove_affinity_rule=request))
+            yield RestoreStep(f"remove rule {rule.name}", node_pb2.OperatorRequest(remove_affinity_rule=request))
     for rule in backup.rules:
         if rule not in now.rules:
             row = node_pb2.AffinityRuleRow(
                 name=rule.name, kind=rule.kind.value, groups=rule.groups, soft=rule.soft, level=rule.level.value
             )
             request_ = node_pb2.SetAffinityRuleRequest(rule=row)
-            yield RestoreStep(f"rule {rule.name} is as it was", node_pb2.OperatorRequest(set_affinity_rule=request_))
+            yield RestoreStep(f"restore rule {rule.name}", node_pb2.OperatorRequest(set_affinity_rule=request_))
 
 
 def _groups(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
-    there = {each.name: each for each in now.groups}
-    for was in backup.groups:
-        each = there[was.name]
-        if (was.policy, was.preferred, was.possible) != (each.policy, each.preferred, each.possible):
+    by_name = {each.name: each for each in now.groups}
+    for saved in backup.groups:
+        each = by_name[saved.name]
+        if (saved.policy, saved.preferred, saved.possible) != (each.policy, each.preferred, each.possible):
             request = node_pb2.SetGroupRequest(
-                group=was.name,
-                policy=canonical_json.dump(was.policy).decode(),
-                preferred=was.preferred,
-                possible=was.possible,
+                group=saved.name,
+                policy=canonical_json.dump(saved.policy).decode(),
+                preferred=saved.preferred,
+                possible=saved.possible,
             )
-            yield RestoreStep(f"the policy of {was.name} is as it was", node_pb2.OperatorRequest(set_group=request))
+            yield RestoreStep(f"restore the policy of {saved.name}", node_pb2.OperatorRequest(set_group=request))
 
 
 def _votes(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
-    """Votes are given before they are taken away."""
-    given, taken = set(backup.voters) - set(now.voters), set(now.voters) - set(backup.voters)
+    """Yield the steps that add votes before those that remove votes, to protect quorum."""
+    added, removed = set(backup.voters) - set(now.voters), set(now.voters) - set(backup.voters)
     if backup.disk_only != now.disk_only or (backup.witness and not now.witness):
-        text = "the disk has the only vote" if backup.disk_only else "the witness is used"
+        text = "switch to Disk Only quorum" if backup.disk_only else "use the witness"
         yield RestoreStep(text, _quorum(True, only=backup.disk_only))
-    for node, weight in (*((node, 1) for node in sorted(given)), *((node, 0) for node in sorted(taken))):
+    for node, weight in (*((node, 1) for node in sorted(added)), *((node, 0) for node in sorted(removed))):
         request = node_pb2.SetNodeWeightRequest(node=node, weight=weight)
-        yield RestoreStep(f"NodeWeight of node {node} is {weight}", node_pb2.OperatorRequest(set_node_weight=request))
+        yield RestoreStep(
+            f"set NodeWeight of node {node} to {weight}", node_pb2.OperatorRequest(set_node_weight=request)
+        )
     if now.witness and not backup.witness:
-        yield RestoreStep("the witness is given up", _quorum(False))
+        yield RestoreStep("remove the witness", _quorum(False))
 
 
 def _quorum(used: bool, *, only: bool = False) -> node_pb2.OperatorRequest:
@@ -220,8 +220,8 @@ def _quorum(used: bool, *, only: bool = False) -> node_pb2.OperatorRequest:
 
 def _states(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
     online = {each.name: each.online for each in now.groups}
-    for was in backup.groups:
-        if was.online != online[was.name]:
-            request = node_pb2.SetGroupOnlineRequest(group=was.name, online=was.online)
-            state = "online" if was.online else "offline"
-            yield RestoreStep(f"{was.name} is {state}", node_pb2.OperatorRequest(set_group_online=request))
+    for saved in backup.groups:
+        if saved.online != online[saved.name]:
+            request = node_pb2.SetGroupOnlineRequest(group=saved.name, online=saved.online)
+            text = f"bring {saved.name} online" if saved.online else f"take {saved.name} offline"
+            yield RestoreStep(text, node_pb2.OperatorRequest(set_group_online=request))

@@ -1,7 +1,4 @@
-"""What comes of an operation: a sentence for people, and the command that they need next.
-
-Also the words for what operations are about; each annotation says what may be written there.
-"""
+"""The result type and the shared parameter types of operations. The API publishes the annotations as descriptions."""
 
 from __future__ import annotations
 
@@ -9,30 +6,30 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Annotated, TypeAlias
 
-Node: TypeAlias = Annotated[str, "A node: its name in any case, or its number."]
-Vm: TypeAlias = Annotated[str, "A VM, in any case."]
-Group: TypeAlias = Annotated[str, "A VM or another group, in any case."]
+Node: TypeAlias = Annotated[str, "A node's name (case-insensitive) or id."]
+Vm: TypeAlias = Annotated[str, "A VM's name (case-insensitive)."]
+Group: TypeAlias = Annotated[str, "The name of a VM or another group (case-insensitive)."]
 Wait: TypeAlias = Annotated[
-    float | None, "Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when done."
+    float | None, "Seconds to wait for completion. 0: return once the operation has started. null: wait until it ends."
 ]
 
 Progress = Callable[[str], None]
-"""Is given a sentence for each step of something that takes a while."""
+"""A callback that receives a message for each step of a long operation."""
 
 
 def no_progress(_: str) -> None:
-    """Tell nobody."""
+    """Discard a progress message."""
 
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """`text`: what was done. `then`: what people do next, or have to know; `command`: how, where `hvc` does it."""
+    """An operation's result. `text` describes it, `then` suggests a next step, and `command` performs that step."""
 
     text: str
     then: str = ""
     command: str = ""
 
     def line(self, options: str = "") -> str:
-        """All of it in a line. `options`: what the command needs to reach the same lab, with a space before it."""
+        """Return the result as one line. `options` is appended to the command, for example " --lab NAME"."""
         after = f"{self.then}: {self.command}{options}" if self.command else self.then
         return f"{self.text}; {after}" if after else self.text

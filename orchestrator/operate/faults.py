@@ -1,7 +1,6 @@
-"""Breaks a lab on purpose, and mends it.
+"""Inject and repair faults: kill, freeze, stop and start processes, cut and heal links, and break VMs.
 
-Looks up every name first, then asks the driver. Every refusal says how to go on. What becomes of a fault is seen by
-`orchestrator.observe.observer`. All functions raise Failure.
+Every function resolves all names before it changes anything, and raises Failure with a remedy if it cannot proceed.
 """
 
 from __future__ import annotations
@@ -23,52 +22,52 @@ if TYPE_CHECKING:
     from model.cluster.vocabulary import NodeId
     from orchestrator.observe.observer import Observer
 
-Process: TypeAlias = Annotated[str, "A node (its name or number), san, witness, bus-A, bus-B or switch; any case."]
-Wires: TypeAlias = Annotated[
-    Sequence[str], "Of bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME and witness."
+Process: TypeAlias = Annotated[str, "A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive)."]
+Links: TypeAlias = Annotated[
+    Sequence[str], "Links: bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness."
 ]
 Fault: TypeAlias = Annotated[
     str, "crash, hang, application, disk-full, os-corruption, app-corruption, virus or service:NAME."
 ]
 
-_HOW: Final = {
-    How.FORCE_QUORUM: " with forced quorum: its database is the cluster's from now on",
-    How.IGNORE_PERSISTENT_STATE: ": if the cluster forms with it, groups stay offline until `hvc online` wants them",
-    How.PREVENT_QUORUM: " with prevented quorum: it joins the cluster that it finds",
+_START_NOTES: Final = {
+    How.FORCE_QUORUM: " with forced quorum: its copy of the database is now authoritative",
+    How.IGNORE_PERSISTENT_STATE: ": if it forms the cluster, groups stay offline until you run `hvc online`",
+    How.PREVENT_QUORUM: " with quorum prevented: it can only join an existing cluster",
 }
 
 STOP_S: Final = 60.0
-"""A drain moves every VM of the node, each with its boot."""
+"""Long enough to drain the node, including a boot of each VM."""
 
 
 async def kill(driver: Driver, name: Process) -> Done:
-    """Kill a process at once, as a power cut would (SIGKILL)."""
+    """Kill a process with SIGKILL, like a power failure."""
     from .guest_lab import GuestLab
 
     found = await member(driver, name)
     if found.life is Life.DEAD:
-        raise Failure(Exit.REFUSED, f"{found.name} is dead already", f"start it with `hvc start {found.name}`")
+        raise Failure(Exit.REFUSED, f"{found.name} is already dead", f"start it with `hvc start {found.name}`")
     await driver.kill(found.name)
     text = f"{found.name} killed" + (f" (pid {found.pid})" if found.pid else "")
     if isinstance(driver, GuestLab) and found.role is Role.NODE:
-        return Done(text, f"that is a crash of its VM, which lab {driver.hosts.directory.name} restarts")
+        return Done(text, f"this crashes its VM, which lab {driver.hosts.directory.name} will restart")
     return Done(text, "start it again", f"hvc start {found.name}")
 
 
 async def start(driver: Driver, name: Process, mode: How = How.NORMAL) -> Done:
-    """Start a dead process again, and return when it serves."""
+    """Start a dead process and wait until it accepts requests."""
     found = await member(driver, name)
     if mode is not How.NORMAL and found.role is not Role.NODE:
-        raise Failure(Exit.USAGE, f"{found.name} is no node", f"start it without {mode.value[0]}")
+        raise Failure(Exit.USAGE, f"{found.name} is not a node", f"start it without {mode.value[0]}")
     if found.life is not Life.DEAD:
-        remedy = f"let it go on with `hvc thaw {found.name}`" if found.life is Life.FROZEN else "see `hvc status`"
-        raise Failure(Exit.REFUSED, f"{found.name} is {found.life.value} already", remedy)
+        remedy = f"resume it with `hvc thaw {found.name}`" if found.life is Life.FROZEN else "see `hvc status`"
+        raise Failure(Exit.REFUSED, f"{found.name} is already {found.life.value}", remedy)
     await driver.start(found.name, mode)
-    return Done(f"{found.name} started{_HOW.get(mode, '')}")
+    return Done(f"{found.name} started{_START_NOTES.get(mode, '')}")
 
 
 async def clear_quarantine(observer: Observer, name: Node, mode: How = How.NORMAL) -> Done:
-    """Let a quarantined node join the cluster; it is started if it is dead."""
+    """Clear a node's quarantine so that it can rejoin. Start the node if it is dead."""
     from hvcluster.v1 import node_pb2
 
     found = await member(observer.driver, name, Role.NODE)
@@ -80,16 +79,16 @@ async def clear_quarantine(observer: Observer, name: Node, mode: How = How.NORMA
 
 
 async def freeze(driver: Driver, name: Process) -> Done:
-    """Freeze a process in its tracks, as a stalled machine would be (SIGSTOP)."""
+    """Freeze a process with SIGSTOP, like a stalled machine."""
     found = await member(driver, name)
     if found.life is not Life.RUNNING:
         raise Failure(Exit.REFUSED, f"{found.name} is {found.life.value}", "only a running process can be frozen")
     await driver.freeze(found.name)
-    return Done(f"{found.name} frozen", "let it go on", f"hvc thaw {found.name}")
+    return Done(f"{found.name} frozen", "resume it", f"hvc thaw {found.name}")
 
 
 async def thaw(driver: Driver, name: Process) -> Done:
-    """Let a frozen process go on (SIGCONT)."""
+    """Resume a frozen process with SIGCONT."""
     found = await member(driver, name)
     if found.life is not Life.FROZEN:
         raise Failure(Exit.REFUSED, f"{found.name} is {found.life.value}", "only a frozen process can be thawed")
@@ -98,42 +97,42 @@ async def thaw(driver: Driver, name: Process) -> Done:
 
 
 async def wipe(driver: Driver, name: Node) -> Done:
-    """Empty the disk of a dead node: its saved state is gone, and it joins as a new one."""
+    """Erase the store of a dead node. It rejoins as a new node when it is started."""
     found = await member(driver, name, Role.NODE)
     await driver.wipe(found.name)
     return Done(f"{found.name} has an empty disk", "start it", f"hvc start {found.name}")
 
 
 async def stop(observer: Observer, name: Node) -> Done:
-    """Stop a node politely: its VMs move to other nodes first."""
+    """Stop a node gracefully, after moving its VMs to other nodes."""
     found = await leave(observer, name)
     best = (await observer.snapshot()).best
     if best is None or not best.quorum:
         return Done(f"{found.name} stopped; the cluster has no quorum")
     left = [group.name for group in best.groups if group.owner == found.node]
-    what = f"nobody could take {', '.join(left)}: offline" if left else "its VMs have moved"
-    return Done(f"{found.name} stopped; {what}")
+    detail = f"offline because no other node could take over: {', '.join(left)}" if left else "its VMs have moved"
+    return Done(f"{found.name} stopped; {detail}")
 
 
 async def shutdown(observer: Observer, name: Node) -> Done:
-    """Shut a host down: its VMs are migrated first or, without drain_on_shutdown, saved; then its process ends."""
+    """Shut down a host. Its VMs are migrated first, or saved if drain_on_shutdown is off."""
     return Done(f"{(await leave(observer, name, shutdown=True)).name} is shut down")
 
 
 async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shutdown: bool = False) -> Member:
-    """Have the cluster service of a node leave, and end its process. Raises Failure.
+    """Stop a node's cluster service gracefully, then end its process. Raises Failure.
 
-    `via`: the node that is asked instead of itself. `shutdown`: its host shuts down. Without quorum there is nothing to
-    move, and nobody is asked.
+    `via` is the node that receives the request (default: the node itself). `shutdown` applies the host shutdown policy.
+    If there is no quorum and the node runs no VM, the process is ended without a request.
     """
     from hvcluster.v1 import node_pb2
 
     found = await member(observer.driver, name, Role.NODE)
     if found.life is not Life.RUNNING:
-        raise Failure(Exit.REFUSED, f"{found.name} is {found.life.value}", f"see `hvc start {found.name}`")
+        raise Failure(Exit.REFUSED, f"{found.name} is {found.life.value}", "only a running node can be stopped")
     before = await observer.snapshot()
-    answer = before.replies.get(found.node)
-    if not before.quorum and answer is not None and not any(vm.phase == "RUNNING" for vm in answer.vms):
+    reply = before.replies.get(found.node)
+    if not before.quorum and reply is not None and not any(vm.phase == "RUNNING" for vm in reply.vms):
         await observer.driver.end(found.name, found.pid or 0)
         return found
     request = node_pb2.OperatorRequest(stop_node=node_pb2.StopNodeRequest(node=found.node, shutdown=shutdown))
@@ -141,66 +140,66 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
     loop = asyncio.get_running_loop()
     end = loop.time() + STOP_S
     while loop.time() < end:
-        answer = (await observer.snapshot()).replies.get(found.node)
+        reply = (await observer.snapshot()).replies.get(found.node)
         now = await member(observer.driver, found.name)
-        if now.life is Life.DEAD or now.pid != found.pid:  # a guest node is back as soon as its VM is
+        if now.life is Life.DEAD or now.pid != found.pid:  # a guest node restarts together with its VM
             return found
-        if answer is not None and answer.service == "STOPPED":
+        if reply is not None and reply.service == "STOPPED":
             await observer.driver.end(found.name, found.pid or 0)
             return found
         await asyncio.sleep(0.05)
     raise Failure(Exit.TIMEOUT, f"{found.name} did not stop within {STOP_S:g} s", f"force it: `hvc kill {found.name}`")
 
 
-async def cut(driver: Driver, name: Node, links: Wires, direction: Way = Way.BOTH) -> Done:
-    """Cut a node from wires. `out` loses what it sends, `in` what is sent to it."""
+async def cut(driver: Driver, name: Node, links: Links, direction: Way = Way.BOTH) -> Done:
+    """Cut links of a node. The direction `out` drops what it sends, and `in` drops what it receives."""
     found = await member(driver, name, Role.NODE)
     for wire in [await parse_link(driver, text, direction) for text in links]:
         await driver.cut(found.name, wire)
     suffix = "" if direction is Way.BOTH else f" ({direction.value})"
-    return Done(f"{found.name} cut from {', '.join(links)}{suffix}", "mend it", f"hvc heal {found.name}")
+    return Done(f"{found.name} cut from {', '.join(links)}{suffix}", "repair it", f"hvc heal {found.name}")
 
 
-async def heal(driver: Driver, name: Node, links: Wires = ()) -> Done:
-    """Heal wires of a node; all of them when none is named."""
+async def heal(driver: Driver, name: Node, links: Links = ()) -> Done:
+    """Heal the given links of a node, or all of them if none is given."""
     found = await member(driver, name, Role.NODE)
     for wire in [await parse_link(driver, text) for text in links] or (None,):
         await driver.heal(found.name, wire)
-    return Done(f"{found.name} healed: {', '.join(links) or 'every wire'}")
+    return Done(f"{found.name} healed: {', '.join(links) or 'all links'}")
 
 
 async def break_vm(observer: Observer, vm: Vm, fault: Fault = "crash") -> Done:
-    """Break a VM; its policy says what the cluster makes of it.
+    """Inject a fault into a VM. The VM's policy determines fault the cluster reacts.
 
-    A restart of the VM mends it, unless it is on its disk (`os-corruption`, `app-corruption`, `virus`): that goes with
-    it to every node, and only a restored disk mends it. `service:NAME`: that service in it fails.
+    A restart clears most faults. Faults on the disk (`os-corruption`, `app-corruption`, `virus`) follow the VM to every
+    node until the disk is restored. `service:NAME` fails one service inside the VM.
     """
     snapshot = await observer.snapshot()
     names = [group.name for group in observer.driver.definition.groups if not group.resources]
     group = snapshot.group(find("VM", vm, names))
     if group is None:
-        raise Failure(Exit.UNREACHABLE, "no node answers", "see `hvc status`")
+        raise Failure(Exit.UNREACHABLE, "no node is responding", "see `hvc status`")
     if group.state in ("OFFLINE", "FAILED"):
-        said = "has failed" if group.state == "FAILED" else "is offline"
-        raise Failure(Exit.REFUSED, f"{group.name} {said}", f"bring it online first: `hvc online {group.name}`")
+        state = "has failed" if group.state == "FAILED" else "is offline"
+        raise Failure(Exit.REFUSED, f"{group.name} {state}", f"bring it online first: `hvc online {group.name}`")
     found = await break_on(observer.driver, snapshot.node_name(group.owner), group.name, fault)
     return Done(f"{group.name} on {found.name}: {fault}")
 
 
 async def break_on(driver: Driver, name: str, vm: str, how: str) -> Member:
-    """Break a VM on the node that runs it; without a `vm`, what runs there for all of them. Raises Failure."""
+    """Inject a fault into a VM on node `name`, or into the service shared by its VMs if `vm` is "". Raises Failure."""
     found = await member(driver, name, Role.NODE)
     address = (await driver.addresses()).nodes.get(found.node)
     if address is None:
-        raise Failure(Exit.UNREACHABLE, f"{found.name} cannot be asked now", f"is it up? `hvc start {found.name}`")
+        raise Failure(Exit.UNREACHABLE, f"{found.name} is unreachable", f"start it: `hvc start {found.name}`")
     await chaos.break_vm(address, found.name, vm, how)
     return found
 
 
 async def parse_link(driver: Driver, text: str, way: Way = Way.BOTH) -> Cut:
-    """`bus`, `bus:A`, `peers`, `peers:HyperV-2`, `array`, `array:A` as a Cut. Raises Failure USAGE or NOT_FOUND."""
-    word, _, name = text.partition(":")
-    words = {
+    """Parse a link such as `bus:A`, `peers:HyperV-2` or `array`. Raises Failure USAGE or NOT_FOUND."""
+    kind, _, name = text.partition(":")
+    kinds = {
         "bus": Wire.BUS,
         "buses": Wire.BUS,
         "peer": Wire.PEERS,
@@ -210,27 +209,16 @@ async def parse_link(driver: Driver, text: str, way: Way = Way.BOTH) -> Cut:
         "witness": Wire.WITNESS,
         "network": Wire.NETWORK,
     }
-    wire = words.get(word.lower())
+    wire = kinds.get(kind.lower())
     if wire is None:
-        remedy = (
-            suggest(word, words) or "bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness"
-        )
-        raise Failure(Exit.USAGE, f"{text!r} is no wire", remedy)
+        remedy = suggest(kind, kinds) or "use bus[:A], peers[:NODE], array[:PATH], network[:NAME] or witness"
+        raise Failure(Exit.USAGE, f"unknown link {text!r}", remedy)
     if wire is Wire.BUS and name:
-        name = _one_of("bus", name, BUS_NAMES)
+        name = find("bus", name, BUS_NAMES)
     if wire is Wire.ARRAY and name:
-        name = _one_of("path", name, tuple(driver.definition.paths))
+        name = find("path", name, tuple(driver.definition.paths))
     if wire is Wire.NETWORK and name:
-        name = _one_of("network", name, driver.definition.networks)
+        name = find("network", name, driver.definition.networks)
     if wire is Wire.PEERS and name:
         name = str((await member(driver, name, Role.NODE)).node)
     return Cut(wire, name, way)
-
-
-def _one_of(what: str, name: str, known: tuple[str, ...]) -> str:
-    for candidate in known:
-        if candidate.lower() == name.lower():
-            return candidate
-    raise Failure(
-        Exit.NOT_FOUND, f"there is no {what} {name!r}", suggest(name, known) or f"there are {', '.join(known)}"
-    )

@@ -1,6 +1,6 @@
-"""Moves groups, takes them offline and online, and lets their resources fail: what the cluster does when it is asked.
+"""Move groups, take them offline, bring them online, and fail their resources.
 
-Finds what is meant, asks, and says what came of it. All functions raise Failure.
+All operations raise Failure if a name is unknown or the cluster refuses the request.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ from orchestrator.observe.records import with_node_names
 from orchestrator.observe.snapshot import Snapshot
 
 from .done import Done, Group, Node, Progress, Vm, Wait, no_progress
-from .requests import answered, group_under_way, resource_under_way
+from .requests import group_change_started, resource_change_started, wait_for_reply
 from .vm import bring_online
 
 MoveType: TypeAlias = Literal["live", "quick", "shutdown", "shutdown-force", "turn-off", "offline-action"]
 PROGRESS_S: Final = 0.1
-"""Seconds between two looks at a migration that somebody waits for."""
+"""The polling interval for migration progress."""
 _MIGRATION: Final = {
     "SETUP": "setting up",
     "DATA_TRANSFER": "copying memory",
-    "MOVE": "paused for the last of it",
+    "MOVE": "paused for the final transfer",
 }
 
 
 def group_name(definition: ClusterDefinition, name: str) -> str:
-    """The group that is meant. Raises Failure."""
+    """Return the name of the group that matches `name`, ignoring case. Raises Failure NOT_FOUND."""
     return find("VM", name, (group.name for group in definition.groups))
 
 
@@ -52,10 +52,11 @@ async def move(
     wait_s: Wait = None,
     progress: Progress = no_progress,
 ) -> Done:
-    """Move a VM to another node, the best if none is named.
+    """Move a VM to another node; by default, to the best available one.
 
-    live: its memory travels while it runs; quick: it is saved and goes on there; after the others it boots.
-    offline-action: as its policy says. VMs that an affinity rule keeps with it go along, and the answer names them.
+    `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target. `offline-action`
+    follows the VM's policy. The other types reboot the VM. VMs tied to it by an affinity rule move too, and are listed
+    in the result.
     """
     driver = observer.driver
     name = group_name(driver.definition, vm)
@@ -63,58 +64,58 @@ async def move(
     before = (await observer.snapshot()).group(name) or node_pb2.GroupRow()
     how = _by_offline_action(before) if type == "offline-action" else type
 
-    def under_way(snapshot: Snapshot) -> bool:
+    def has_started(snapshot: Snapshot) -> bool:
         row = snapshot.group(name)
         return row is not None and (row.moving_to not in (0, before.moving_to) or row.generation > before.generation)
 
     wanted = node_pb2.MoveGroupRequest(group=name, target=node, type=how, ignore_locked=ignore_locked)
-    asking = observer.request(node_pb2.OperatorRequest(move_group=wanted))
-    showing = asyncio.create_task(_show_migration(observer, name, progress), name="progress")
+    pending = observer.request(node_pb2.OperatorRequest(move_group=wanted))
+    reporter = asyncio.create_task(_report_migration(observer, name, progress), name="progress")
     try:
-        text = await answered(observer, asking, wait_s, under_way)
+        text = await wait_for_reply(observer, pending, wait_s, has_started)
     finally:
-        showing.cancel()
-        await asyncio.wait((showing,))
+        reporter.cancel()
+        await asyncio.wait((reporter,))
     snapshot = await observer.snapshot()
     row = snapshot.group(name)
     if row is None:
         return Done(text or "done")
     if text is None and row.moving_to:
-        return Done(f"{name} is on its way to {snapshot.node_name(row.moving_to)}; see `hvc get group {name}`")
-    said = f"{name} is {row.state.lower()} on {snapshot.node_name(row.owner)}, generation {row.generation}"
-    along = (text or "").partition("; ")[2]  # who was moved with it, and for which rule
-    return Done("; ".join(filter(None, (said, with_node_names(along, driver.definition)))))
+        return Done(f"{name} is moving to {snapshot.node_name(row.moving_to)}; see `hvc get group {name}`")
+    message = f"{name} is {row.state.lower()} on {snapshot.node_name(row.owner)}, fencing token {row.generation}"
+    companions = (text or "").partition("; ")[2]  # the groups that moved with it, and the affinity rule
+    return Done("; ".join(filter(None, (message, with_node_names(companions, driver.definition)))))
 
 
 def _by_offline_action(row: node_pb2.GroupRow) -> str:
-    """How a VM moves that is taken offline as its policy says, and brought online again elsewhere."""
+    """Return the move type that corresponds to the VM's OfflineAction."""
     action = canonical_json.load(Policy, row.policy.encode()).offline_action if row.policy else Policy().offline_action
     return next(name for name, kind in MOVE_KINDS.items() if kind is MoveKind(action))
 
 
-async def _show_migration(observer: Observer, vm: str, progress: Progress) -> None:
-    """Say how far the migration of a VM is, as often as that changes."""
-    said = ""
+async def _report_migration(observer: Observer, vm: str, progress: Progress) -> None:
+    """Report each new phase of a VM's migration until cancelled."""
+    message = ""
     while True:
         with contextlib.suppress(Failure):
             snapshot = await observer.snapshot()
             group = snapshot.group(vm)
             queued = group is not None and group.queued
             now = "queued for move" if queued else _MIGRATION.get(snapshot.migration(vm), "")
-            if now and now != said:
+            if now and now != message:
                 progress(f"{vm}: {now}")
-            said = now or said
+            message = now or message
         await asyncio.sleep(PROGRESS_S)
 
 
 async def cancel_move(observer: Observer, vm: Vm) -> Done:
-    """End a live migration that is under way or queued; the VM stays where it is."""
+    """Cancel a running or queued live migration. The VM stays on its current node."""
     request = node_pb2.CancelMoveRequest(group=group_name(observer.driver.definition, vm))
     return Done((await observer.request(node_pb2.OperatorRequest(cancel_move=request))).text)
 
 
 async def move_volume(observer: Observer, volume: str, to: Node | None = None) -> Done:
-    """Let another node coordinate a shared volume, the best if none is named; its VMs notice nothing."""
+    """Move the coordinator role of a shared volume to another node, without interrupting its VMs."""
     driver = observer.driver
     name = find("shared volume", volume, (each.name for each in driver.definition.volumes))
     node = 0 if to is None else (await member(driver, to, Role.NODE)).node
@@ -125,19 +126,19 @@ async def move_volume(observer: Observer, volume: str, to: Node | None = None) -
 
 
 def resource_names(definition: ClusterDefinition) -> list[str]:
-    """The resources of all roles, their disks left out."""
+    """Return the resource names of all roles, excluding their disks."""
     return [each.name for group in definition.groups for each in group.resources]
 
 
 def known_resource(name: str, snapshot: Snapshot) -> dict[str, str]:
-    """The resource that is meant, of those that `hvc get resource` lists, with its columns there. Raises Failure."""
+    """Return the Name, OwnerGroup and ResourceType of a resource. Raises Failure if it is unknown or the witness."""
     if snapshot.best is None:
-        raise Failure(Exit.UNREACHABLE, "no node answers", "start one with `hvc start NODE`")
+        raise Failure(Exit.UNREACHABLE, "no node is responding", "start one with `hvc start NODE`")
     rows = {str(row["Name"]): row for row in NOUNS["resource"].rows(snapshot, Addresses())}
     row = rows[find("resource", name, rows)]
     if not row["OwnerGroup"]:
-        text = f"{row['Name']} is the witness, and in no group"
-        raise Failure(Exit.REFUSED, text, "`hvc set quorum` gives it up, or takes another")
+        text = f"{row['Name']} is the witness and belongs to no group"
+        raise Failure(Exit.REFUSED, text, "change it with `hvc set quorum`")
     return {column: str(row[column]) for column in ("Name", "OwnerGroup", "ResourceType")}
 
 
@@ -145,43 +146,43 @@ Kind: TypeAlias = Literal["group", "resource"] | None
 
 
 async def online(observer: Observer, name: Group, kind: Kind = None, wait_s: Wait = None) -> Done:
-    """Bring a VM, a group or a resource online again that an operator took offline.
+    """Bring a VM, group or resource online.
 
     A failed file share or cloud witness can be brought online too ("File Share Witness", "Cloud Witness").
-    A resource brings along what it depends on. `kind`: what has that name; whichever does, if left out.
+    A resource's dependencies are brought online too. Use `kind` if a group and a resource have the same name.
     """
     return await _set_online(observer, name, kind, True, wait_s)
 
 
 async def offline(observer: Observer, name: Group, kind: Kind = None, wait_s: Wait = None) -> Done:
-    """Take a VM offline as its offline_action says (saved, usually), or a group or a resource.
+    """Take a VM, group or resource offline until it is brought online again.
 
-    Only `online` brings it back. A resource takes along what depends on it.
+    A VM is stopped according to its offline_action, usually by saving it. A resource's dependents go offline too.
     """
     return await _set_online(observer, name, kind, False, wait_s)
 
 
-async def _set_online(observer: Observer, meant: str, kind: Kind, wanted: bool, wait_s: float | None) -> Done:
+async def _set_online(observer: Observer, given: str, kind: Kind, wanted: bool, wait_s: float | None) -> Done:
     definition = observer.driver.definition
     witness = definition.file_witness
-    if wanted and kind != "group" and witness is not None and meant.lower() == witness.resource_name.lower():
+    if wanted and kind != "group" and witness is not None and given.lower() == witness.resource_name.lower():
         return await _start_witness(observer, witness.resource_name, wait_s)
     if kind is None:
-        kind = "resource" if meant.lower() in map(str.lower, resource_names(definition)) else "group"
+        kind = "resource" if given.lower() in map(str.lower, resource_names(definition)) else "group"
     if kind == "resource":
         before = await observer.snapshot()
-        name = known_resource(meant, before)["Name"]
+        name = known_resource(given, before)["Name"]
         message = node_pb2.SetResourceOnlineRequest(resource=name, online=wanted)
         request = node_pb2.OperatorRequest(set_resource_online=message)
-        seen = resource_under_way(before, name)
+        has_started = resource_change_started(before, name)
     else:
-        name = group_name(definition, meant)
+        name = group_name(definition, given)
         is_vm = any(group.name == name and not group.resources for group in definition.groups)
         if wanted and is_vm and wait_s is None:
             return Done(await bring_online(observer, name))
         request = node_pb2.OperatorRequest(set_group_online=node_pb2.SetGroupOnlineRequest(group=name, online=wanted))
-        seen = group_under_way(await observer.snapshot(), name, online=wanted)
-    text = await answered(observer, observer.request_with_retry(request), wait_s, seen)
+        has_started = group_change_started(await observer.snapshot(), name, online=wanted)
+    text = await wait_for_reply(observer, observer.request_with_retry(request), wait_s, has_started)
     return Done(text or f"{name} is being {'brought online' if wanted else 'taken offline'}")
 
 
@@ -191,7 +192,7 @@ async def _start_witness(observer: Observer, name: str, wait_s: float | None) ->
     reply = await observer.request_with_retry(node_pb2.OperatorRequest(set_resource_online=message))
     try:
         timeout_s = REQUEST_S if wait_s is None else wait_s
-        await observer.until(lambda snapshot: witness_holder(snapshot) is not None, f"{name} online", timeout_s)
+        await observer.until(lambda snapshot: witness_holder(snapshot) is not None, f"{name} to come online", timeout_s)
     except Failure:
         if wait_s is None:
             raise
@@ -200,10 +201,10 @@ async def _start_witness(observer: Observer, name: str, wait_s: float | None) ->
 
 
 async def fail(observer: Observer, resource: str) -> Done:
-    """Have a resource of a role fail (Test-ClusterResourceFailure); its policies say what follows."""
+    """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what follows."""
     found = known_resource(resource, await observer.snapshot())
     if found["ResourceType"].startswith("Virtual Machine"):
-        remedy = f"`hvc break vm {found['OwnerGroup']}` lets that crash or hang"
-        raise Failure(Exit.REFUSED, f"{found['Name']} fails when its VM does", remedy)
+        remedy = f"use `hvc break vm {found['OwnerGroup']}`"
+        raise Failure(Exit.REFUSED, f"{found['Name']} fails only when its VM fails", remedy)
     request = node_pb2.OperatorRequest(fail_resource=node_pb2.FailResourceRequest(resource=found["Name"]))
     return Done((await observer.request(request)).text)

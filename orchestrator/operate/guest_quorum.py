@@ -17,14 +17,14 @@ from orchestrator.observe.snapshot import Snapshot
 
 from .guest_lab import GuestLab
 
-JOINED_S: Final = 20.0
-"""A node that was just restored joins within that, and one that is left wins the witness."""
+REJOIN_S: Final = 20.0
+"""Long enough for a restored node to rejoin, or for a lone survivor to win the witness."""
 
 
 async def require_quorum_without(hosts: Observer, vm: str) -> None:
-    """Return once the other nodes of the guest cluster that a VM belongs to, if any, hold quorum without it.
+    """If `vm` is a guest node, wait until the other nodes of its cluster have quorum without it.
 
-    Raises Failure: none of them runs, or they do not hold it.
+    Raises Failure REFUSED if none of them is running, or if they have no quorum after JOINED_S seconds.
     """
     driver = hosts.driver
     if not isinstance(driver, Local) or vm not in driver.guest_nodes:
@@ -33,30 +33,30 @@ async def require_quorum_without(hosts: Observer, vm: str) -> None:
         record = directory.load()
         if record is not None and record.process(vm) is not None:
             async with Observer(GuestLab(directory)) as guests:
-                await _hold_quorum(guests, vm)
+                await _require_quorum(guests, vm)
 
 
-async def _hold_quorum(guests: Observer, vm: str) -> None:
+async def _require_quorum(guests: Observer, vm: str) -> None:
     lab = guests.driver.definition.name
     others = [node.name for node in guests.driver.definition.nodes if node.name != vm]
     nodes = [each for each in await guests.driver.members() if each.role is Role.NODE]
-    text = f"{vm} is a node of the guest cluster {lab}, which would be lost with its disk"
+    text = f"replacing the disk of {vm} would destroy the guest cluster {lab}"
     online = " and ".join(f"`hvc online {node.name}`" for node in guests.driver.definition.nodes)
-    remedy = f"bring online what still starts of it, {online}, and restore one after the other"
+    remedy = f"bring online the nodes that still start ({online}), then restore one node at a time"
     if not others:
         raise Failure(Exit.REFUSED, f"{text}: it has no other node", "start over with `hvc up --fresh`")
     if not any(each.life is Life.RUNNING for each in nodes if each.name in others):
-        raise Failure(Exit.REFUSED, f"{text}: no other node of it runs", remedy)
+        raise Failure(Exit.REFUSED, f"{text}: none of its other nodes is running", remedy)
     try:
-        await guests.until(lambda snapshot: has_quorum_without(snapshot, vm), "quorum", JOINED_S)
+        await guests.until(lambda snapshot: has_quorum_without(snapshot, vm), "quorum", REJOIN_S)
     except Failure:
-        raise Failure(Exit.REFUSED, f"{text}: the others have no quorum without it", remedy) from None
+        raise Failure(Exit.REFUSED, f"{text}: the other nodes have no quorum without it", remedy) from None
 
 
 def has_quorum_without(snapshot: Snapshot, vm: str) -> bool:
-    """Whether those that are up now, and the witness, have a majority of the votes without one node."""
-    mine = next(node.id for node in snapshot.definition.nodes if node.name == vm)
-    up = {node: answer for node, answer in snapshot.replies.items() if node != mine and answer.service == "UP"}
+    """Return True if the witness and the other nodes that are up hold a majority of the votes."""
+    excluded = next(node.id for node in snapshot.definition.nodes if node.name == vm)
+    up = {node: reply for node, reply in snapshot.replies.items() if node != excluded and reply.service == "UP"}
     best = replace(snapshot, replies=up).best
     if best is None or not best.quorum:
         return False

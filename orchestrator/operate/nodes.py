@@ -1,6 +1,6 @@
-"""Pauses, resumes and updates nodes, gives them votes, adds and evicts them, and clears what was evicted.
+"""Pause, resume, add, evict and clear nodes, and set their votes.
 
-The cluster decides; done here is only what has to be done to the machine as well. All functions raise Failure.
+All operations raise Failure if a name is unknown or the cluster refuses the request.
 """
 
 from __future__ import annotations
@@ -22,24 +22,24 @@ from .guest_lab import GuestLab
 async def pause(
     observer: Observer,
     name: Node,
-    drain: Annotated[bool, "Move away the VMs it has."] = False,
-    force: Annotated[bool, "With `drain`: turn off what no other node can take."] = False,
-    to: Annotated[str | None, "With `drain`: who gets whatever it can take."] = None,
+    drain: Annotated[bool, "Move the node's VMs to other nodes."] = False,
+    force: Annotated[bool, "With `drain`: turn off VMs that no other node can take."] = False,
+    to: Annotated[str | None, "With `drain`: the preferred target node."] = None,
     wait_s: Wait = None,
 ) -> Done:
-    """Let a node take no VM until it is resumed. It keeps its vote, and the VMs it has unless it is drained."""
+    """Pause a node so that it receives no VMs. It keeps its vote, and keeps its VMs unless it is drained."""
     driver = observer.driver
     found = await member(driver, name, Role.NODE)
     if not drain:
         if force or to is not None:
-            raise Failure(Exit.USAGE, f"--{'force' if force else 'to'} is for a drain", "add --drain")
+            raise Failure(Exit.USAGE, f"--{'force' if force else 'to'} requires a drain", "add --drain")
         request = node_pb2.SetNodePausedRequest(node=found.node, paused=True)
         await observer.request_with_retry(node_pb2.OperatorRequest(set_node_paused=request))
         return Done(f"{found.name} is paused")
     target = NO_NODE if to is None else (await member(driver, to, Role.NODE)).node
     if await requests.drain(observer, found.node, force=force, target=target, wait_s=wait_s):
         return Done(f"{found.name} is drained and paused")
-    return Done(f"{found.name} is paused and being drained: leave it on until `hvc status` says that it is drained")
+    return Done(f"{found.name} is paused and draining; keep it running until `hvc status` shows it as drained")
 
 
 async def resume(
@@ -47,17 +47,17 @@ async def resume(
     name: Node,
     failback: Annotated[
         Literal["none", "immediate", "policy"],
-        "What a drain moved away: stays, returns at once, or as its policy says.",
+        "Whether drained VMs stay where they are, return immediately, or follow their failback policy.",
     ] = "none",
     wait_s: Wait = None,
 ) -> Done:
-    """Let a paused node take VMs again, and wait for the failback, if there is one.
+    """Resume a paused node and wait for any failback.
 
-    Fails if an immediate failback leaves a VM on another node; the node is resumed all the same.
+    Fails if an immediate failback leaves a VM on another node; the node is still resumed.
     """
     found = await member(observer.driver, name, Role.NODE)
-    word = {"none": "NO_FAILBACK"}.get(failback, failback.upper())
-    request = node_pb2.SetNodePausedRequest(node=found.node, paused=False, failback=word)
+    mode = {"none": "NO_FAILBACK"}.get(failback, failback.upper())
+    request = node_pb2.SetNodePausedRequest(node=found.node, paused=False, failback=mode)
     before = (await observer.snapshot()).best
     rows = before.groups if before is not None else ()
     drained = [row.name for row in rows if row.drained_from == found.node and row.desired_online]
@@ -81,14 +81,14 @@ async def resume(
 
 
 async def set_node(observer: Observer, name: Node, weight: Literal[0, 1]) -> Done:
-    """Give a node a vote (NodeWeight 1) or take it away (0); it stays a member and keeps its VMs."""
+    """Give a node a vote (NodeWeight 1) or remove its vote (0). It remains a member and keeps its VMs."""
     found = await member(observer.driver, name, Role.NODE)
     vote = node_pb2.SetNodeWeightRequest(node=found.node, weight=weight)
     return Done((await observer.request_with_retry(node_pb2.OperatorRequest(set_node_weight=vote))).text)
 
 
 async def add(observer: Observer, name: Node) -> Done:
-    """Let a node into the cluster that was evicted or never in it, and start its process if it is dead."""
+    """Add a new or evicted node to the cluster, and start its process if it is dead."""
     driver = observer.driver
     found = await member(driver, name, Role.NODE)
     request = node_pb2.OperatorRequest(add_node=node_pb2.AddNodeRequest(node=found.node))
@@ -102,38 +102,40 @@ async def add(observer: Observer, name: Node) -> Done:
 async def evict(
     observer: Observer,
     name: Node,
-    force: Annotated[bool, "Although it has VMs: they are turned off, and start on the others."] = False,
+    force: Annotated[
+        bool, "Evict the node even if it owns VMs. They are turned off and restart on other nodes."
+    ] = False,
 ) -> Done:
-    """Take a node out of the cluster, whether it is up or not: it has no vote, and does not join until it is added.
+    """Evict a node, whether it is up or down. It loses its vote and cannot rejoin until it is added again.
 
-    Refused where quorum would be lost, and while it has VMs: drain it first.
+    The request is refused if the cluster would lose quorum, or if the node still owns VMs and `force` is not set.
     """
     found = await member(observer.driver, name, Role.NODE)
     request = node_pb2.OperatorRequest(evict_node=node_pb2.EvictNodeRequest(node=found.node, force=force))
     text = (await observer.request(request)).text
-    return Done(f"{text}; `hvc add node {found.name}` lets it in again")
+    return Done(f"{text}; add it again with `hvc add node {found.name}`")
 
 
 async def clear(
     observer: Observer,
     name: Node,
-    force: Annotated[bool, "Although nobody can say whether it was evicted."] = False,
+    force: Annotated[bool, "Clear the node even if no node with quorum can confirm its eviction."] = False,
 ) -> Done:
-    """Remove the cluster's configuration from a node that was evicted; it waits with an empty disk to be added."""
+    """Erase the cluster configuration of an evicted node, and restart it so that it can be added again."""
     driver = observer.driver
     found = await member(driver, name, Role.NODE)
     if isinstance(driver, GuestLab):
-        await driver.wipe(found.name)  # always refused, and here before the node is killed for it
+        await driver.wipe(found.name)  # always raises; do it before the node is killed
     snapshot = await observer.snapshot()
     best = snapshot.best
-    knows = best is not None and best.quorum
-    if knows and found.node not in snapshot.outside():
-        raise Failure(Exit.REFUSED, f"{found.name} belongs to the cluster", f"evict it: `hvc remove node {found.name}`")
-    if not knows and not force:
-        text = f"nobody with quorum can say whether {found.name} was evicted"
-        raise Failure(Exit.REFUSED, text, "ask again when the cluster has quorum, or use --force")
+    has_quorum = best is not None and best.quorum
+    if has_quorum and found.node not in snapshot.outside():
+        raise Failure(Exit.REFUSED, f"{found.name} is still a member", f"evict it: `hvc remove node {found.name}`")
+    if not has_quorum and not force:
+        text = f"cannot confirm that {found.name} was evicted: no node has quorum"
+        raise Failure(Exit.REFUSED, text, "try again when the cluster has quorum, or use --force")
     if found.life is not Life.DEAD:
         await driver.kill(found.name)
     await driver.wipe(found.name)
     await driver.start(found.name, How.REJOIN_EMPTY)
-    return Done(f"{found.name} has no cluster configuration any more; `hvc add node {found.name}` lets it in again")
+    return Done(f"cleared the cluster configuration of {found.name}; add it again with `hvc add node {found.name}`")

@@ -23,13 +23,13 @@ from .nodes import resume
 from .requests import drain
 
 REJOIN_S: Final = 120.0
-"""A node joins within seconds; a slow laptop with many VMs may take longer."""
+"""A node normally rejoins in seconds, but a slow machine with many VMs needs longer."""
 
 
 def order(snapshot: Snapshot) -> list[NodeDefinition]:
-    """The members in the order in which they are updated: those with the fewest VMs first, the leader last.
+    """Return the members in update order: fewest VMs first, and the leader last.
 
-    A leader that is drained hands leadership over, so the last one does that once for all.
+    A drained leader transfers leadership, so updating it last causes only one transfer.
     """
     best = snapshot.best
     vms = {node.id: 0 for node in snapshot.definition.nodes}
@@ -41,64 +41,64 @@ def order(snapshot: Snapshot) -> list[NodeDefinition]:
 
 
 async def planned(observer: Observer, names: Sequence[str] = ()) -> list[NodeDefinition]:
-    """The nodes in the order in which they are to be updated: that of `names`, if any. Raises Failure."""
+    """Return the named nodes in the given order, or all members in update order. Raises Failure for a non-member."""
     nodes = order(await observer.snapshot())
     if not names:
         return nodes
     known = {node.id: node for node in nodes}
-    wanted: list[NodeDefinition] = []
+    selected: list[NodeDefinition] = []
     for name in names:
         found = await member(observer.driver, name, Role.NODE)
         if found.node not in known:
             text = f"{found.name} is not in the cluster"
             raise Failure(Exit.REFUSED, text, f"add it with `hvc add node {found.name}`")
-        wanted.append(known[found.node])
-    return wanted
+        selected.append(known[found.node])
+    return selected
 
 
 async def update(
     observer: Observer,
-    nodes: Annotated[Sequence[str], "In this order; all, if none is named."] = (),
+    nodes: Annotated[Sequence[str], "The nodes to update, in order. Default: all members."] = (),
     progress: Progress = no_progress,
 ) -> Done:
-    """Go round the nodes: drain one, restart it as a patch would, resume it and give it its VMs back; then the next.
+    """Run a rolling update: drain, restart and resume each node in turn, and fail its VMs back.
 
-    Those with the fewest VMs are first and the leader is last, unless nodes are named. Stops at the first step that is
-    refused or not done in time (raises Failure).
+    By default, nodes with the fewest VMs go first and the leader goes last. The update stops at the first step that
+    fails or times out.
     """
-    wanted = await planned(observer, nodes)
-    for at, node in enumerate(wanted):
-        left, remedy = wanted[at:], f"see `hvc status`; then `hvc resume {node.name}`"
+    selected = await planned(observer, nodes)
+    for at, node in enumerate(selected):
+        left, remedy = selected[at:], f"see `hvc status`; then `hvc resume {node.name}`"
         try:
             await _drain_and_restart(observer, node, progress)
-            left, remedy = wanted[at + 1 :], ""
+            left, remedy = selected[at + 1 :], ""
             await resume(observer, node.name, "immediate")
             progress(f"{node.name}: resumed")
             await observer.until_healthy(REJOIN_S)
         except Failure as error:
             text = f"{error.text}; not updated: {', '.join(each.name for each in left)}" if left else error.text
             raise Failure(error.status, text, remedy or error.remedy) from None
-    return Done(f"{len(wanted)} nodes updated")
+    return Done(f"{len(selected)} nodes updated")
 
 
 async def _drain_and_restart(observer: Observer, node: NodeDefinition, progress: Progress) -> None:
     driver = observer.driver
     snapshot = await observer.snapshot()
-    missing = snapshot.unhealthy()
-    if missing:
-        raise Failure(Exit.REFUSED, f"the cluster is not healthy: {'; '.join(missing[:3])}")
+    problems = snapshot.unhealthy()
+    if problems:
+        raise Failure(Exit.REFUSED, f"the cluster is not healthy: {'; '.join(problems[:3])}")
     before = snapshot.replies[node.id].incarnation
     await drain(observer, node.id)
     progress(f"{node.name}: drained")
     await faults.leave(observer, node.name)
-    if (await member(driver, node.name)).life is Life.DEAD:  # the hosts of a guest node may have been faster
+    if (await member(driver, node.name)).life is Life.DEAD:  # the host cluster may already have restarted a guest node
         await driver.start(node.name)
 
-    def back(snapshot: Snapshot) -> bool:
-        answer, best = snapshot.replies.get(node.id), snapshot.best
+    def rejoined(snapshot: Snapshot) -> bool:
+        reply, best = snapshot.replies.get(node.id), snapshot.best
         row = next((row for row in best.nodes if row.id == node.id), None) if best is not None else None
-        newer = answer is not None and answer.incarnation > before and answer.service == "UP"
+        newer = reply is not None and reply.incarnation > before and reply.service == "UP"
         return newer and row is not None and row.state == "PAUSED"
 
-    await observer.until(back, f"{node.name} back in the cluster", REJOIN_S)
+    await observer.until(rejoined, f"{node.name} to rejoin the cluster", REJOIN_S)
     progress(f"{node.name}: restarted")

@@ -1,7 +1,6 @@
-"""Changes, backs up and restores a cluster's settings: policies and owners of groups, properties, quorum, rules.
+"""Change cluster settings: group policies and owners, properties, quorum, affinity rules and disk reservations.
 
-Turns names and values into requests; `model.formats.toml_groups` and the leader decide what makes sense. All
-functions raise Failure.
+`model.formats.toml_groups` and the leader validate the values. All operations raise Failure if a value is rejected.
 """
 
 from __future__ import annotations
@@ -26,10 +25,10 @@ from orchestrator.observe.observer import Observer
 
 from .done import Done, Group
 
-MOST: Final = 10**9
-"""No property of the product is larger."""
+MAX_PROPERTY_VALUE: Final = 10**9
+"""No cluster property accepts a larger value."""
 DEFAULT: Final = "default"
-"""The value that takes a setting back."""
+"""The value that resets a setting."""
 OWNERS: Final = ("preferred", "possible")
 Witness: TypeAlias = Literal["none", "disk", "disk-only", "file-share", "cloud"]
 RuleKindName: TypeAlias = Literal["same-node", "different-node", "same-fault-domain", "different-fault-domain"]
@@ -40,13 +39,14 @@ async def set_group(
     observer: Observer,
     name: Group,
     settings: Annotated[
-        dict[str, Any], "Keys and values of [[vm]] in a lab file, `preferred` and `possible` too; `default` takes back."
+        dict[str, Any],
+        "Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default` resets one.",
     ],
 ) -> Done:
-    """Change the policy of a VM, its preferred or its possible owners; what is not named stays."""
+    """Change a VM's policy, preferred owners or possible owners. Other settings keep their values."""
     best = (await observer.snapshot()).best
     if best is None:
-        raise Failure(Exit.UNREACHABLE, "no node answers", "start one with `hvc start NODE`")
+        raise Failure(Exit.UNREACHABLE, "no node is responding", "start one with `hvc start NODE`")
     rows = {row.name: row for row in best.groups}
     row = rows[find("VM", name, rows)]
     values = policy_values(canonical_json.load(Policy, row.policy.encode()))
@@ -57,30 +57,33 @@ async def set_group(
             owners[key] = [(await member(observer.driver, str(each), Role.NODE)).node for each in names]
         elif key not in POLICY_KEYS:
             known = (*POLICY_KEYS, *OWNERS)
-            raise Failure(Exit.USAGE, f"{key!r} is no setting", suggest(key, known) or f"one of {', '.join(known)}")
+            raise Failure(Exit.USAGE, f"unknown setting {key!r}", suggest(key, known) or f"use {', '.join(known)}")
         elif value == DEFAULT:
             values.pop(key, None)
         else:
             values[key] = value
-    policy, wrong = read_policy(values)
-    if wrong:
-        text, _, remedy = wrong[0][1].partition("; ")
+    policy, errors = read_policy(values)
+    if errors:
+        text, _, remedy = errors[0][1].partition("; ")
         raise Failure(Exit.USAGE, text, remedy)
     wanted = node_pb2.SetGroupRequest(group=row.name, policy=canonical_json.dump(policy).decode(), **owners)
     return Done((await observer.request_with_retry(node_pb2.OperatorRequest(set_group=wanted))).text)
 
 
 def properties(settings: Mapping[str, int | bool]) -> dict[str, int]:
-    """The properties that are meant, by their own names (AutoBalancerMode is auto_balancer_mode). Raises Failure."""
+    """Return the settings under their canonical names, such as auto_balancer_mode for AutoBalancerMode.
+
+    Raises Failure USAGE if a property cannot be changed at run time or a value is too large.
+    """
     known = {name.replace("_", ""): name for name in CHANGEABLE}
     found: dict[str, int] = {}
     for key, value in settings.items():
         name = known.get(key.lower().replace("_", ""))
         if name is None:
-            remedy = suggest(key, CHANGEABLE) or f"these change while it runs: {', '.join(CHANGEABLE)}"
-            raise Failure(Exit.USAGE, f"{key!r} does not change while the cluster runs", remedy)
-        if abs(value) > MOST:
-            raise Failure(Exit.USAGE, f"{value} is no value of {name}", "write a smaller number")
+            remedy = suggest(key, CHANGEABLE) or f"changeable properties: {', '.join(CHANGEABLE)}"
+            raise Failure(Exit.USAGE, f"{key!r} cannot be changed while the cluster is running", remedy)
+        if abs(value) > MAX_PROPERTY_VALUE:
+            raise Failure(Exit.USAGE, f"{value} is out of range for {name}", "use a smaller number")
         found[name] = int(value)
     return found
 
@@ -88,104 +91,106 @@ def properties(settings: Mapping[str, int | bool]) -> dict[str, int]:
 async def set_cluster(
     observer: Observer, settings: Annotated[dict[str, int | bool], "Properties and their new values."]
 ) -> Done:
-    """Change properties of the cluster that may change while it runs."""
-    said: list[str] = []
+    """Change cluster properties at run time."""
+    messages: list[str] = []
     for name, value in properties(settings).items():
         wanted = node_pb2.SetClusterPropertyRequest(name=name, value=value)
-        said.append((await observer.request_with_retry(node_pb2.OperatorRequest(set_cluster_property=wanted))).text)
-    return Done("\n".join(said))
+        messages.append((await observer.request_with_retry(node_pb2.OperatorRequest(set_cluster_property=wanted))).text)
+    return Done("\n".join(messages))
 
 
 async def set_quorum(
     observer: Observer,
     witness: Witness,
-    disk: Annotated[str | None, "The disk witness, by its LUN; the one of the lab, if left out."] = None,
+    disk: Annotated[str | None, "The LUN of the disk witness. Default: the one in the lab file."] = None,
 ) -> Done:
-    """Give up the witness that the lab file names (none), or use it again; votes follow one at a time.
+    """Stop using the lab file's witness (`none`), or use it again. Votes then change one at a time.
 
-    disk-only: the disk has the only vote: as long as one node has it there is quorum, and no longer.
+    With `disk-only`, the disk has the only vote: the cluster has quorum exactly as long as a node holds the disk.
     """
     definition = observer.driver.definition
     if witness != "none":
-        _has_witness(definition, witness, disk)
+        _require_witness(definition, witness, disk)
     setting = node_pb2.SetQuorumRequest(witness=witness != "none", only=witness == "disk-only")
     return Done((await observer.request_with_retry(node_pb2.OperatorRequest(set_quorum=setting))).text)
 
 
-def _has_witness(definition: ClusterDefinition, wanted: Witness, disk: str | None) -> None:
-    """Raises Failure when the lab has another witness than the one that is meant."""
-    there, named = "no witness", disk
+def _require_witness(definition: ClusterDefinition, wanted: Witness, disk: str | None) -> None:
+    """Raise Failure unless the requested witness is the one in the lab file."""
+    configured, named = "no witness", disk
     if definition.file_witness is not None:
-        there = f"a {definition.file_witness.value} witness"
+        configured = f"a {definition.file_witness.value} witness"
         if wanted == definition.file_witness.value:
             return
     elif definition.witness_lun is not None:
-        there = f"LUN{definition.witness_lun} as its disk witness"
-        if wanted.startswith("disk") and (named is None or _means(named, definition.witness_lun)):
+        configured = f"LUN{definition.witness_lun} as its disk witness"
+        if wanted.startswith("disk") and (named is None or _refers_to(named, definition.witness_lun)):
             return
-    used = [group.name for group in definition.groups if named is not None and _means(named, group.lun)]
-    text = f"{named} is the disk of {used[0]}, which no witness can have" if used else f"this lab has {there}"
-    raise Failure(Exit.REFUSED, text, "use what its lab file names, or --node-majority")
+    used = [group.name for group in definition.groups if named is not None and _refers_to(named, group.lun)]
+    text = f"{named} is the disk of {used[0]} and cannot be a witness" if used else f"this lab has {configured}"
+    raise Failure(Exit.REFUSED, text, "use the witness from the lab file, or --node-majority")
 
 
-def _means(disk: str, lun: LunId) -> bool:
-    """Whether a disk that somebody names is this LUN: `Cluster Disk 1` as lists show it, `LUN1` or `1`."""
+def _refers_to(disk: str, lun: LunId) -> bool:
+    """Return True if `disk` (`Cluster Disk 1`, `LUN1` or `1`) refers to `lun`."""
     return disk.strip().upper() in (disk_name(lun).upper(), f"LUN{lun}", str(lun))
 
 
 async def set_affinity_rule(
     observer: Observer,
     name: str,
-    kind: Annotated[RuleKindName | None, "What it asks for; a new one needs it."] = None,
-    level: Annotated[Level | None, "Of fault domains; a site where nothing is said."] = None,
-    add: Annotated[Sequence[str], "These groups as well."] = (),
-    drop: Annotated[Sequence[str], "These groups no more."] = (),
-    soft: Annotated[bool | None, "Whether it gives way where no node fits."] = None,
+    kind: Annotated[RuleKindName | None, "The rule type. Required for a new rule."] = None,
+    level: Annotated[Level | None, "The fault domain level. Default: site."] = None,
+    add: Annotated[Sequence[str], "Groups to add to the rule."] = (),
+    drop: Annotated[Sequence[str], "Groups to remove from the rule."] = (),
+    soft: Annotated[bool | None, "Allow a violation if no node satisfies the rule."] = None,
 ) -> Done:
-    """Make an affinity rule or change one. It binds placements to come, and moves nothing by itself."""
+    """Create or change an affinity rule. It applies to future placements and does not move any group."""
     best = (await observer.snapshot()).best
     found = [each for each in best.rules if each.name == name] if best is not None else []
     row = found[0] if found else node_pb2.AffinityRuleRow(name=name, kind=kind or "")
     if not row.kind:
-        raise Failure(Exit.NOT_FOUND, f"there is no affinity rule {name!r}", "make it with --kind")
+        raise Failure(Exit.NOT_FOUND, f"there is no affinity rule {name!r}", "create it with --kind")
     groups = sorted(({*row.groups} | {*add}) - {*drop})
-    gives = row.soft if soft is None else soft
+    is_soft = row.soft if soft is None else soft
     rule = node_pb2.AffinityRuleRow(
-        name=name, kind=kind or row.kind, groups=groups, soft=gives, level=level or row.level
+        name=name, kind=kind or row.kind, groups=groups, soft=is_soft, level=level or row.level
     )
     request = node_pb2.SetAffinityRuleRequest(rule=rule)
     return Done((await observer.request_with_retry(node_pb2.OperatorRequest(set_affinity_rule=request))).text)
 
 
 async def remove_affinity_rule(observer: Observer, name: str) -> Done:
-    """Remove an affinity rule; it binds nobody any more."""
+    """Remove an affinity rule."""
     request = node_pb2.RemoveAffinityRuleRequest(name=name)
     return Done((await observer.request(node_pb2.OperatorRequest(remove_affinity_rule=request))).text)
 
 
 async def clear_disk_reservation(
     observer: Observer,
-    disks: Annotated[Sequence[str], "Disks by their LUNs: `2`, `LUN2` or `Cluster Disk 2`."],
-    node: Annotated[str | None, "Which node does it; its owner if left out, or the leader."] = None,
+    disks: Annotated[Sequence[str], "The disks, as `2`, `LUN2` or `Cluster Disk 2`."],
+    node: Annotated[
+        str | None, "The node that clears the disks. Default: each disk's owner, or else the leader."
+    ] = None,
 ) -> Done:
-    """Remove from disks what hosts outside the cluster have registered there: their keys and their reservation.
+    """Remove the keys and reservations that hosts outside the cluster have placed on disks.
 
-    The cluster's own keys stay, and a VM that runs keeps its disk. Whatever was cleared cannot write there any more.
+    Those hosts lose write access. The cluster's own keys remain, so running VMs keep their disks.
     """
     luns = [_lun(disk) for disk in disks]
     best = (await observer.snapshot()).best
     owners = {row.lun: NodeId(row.owner) for row in best.groups if row.state == "ONLINE"} if best is not None else {}
     named = None if node is None else (await member(observer.driver, node, Role.NODE)).node
-    said: list[str] = []
+    messages: list[str] = []
     for lun in luns:
         message = node_pb2.ClearDiskReservationRequest(lun=lun)
         request = node_pb2.OperatorRequest(clear_disk_reservation=message)
-        said.append((await observer.request_with_retry(request, named or owners.get(lun))).text)
-    return Done("\n".join(said))
+        messages.append((await observer.request_with_retry(request, named or owners.get(lun))).text)
+    return Done("\n".join(messages))
 
 
 def _lun(disk: str) -> int:
     number = re.fullmatch(r"(?:cluster disk|lun)?\s*([0-9]{1,4})", disk.strip(), re.IGNORECASE)
     if number is None or int(number[1]) >= MAX_LUNS:
-        raise Failure(Exit.USAGE, f"{disk!r} is no disk", "give the number of its LUN; `hvc get luns` lists them")
+        raise Failure(Exit.USAGE, f"invalid disk {disk!r}", "use its LUN number; `hvc get luns` lists them")
     return int(number[1])

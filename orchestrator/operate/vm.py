@@ -1,10 +1,6 @@
-"""Takes a VM offline and brings it back, and finds its virtual disk for work on it in the meantime.
+"""Take a VM offline or bring it online, and wait for the result.
 
-Asks as `hvc offline` and `hvc online` do. What is seen counts, not only the answer to the request: for a VM that has
-failed, no answer comes.
-
-The disk is read and written over a session of its own, which sees the LUN only for as long as that takes. A VM that may
-still write is refused.
+These functions watch the VM's state as well as the reply, because no reply arrives for a VM that fails to start.
 """
 
 from __future__ import annotations
@@ -17,75 +13,72 @@ from orchestrator.errors import Exit, Failure
 from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 
-Seen = Callable[[node_pb2.GroupRow], bool]
+Condition = Callable[[node_pb2.GroupRow], bool]
 
 
 async def state(observer: Observer, vm: str) -> node_pb2.GroupRow:
-    """What the cluster says of a VM. Raises Failure: no node answers."""
+    """Return a VM's row. Raises Failure if no node responds."""
     row = (await observer.snapshot()).group(vm)
     if row is None:
-        raise Failure(Exit.UNREACHABLE, "no node answers", "see `hvc status`")
+        raise Failure(Exit.UNREACHABLE, "no node is responding", "see `hvc status`")
     return row
 
 
 async def take_offline(observer: Observer, vm: str) -> None:
-    """Take a VM offline, and return when nothing of it runs. Raises Failure."""
+    """Take a VM offline and wait until it has stopped. Raises Failure if that is refused or times out."""
     await _set_online(observer, vm, False, is_off)
 
 
 async def bring_online(observer: Observer, vm: str) -> str:
-    """Bring a VM online, and return what the cluster says of it when it serves. Raises Failure: it fails instead."""
+    """Bring a VM online, wait until it runs, and return the cluster's reply. Raises Failure if it fails to start."""
     before = (await state(observer, vm)).generation
 
-    def over(row: node_pb2.GroupRow) -> bool:
+    def finished(row: node_pb2.GroupRow) -> bool:
         return row.state == "ONLINE" or (row.state == "FAILED" and row.generation > before)
 
-    row, said = await _set_online(observer, vm, True, over)
+    row, text = await _set_online(observer, vm, True, finished)
     if row.state != "ONLINE":
-        raise Failure(Exit.REFUSED, f"{vm} does not come online: {row.reason}", f"see `hvc why {vm}`")
-    return said or f"{vm} is online"
+        raise Failure(Exit.REFUSED, f"{vm} failed to come online: {row.reason}", f"see `hvc why {vm}`")
+    return text or f"{vm} is online"
 
 
-async def _set_online(observer: Observer, vm: str, online: bool, seen: Seen) -> tuple[node_pb2.GroupRow, str]:
-    """Ask until the cluster has answered and what it says of the VM is as wanted; returns that and the answer.
-
-    Raises Failure.
-    """
-    asking = asyncio.create_task(_ask(observer, vm, online), name="wanted")
+async def _set_online(observer: Observer, vm: str, online: bool, condition: Condition) -> tuple[node_pb2.GroupRow, str]:
+    """Set a VM's desired state and wait until `condition` is true. Return the VM's row and the reply text."""
+    pending = asyncio.create_task(_request(observer, vm, online), name="wanted")
     last = node_pb2.GroupRow()
-    said = ""
+    text = ""
 
     def reached(snapshot: Snapshot) -> bool:
-        nonlocal last, said
+        nonlocal last, text
         last = snapshot.group(vm) or last
-        if asking.done():
-            said = asking.result()
-        return snapshot.quorum and seen(last) and (asking.done() or last.state == "FAILED")
+        if pending.done():
+            text = pending.result()
+        return snapshot.quorum and condition(last) and (pending.done() or last.state == "FAILED")
 
     try:
-        await observer.until(reached, f"{vm} {'online' if online else 'offline'}", REQUEST_S)
+        await observer.until(reached, f"{vm} to {'come online' if online else 'go offline'}", REQUEST_S)
     finally:
-        asking.cancel()
-        await asyncio.gather(asking, return_exceptions=True)
-    return last, said
+        pending.cancel()
+        await asyncio.gather(pending, return_exceptions=True)
+    return last, text
 
 
-async def _ask(observer: Observer, vm: str, online: bool) -> str:
-    """Ask, and again when the question was lost; returns the answer, "" for none in time.
+async def _request(observer: Observer, vm: str, online: bool) -> str:
+    """Send the request until the cluster has recorded it. Return the reply text, or "" after a timeout.
 
-    A VM that has failed is tried again each time that it is asked for: so it is not, once the cluster knows.
+    Each request restarts a failed VM, so a request that was recorded must not be repeated.
     """
-    wanted = node_pb2.SetGroupOnlineRequest(group=vm, online=online)
+    request = node_pb2.SetGroupOnlineRequest(group=vm, online=online)
     while True:
         try:
-            return (await observer.request_with_retry(node_pb2.OperatorRequest(set_group_online=wanted))).text
+            return (await observer.request_with_retry(node_pb2.OperatorRequest(set_group_online=request))).text
         except Failure as error:
             if error.status is not Exit.TIMEOUT:
                 raise
         if (await state(observer, vm)).desired_online == online:
-            return ""  # a long boot outlasts the cluster's patience, and goes on
+            return ""  # a long boot outlasts the request's timeout and continues
 
 
 def is_off(row: node_pb2.GroupRow) -> bool:
-    """Whether a VM does not run and is not to run. One that has failed is off as well: nobody tries it again."""
+    """Return True if a VM is offline or failed, and the cluster will not try to start it."""
     return row.state in ("OFFLINE", "FAILED") and not row.desired_online

@@ -15,21 +15,21 @@ from hvcluster.v1 import san_pb2
 from model.cluster.definition import GroupDefinition
 from model.cluster.vocabulary import LunId
 from orchestrator.driver.initiator import Session
-from orchestrator.errors import Exit, Failure
+from orchestrator.errors import Exit, Failure, find
 from orchestrator.observe.observer import Observer
 from runtime.rpc import channels
 
-from .vm import is_off
+from .vm import is_off, state
 
 PREFIX: Final = "iqn.2026-01.lab.hvcluster:export-"
 CHUNK_BLOCKS: Final = 1_024
-"""512 KiB a command, half of the most that the array takes at once."""
-ASK_S: Final = 5.0
+"""512 KiB per command, half of the array's maximum transfer length."""
+TIMEOUT_S: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)
 class VmDisk:
-    """Where the VHD of a VM lies: `blocks` from block `first` of a LUN on, the last one being its footer."""
+    """The location of a VM's VHD: `blocks` blocks from block `first` of a LUN. The last block is the VHD footer."""
 
     vm: str
     lun: LunId
@@ -38,38 +38,33 @@ class VmDisk:
 
 
 def find_vm(observer: Observer, vm: str) -> GroupDefinition:
-    """The VM that is meant, whatever the case of its name. Raises Failure."""
-    definitions = {group.name.lower(): group for group in observer.driver.definition.groups if not group.resources}
-    group = definitions.get(vm.lower())
-    if group is None:
-        raise Failure(Exit.NOT_FOUND, f"there is no VM {vm!r}", f"there are {', '.join(sorted(definitions))}")
-    return group
+    """Return the VM with this name, ignoring case. Raises Failure NOT_FOUND."""
+    definitions = {group.name: group for group in observer.driver.definition.groups if not group.resources}
+    return definitions[find("VM", vm, definitions)]
 
 
 async def require_offline(observer: Observer, vm: str) -> GroupDefinition:
-    """A VM that is offline and is to stay so. Raises Failure: no such VM, no node answers, it may write."""
+    """Return a VM's definition. Raises Failure unless the VM is offline and will stay offline."""
     group = find_vm(observer, vm)
-    row = (await observer.snapshot()).group(group.name)
-    if row is None:
-        raise Failure(Exit.UNREACHABLE, "no node answers", "see `hvc status`")
+    row = await state(observer, group.name)
     if not is_off(row):
-        text = f"{group.name} is {row.state.lower()}: it may write while its disk is read or written"
+        text = f"{group.name} is {row.state.lower()} and could write to its disk during the copy"
         raise Failure(Exit.REFUSED, text, f"take it offline first: `hvc offline {group.name}`")
     return group
 
 
 async def offline_disk(observer: Observer, vm: str) -> VmDisk:
-    """The disk of a VM that is offline. Raises Failure."""
+    """Return the location of a VM's disk. Raises Failure unless the VM is offline."""
     return await locate_disk(observer, await require_offline(observer, vm))
 
 
 async def locate_disk(observer: Observer, group: GroupDefinition) -> VmDisk:
-    """Where the disk of a VM lies, running or not. Raises Failure: the array does not say."""
+    """Return the location of a VM's disk, even if the VM is running. Raises Failure if the array does not respond."""
     if (await observer.driver.addresses()).san is None:
-        raise Failure(Exit.UNREACHABLE, "the array cannot be reached", "start it with `hvc start san`")
+        raise Failure(Exit.UNREACHABLE, "the array is unreachable", "start it with `hvc start san`")
     lun = (await observer.snapshot()).lun(group.lun)
     if lun is None:
-        raise Failure(Exit.UNREACHABLE, "the array does not say how large its LUNs are", "see `hvc status`")
+        raise Failure(Exit.UNREACHABLE, f"the array did not report the size of LUN {group.lun}", "see `hvc status`")
     if group.extent is None:
         return VmDisk(group.name, group.lun, 0, lun.blocks)
     return VmDisk(group.name, group.lun, group.extent.disk_first, group.extent.disk_blocks)
@@ -77,19 +72,19 @@ async def locate_disk(observer: Observer, group: GroupDefinition) -> VmDisk:
 
 @contextlib.asynccontextmanager
 async def session(observer: Observer, lun: LunId) -> AsyncIterator[Session]:
-    """A session of a name that nobody else has, which sees this LUN alone. Raises Failure."""
+    """Open a session with a unique initiator name that can access only `lun`. Raises Failure."""
     address = (await observer.driver.addresses()).san
     if address is None:
-        raise Failure(Exit.UNREACHABLE, "the array cannot be reached", "start it with `hvc start san`")
+        raise Failure(Exit.UNREACHABLE, "the array is unreachable", "start it with `hvc start san`")
     admin = observer.san_stub(address)
     name = f"{PREFIX}{secrets.token_hex(4)}"
     mask = san_pb2.LunMaskRequest(lun=lun, initiator=name)
-    shown = await channels.unary(admin.UnmaskLun, mask, ASK_S)
-    if shown.reply is None or not shown.reply.ok:
-        said = shown.detail if shown.reply is None else shown.reply.text
-        raise Failure(Exit.REFUSED, f"the array does not show LUN {lun}: {said}", "see `hvc status`")
+    result = await channels.unary(admin.UnmaskLun, mask, TIMEOUT_S)
+    if result.reply is None or not result.reply.ok:
+        reason = result.detail if result.reply is None else result.reply.text
+        raise Failure(Exit.REFUSED, f"cannot unmask LUN {lun}: {reason}", "see `hvc status`")
     try:
         async with Session(address, name, str(observer.driver.definition.paths[0])) as opened:
             yield opened
     finally:
-        await channels.unary(admin.MaskLun, mask, ASK_S)
+        await channels.unary(admin.MaskLun, mask, TIMEOUT_S)

@@ -1,1 +1,1 @@
-"""`hvc test cluster`: whether a running lab would fail over, as a report."""
+"""Cluster validation for `hvc test cluster`, modelled on Test-Cluster."""

@@ -1,7 +1,6 @@
-"""Tests that need one look at the lab and nothing more: inventory, cluster configuration, network, system.
+"""The validation tests that need only a snapshot: inventory, cluster configuration, network and system.
 
-A snapshot goes in, lines come out. The docstring of each test says what counts as good. Nodes that do not belong to the
-cluster are not judged.
+Each test returns the lines of its report. Evicted nodes are not tested.
 """
 
 from __future__ import annotations
@@ -25,14 +24,14 @@ if TYPE_CHECKING:
     from hvcluster.v1 import node_pb2
 
 
-def _answers(snapshot: Snapshot) -> list[tuple[NodeId, node_pb2.StatusReply]]:
-    """What members say, in the order of their ids."""
+def _member_replies(snapshot: Snapshot) -> list[tuple[NodeId, node_pb2.StatusReply]]:
+    """Return the status replies of the members, ordered by node id."""
     outside = snapshot.outside()
-    return [(number, answer) for number, answer in sorted(snapshot.replies.items()) if number not in outside]
+    return [(number, reply) for number, reply in sorted(snapshot.replies.items()) if number not in outside]
 
 
 def processes(snapshot: Snapshot) -> list[Line]:
-    """Every process of the lab runs; those of nodes that are not in the cluster need not."""
+    """Check that every process is running, except those of evicted nodes."""
     outside = snapshot.outside()
     lines = []
     for m in snapshot.members:
@@ -46,7 +45,7 @@ def processes(snapshot: Snapshot) -> list[Line]:
 
 
 def system(snapshot: Snapshot) -> list[Line]:
-    """What the cluster is; nothing to judge."""
+    """List the cluster and its nodes."""
     definition = snapshot.definition
     lines = [ok(f"cluster {definition.name}, id {definition.id}, profile {definition.properties.profile}")]
     lines += [ok(f"node {node.name}, id {node.id}, NodeWeight {node.weight}") for node in members(snapshot)]
@@ -54,31 +53,29 @@ def system(snapshot: Snapshot) -> list[Line]:
 
 
 def disks(snapshot: Snapshot) -> list[Line]:
-    """Every LUN of the array."""
+    """List the LUNs of the array."""
     if snapshot.luns is None:
-        return [failed("the array does not answer")]
-    return [
-        ok(f"LUN {row.lun}: {format_size(row.blocks * 512)}, for {lun_for(snapshot, row)}") for row in snapshot.luns
-    ]
+        return [failed("the array is not responding")]
+    return [ok(f"LUN {row.lun}: {format_size(row.blocks * 512)} ({lun_for(snapshot, row)})") for row in snapshot.luns]
 
 
 def roles(snapshot: Snapshot) -> list[Line]:
-    """The VMs, where they are."""
+    """List the groups and their owners."""
     best = snapshot.best
     if best is None:
-        return [failed("no node answers")]
+        return [failed("no node is responding")]
     found = [
         ok(f"{row.name}: {row.state.lower()} on {snapshot.node_name(row.owner)}, disk LUN {row.lun}")
         for row in best.groups
     ]
-    return found or [skipped("there is no role")]
+    return found or [skipped("the cluster has no roles")]
 
 
 def resources(snapshot: Snapshot) -> list[Line]:
-    """Every resource of a role that is to run is Online."""
+    """Check that the resources of each group are online, unless an operator took the group offline."""
     best = snapshot.best
     if best is None:
-        return [failed("no node answers")]
+        return [failed("no node is responding")]
     lines = []
     for row in best.groups:
         if not row.desired_online:
@@ -88,82 +85,83 @@ def resources(snapshot: Snapshot) -> list[Line]:
             good = resource.state == "ONLINE"
             text = f"{resource.name} of {row.name} is {resource.state.lower().replace('_', ' ')}"
             lines.append(ok(text) if good else failed(text))
-    return lines or [skipped("there is no role")]
+    return lines or [skipped("the cluster has no roles")]
 
 
 def quorum(snapshot: Snapshot) -> list[Line]:
-    """Quorum is held with a vote to spare, and the number of votes is not even."""
+    """Check that the cluster has quorum. Warn about a missing witness, a single vote, or an even number of votes."""
     best = snapshot.best
     if best is None:
-        return [failed("no node answers")]
+        return [failed("no node is responding")]
     row, count = best.quorum_row, len(members(snapshot))
     lines = [ok(f"{row.mode}: {row.needed} of {row.votes} votes needed, {count} nodes")]
     if not snapshot.quorum:
-        lines.append(failed("quorum is not held"))
+        lines.append(failed("the cluster has no quorum"))
     if row.witness_lun >= 0 or row.witness:
         holder = witness_holder(snapshot)
-        what = f"LUN {row.witness_lun}" if row.witness_lun >= 0 else f"of kind {row.witness}"
-        lines.append(ok(f"the witness is {what}, held by {holder}") if holder else warning("nobody holds the witness"))
+        what = f"LUN {row.witness_lun}" if row.witness_lun >= 0 else row.witness
+        lines.append(ok(f"{holder} holds the witness ({what})") if holder else warning("no node holds the witness"))
     elif count % 2 == 0:
-        lines.append(warning(f"{count} nodes and no witness: configure one, or half of them cannot go on alone"))
+        lines.append(warning(f"{count} nodes and no witness: add a witness so that the cluster survives an even split"))
     if row.votes == 1 and count > 1:
-        lines.append(warning("one vote is left: the cluster stops with the node that has it"))
+        lines.append(warning("only one vote is left: the cluster stops if the voter fails"))
     if row.votes % 2 == 0 and count > 1 and snapshot.definition.properties.dynamic_quorum:
-        lines.append(warning(f"{row.votes} votes count, an even number: in a split no side may have a majority"))
+        lines.append(warning(f"the number of votes is even ({row.votes}): a split could leave no side with a majority"))
     return lines
 
 
 def communication(snapshot: Snapshot) -> list[Line]:
-    """Every node hears every other one on every network; a pair that hears each other on none has failed."""
+    """Check the heartbeats between all pairs of nodes. A missing route is a warning; a pair with no route fails."""
     nodes = [node for node in members(snapshot) if node.id in snapshot.replies]
     if len(nodes) < 2:
-        return [skipped(f"{len(nodes)} node answers: there is no pair")]
+        return [skipped("fewer than two nodes are responding")]
     up = {node.id: {(bus, peer) for bus, peer, is_up in snapshot.routes(node.id) if is_up} for node in nodes}
     lines: list[Line] = []
     for one, two in combinations(nodes, 2):
         reached = 0
         for bus in BUS_NAMES:
-            for here, there in ((one, two), (two, one)):
-                heard = (bus, there.id) in up[here.id]
-                reached += heard
-                text = f"{here.name} {'hears' if heard else 'does not hear'} {there.name} on {NETWORK_PREFIX}{bus}"
-                lines.append(ok(text) if heard else warning(text))
+            for receiver, sender in ((one, two), (two, one)):
+                received = (bus, sender.id) in up[receiver.id]
+                reached += received
+                verb = "receives heartbeats" if received else "receives no heartbeats"
+                text = f"{receiver.name} {verb} from {sender.name} on {NETWORK_PREFIX}{bus}"
+                lines.append(ok(text) if received else warning(text))
         if not reached:
-            lines.append(failed(f"{one.name} and {two.name} reach each other on no network"))
-    silent = [node.name for node in members(snapshot) if node.id not in snapshot.replies]
-    return lines + [failed(f"{name} does not answer: its routes are not known") for name in silent]
+            lines.append(failed(f"{one.name} and {two.name} cannot communicate on any network"))
+    unresponsive = [node.name for node in members(snapshot) if node.id not in snapshot.replies]
+    return lines + [failed(f"{name} is not responding, so its routes are unknown") for name in unresponsive]
 
 
 def networks(snapshot: Snapshot) -> list[Line]:
-    """Two networks, both up: one alone is a single point of failure."""
+    """Check that both heartbeat networks are up. A single network is a single point of failure."""
     states = {bus: network_state(snapshot, bus) for bus in BUS_NAMES}
     lines = [
         ok(f"{NETWORK_PREFIX}{bus} is up") if state == "Up" else warning(f"{NETWORK_PREFIX}{bus} is {state.lower()}")
         for bus, state in states.items()
     ]
     if not any(state in ("Up", "Partitioned") for state in states.values()):
-        lines.append(failed("no heartbeat network carries anything"))
+        lines.append(failed("no heartbeat network is up"))
     return lines
 
 
 def paths(snapshot: Snapshot) -> list[Line]:
-    """Every node that answers has every path to the array."""
+    """Check the paths from each responding node to the array."""
     lines = []
-    for number, answer in _answers(snapshot):
-        for path in answer.paths:
+    for number, reply in _member_replies(snapshot):
+        for path in reply.paths:
             text = f"{snapshot.node_name(number)}: path {path.name} to the array is {'up' if path.up else 'down'}"
             lines.append(ok(text) if path.up else warning(text))
-        if not any(path.up for path in answer.paths):
+        if not any(path.up for path in reply.paths):
             lines.append(failed(f"{snapshot.node_name(number)} has no path to the array"))
     if len(snapshot.definition.paths) < 2:
-        lines.append(skipped("each node has one path: there is nothing to choose among"))
-    return lines or [failed("no node answers")]
+        lines.append(skipped("multipathing is not tested: each node has only one path"))
+    return lines or [failed("no node is responding")]
 
 
 def potential_disks(snapshot: Snapshot) -> list[Line]:
-    """Every disk of the cluster is seen by every node that may own it; those in use are left alone by the tests."""
+    """Check that each cluster disk is visible to all its possible owners, and list the disks that are not tested."""
     if snapshot.luns is None:
-        return [failed("the array does not answer")]
+        return [failed("the array is not responding")]
     lines = []
     online = {row.lun: row for row in (snapshot.best.groups if snapshot.best else ()) if row.state == "ONLINE"}
     for row in snapshot.luns:
@@ -172,19 +170,17 @@ def potential_disks(snapshot: Snapshot) -> list[Line]:
         if hidden:
             lines.append(failed(f"LUN {row.lun} ({use}) is masked from {', '.join(hidden)}"))
         elif use != "free":
-            lines.append(ok(f"LUN {row.lun} ({use}) is seen by every node that may own it"))
+            lines.append(ok(f"LUN {row.lun} ({use}) is visible to all possible owners"))
         if use == "witness":
-            lines.append(skipped(f"LUN {row.lun} is the witness of this cluster: it is not tested"))
+            lines.append(skipped(f"LUN {row.lun} is not tested: it is the cluster's witness"))
         elif row.lun in online:
-            lines.append(
-                skipped(f"LUN {row.lun} is in use by the online role {online[row.lun].name}: it is not tested")
-            )
+            lines.append(skipped(f"LUN {row.lun} is not tested: the online role {online[row.lun].name} is using it"))
         elif use != "free":
-            lines.append(skipped(f"LUN {row.lun} belongs to the role {use} and has its data: it is not tested"))
+            lines.append(skipped(f"LUN {row.lun} is not tested: it holds the data of role {use}"))
         elif (theirs := lun_for(snapshot, row)) != use:
-            lines.append(skipped(f"LUN {row.lun} is for {theirs}; it is not tested"))
+            lines.append(skipped(f"LUN {row.lun} is not tested: it is assigned to {theirs}"))
         else:
-            lines.append(ok(f"LUN {row.lun} is in nobody's use"))
+            lines.append(ok(f"LUN {row.lun} is unused"))
     return lines
 
 
@@ -199,47 +195,47 @@ def _may_own(snapshot: Snapshot, lun: int) -> list[str]:
 
 
 def services(snapshot: Snapshot) -> list[Line]:
-    """Every node answers, is a member, and its cluster service is up."""
+    """Check that every member responds and that its cluster service is up."""
     best = snapshot.best
     states = {row.id: row.state for row in best.nodes} if best is not None else {}
     lines = []
     for node in members(snapshot):
-        answer, state = snapshot.replies.get(node.id), states.get(node.id, "unknown")
-        if answer is None:
-            lines.append(failed(f"{node.name} does not answer; the cluster has it as {state.lower()}"))
-        elif answer.service != "UP" or state not in ("UP", "PAUSED"):
-            lines.append(failed(f"{node.name}: service {answer.service.lower()}, node {state.lower()}"))
+        reply, state = snapshot.replies.get(node.id), states.get(node.id, "unknown")
+        if reply is None:
+            lines.append(failed(f"{node.name} is not responding; its state in the cluster is {state.lower()}"))
+        elif reply.service != "UP" or state not in ("UP", "PAUSED"):
+            lines.append(failed(f"{node.name}: service {reply.service.lower()}, node {state.lower()}"))
         elif state == "PAUSED":
-            lines.append(warning(f"{node.name} is paused: it takes no VM"))
+            lines.append(warning(f"{node.name} is paused and accepts no VMs"))
         else:
-            lines.append(ok(f"{node.name}: service up, node up, incarnation {answer.incarnation}"))
+            lines.append(ok(f"{node.name}: service up, node up, incarnation {reply.incarnation}"))
     return lines
 
 
 def same_database(snapshot: Snapshot) -> list[Line]:
-    """Every node that answers follows the same leader in the same term."""
-    answers = _answers(snapshot)
-    if not answers:
-        return [failed("no node answers")]
-    views = {(answer.term, answer.leader) for _, answer in answers}
+    """Check that all responding nodes agree on the term and the leader."""
+    replies = _member_replies(snapshot)
+    if not replies:
+        return [failed("no node is responding")]
+    views = {(reply.term, reply.leader) for _, reply in replies}
     lines = []
-    for number, answer in answers:
-        leader = snapshot.node_name(answer.leader)
-        lines.append(ok(f"{snapshot.node_name(number)}: term {answer.term}, leader {leader}, commit {answer.commit}"))
+    for number, reply in replies:
+        leader = snapshot.node_name(reply.leader)
+        lines.append(ok(f"{snapshot.node_name(number)}: term {reply.term}, leader {leader}, commit {reply.commit}"))
     if len(views) > 1:
-        lines.append(warning("the nodes do not agree on term and leader at this moment"))
+        lines.append(warning("the nodes currently disagree about the term or the leader"))
     return lines
 
 
 def settings(snapshot: Snapshot) -> list[Line]:
-    """The cluster's properties fit together, and nobody sent what could not be read."""
+    """Check that the cluster properties are consistent. Warn if a node has rejected messages."""
     values = snapshot.definition.properties
     broken = [*properties.problems(values), *placement_problems(snapshot.definition.rules, snapshot.definition.sets)]
     lines = [failed(f"{name}: {sentence}") for name, sentence in broken]
     if not lines:
-        lines.append(ok(f"the properties fit together; profile {values.profile}, time scale {values.time_scale:g}"))
-    for number, answer in _answers(snapshot):
-        for why, count in sorted(answer.rejected_messages.items()):
+        lines.append(ok(f"the properties are consistent; profile {values.profile}, time scale {values.time_scale:g}"))
+    for number, reply in _member_replies(snapshot):
+        for why, count in sorted(reply.rejected_messages.items()):
             lines.append(warning(f"{snapshot.node_name(number)} has rejected {count} messages: {why}"))
     lines += [
         failed(f"{m.name} is {m.life.value}") for m in snapshot.members if m.role is Role.BUS and m.life is Life.FROZEN

@@ -20,12 +20,12 @@ _STYLE: Final = """
 
 
 def render(report: Report) -> str:
-    """The page: a verdict, a table of all tests, then each test with what it did and saw."""
+    """Return the page: the verdict, a table of all tests, and the details of each test."""
     verdict = "passed" if report.passed else "failed"
-    words = "The cluster has passed validation." if report.passed else "The cluster has failed validation."
+    summary = "The cluster has passed validation." if report.passed else "The cluster has failed validation."
     counts = ", ".join(f"{report.count(outcome)} {escape(outcome.value.lower())}" for outcome in CheckStatus)
     rows = "\n".join(_row(number, finding) for number, finding in enumerate(report.findings))
-    body = f"""<p class="{verdict[:4]}"><strong>{words}</strong></p>
+    body = f"""<p class="{verdict[:4]}"><strong>{summary}</strong></p>
 <p>Profile {escape(report.profile)}, {escape(report.when)} GMT. Tests: {counts}.</p>
 <table><tr><th>Category</th><th>Test</th><th>Result</th></tr>
 {rows}

@@ -1,7 +1,4 @@
-"""What a validation found: tests with their outcomes and what each saw, as JSON and as one page of HTML.
-
-Tests nothing itself. Names of categories and tests are the product's where it has such a test.
-"""
+"""The results of a validation run. Categories and tests use the Test-Cluster names where one exists."""
 
 from __future__ import annotations
 
@@ -14,7 +11,7 @@ from orchestrator.observe.json_views import Json
 
 
 class CheckStatus(Enum):
-    """How a test ended, as the product's report says it."""
+    """The result of a test or of one report line."""
 
     SUCCESS = "Success"
     WARNING = "Warning"
@@ -23,7 +20,7 @@ class CheckStatus(Enum):
 
 
 class Category(Enum):
-    """The parts of a report, in its order."""
+    """The sections of a report, in order."""
 
     INVENTORY = "Inventory"
     CONFIGURATION = "Cluster Configuration"
@@ -37,7 +34,7 @@ _RANK: Final = (CheckStatus.NOT_APPLICABLE, CheckStatus.SUCCESS, CheckStatus.WAR
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One thing that was done or seen; its outcome is SUCCESS unless it is the reason for another one."""
+    """One action or observation of a test."""
 
     text: str
     outcome: CheckStatus = CheckStatus.SUCCESS
@@ -45,7 +42,7 @@ class Line:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One test and what came of it."""
+    """The result of one test."""
 
     category: Category
     name: str
@@ -53,13 +50,13 @@ class Finding:
 
     @property
     def outcome(self) -> CheckStatus:
-        """That of the worst line; not applicable only if nothing at all was tested."""
+        """The status of the worst line. It is NOT_APPLICABLE only if every line is."""
         return max((line.outcome for line in self.lines), key=_RANK.index, default=CheckStatus.SUCCESS)
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """A whole validation. `when` is a time in GMT, for people."""
+    """The results of all tests. `when` is the formatted start time in GMT."""
 
     cluster: str
     profile: str
@@ -67,37 +64,37 @@ class Report:
     findings: tuple[Finding, ...]
 
     def count(self, outcome: CheckStatus) -> int:
-        """How many tests ended so."""
+        """Return the number of tests with this status."""
         return sum(finding.outcome is outcome for finding in self.findings)
 
     @property
     def passed(self) -> bool:
-        """Nothing failed; there may be warnings."""
+        """True if no test failed. Warnings are allowed."""
         return self.count(CheckStatus.FAILED) == 0
 
 
 def ok(text: str) -> Line:
-    """Something that is as it should be."""
+    """Return a line that reports success."""
     return Line(text)
 
 
 def warning(text: str) -> Line:
-    """Something the cluster copes with."""
+    """Return a line for a problem that the cluster can tolerate."""
     return Line(text, CheckStatus.WARNING)
 
 
 def failed(text: str) -> Line:
-    """Something that is not as it must be."""
+    """Return a line that fails its test."""
     return Line(text, CheckStatus.FAILED)
 
 
 def skipped(text: str) -> Line:
-    """Something that was not tested, and why."""
+    """Return a line that explains why something was not tested."""
     return Line(text, CheckStatus.NOT_APPLICABLE)
 
 
 def as_json(report: Report) -> dict[str, Json]:
-    """For scripts; keys are added, never renamed."""
+    """Return the report in its JSON form. Scripts rely on the keys, so do not rename them."""
     return {
         "cluster": report.cluster,
         "profile": report.profile,
@@ -117,6 +114,6 @@ def as_json(report: Report) -> dict[str, Json]:
 
 
 def problems(findings: Iterable[Finding]) -> list[tuple[Finding, Line]]:
-    """Every line that is a warning or a failure, with its test."""
+    """Return each warning and failure, together with its test."""
     bad = (CheckStatus.WARNING, CheckStatus.FAILED)
     return [(finding, line) for finding in findings for line in finding.lines if line.outcome in bad]

@@ -1,6 +1,6 @@
-"""Lists the tests of a validation, and runs those that are wanted.
+"""List, select and run the validation tests.
 
-The order of tests is that of the report. A test that cannot be run fails with the reason, and the others go on.
+Tests are listed in report order. A test that cannot run fails with the reason, and the others still run.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ OnDisks = Callable[[Scratch], Awaitable[list[Line]]]
 
 @dataclass(frozen=True, slots=True)
 class Test:
-    """One test: on a snapshot, on scratch disks, or not applicable with the reason."""
+    """A validation test. Exactly one of `snapshot`, `disks` and `reason` (why it is not applicable) is set."""
 
-    __test__ = False  # a test runner must not take it for a test
+    __test__ = False  # keep pytest from collecting this class
 
     category: Category
     name: str
@@ -49,18 +49,18 @@ TESTS: Final[tuple[Test, ...]] = (
     Test(Category.NETWORK, "Validate Network Communication", configuration.communication),
     Test(_S, "List All Disks", configuration.disks),
     Test(_S, "List Potential Cluster Disks", configuration.potential_disks),
-    Test(_S, "Validate CSV Network Bindings", reason="volumes have no network and no settings of their own"),
-    Test(_S, "Validate CSV Settings", reason="volumes have no network and no settings of their own"),
+    Test(_S, "Validate CSV Network Bindings", reason="CSV networks and settings are not emulated"),
+    Test(_S, "Validate CSV Settings", reason="CSV networks and settings are not emulated"),
     Test(_S, "Validate Disk Access Latency", disks=storage.latency),
     Test(_S, "Validate Disk Arbitration", disks=storage.arbitration),
     Test(_S, "Validate Disk Failover", disks=storage.failover),
-    Test(_S, "Validate File System", reason="a LUN holds a VHD and no file system"),
-    Test(_S, "Validate Microsoft MPIO-based disks", reason="a node's service uses its paths itself, without MPIO"),
+    Test(_S, "Validate File System", reason="a LUN holds a VHD directly, without a file system"),
+    Test(_S, "Validate Microsoft MPIO-based disks", reason="nodes manage their paths without MPIO"),
     Test(_S, "Validate Multiple Arbitration", disks=storage.multiple),
-    Test(_S, "Validate SCSI device Vital Product Data (VPD)", reason="the array answers no INQUIRY"),
+    Test(_S, "Validate SCSI device Vital Product Data (VPD)", reason="this test is not emulated"),
     Test(_S, "Validate SCSI-3 Persistent Reservation", disks=storage.reservation),
     Test(_S, "Validate Simultaneous Failover", disks=storage.simultaneous),
-    Test(_S, "Validate Storage Spaces Persistent Reservation", reason="there are no storage pools"),
+    Test(_S, "Validate Storage Spaces Persistent Reservation", reason="storage pools are not emulated"),
     Test(Category.SYSTEM, "Validate Required Services", configuration.services),
     Test(Category.SYSTEM, "Validate Cluster Database Agreement", configuration.same_database),
     Test(Category.SYSTEM, "Validate Cluster Service and Driver Settings", configuration.settings),
@@ -68,22 +68,22 @@ TESTS: Final[tuple[Test, ...]] = (
 
 
 def select(include: Iterable[str], ignore: Iterable[str]) -> tuple[Test, ...]:
-    """The tests of these categories or names, all for none, without those to be ignored; any case."""
+    """Return the tests in `include` (all, if it is empty) but not in `ignore`. Both hold test or category names."""
     only, without = {name.lower() for name in include}, {name.lower() for name in ignore}
-    return tuple(test for test in TESTS if (not only or _called(test) & only) and not _called(test) & without)
+    return tuple(test for test in TESTS if (not only or _names_of(test) & only) and not _names_of(test) & without)
 
 
-def _called(test: Test) -> set[str]:
+def _names_of(test: Test) -> set[str]:
     return {test.category.value.lower(), test.name.lower()}
 
 
 def names() -> list[str]:
-    """Every word that `wanted` understands."""
+    """Return the category and test names that `select` accepts."""
     return [*(category.value for category in Category), *(test.name for test in TESTS)]
 
 
-async def validate(driver: Driver, tests: Iterable[Test], tell: Callable[[Finding], None]) -> Report:
-    """Run tests on a lab; `tell` hears of each as it ends. Raises nothing that the lab could cause."""
+async def validate(driver: Driver, tests: Iterable[Test], on_result: Callable[[Finding], None]) -> Report:
+    """Run tests on a lab and call `on_result` for each result. Problems in the lab fail tests; they do not raise."""
     chosen = tuple(tests)
     findings: list[Finding] = []
     when = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime())
@@ -98,23 +98,23 @@ async def validate(driver: Driver, tests: Iterable[Test], tell: Callable[[Findin
             else:
                 lines = [skipped(test.reason)]
             findings.append(Finding(test.category, test.name, tuple(lines)))
-            tell(findings[-1])
+            on_result(findings[-1])
     definition = driver.definition
     return Report(definition.name, definition.properties.profile, when, tuple(findings))
 
 
 async def _on_disks(observer: Observer, tests: list[Test]) -> dict[str, list[Line]]:
-    """The lines of all tests that need disks, by their names; one set of disks serves all."""
+    """Run the storage tests on one set of scratch disks. Return the lines of each test by name."""
     found: dict[str, list[Line]] = {}
     if not tests:
         return found
     try:
         address = (await observer.driver.addresses()).san
         if address is None:
-            return {test.name: [failed("the array cannot be reached")] for test in tests}
+            return {test.name: [failed("the array is unreachable")] for test in tests}
         async with scratch(observer.san_stub(address), address, observer.driver.definition) as disks:
             for test in tests:
-                assert test.disks is not None, "only such tests are asked for"
+                assert test.disks is not None, "the caller passes only storage tests"
                 found[test.name] = await test.disks(disks)
     except Failure as error:
         found |= {test.name: [failed(error.text)] for test in tests if test.name not in found}

@@ -1,7 +1,7 @@
-"""Storage tests on scratch disks: what a cluster asks of an array is asked, and each answer judged.
+"""The storage validation tests: send the SCSI commands that a cluster relies on, and check each status.
 
-Each test begins with a disk that nobody is registered on, and leaves it so. Keys are random. A line says which command
-went out from which host, and fails where the answer is not the one that the standard names.
+Each test starts and ends with a scratch disk that has no registrations. It reports one line per command, which fails if
+the status differs from the one that the SCSI standard requires.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.storage.scsi import (
@@ -29,35 +28,31 @@ from model.storage.scsi import (
 from .report import Line, failed, ok, warning
 from .scratch_disks import Host, Scratch
 
-if TYPE_CHECKING:
-    pass
-
-
 TYPE = ReservationType.WRITE_EXCLUSIVE_REGISTRANTS_ONLY
 SLOW_MS = 500.0
-"""An array of a lab answers in a few milliseconds; beyond this its clients notice."""
+"""The array normally replies in a few milliseconds. Clients notice latencies above this."""
 ROUNDS = 16
 
 
-class Steps:
-    """One test on one disk: what was asked, and whether the answer was the right one."""
+class DiskTester:
+    """Sends commands to one disk and collects a report line for each."""
 
     def __init__(self, lun: LunId) -> None:
         self.lun = lun
         self.lines: list[Line] = []
 
-    def check(self, what: str, result: Result, wanted: Status = Status.GOOD) -> bool:
-        """One command's answer."""
-        good = result.status is wanted
+    def check(self, what: str, result: Result, expected: Status = Status.GOOD) -> bool:
+        """Report a command's status. Return True if it is the expected one."""
+        good = result.status is expected
         sense = f" ({result.sense})" if result.sense is not None else ""
-        text = f"{what}: {_words(result.status)}{sense}"
-        self.lines.append(ok(text) if good else failed(f"{text}; {_words(wanted)} was expected"))
+        text = f"{what}: {_status_text(result.status)}{sense}"
+        self.lines.append(ok(text) if good else failed(f"{text}; expected {_status_text(expected)}"))
         return good
 
-    def same(self, what: str, found: object, wanted: object) -> bool:
-        """Something that was read."""
-        good = found == wanted
-        self.lines.append(ok(what) if good else failed(f"{what}: not so, found {_short(found)}"))
+    def same(self, what: str, found: object, expected: object) -> bool:
+        """Report whether a value that was read is the expected one."""
+        good = found == expected
+        self.lines.append(ok(what) if good else failed(f"{what}: no, found {_short(found)}"))
         return good
 
     async def register(self, host: Host) -> None:
@@ -65,55 +60,55 @@ class Steps:
         for session, result in zip(host.sessions, await host.register(self.lun), strict=True):
             self.check(f"register key {host.key:016x} from {host.name}, path {session.port}", result)
 
-    async def reserve(self, host: Host, wanted: Status = Status.GOOD) -> None:
-        """RESERVE of the cluster's type."""
+    async def reserve(self, host: Host, expected: Status = Status.GOOD) -> None:
+        """Reserve the disk with the cluster's reservation type."""
         result = await host.do(self.lun, PersistentReserveOut(ReserveOut.RESERVE, host.key, type=TYPE))
-        self.check(f"reserve (Write Exclusive, Registrants Only) from {host.name}", result, wanted)
+        self.check(f"reserve (Write Exclusive, Registrants Only) from {host.name}", result, expected)
 
-    async def preempt(self, host: Host, victim: Host, wanted: Status = Status.GOOD) -> None:
-        """PREEMPT naming another host's key."""
+    async def preempt(self, host: Host, victim: Host, expected: Status = Status.GOOD) -> None:
+        """Preempt the key of `victim`."""
         action = PersistentReserveOut(ReserveOut.PREEMPT, host.key, victim.key, TYPE)
         result = await host.do(self.lun, action)
-        self.check(f"preempt from {host.name}, naming the key of {victim.name}", result, wanted)
+        self.check(f"preempt the key of {victim.name} from {host.name}", result, expected)
 
-    async def write(self, host: Host, mark: int, wanted: Status = Status.GOOD) -> None:
-        """One block, full of one byte."""
+    async def write(self, host: Host, mark: int, expected: Status = Status.GOOD) -> None:
+        """Write a block filled with the byte `mark`."""
         result = await host.do(self.lun, Write(1, bytes([mark]) * BLOCK_BYTES))
-        self.check(f"write a block from {host.name}", result, wanted)
+        self.check(f"write a block from {host.name}", result, expected)
 
     async def read(self, host: Host, mark: int) -> None:
-        """The same block."""
+        """Read the block, and check that it is filled with `mark`."""
         result = await host.do(self.lun, Read(1, 1))
         if self.check(f"read the block from {host.name}", result):
-            self.same("it has what was written", result.payload, bytes([mark]) * BLOCK_BYTES)
+            self.same("the block contains the data that was written", result.payload, bytes([mark]) * BLOCK_BYTES)
 
-    async def holder(self, host: Host, wanted: Host | None) -> None:
-        """Who holds the reservation, read from a host."""
+    async def holder(self, host: Host, expected: Host | None) -> None:
+        """Read the reservation from `host`, and check its holder."""
         result = await host.do(self.lun, PersistentReserveIn(ReserveIn.READ_RESERVATION))
         held = result.payload
         if not isinstance(held, Reservation):
             self.check(f"read the reservation from {host.name}", result)
             return
-        who = "nobody holds it" if wanted is None else f"{wanted.name} holds it"
+        holder = "not reserved" if expected is None else f"held by {expected.name}"
         self.same(
-            f"read the reservation from {host.name}: {who}",
+            f"read the reservation from {host.name}: {holder}",
             (held.key, held.type),
-            (None, None) if wanted is None else (wanted.key, TYPE),
+            (None, None) if expected is None else (expected.key, TYPE),
         )
 
-    async def keys(self, host: Host, wanted: Iterable[Host]) -> None:
-        """Which keys are registered, read from a host."""
+    async def keys(self, host: Host, expected: Iterable[Host]) -> None:
+        """Read the registered keys from `host`, and check that they belong to the expected hosts."""
         result = await host.do(self.lun, PersistentReserveIn(ReserveIn.READ_KEYS))
-        hosts = list(wanted)
+        hosts = list(expected)
         if not isinstance(result.payload, Keys):
             self.check(f"read the keys from {host.name}", result)
             return
-        names = f"{', '.join(each.name for each in hosts)} on every path" if hosts else "nobody"
-        expected = sorted(each.key for each in hosts for _ in each.sessions)
-        self.same(f"read the keys from {host.name}: {names}", sorted(result.payload.keys), expected)
+        names = f"{', '.join(each.name for each in hosts)} on every path" if hosts else "none"
+        keys = sorted(each.key for each in hosts for _ in each.sessions)
+        self.same(f"read the keys from {host.name}: {names}", sorted(result.payload.keys), keys)
 
     async def clear(self, hosts: Iterable[Host]) -> None:
-        """The disk as it was: no reservation, no registration."""
+        """Remove the reservation and all registrations."""
         first, *_ = hosts
         await first.register(self.lun)
         result = await first.do(self.lun, PersistentReserveOut(ReserveOut.CLEAR, first.key))
@@ -121,124 +116,124 @@ class Steps:
 
 
 def _short(found: object) -> str:
-    """What was found, in a few words: of a block, its first bytes."""
-    return f"a block that begins {found[:8].hex()}" if isinstance(found, bytes) else repr(found)
+    """Format a value for a report line. Only the first bytes of a block are shown."""
+    return f"a block starting with {found[:8].hex()}" if isinstance(found, bytes) else repr(found)
 
 
-def _words(status: Status) -> str:
-    return status.name.replace("_", " ") if status is not Status.UNKNOWN else "no answer"
+def _status_text(status: Status) -> str:
+    return status.name.replace("_", " ") if status is not Status.UNKNOWN else "no response"
 
 
 async def reservation(disks: Scratch) -> list[Line]:
     """Validate SCSI-3 Persistent Reservation: register, reserve, read, conflicting writes, preempt, release, clear."""
-    steps = Steps(disks.luns[0])
+    tester = DiskTester(disks.luns[0])
     hosts = disks.hosts
     one, two = hosts[0], hosts[1]
     for host in hosts:
-        await steps.register(host)
-    await steps.keys(one, hosts)
-    await steps.reserve(one)
-    await steps.holder(two, one)
-    await steps.write(two, 0x22)
-    await steps.reserve(two, Status.RESERVATION_CONFLICT)
-    for result in await two.register(steps.lun, 0):
-        steps.check(f"take the registration of {two.name} back", result)
-    await steps.write(two, 0x23, Status.RESERVATION_CONFLICT)
-    await steps.read(two, 0x22)
-    await steps.register(two)
-    await steps.preempt(two, one)
-    await steps.holder(one, two)
-    await steps.keys(two, [host for host in hosts if host is not one])
-    await steps.write(one, 0x11, Status.RESERVATION_CONFLICT)
-    await steps.preempt(two, one, Status.RESERVATION_CONFLICT)
-    await steps.write(two, 0x24)
-    release = await two.do(steps.lun, PersistentReserveOut(ReserveOut.RELEASE, two.key, type=TYPE))
-    steps.check(f"release from {two.name}", release)
-    await steps.holder(one, None)
-    await steps.clear([two])
-    await steps.keys(one, [])
-    return steps.lines
+        await tester.register(host)
+    await tester.keys(one, hosts)
+    await tester.reserve(one)
+    await tester.holder(two, one)
+    await tester.write(two, 0x22)
+    await tester.reserve(two, Status.RESERVATION_CONFLICT)
+    for result in await two.register(tester.lun, 0):
+        tester.check(f"unregister {two.name}", result)
+    await tester.write(two, 0x23, Status.RESERVATION_CONFLICT)
+    await tester.read(two, 0x22)
+    await tester.register(two)
+    await tester.preempt(two, one)
+    await tester.holder(one, two)
+    await tester.keys(two, [host for host in hosts if host is not one])
+    await tester.write(one, 0x11, Status.RESERVATION_CONFLICT)
+    await tester.preempt(two, one, Status.RESERVATION_CONFLICT)
+    await tester.write(two, 0x24)
+    release = await two.do(tester.lun, PersistentReserveOut(ReserveOut.RELEASE, two.key, type=TYPE))
+    tester.check(f"release from {two.name}", release)
+    await tester.holder(one, None)
+    await tester.clear([two])
+    await tester.keys(one, [])
+    return tester.lines
 
 
 async def arbitration(disks: Scratch) -> list[Line]:
-    """Validate Disk Arbitration: each host can become the owner, and one that defends keeps the disk."""
-    steps = Steps(disks.luns[0])
+    """Validate Disk Arbitration: each host can take the disk and defend it against the others."""
+    tester = DiskTester(disks.luns[0])
     for owner in disks.hosts:
-        await steps.register(owner)
-        await steps.reserve(owner)
+        await tester.register(owner)
+        await tester.reserve(owner)
         for other in disks.hosts:
             if other is owner:
                 continue
-            await steps.register(other)
-            await steps.reserve(other, Status.RESERVATION_CONFLICT)
-            await steps.preempt(owner, other)
-            await steps.preempt(other, owner, Status.RESERVATION_CONFLICT)
-        await steps.holder(owner, owner)
-        await steps.clear([owner])
-    return steps.lines
+            await tester.register(other)
+            await tester.reserve(other, Status.RESERVATION_CONFLICT)
+            await tester.preempt(owner, other)
+            await tester.preempt(other, owner, Status.RESERVATION_CONFLICT)
+        await tester.holder(owner, owner)
+        await tester.clear([owner])
+    return tester.lines
 
 
 async def multiple(disks: Scratch) -> list[Line]:
-    """Validate Multiple Arbitration: all hosts at once, and exactly one wins; so too when an owner is to be removed."""
-    steps = Steps(disks.luns[0])
+    """Validate Multiple Arbitration: when all hosts reserve or preempt concurrently, exactly one wins."""
+    tester = DiskTester(disks.luns[0])
     hosts = disks.hosts
     for host in hosts:
-        await steps.register(host)
+        await tester.register(host)
     action = [PersistentReserveOut(ReserveOut.RESERVE, host.key, type=TYPE) for host in hosts]
-    first = await asyncio.gather(*(h.do(steps.lun, each) for h, each in zip(hosts, action, strict=True)))
-    won = _winners(steps, "reserve", hosts, first)
+    first = await asyncio.gather(*(h.do(tester.lun, each) for h, each in zip(hosts, action, strict=True)))
+    won = _winners(tester, "reserve", hosts, first)
     if len(won) == 1:
         owner = won[0]
         others = [host for host in hosts if host is not owner]
         preempts = [PersistentReserveOut(ReserveOut.PREEMPT, h.key, owner.key, TYPE) for h in others]
-        second = await asyncio.gather(*(h.do(steps.lun, each) for h, each in zip(others, preempts, strict=True)))
-        _winners(steps, f"preempt {owner.name}", others, second)
-    await steps.clear([hosts[0]])
-    return steps.lines
+        second = await asyncio.gather(*(h.do(tester.lun, each) for h, each in zip(others, preempts, strict=True)))
+        _winners(tester, f"preempt {owner.name}", others, second)
+    await tester.clear([hosts[0]])
+    return tester.lines
 
 
-def _winners(steps: Steps, what: str, hosts: Iterable[Host], results: Iterable[Result]) -> list[Host]:
+def _winners(tester: DiskTester, what: str, hosts: Iterable[Host], results: Iterable[Result]) -> list[Host]:
     won = []
     for host, result in zip(hosts, results, strict=True):
-        steps.lines.append(ok(f"{what} from {host.name}, all at once: {_words(result.status)}"))
+        tester.lines.append(ok(f"concurrent {what} from {host.name}: {_status_text(result.status)}"))
         if result.status is Status.GOOD:
             won.append(host)
         elif result.status is not Status.RESERVATION_CONFLICT:
-            steps.check(f"{what} from {host.name}", result, Status.RESERVATION_CONFLICT)
-    steps.same(f"exactly one of them could {what}", len(won), 1)
+            tester.check(f"{what} from {host.name}", result, Status.RESERVATION_CONFLICT)
+    tester.same(f"exactly one host could {what}", len(won), 1)
     return won
 
 
 async def failover(disks: Scratch) -> list[Line]:
-    """Validate Disk Failover: what one host wrote the next one reads, and the old owner's writes are refused."""
+    """Validate Disk Failover: each new owner reads the previous owner's data, and the previous owner is fenced."""
     return (await _round(disks, disks.luns[0])).lines
 
 
 async def simultaneous(disks: Scratch) -> list[Line]:
-    """Validate Simultaneous Failover: the same for several disks at once."""
+    """Validate Simultaneous Failover: run the failover test on several disks concurrently."""
     rounds = await asyncio.gather(*(_round(disks, lun) for lun in disks.luns))
     return [Line(f"LUN {each.lun}: {line.text}", line.outcome) for each in rounds for line in each.lines]
 
 
-async def _round(disks: Scratch, lun: LunId) -> Steps:
-    steps = Steps(lun)
+async def _round(disks: Scratch, lun: LunId) -> DiskTester:
+    tester = DiskTester(lun)
     hosts = disks.hosts
-    await steps.register(hosts[0])
-    await steps.reserve(hosts[0])
+    await tester.register(hosts[0])
+    await tester.reserve(hosts[0])
     for at, owner in enumerate(hosts):
         following = hosts[(at + 1) % len(hosts)]
-        await steps.write(owner, at + 1)
-        await steps.register(following)
-        await steps.preempt(following, owner)
-        await steps.read(following, at + 1)
-        await steps.write(owner, 0xEE, Status.RESERVATION_CONFLICT)
-        await steps.read(following, at + 1)
-    await steps.clear([hosts[0]])
-    return steps
+        await tester.write(owner, at + 1)
+        await tester.register(following)
+        await tester.preempt(following, owner)
+        await tester.read(following, at + 1)
+        await tester.write(owner, 0xEE, Status.RESERVATION_CONFLICT)
+        await tester.read(following, at + 1)
+    await tester.clear([hosts[0]])
+    return tester
 
 
 async def latency(disks: Scratch) -> list[Line]:
-    """Validate Disk Access Latency: single blocks, written and read; only a slow array is worth a warning."""
+    """Validate Disk Access Latency: write and read single blocks, and warn if any takes more than SLOW_MS."""
     lines = []
     for host in disks.hosts:
         worst_ms = 0.0
@@ -248,7 +243,7 @@ async def latency(disks: Scratch) -> list[Line]:
                 result = await host.do(disks.luns[0], command)
                 worst_ms = max(worst_ms, (time.monotonic() - began) * 1000)
                 if result.status is not Status.GOOD:
-                    lines.append(failed(f"{host.name}: block {at}: {_words(result.status)}"))
-        text = f"{host.name}: {ROUNDS} blocks written and read, {worst_ms:.1f} ms at most"
+                    lines.append(failed(f"{host.name}: block {at}: {_status_text(result.status)}"))
+        text = f"{host.name}: wrote and read {ROUNDS} blocks, maximum latency {worst_ms:.1f} ms"
         lines.append(ok(text) if worst_ms <= SLOW_MS else warning(f"{text}, more than {SLOW_MS:.0f} ms"))
     return lines

@@ -63,17 +63,17 @@ def test_a_drawing_shows_who_owns_what_and_who_stands_by() -> None:
     lines = shown(topology.draw(topology.scene(hosts, snapshot(BOTH.guests[0], {"Orders": 1}))))
     first, second = lines[0].split(" +", 1)
     assert "HyperV-1: up" in first
-    assert "HyperV-2: up, leads" in second
+    assert "HyperV-2: up, leader" in second
     columns = [(line[: len(first)], line[len(first) :]) for line in lines[1:4]]
     assert [words(left) for left, _ in columns] == [
         "* G1 VM on LUN 2",
         "* Orders role of GUESTS",
-        "o G2 could start here",
+        "o G2 can fail over here",
     ]
     assert [words(right) for _, right in columns] == [
         "* G2 VM on LUN 3",
-        "o Orders could go on here",
-        "o G1 could start here",
+        "o Orders can fail over here",
+        "o G1 can fail over here",
     ]
     disks = [words(line) for line in lines if "LUN" in line][1:]
     assert disks == [
@@ -92,7 +92,7 @@ def test_a_drawing_shows_what_died() -> None:
     """Demos, after a fault: what was on a host that is dead is lost until somebody else has it."""
     guests = snapshot(BOTH.guests[0], {"Orders": 2}, dead=(1,))
     late = topology.scene(snapshot(BOTH, {"G1": 1, "G2": 2}, dead=(1,), lun2="HyperV-1"), guests)
-    assert [(host.state, host.rows[0].mark.name) for host in late.hosts] == [("dead", "LOST"), ("up, leads", "IN_USE")]
+    assert [(host.state, host.rows[0].mark.name) for host in late.hosts] == [("dead", "LOST"), ("up, leader", "IN_USE")]
     assert late.disks[0].mark is topology.Mark.LOST
     everything = topology.scene(snapshot(BOTH, {}, dead=(1, 2)), snapshot(BOTH.guests[0], {}, dead=(1, 2)))
     marks = {(row.name, row.mark.name) for host in everything.hosts for row in host.rows}
@@ -102,14 +102,14 @@ def test_a_drawing_shows_what_died() -> None:
 def test_the_closing_table_has_a_row_for_each_fault() -> None:
     """Demos: fault, what each cluster did, downtime, data lost; what is not known is not said to be nothing."""
     rows = [
-        FaultOutcome("G1 crashes", "Orders", "restarts G1", "goes on in G2", 0.9344, lost="none"),
+        FaultOutcome("G1 crashes", "Orders", "restarts G1", "fails over to G2", 0.9344, lost="none"),
         FaultOutcome("HyperV-1 dies", "D1", "no other host", NO_CLUSTER, 12.34, "it is started"),
     ]
     lines = [
         [cell.strip() for cell in line.strip("|").split("|")] for line in shown(outcomes.table(rows)) if "|" in line
     ]
-    assert lines[1] == ["G1 crashes", "restarts G1", "goes on in G2", "934 ms", "none"]
-    assert lines[2] == ["HyperV-1 dies", "no other host", "-", "12.3 s, until it is started", "not known"]
+    assert lines[1] == ["G1 crashes", "restarts G1", "fails over to G2", "934 ms", "none"]
+    assert lines[2] == ["HyperV-1 dies", "no other host", "-", "12.3 s, until it is started", "unknown"]
 
 
 def test_help_says_what_each_demo_shows_and_its_lab_is_a_lab_file(hvc: Hvc) -> None:
@@ -134,6 +134,6 @@ def test_a_demo_of_a_guest_cluster_keeps_its_promises(hvc: Hvc, name: str) -> No
     """The demos: before and after on real processes, every promise held, a closing table; nothing is left."""
     done = hvc("demo", name, timeout=400)
     assert done.returncode == Exit.OK, done.stdout + done.stderr
-    assert "Every promise held" in done.stdout
+    assert "All checks passed" in done.stdout
     assert "Data lost" in done.stdout
     assert not any((hvc.folder / "state" / "hvcluster").iterdir())

@@ -112,7 +112,7 @@ async def test_an_array_that_dies_fails_the_tests_and_ends_nothing_else(san: San
         await san.end(SIGKILL)
         lines = await storage.failover(disks)
     assert outcome(lines) is CheckStatus.FAILED
-    assert all("no answer" in line.text for line in lines if line.outcome is CheckStatus.FAILED)
+    assert all("no response" in line.text for line in lines if line.outcome is CheckStatus.FAILED)
 
 
 async def test_what_an_interrupted_validation_left_is_removed_by_the_next(san: SanProcess) -> None:
@@ -153,7 +153,7 @@ def test_a_healthy_lab_passes_what_a_look_can_tell() -> None:
         configuration.same_database,
     ):
         assert outcome(test(HEALTHY)) is CheckStatus.SUCCESS, test
-    assert outcome(configuration.quorum(HEALTHY)) is CheckStatus.WARNING, "nobody holds the witness"
+    assert outcome(configuration.quorum(HEALTHY)) is CheckStatus.WARNING, "no node holds the witness"
 
 
 @pytest.mark.conforms("validation")
@@ -161,14 +161,14 @@ def test_pairs_that_do_not_hear_each_other_are_named() -> None:
     """One network missing for a pair is a warning, all of them are a failure, and so is a node that does not answer."""
     half = configuration.communication(look(("B",), ("A", "B"), ("A", "B")))
     assert outcome(half) is CheckStatus.WARNING
-    assert "HyperV-1 does not hear HyperV-2 on Cluster Network A" in [line.text for line in half]
+    assert "HyperV-1 receives no heartbeats from HyperV-2 on Cluster Network A" in [line.text for line in half]
     deaf = look((), ("A", "B"), ("A", "B"))
     assert outcome(configuration.communication(deaf)) is CheckStatus.WARNING, "it is still heard"
     silent = replace(HEALTHY, replies={n: a for n, a in HEALTHY.replies.items() if n != 3})
     assert outcome(configuration.communication(silent)) is CheckStatus.FAILED
-    assert any("HyperV-3 does not answer" in line.text for line in configuration.services(silent))
+    assert any("HyperV-3 is not responding" in line.text for line in configuration.services(silent))
     none = look((), (), ())
-    assert "HyperV-1 and HyperV-2 reach each other on no network" in [
+    assert "HyperV-1 and HyperV-2 cannot communicate on any network" in [
         line.text for line in configuration.communication(none)
     ]
     assert outcome(configuration.networks(none)) is CheckStatus.FAILED
@@ -211,8 +211,8 @@ def test_disks_in_use_are_skipped_and_masked_ones_fail() -> None:
     assert outcome(lines) is CheckStatus.SUCCESS
     left_alone = [line.text for line in lines if line.outcome is CheckStatus.NOT_APPLICABLE]
     assert left_alone == [
-        "LUN 1 is the witness of this cluster: it is not tested",
-        "LUN 2 is in use by the online role D1: it is not tested",
+        "LUN 1 is not tested: it is the cluster's witness",
+        "LUN 2 is not tested: the online role D1 is using it",
     ]
     masked = (rows[0], san_pb2.LunRow(lun=2, initiators=everyone[:2]))
     lines = configuration.potential_disks(replace(HEALTHY, luns=masked))

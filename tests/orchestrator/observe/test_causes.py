@@ -139,9 +139,9 @@ def test_a_node_that_died_says_nothing_and_that_is_said() -> None:
         ("VM_ONLINE", Phase.VM),
     ]
     (unknown,) = found.unknown
-    assert "HyperV-1: it recorded nothing since" in unknown
+    assert "HyperV-1 has logged nothing since" in unknown
     restarted = account(*lost(fact(90, 1, FactKind.SERVICE_STARTED)))
-    assert "how HyperV-1 died" in restarted.unknown[0]
+    assert "how HyperV-1 failed" in restarted.unknown[0]
     assert kinds(restarted)[-1] == ("SERVICE_STARTED", Phase.OLD_OWNER)
 
 
@@ -156,13 +156,13 @@ def test_an_old_owner_that_lived_on_tells_its_end() -> None:
 def test_what_cannot_be_read_is_named() -> None:
     """A log that cannot be had, and an assignment that is in none, are told, not passed over."""
     found = account(*lost(), unread=(NodeId(1),))
-    assert [text for text in found.unknown if "HyperV-1" in text] == ["what HyperV-1 recorded: its log cannot be read"]
+    assert [text for text in found.unknown if "HyperV-1" in text] == ["the log of HyperV-1 cannot be read"]
     alone = account(assigned(60, 2, 2))
     assert alone.trigger is Trigger.UNKNOWN
     assert alone.previous == 0
     assert len(alone.unknown) == 2
-    assert any("generation 1" in text for text in alone.unknown)
-    assert any("Not known" in line for line in format_lines(alone, DEFINITION, list(alone.unknown)))
+    assert any("fencing token 1" in text for text in alone.unknown)
+    assert any("Note: no log shows" in line for line in format_lines(alone, DEFINITION, list(alone.unknown)))
     assert explain(lost(), DEFINITION, "D1", 9) is None
     assert explain([], DEFINITION, "D1") is None
 
@@ -182,7 +182,7 @@ def test_sentences_name_nodes_and_reasons() -> None:
     """People read names, not numbers."""
     assert with_node_names("all routes to node 1 are down", DEFINITION) == "all routes to HyperV-1 are down"
     text = summary(account(*lost()), DEFINITION)
-    assert text.startswith("D1 (generation 2) went from HyperV-1 to HyperV-2 because HyperV-1 was removed")
+    assert text.startswith("D1 (fencing token 2) failed over from HyperV-1 to HyperV-2 because HyperV-1 was removed")
     lines = format_lines(account(*lost()), DEFINITION, [])
     assert "HyperV-2, HyperV-3" in lines[1]
     assert "fewest groups (0)" in lines[1]
@@ -217,7 +217,7 @@ def test_a_group_that_was_taken_offline_and_wanted_again_says_so() -> None:
     shut_down = fact(20, 1, FactKind.VM_STOPPED, "it is to be offline", group="D1", generation=1, cause="shutdown")
     found = account(assigned(10, 1, 1), shut_down, assigned(30, 2, 2, "taken offline as planned; its last owner is up"))
     assert (found.trigger, found.zero_us) == (Trigger.ONLINE, 20 * S)
-    assert "brought online again on HyperV-2" in summary(found, DEFINITION)
+    assert "brought online on HyperV-2" in summary(found, DEFINITION)
     assert kinds(found)[0] == ("VM_STOPPED", Phase.CAUSE)
 
 

@@ -157,7 +157,7 @@ def test_a_lab_is_validated(lab: Lab, tmp_path: Path) -> None:
     for name in ("Disk Arbitration", "Multiple Arbitration", "SCSI-3 Persistent Reservation", "Disk Failover"):
         assert tested[f"Validate {name}"] == "Success"
     skipped = [line["text"] for test in storage["tests"] for line in test["lines"] if line["outcome"] != "Success"]
-    assert "LUN 2 is in use by the online role D1: it is not tested" in skipped
+    assert "LUN 2 is not tested: the online role D1 is using it" in skipped
     assert json.loads(lab.ok("status", "--json"))["luns"] == before, "no disk of the cluster was touched"
     assert "The cluster has passed validation." in page.read_text()
     whole = lab.run("test", "cluster", "--json")

@@ -71,7 +71,7 @@ async def test_a_drain_that_outlasts_its_request_is_waited_for() -> None:
     assert await drained([*under_way, ("COMPLETED", 1)], None)
     with pytest.raises(Failure, match="no other node could take D1; HyperV-1 stays paused"):
         await drained([*under_way, ("FAILED", 1)], None)
-    with pytest.raises(Failure, match="HyperV-1 was resumed while it was drained"):
+    with pytest.raises(Failure, match="HyperV-1 was resumed before the drain completed"):
         await drained([*under_way, ("NOT_INITIATED", 1)], None)
 
 

@@ -28,7 +28,7 @@ def test_a_file_brings_back_what_was_saved_and_is_never_overwritten(tmp_path: Pa
     """Byte for byte the same settings; an older file is kept."""
     backups.save(tmp_path / "kept.json", KEPT)
     assert backups.load(tmp_path / "kept.json") == KEPT
-    with pytest.raises(Failure, match="is there already"):
+    with pytest.raises(Failure, match="already exists"):
         backups.save(tmp_path / "kept.json", KEPT)
 
 
@@ -36,17 +36,17 @@ def test_a_file_brings_back_what_was_saved_and_is_never_overwritten(tmp_path: Pa
 def test_what_is_no_backup_is_named(text: str, tmp_path: Path) -> None:
     """Somebody else's file, or half of one."""
     (tmp_path / "other").write_text(text)
-    with pytest.raises(Failure, match="is no backup of a cluster"):
+    with pytest.raises(Failure, match="is not a cluster backup"):
         backups.load(tmp_path / "other")
-    with pytest.raises(Failure, match="cannot be read"):
+    with pytest.raises(Failure, match="cannot read"):
         backups.load(tmp_path / "nowhere")
 
 
 def test_settings_of_another_cluster_or_of_groups_that_are_gone_are_refused() -> None:
     """Nothing is asked for then."""
-    with pytest.raises(Failure, match="the backup is of cluster C"):
+    with pytest.raises(Failure, match="the backup is from cluster C"):
         backups.differences(KEPT, replace(KEPT, cluster_id="c2"))
-    with pytest.raises(Failure, match="D2 is not a group"):
+    with pytest.raises(Failure, match="D2 is in the backup but no longer exists"):
         backups.differences(KEPT, replace(KEPT, groups=GROUPS[:1]))
 
 
@@ -62,15 +62,15 @@ def test_each_difference_is_one_request_and_votes_are_given_before_they_are_take
     )
     kept = replace(KEPT, voters=(TWO, THREE))
     assert [step.text for step in backups.differences(kept, now)] == [
-        "auto_balancer_mode is 0",
-        "rule other is removed",
-        "rule apart is as it was",
-        "the policy of D1 is as it was",
-        "the witness is used",
-        "NodeWeight of node 2 is 1",
-        "NodeWeight of node 3 is 1",
-        "NodeWeight of node 1 is 0",
-        "D2 is offline",
+        "set auto_balancer_mode to 0",
+        "remove rule other",
+        "restore rule apart",
+        "restore the policy of D1",
+        "use the witness",
+        "set NodeWeight of node 2 to 1",
+        "set NodeWeight of node 3 to 1",
+        "set NodeWeight of node 1 to 0",
+        "take D2 offline",
     ]
     assert backups.differences(kept, kept) == []
 
@@ -118,6 +118,6 @@ def test_the_only_vote_of_a_disk_comes_back() -> None:
     """Disk Only is a setting like others; what was saved before there was such a thing has none."""
     only = replace(KEPT, disk_only=True)
     (step,) = backups.differences(only, KEPT)
-    assert (step.text, step.request.set_quorum.only) == ("the disk has the only vote", True)
+    assert (step.text, step.request.set_quorum.only) == ("switch to Disk Only quorum", True)
     (step,) = backups.differences(KEPT, only)
-    assert (step.text, step.request.set_quorum.only) == ("the witness is used", False)
+    assert (step.text, step.request.set_quorum.only) == ("use the witness", False)

@@ -94,5 +94,5 @@ async def test_a_guest_node_has_no_clients_of_its_own(guests: GuestLab) -> None:
 
 async def test_an_evicted_guest_node_is_not_killed_for_a_refusal(guests: GuestLab) -> None:
     """What cannot be cleared is refused before anything is done to it."""
-    with pytest.raises(Failure, match="lies on its VM's disk"):
+    with pytest.raises(Failure, match="its store is on its VM's disk"):
         await nodes.clear(Observer(guests), "G1")
