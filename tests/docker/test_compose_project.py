@@ -411,7 +411,7 @@ async def test_a_newcomer_kills_a_host_with_the_mouse_and_reads_why(lab: Lab) ->
         await page.get_by_role("button", name=re.compile("D1 Online")).click()
         account = (await explanation.why(lab.observer, "D1")).account
         assert account.generation > generation
-        why = re.compile(rf"^D1 \(generation {account.generation}\) .*{re.escape(account.reason)}")
+        why = re.compile(rf"^D1 \(fencing token {account.generation}\) .*{re.escape(account.reason)}")
         await expect(page.get_by_text(why)).to_be_visible(timeout=SOON_MS)
         await page.get_by_role("button", name=name).first.click()
         await page.get_by_role("button", name="Start", exact=True).click()

@@ -1,4 +1,4 @@
-"""`hvc demo`: what its stories draw, their closing table, and the stories of guest clusters on real processes."""
+"""Tests for `hvc demo`: the topology drawing, the summary table, and the guest cluster demos on real processes."""
 
 from __future__ import annotations
 
@@ -25,22 +25,22 @@ from tests.frontends.cli.test_cli import Hvc
 BOTH = lab_files.read(lab_files.BOTH)
 
 
-def shown(drawn: RenderableType) -> list[str]:
-    """Its lines in a terminal of 100 columns."""
+def rendered(drawn: RenderableType) -> list[str]:
+    """Return the lines that a terminal of 100 columns would show."""
     file = io.StringIO()
     Console(file=file, width=100).print(drawn)
     return file.getvalue().splitlines()
 
 
 def snapshot(lab: Lab, owners: dict[str, int], dead: tuple[int, ...] = (), **holders: str) -> Snapshot:
-    """A look at one level: who owns what, which nodes are dead, who has reserved which LUN (`lun2`)."""
+    """Return a snapshot with the given owners, dead nodes and reservation holders (such as `lun2="HyperV-1"`)."""
     definition = lab.definition("c0ffee")
     groups = [node_pb2.GroupRow(name=name, owner=owner, state="ONLINE") for name, owner in owners.items()]
     members = tuple(
         Member(node.name, Role.NODE, Life.DEAD if node.id in dead else Life.RUNNING, node.id)
         for node in definition.nodes
     )
-    answers = {
+    replies = {
         NodeId(node.id): node_pb2.StatusReply(node=node.id, leader=2, quorum=True, service="UP", groups=groups)
         for node in definition.nodes
         if node.id not in dead
@@ -54,28 +54,27 @@ def snapshot(lab: Lab, owners: dict[str, int], dead: tuple[int, ...] = (), **hol
         )
         for lun, name in holders.items()
     ]
-    return Snapshot(definition, members, answers, (*luns, san_pb2.LunRow(lun=10)))
+    return Snapshot(definition, members, replies, (*luns, san_pb2.LunRow(lun=10)))
 
 
-def test_a_drawing_shows_who_owns_what_and_who_stands_by() -> None:
-    """Demos: hosts, the child partitions on them, the role of the guest cluster, LUNs; in use, and standing by."""
+def test_topology_shows_owners_standbys_and_reservations() -> None:
     hosts = snapshot(BOTH, {"G1": 1, "G2": 2}, lun2="HyperV-1", lun11="G1")
-    lines = shown(topology.draw(topology.scene(hosts, snapshot(BOTH.guests[0], {"Orders": 1}))))
+    lines = rendered(topology.draw(topology.scene(hosts, snapshot(BOTH.guests[0], {"Orders": 1}))))
     first, second = lines[0].split(" +", 1)
     assert "HyperV-1: up" in first
     assert "HyperV-2: up, leader" in second
     columns = [(line[: len(first)], line[len(first) :]) for line in lines[1:4]]
-    assert [words(left) for left, _ in columns] == [
+    assert [unframed(left) for left, _ in columns] == [
         "* G1 VM on LUN 2",
         "* Orders role of GUESTS",
         "o G2 can fail over here",
     ]
-    assert [words(right) for _, right in columns] == [
+    assert [unframed(right) for _, right in columns] == [
         "* G2 VM on LUN 3",
         "o Orders can fail over here",
         "o G1 can fail over here",
     ]
-    disks = [words(line) for line in lines if "LUN" in line][1:]
+    disks = [unframed(line) for line in lines if "LUN" in line][1:]
     assert disks == [
         "* LUN 2 disk of G1 reserved by HyperV-1",
         "* LUN 11 disk of Orders reserved by G1",
@@ -83,13 +82,12 @@ def test_a_drawing_shows_who_owns_what_and_who_stands_by() -> None:
     ]
 
 
-def words(line: str) -> str:
-    """A line without its frame."""
+def unframed(line: str) -> str:
+    """Return a line without its borders and padding."""
     return " ".join(line.strip("| ").split())
 
 
-def test_a_drawing_shows_what_died() -> None:
-    """Demos, after a fault: what was on a host that is dead is lost until somebody else has it."""
+def test_topology_marks_everything_on_a_dead_host_as_lost() -> None:
     guests = snapshot(BOTH.guests[0], {"Orders": 2}, dead=(1,))
     late = topology.scene(snapshot(BOTH, {"G1": 1, "G2": 2}, dead=(1,), lun2="HyperV-1"), guests)
     assert [(host.state, host.rows[0].mark.name) for host in late.hosts] == [("dead", "LOST"), ("up, leader", "IN_USE")]
@@ -99,23 +97,21 @@ def test_a_drawing_shows_what_died() -> None:
     assert marks == {("G1", "LOST"), ("G2", "LOST"), ("Orders", "LOST")}
 
 
-def test_the_closing_table_has_a_row_for_each_fault() -> None:
-    """Demos: fault, what each cluster did, downtime, data lost; what is not known is not said to be nothing."""
+def test_summary_has_a_row_for_each_fault() -> None:
     rows = [
         FaultOutcome("G1 crashes", "Orders", "restarts G1", "fails over to G2", 0.9344, lost="none"),
         FaultOutcome("HyperV-1 dies", "D1", "no other host", NO_CLUSTER, 12.34, "it is started"),
     ]
     lines = [
-        [cell.strip() for cell in line.strip("|").split("|")] for line in shown(outcomes.table(rows)) if "|" in line
+        [cell.strip() for cell in line.strip("|").split("|")] for line in rendered(outcomes.table(rows)) if "|" in line
     ]
     assert lines[1] == ["G1 crashes", "restarts G1", "fails over to G2", "934 ms", "none"]
     assert lines[2] == ["HyperV-1 dies", "no other host", "-", "12.3 s, until it is started", "unknown"]
 
 
-def test_help_says_what_each_demo_shows_and_its_lab_is_a_lab_file(hvc: Hvc) -> None:
-    """`hvc demo --help` teaches which one shows what; the lab of each can be started by hand."""
-    told = hvc("demo", "--help").stdout
-    assert all(f"  {name:<17}{entry.shows}" in told for name, entry in DEMOS.items())
+def test_help_lists_every_demo_and_show_lab_prints_a_valid_file(hvc: Hvc) -> None:
+    output = hvc("demo", "--help").stdout
+    assert all(f"  {name:<17}{entry.shows}" in output for name, entry in DEMOS.items())
     (hvc.folder / "lab.toml").write_text(hvc("demo", "both", "--show-lab").stdout)
     assert hvc("check").returncode == Exit.OK
     assert all(lab_files.read(lab_text(name)).properties.connection_loss_detection is False for name in DEMOS)
@@ -124,14 +120,13 @@ def test_help_says_what_each_demo_shows_and_its_lab_is_a_lab_file(hvc: Hvc) -> N
 
 @pytest.fixture
 def hvc(tmp_path: Path) -> Hvc:
-    """The command in an empty directory."""
+    """`hvc` in an empty directory."""
     return Hvc(tmp_path)
 
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", sample([name for name in DEMOS if name != DEFAULT], 1))
-def test_a_demo_of_a_guest_cluster_keeps_its_promises(hvc: Hvc, name: str) -> None:
-    """The demos: before and after on real processes, every promise held, a closing table; nothing is left."""
+def test_guest_cluster_demo_passes_its_checks_and_cleans_up(hvc: Hvc, name: str) -> None:
     done = hvc("demo", name, timeout=400)
     assert done.returncode == Exit.OK, done.stdout + done.stderr
     assert "All checks passed" in done.stdout

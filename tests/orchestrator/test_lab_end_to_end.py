@@ -333,7 +333,7 @@ def test_the_demo_keeps_its_promises(tmp_path: Path) -> None:
     hvc = Hvc(tmp_path)
     done = hvc("demo", timeout=120)
     assert done.returncode == Exit.OK, done.stdout + done.stderr
-    assert "Every promise held" in done.stdout
+    assert "All checks passed" in done.stdout
     assert "RESERVATION CONFLICT" in done.stdout
     home = tmp_path / "state" / "hvcluster"
     assert not any(home.iterdir())
@@ -493,7 +493,7 @@ def test_a_node_leaves_the_cluster_for_good_and_another_joins_it(lab: Lab) -> No
 
     assert listed() == ["HyperV-1", "HyperV-2"]
     assert lab.healthy() == before or lab.fell_silent(before)
-    assert "no cluster configuration any more" in lab.ok("remove", "config", "HyperV-3")
+    assert "cleared the cluster configuration" in lab.ok("remove", "config", "HyperV-3")
     lab.healthy()
     assert "belongs to the cluster" in lab.ok("add", "node", "HyperV-3")
     assert lab.healthy() == before or lab.fell_silent(before)

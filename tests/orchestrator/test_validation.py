@@ -1,4 +1,4 @@
-"""`hvc test cluster`: what passes, what is a warning, what fails, and that nothing of the cluster is touched."""
+"""Tests for cluster validation: what passes, warns and fails, and that the cluster's own disks are left alone."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
 from model.cluster.properties import Properties
-from model.cluster.vocabulary import LunId, NodeId, PathName
+from model.cluster.vocabulary import NodeId, PathName
 from model.storage.scsi import GOOD, PersistentReserveOut, ReservationType, ReserveOut
 from orchestrator.driver.driver import Address
 from orchestrator.driver.initiator import Session
@@ -36,7 +36,7 @@ from orchestrator.validation.report import (
     warning,
 )
 from orchestrator.validation.scratch_disks import PREFIX, Scratch, is_left_over, scratch
-from tests.orchestrator.observe.test_inventory import HEALTHY, look
+from tests.orchestrator.observe.test_inventory import HEALTHY, with_routes
 from tests.san.san_process import SanProcess, array
 
 DEFINITION = lab_file.parse(render("HVCLUSTER", "x")).definition("c0ffee")
@@ -44,36 +44,34 @@ ON_DISKS = [test for test in run.TESTS if test.disks is not None]
 
 
 def outcome(lines: list[Line]) -> CheckStatus:
-    """What a test with these lines comes to."""
+    """Return the status of a test with these lines."""
     return Finding(Category.SYSTEM, "a test", tuple(lines)).outcome
 
 
 @pytest.fixture
 async def san(tmp_path: Path) -> AsyncIterator[SanProcess]:
-    """An array of its own."""
+    """A private array process."""
     async with array(tmp_path) as made:
         yield made
 
 
 def where(san: SanProcess) -> Address:
-    """Where it listens."""
+    """Return the array's address."""
     return Address("127.0.0.1", san.port)
 
 
 async def luns(san: SanProcess) -> list[int]:
-    """The numbers of all LUNs."""
+    """Return the numbers of all LUNs."""
     return [row.lun for row in (await san.admin().ListLuns(san_pb2.LunListRequest(), timeout=20)).luns]
 
 
 @pytest.mark.conforms("validation")
 @pytest.mark.parametrize("paths", [(PathName("A"),), (PathName("A"), PathName("B"))])
-async def test_an_array_that_keeps_the_standard_passes_every_storage_test(
-    san: SanProcess, paths: tuple[PathName, ...]
-) -> None:
-    """Register, reserve, read, preempt, conflicting writes, arbitration of all at once, failovers: on scratch LUNs."""
+async def test_conforming_array_passes_every_storage_test(san: SanProcess, paths: tuple[PathName, ...]) -> None:
     definition = replace(DEFINITION, paths=paths)
     before = await luns(san)
     async with scratch(san.admin(), where(san), definition) as disks:
+        assert disks.luns == (255, 254), "the highest numbers stay clear of a lab file's LUNs"
         assert len(await luns(san)) == len(before) + len(disks.luns)
         for test in ON_DISKS:
             assert test.disks is not None
@@ -82,18 +80,17 @@ async def test_an_array_that_keeps_the_standard_passes_every_storage_test(
                 line for line in lines if line.outcome is CheckStatus.FAILED
             ]
             assert len(lines) >= len(disks.hosts)
-    assert await luns(san) == before, "what was made for it is gone again"
+    assert await luns(san) == before, "the scratch disks are deleted"
 
 
 @pytest.mark.conforms("validation")
-async def test_a_stranger_on_the_disk_makes_storage_tests_fail(san: SanProcess) -> None:
-    """A disk that somebody else holds: a write, a reserve, the keys are not what they must be, and that is told."""
-    stranger = "iqn.2026-01.example:stranger"
+async def test_foreign_reservation_fails_the_storage_tests(san: SanProcess) -> None:
+    foreign = "iqn.2026-01.example:foreign"
     async with scratch(san.admin(), where(san), DEFINITION) as disks:
         lun = disks.luns[0]
-        mask = san_pb2.LunMaskRequest(lun=lun, initiator=stranger)
+        mask = san_pb2.LunMaskRequest(lun=lun, initiator=foreign)
         assert (await san.admin().UnmaskLun(mask, timeout=20)).ok
-        async with Session(where(san), stranger, "A") as session:
+        async with Session(where(san), foreign, "A") as session:
             register = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=7)
             exclusive = ReservationType.EXCLUSIVE_ACCESS
             assert await session.do(lun, register) == GOOD
@@ -106,8 +103,7 @@ async def test_a_stranger_on_the_disk_makes_storage_tests_fail(san: SanProcess) 
                 assert any("RESERVATION CONFLICT" in line.text for line in lines if line.outcome is CheckStatus.FAILED)
 
 
-async def test_an_array_that_dies_fails_the_tests_and_ends_nothing_else(san: SanProcess) -> None:
-    """UNKNOWN is an answer: every later command of the session has it as well, and nobody waits for ever."""
+async def test_dead_array_fails_the_storage_tests_without_hanging(san: SanProcess) -> None:
     async with scratch(san.admin(), where(san), DEFINITION) as disks:
         await san.end(SIGKILL)
         lines = await storage.failover(disks)
@@ -115,21 +111,19 @@ async def test_an_array_that_dies_fails_the_tests_and_ends_nothing_else(san: San
     assert all("no response" in line.text for line in lines if line.outcome is CheckStatus.FAILED)
 
 
-async def test_what_an_interrupted_validation_left_is_removed_by_the_next(san: SanProcess) -> None:
-    """Only LUNs that nobody but a validation sees are taken for left over; a cluster's LUN is never one."""
+async def test_luns_of_an_interrupted_validation_are_removed(san: SanProcess) -> None:
     admin = san.admin()
     assert (await admin.CreateLun(san_pb2.LunSizeRequest(lun=200, blocks=8), timeout=20)).ok
     assert (await admin.UnmaskLun(san_pb2.LunMaskRequest(lun=200, initiator=f"{PREFIX}x"), timeout=20)).ok
     assert (await admin.CreateLun(san_pb2.LunSizeRequest(lun=201, blocks=8), timeout=20)).ok
     async with scratch(admin, where(san), DEFINITION):
         assert 200 not in await luns(san)
-    assert await luns(san) == [2, 201], "a LUN that nobody sees may be anybody's"
+    assert await luns(san) == [2, 201], "a LUN without initiators is not a leftover"
     assert not is_left_over(san_pb2.LunRow(lun=1, initiators=[initiator_name("HyperV-1"), f"{PREFIX}x"]))
     assert not is_left_over(san_pb2.LunRow(lun=1))
 
 
-async def test_one_node_gets_a_second_host_to_contend_with(san: SanProcess) -> None:
-    """A conflict needs two: a cluster of one node is tested with a host that is nobody's."""
+async def test_single_node_is_tested_against_a_second_host(san: SanProcess) -> None:
     alone = replace(DEFINITION, nodes=DEFINITION.nodes[:1])
     async with scratch(san.admin(), where(san), alone) as disks:
         assert isinstance(disks, Scratch)
@@ -137,14 +131,12 @@ async def test_one_node_gets_a_second_host_to_contend_with(san: SanProcess) -> N
         assert outcome(await storage.multiple(disks)) is CheckStatus.SUCCESS
 
 
-async def test_a_login_that_is_refused_says_why(san: SanProcess) -> None:
-    """Bad input: the array's own words, and nobody waits for ever."""
+async def test_rejected_login_reports_the_reason(san: SanProcess) -> None:
     with pytest.raises(Failure, match="takes no login"):
         await Session(where(san), " no good name ", "A").__aenter__()
 
 
-def test_a_healthy_lab_passes_what_a_look_can_tell() -> None:
-    """Two networks, all pairs, quorum: nothing to complain of."""
+def test_healthy_lab_passes_the_snapshot_tests() -> None:
     for test in (
         configuration.networks,
         configuration.communication,
@@ -157,17 +149,18 @@ def test_a_healthy_lab_passes_what_a_look_can_tell() -> None:
 
 
 @pytest.mark.conforms("validation")
-def test_pairs_that_do_not_hear_each_other_are_named() -> None:
-    """One network missing for a pair is a warning, all of them are a failure, and so is a node that does not answer."""
-    half = configuration.communication(look(("B",), ("A", "B"), ("A", "B")))
+def test_missing_route_warns_and_unreachable_pair_fails() -> None:
+    half = configuration.communication(with_routes(("B",), ("A", "B"), ("A", "B")))
     assert outcome(half) is CheckStatus.WARNING
     assert "HyperV-1 receives no heartbeats from HyperV-2 on Cluster Network A" in [line.text for line in half]
-    deaf = look((), ("A", "B"), ("A", "B"))
-    assert outcome(configuration.communication(deaf)) is CheckStatus.WARNING, "it is still heard"
-    silent = replace(HEALTHY, replies={n: a for n, a in HEALTHY.replies.items() if n != 3})
-    assert outcome(configuration.communication(silent)) is CheckStatus.FAILED
-    assert any("HyperV-3 is not responding" in line.text for line in configuration.services(silent))
-    none = look((), (), ())
+    one_way = with_routes((), ("A", "B"), ("A", "B"))
+    assert outcome(configuration.communication(one_way)) is CheckStatus.WARNING, (
+        "the other nodes still receive its heartbeats"
+    )
+    unresponsive = replace(HEALTHY, replies={n: a for n, a in HEALTHY.replies.items() if n != 3})
+    assert outcome(configuration.communication(unresponsive)) is CheckStatus.FAILED
+    assert any("HyperV-3 is not responding" in line.text for line in configuration.services(unresponsive))
+    none = with_routes((), (), ())
     assert "HyperV-1 and HyperV-2 cannot communicate on any network" in [
         line.text for line in configuration.communication(none)
     ]
@@ -176,9 +169,8 @@ def test_pairs_that_do_not_hear_each_other_are_named() -> None:
     assert configuration.communication(alone)[0].outcome is CheckStatus.NOT_APPLICABLE
 
 
-def test_a_node_that_was_evicted_is_not_judged() -> None:
-    """Dead or alive, it is no member: nobody has to hear it, and its process need not run."""
-    seen = look(("A", "B"), ("A", "B"), ())
+def test_evicted_node_is_not_tested() -> None:
+    seen = with_routes(("A", "B"), ("A", "B"), ())
     for answer in seen.replies.values():
         answer.nodes[2].outside, answer.nodes[2].state = True, "DOWN"
     seen.replies[NodeId(3)].term = 1
@@ -198,8 +190,7 @@ def test_a_node_that_was_evicted_is_not_judged() -> None:
         assert outcome(test(gone)) is CheckStatus.SUCCESS, test
 
 
-def test_disks_in_use_are_skipped_and_masked_ones_fail() -> None:
-    """As the product: a disk of an online role is left alone, with the reason; one that an owner cannot see fails."""
+def test_disks_in_use_are_skipped_and_masked_disks_fail() -> None:
     group, everyone = HEALTHY.replies[NodeId(2)].groups[0], [initiator_name(f"HyperV-{n}") for n in (1, 2, 3)]
     assert group.state == "ONLINE"
     rows = (
@@ -220,15 +211,13 @@ def test_disks_in_use_are_skipped_and_masked_ones_fail() -> None:
     assert outcome(configuration.disks(replace(HEALTHY, luns=None))) is CheckStatus.FAILED
 
 
-def test_settings_that_do_not_fit_together_fail() -> None:
-    """The cross checks of the properties, one line for each broken rule."""
+def test_inconsistent_properties_fail() -> None:
     broken = replace(DEFINITION, properties=Properties(dynamic_quorum=False, guest_disk_timeout_ms=1000))
     lines = configuration.settings(replace(HEALTHY, definition=broken))
     assert len([line for line in lines if line.outcome is CheckStatus.FAILED]) == 2
 
 
-def test_a_lab_that_answers_nothing_fails_without_an_error() -> None:
-    """Nobody answers: every test that needs an answer says so."""
+def test_unresponsive_lab_passes_no_test_that_needs_a_reply() -> None:
     empty = Snapshot(DEFINITION, ())
     for test in run.TESTS:
         if test.snapshot is not None and test.snapshot not in (
@@ -240,8 +229,7 @@ def test_a_lab_that_answers_nothing_fails_without_an_error() -> None:
             assert worst in (CheckStatus.FAILED, CheckStatus.WARNING, CheckStatus.NOT_APPLICABLE), test.name
 
 
-def test_tests_are_chosen_by_category_or_name() -> None:
-    """-Include and -Ignore of the product; what is not applicable has its reason."""
+def test_select_filters_by_category_or_name() -> None:
     assert run.select((), ()) == run.TESTS
     assert {test.category for test in run.select(("storage",), ())} == {Category.STORAGE}
     only = run.select(("Storage",), ("validate disk failover",))
@@ -252,7 +240,7 @@ def test_tests_are_chosen_by_category_or_name() -> None:
 
 
 class _Page(html.parser.HTMLParser):
-    """The tags and the text of a page."""
+    """Collects the tags, links and text of a page."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -269,8 +257,7 @@ class _Page(html.parser.HTMLParser):
 
 
 @pytest.mark.conforms("validation")
-def test_the_page_needs_nothing_else_and_says_all() -> None:
-    """One self-contained file: no script, nothing loaded, every text escaped, links only into itself."""
+def test_html_report_is_self_contained_and_escaped() -> None:
     lines = (ok("fine"), warning("<b>odd</b>"), failed("bad & worse"), skipped("not here"))
     found = Report("HV<1>", "ws2012r2", "2026-05-31 14:00:00", (Finding(Category.STORAGE, "Validate X", lines),))
     text = html_report.render(found)
@@ -294,13 +281,7 @@ def test_the_page_needs_nothing_else_and_says_all() -> None:
         ((failed("w"), warning("z")), CheckStatus.FAILED),
     ],
 )
-def test_a_test_is_as_its_worst_line(lines: tuple[Line, ...], expected: CheckStatus) -> None:
-    """A test that did anything is not `not applicable`; warnings do not fail it."""
+def test_status_of_a_test_is_that_of_its_worst_line(lines: tuple[Line, ...], expected: CheckStatus) -> None:
     finding = Finding(Category.STORAGE, "x", lines)
     assert finding.outcome is expected
     assert Report("C", "p", "t", (finding,)).passed == (expected is not CheckStatus.FAILED)
-
-
-def test_a_lun_number_is_what_a_scratch_disk_has() -> None:
-    """Scratch disks take the highest free numbers, so that those of a lab file are not in their way."""
-    assert LunId(255) > max(group.lun for group in DEFINITION.groups)

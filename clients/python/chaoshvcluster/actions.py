@@ -45,9 +45,9 @@ __all__ = [
 
 
 def kill(name: str, configuration: Configuration = None) -> dict[str, str]:
-    """Kill a process at once, as a power cut would (SIGKILL).
+    """Kill a process with SIGKILL, like a power failure.
 
-    `name`: A node (its name or number), san, witness, bus-A, bus-B or switch; any case.
+    `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
     """
     return asdict(lab(configuration).kill(name=name))
 
@@ -58,50 +58,49 @@ def start(
     mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Start a dead process again, and return when it serves.
+    """Start a dead process and wait until it accepts requests.
 
-    `name`: A node (its name or number), san, witness, bus-A, bus-B or switch; any case.
+    `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
     """
     return asdict(lab(configuration).start(name=name, mode=mode))
 
 
 def freeze(name: str, configuration: Configuration = None) -> dict[str, str]:
-    """Freeze a process in its tracks, as a stalled machine would be (SIGSTOP).
+    """Freeze a process with SIGSTOP, like a stalled machine.
 
-    `name`: A node (its name or number), san, witness, bus-A, bus-B or switch; any case.
+    `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
     """
     return asdict(lab(configuration).freeze(name=name))
 
 
 def thaw(name: str, configuration: Configuration = None) -> dict[str, str]:
-    """Let a frozen process go on (SIGCONT).
+    """Resume a frozen process with SIGCONT.
 
-    `name`: A node (its name or number), san, witness, bus-A, bus-B or switch; any case.
+    `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
     """
     return asdict(lab(configuration).thaw(name=name))
 
 
 def stop(name: str, configuration: Configuration = None) -> dict[str, str]:
-    """Stop a node politely: its VMs move to other nodes first.
+    """Stop a node gracefully, after moving its VMs to other nodes.
 
-    `name`: A node: its name in any case, or its number.
+    `name`: A node's name (case-insensitive) or id.
     """
     return asdict(lab(configuration).stop(name=name))
 
 
 def shutdown(name: str, configuration: Configuration = None) -> dict[str, str]:
-    """Shut a host down: its VMs are migrated first or, without drain_on_shutdown, saved; then its process
-    ends.
+    """Shut down a host. Its VMs are migrated first, or saved if drain_on_shutdown is off.
 
-    `name`: A node: its name in any case, or its number.
+    `name`: A node's name (case-insensitive) or id.
     """
     return asdict(lab(configuration).shutdown(name=name))
 
 
 def wipe(name: str, configuration: Configuration = None) -> dict[str, str]:
-    """Empty the disk of a dead node: its saved state is gone, and it joins as a new one.
+    """Erase the store of a dead node. It rejoins as a new node when it is started.
 
-    `name`: A node: its name in any case, or its number.
+    `name`: A node's name (case-insensitive) or id.
     """
     return asdict(lab(configuration).wipe(name=name))
 
@@ -113,19 +112,19 @@ def cut(
     direction: Literal["both", "out", "in"] = "both",
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Cut a node from wires. `out` loses what it sends, `in` what is sent to it.
+    """Cut links of a node. The direction `out` drops what it sends, and `in` drops what it receives.
 
-    `name`: A node: its name in any case, or its number.
-    `links`: Of bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME and witness.
+    `name`: A node's name (case-insensitive) or id.
+    `links`: Links: bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness.
     """
     return asdict(lab(configuration).cut(name=name, links=links, direction=direction))
 
 
 def heal(name: str, *, links: Sequence[str] = (), configuration: Configuration = None) -> dict[str, str]:
-    """Heal wires of a node; all of them when none is named.
+    """Heal the given links of a node, or all of them if none is given.
 
-    `name`: A node: its name in any case, or its number.
-    `links`: Of bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME and witness.
+    `name`: A node's name (case-insensitive) or id.
+    `links`: Links: bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness.
     """
     return asdict(lab(configuration).heal(name=name, links=links))
 
@@ -136,9 +135,9 @@ def clear_quarantine(
     mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Let a quarantined node join the cluster; it is started if it is dead.
+    """Clear a node's quarantine so that it can rejoin. Start the node if it is dead.
 
-    `name`: A node: its name in any case, or its number.
+    `name`: A node's name (case-insensitive) or id.
     """
     return asdict(lab(configuration).clear_quarantine(name=name, mode=mode))
 
@@ -152,14 +151,14 @@ def pause(
     wait_s: float | None = None,
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Let a node take no VM until it is resumed. It keeps its vote, and the VMs it has unless it is drained.
+    """Pause a node so that it receives no VMs. It keeps its vote, and keeps its VMs unless it is drained.
 
-    `name`: A node: its name in any case, or its number.
-    `drain`: Move away the VMs it has.
-    `force`: With `drain`: turn off what no other node can take.
-    `to`: With `drain`: who gets whatever it can take.
-    `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-    done.
+    `name`: A node's name (case-insensitive) or id.
+    `drain`: Move the node's VMs to other nodes.
+    `force`: With `drain`: turn off VMs that no other node can take.
+    `to`: With `drain`: the preferred target node.
+    `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+    ends.
     """
     return asdict(lab(configuration).pause(name=name, drain=drain, force=force, to=to, wait_s=wait_s))
 
@@ -171,64 +170,63 @@ def resume(
     wait_s: float | None = None,
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Let a paused node take VMs again, and wait for the failback, if there is one.
+    """Resume a paused node and wait for any failback.
 
-    Fails if an immediate failback leaves a VM on another node; the node is resumed all the same.
+    Fails if an immediate failback leaves a VM on another node; the node is still resumed.
 
-    `name`: A node: its name in any case, or its number.
-    `failback`: What a drain moved away: stays, returns at once, or as its policy says.
-    `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-    done.
+    `name`: A node's name (case-insensitive) or id.
+    `failback`: Whether drained VMs stay where they are, return immediately, or follow their failback
+    policy.
+    `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+    ends.
     """
     return asdict(lab(configuration).resume(name=name, failback=failback, wait_s=wait_s))
 
 
 def set_node(name: str, *, weight: int, configuration: Configuration = None) -> dict[str, str]:
-    """Give a node a vote (NodeWeight 1) or take it away (0); it stays a member and keeps its VMs.
+    """Give a node a vote (NodeWeight 1) or remove its vote (0). It remains a member and keeps its VMs.
 
-    `name`: A node: its name in any case, or its number.
+    `name`: A node's name (case-insensitive) or id.
     """
     return asdict(lab(configuration).set_node(name=name, weight=weight))
 
 
 def add_node(name: str, configuration: Configuration = None) -> dict[str, str]:
-    """Let a node into the cluster that was evicted or never in it, and start its process if it is dead.
+    """Add a new or evicted node to the cluster, and start its process if it is dead.
 
-    `name`: A node: its name in any case, or its number.
+    `name`: A node's name (case-insensitive) or id.
     """
     return asdict(lab(configuration).add_node(name=name))
 
 
 def remove_node(name: str, *, force: bool = False, configuration: Configuration = None) -> dict[str, str]:
-    """Take a node out of the cluster, whether it is up or not: it has no vote, and does not join until it is
-    added.
+    """Evict a node, whether it is up or down. It loses its vote and cannot rejoin until it is added again.
 
-    Refused where quorum would be lost, and while it has VMs: drain it first.
+    The request is refused if the cluster would lose quorum, or if the node still owns VMs and `force` is
+    not set.
 
-    `name`: A node: its name in any case, or its number.
-    `force`: Although it has VMs: they are turned off, and start on the others.
+    `name`: A node's name (case-insensitive) or id.
+    `force`: Evict the node even if it owns VMs. They are turned off and restart on other nodes.
     """
     return asdict(lab(configuration).remove_node(name=name, force=force))
 
 
 def clear_node(name: str, *, force: bool = False, configuration: Configuration = None) -> dict[str, str]:
-    """Remove the cluster's configuration from a node that was evicted; it waits with an empty disk to be
-    added.
+    """Erase the cluster configuration of an evicted node, and restart it so that it can be added again.
 
-    `name`: A node: its name in any case, or its number.
-    `force`: Although nobody can say whether it was evicted.
+    `name`: A node's name (case-insensitive) or id.
+    `force`: Clear the node even if no node with quorum can confirm its eviction.
     """
     return asdict(lab(configuration).clear_node(name=name, force=force))
 
 
 def break_vm(vm: str, *, fault: str = "crash", configuration: Configuration = None) -> dict[str, str]:
-    """Break a VM; its policy says what the cluster makes of it.
+    """Inject a fault into a VM. The VM's policy determines fault the cluster reacts.
 
-    A restart of the VM mends it, unless it is on its disk (`os-corruption`, `app-corruption`, `virus`):
-    that goes with it to every node, and only a restored disk mends it. `service:NAME`: that service in it
-    fails.
+    A restart clears most faults. Faults on the disk (`os-corruption`, `app-corruption`, `virus`) follow the
+    VM to every node until the disk is restored. `service:NAME` fails one service inside the VM.
 
-    `vm`: A VM, in any case.
+    `vm`: A VM's name (case-insensitive).
     `fault`: crash, hang, application, disk-full, os-corruption, app-corruption, virus or service:NAME.
     """
     return asdict(lab(configuration).break_vm(vm=vm, fault=fault))
@@ -243,23 +241,23 @@ def move(
     wait_s: float | None = None,
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Move a VM to another node, the best if none is named.
+    """Move a VM to another node; by default, to the best available one.
 
-    live: its memory travels while it runs; quick: it is saved and goes on there; after the others it boots.
-    offline-action: as its policy says. VMs that an affinity rule keeps with it go along, and the answer
-    names them.
+    `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target. `offline-
+    action` follows the VM's policy. The other types reboot the VM. VMs tied to it by an affinity rule move
+    too, and are listed in the result.
 
-    `vm`: A VM or another group, in any case.
-    `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-    done.
+    `vm`: The name of a VM or another group (case-insensitive).
+    `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+    ends.
     """
     return asdict(lab(configuration).move(vm=vm, to=to, type=type, ignore_locked=ignore_locked, wait_s=wait_s))
 
 
 def cancel_move(vm: str, configuration: Configuration = None) -> dict[str, str]:
-    """End a live migration that is under way or queued; the VM stays where it is.
+    """Cancel a running or queued live migration. The VM stays on its current node.
 
-    `vm`: A VM, in any case.
+    `vm`: A VM's name (case-insensitive).
     """
     return asdict(lab(configuration).cancel_move(vm=vm))
 
@@ -271,14 +269,15 @@ def online(
     wait_s: float | None = None,
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Bring a VM, a group or a resource online again that an operator took offline.
+    """Bring a VM, group or resource online.
 
     A failed file share or cloud witness can be brought online too ("File Share Witness", "Cloud Witness").
-    A resource brings along what it depends on. `kind`: what has that name; whichever does, if left out.
+    A resource's dependencies are brought online too. Use `kind` if a group and a resource have the same
+    name.
 
-    `name`: A VM or another group, in any case.
-    `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-    done.
+    `name`: The name of a VM or another group (case-insensitive).
+    `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+    ends.
     """
     return asdict(lab(configuration).online(name=name, kind=kind, wait_s=wait_s))
 
@@ -290,39 +289,40 @@ def offline(
     wait_s: float | None = None,
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Take a VM offline as its offline_action says (saved, usually), or a group or a resource.
+    """Take a VM, group or resource offline until it is brought online again.
 
-    Only `online` brings it back. A resource takes along what depends on it.
+    A VM is stopped according to its offline_action, usually by saving it. A resource's dependents go
+    offline too.
 
-    `name`: A VM or another group, in any case.
-    `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-    done.
+    `name`: The name of a VM or another group (case-insensitive).
+    `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+    ends.
     """
     return asdict(lab(configuration).offline(name=name, kind=kind, wait_s=wait_s))
 
 
 def set_group(name: str, *, settings: Mapping[str, Any], configuration: Configuration = None) -> dict[str, str]:
-    """Change the policy of a VM, its preferred or its possible owners; what is not named stays.
+    """Change a VM's policy, preferred owners or possible owners. Other settings keep their values.
 
-    `name`: A VM or another group, in any case.
-    `settings`: Keys and values of [[vm]] in a lab file, `preferred` and `possible` too; `default` takes
-    back.
+    `name`: The name of a VM or another group (case-insensitive).
+    `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default`
+    resets one.
     """
     return asdict(lab(configuration).set_group(name=name, settings=settings))
 
 
 def fail_resource(resource: str, configuration: Configuration = None) -> dict[str, str]:
-    """Have a resource of a role fail (Test-ClusterResourceFailure); its policies say what follows."""
+    """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what follows."""
     return asdict(lab(configuration).fail_resource(resource=resource))
 
 
 def move_csv(volume: str, *, to: str | None = None, configuration: Configuration = None) -> dict[str, str]:
-    """Let another node coordinate a shared volume, the best if none is named; its VMs notice nothing."""
+    """Move the coordinator role of a shared volume to another node, without interrupting its VMs."""
     return asdict(lab(configuration).move_csv(volume=volume, to=to))
 
 
 def set_cluster(settings: Mapping[str, int | bool], configuration: Configuration = None) -> dict[str, str]:
-    """Change properties of the cluster that may change while it runs.
+    """Change cluster properties at run time.
 
     `settings`: Properties and their new values.
     """
@@ -335,11 +335,12 @@ def set_quorum(
     disk: str | None = None,
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Give up the witness that the lab file names (none), or use it again; votes follow one at a time.
+    """Stop using the lab file's witness (`none`), or use it again. Votes then change one at a time.
 
-    disk-only: the disk has the only vote: as long as one node has it there is quorum, and no longer.
+    With `disk-only`, the disk has the only vote: the cluster has quorum exactly as long as a node holds the
+    disk.
 
-    `disk`: The disk witness, by its LUN; the one of the lab, if left out.
+    `disk`: The LUN of the disk witness. Default: the one in the lab file.
     """
     return asdict(lab(configuration).set_quorum(witness=witness, disk=disk))
 
@@ -354,13 +355,13 @@ def set_affinity_rule(
     soft: bool | None = None,
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Make an affinity rule or change one. It binds placements to come, and moves nothing by itself.
+    """Create or change an affinity rule. It applies to future placements and does not move any group.
 
-    `kind`: What it asks for; a new one needs it.
-    `level`: Of fault domains; a site where nothing is said.
-    `add`: These groups as well.
-    `drop`: These groups no more.
-    `soft`: Whether it gives way where no node fits.
+    `kind`: The rule type. Required for a new rule.
+    `level`: The fault domain level. Default: site.
+    `add`: Groups to add to the rule.
+    `drop`: Groups to remove from the rule.
+    `soft`: Allow a violation if no node satisfies the rule.
     """
     return asdict(
         lab(configuration).set_affinity_rule(name=name, kind=kind, level=level, add=add, drop=drop, soft=soft)
@@ -368,32 +369,29 @@ def set_affinity_rule(
 
 
 def remove_affinity_rule(name: str, configuration: Configuration = None) -> dict[str, str]:
-    """Remove an affinity rule; it binds nobody any more."""
+    """Remove an affinity rule."""
     return asdict(lab(configuration).remove_affinity_rule(name=name))
 
 
 def clear_disk_reservation(
     disks: Sequence[str], *, node: str | None = None, configuration: Configuration = None
 ) -> dict[str, str]:
-    """Remove from disks what hosts outside the cluster have registered there: their keys and their
-    reservation.
+    """Remove the keys and reservations that hosts outside the cluster have placed on disks.
 
-    The cluster's own keys stay, and a VM that runs keeps its disk. Whatever was cleared cannot write there
-    any more.
+    Those hosts lose write access. The cluster's own keys remain, so running VMs keep their disks.
 
-    `disks`: Disks by their LUNs: `2`, `LUN2` or `Cluster Disk 2`.
-    `node`: Which node does it; its owner if left out, or the leader.
+    `disks`: The disks, as `2`, `LUN2` or `Cluster Disk 2`.
+    `node`: The node that clears the disks. Default: each disk's owner, or else the leader.
     """
     return asdict(lab(configuration).clear_disk_reservation(disks=disks, node=node))
 
 
 def update(nodes: Sequence[str] = (), configuration: Configuration = None) -> dict[str, str]:
-    """Go round the nodes: drain one, restart it as a patch would, resume it and give it its VMs back; then the
-    next.
+    """Run a rolling update: drain, restart and resume each node in turn, and fail its VMs back.
 
-    Those with the fewest VMs are first and the leader is last, unless nodes are named. Stops at the first
-    step that is refused or not done in time (raises Failure).
+    By default, nodes with the fewest VMs go first and the leader goes last. The update stops at the first
+    step that fails or times out.
 
-    `nodes`: In this order; all, if none is named.
+    `nodes`: The nodes to update, in order. Default: all members.
     """
     return asdict(lab(configuration).update(nodes=nodes))

@@ -100,9 +100,9 @@ class Calls(ABC):
         return self._send(list[Fact], "GET", "/facts", query={"node": node, "kind": kind, "since": since, "last": last})
 
     def kill(self, name: str) -> ActionResult:
-        """Kill a process at once, as a power cut would (SIGKILL).
+        """Kill a process with SIGKILL, like a power failure.
 
-        `name`: A node (its name or number), san, witness, bus-A, bus-B or switch; any case.
+        `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
         """
         return self._send(ActionResult, "POST", "/kill", body={"name": name})
 
@@ -112,61 +112,60 @@ class Calls(ABC):
         *,
         mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
     ) -> ActionResult:
-        """Start a dead process again, and return when it serves.
+        """Start a dead process and wait until it accepts requests.
 
-        `name`: A node (its name or number), san, witness, bus-A, bus-B or switch; any case.
+        `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
         """
         return self._send(ActionResult, "POST", "/start", body={"name": name, "mode": mode})
 
     def freeze(self, name: str) -> ActionResult:
-        """Freeze a process in its tracks, as a stalled machine would be (SIGSTOP).
+        """Freeze a process with SIGSTOP, like a stalled machine.
 
-        `name`: A node (its name or number), san, witness, bus-A, bus-B or switch; any case.
+        `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
         """
         return self._send(ActionResult, "POST", "/freeze", body={"name": name})
 
     def thaw(self, name: str) -> ActionResult:
-        """Let a frozen process go on (SIGCONT).
+        """Resume a frozen process with SIGCONT.
 
-        `name`: A node (its name or number), san, witness, bus-A, bus-B or switch; any case.
+        `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
         """
         return self._send(ActionResult, "POST", "/thaw", body={"name": name})
 
     def stop(self, name: str) -> ActionResult:
-        """Stop a node politely: its VMs move to other nodes first.
+        """Stop a node gracefully, after moving its VMs to other nodes.
 
-        `name`: A node: its name in any case, or its number.
+        `name`: A node's name (case-insensitive) or id.
         """
         return self._send(ActionResult, "POST", "/stop", body={"name": name})
 
     def shutdown(self, name: str) -> ActionResult:
-        """Shut a host down: its VMs are migrated first or, without drain_on_shutdown, saved; then its process
-        ends.
+        """Shut down a host. Its VMs are migrated first, or saved if drain_on_shutdown is off.
 
-        `name`: A node: its name in any case, or its number.
+        `name`: A node's name (case-insensitive) or id.
         """
         return self._send(ActionResult, "POST", "/shutdown", body={"name": name})
 
     def wipe(self, name: str) -> ActionResult:
-        """Empty the disk of a dead node: its saved state is gone, and it joins as a new one.
+        """Erase the store of a dead node. It rejoins as a new node when it is started.
 
-        `name`: A node: its name in any case, or its number.
+        `name`: A node's name (case-insensitive) or id.
         """
         return self._send(ActionResult, "POST", "/wipe", body={"name": name})
 
     def cut(self, name: str, *, links: Sequence[str], direction: Literal["both", "out", "in"] = "both") -> ActionResult:
-        """Cut a node from wires. `out` loses what it sends, `in` what is sent to it.
+        """Cut links of a node. The direction `out` drops what it sends, and `in` drops what it receives.
 
-        `name`: A node: its name in any case, or its number.
-        `links`: Of bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME and witness.
+        `name`: A node's name (case-insensitive) or id.
+        `links`: Links: bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness.
         """
         return self._send(ActionResult, "POST", "/cut", body={"name": name, "links": links, "direction": direction})
 
     def heal(self, name: str, *, links: Sequence[str] = ()) -> ActionResult:
-        """Heal wires of a node; all of them when none is named.
+        """Heal the given links of a node, or all of them if none is given.
 
-        `name`: A node: its name in any case, or its number.
-        `links`: Of bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME and witness.
+        `name`: A node's name (case-insensitive) or id.
+        `links`: Links: bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness.
         """
         return self._send(ActionResult, "POST", "/heal", body={"name": name, "links": links})
 
@@ -176,23 +175,23 @@ class Calls(ABC):
         *,
         mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
     ) -> ActionResult:
-        """Let a quarantined node join the cluster; it is started if it is dead.
+        """Clear a node's quarantine so that it can rejoin. Start the node if it is dead.
 
-        `name`: A node: its name in any case, or its number.
+        `name`: A node's name (case-insensitive) or id.
         """
         return self._send(ActionResult, "POST", "/clear-quarantine", body={"name": name, "mode": mode})
 
     def pause(
         self, name: str, *, drain: bool = False, force: bool = False, to: str | None = None, wait_s: float | None = None
     ) -> ActionResult:
-        """Let a node take no VM until it is resumed. It keeps its vote, and the VMs it has unless it is drained.
+        """Pause a node so that it receives no VMs. It keeps its vote, and keeps its VMs unless it is drained.
 
-        `name`: A node: its name in any case, or its number.
-        `drain`: Move away the VMs it has.
-        `force`: With `drain`: turn off what no other node can take.
-        `to`: With `drain`: who gets whatever it can take.
-        `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-        done.
+        `name`: A node's name (case-insensitive) or id.
+        `drain`: Move the node's VMs to other nodes.
+        `force`: With `drain`: turn off VMs that no other node can take.
+        `to`: With `drain`: the preferred target node.
+        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        ends.
         """
         return self._send(
             ActionResult,
@@ -204,59 +203,58 @@ class Calls(ABC):
     def resume(
         self, name: str, *, failback: Literal["none", "immediate", "policy"] = "none", wait_s: float | None = None
     ) -> ActionResult:
-        """Let a paused node take VMs again, and wait for the failback, if there is one.
+        """Resume a paused node and wait for any failback.
 
-        Fails if an immediate failback leaves a VM on another node; the node is resumed all the same.
+        Fails if an immediate failback leaves a VM on another node; the node is still resumed.
 
-        `name`: A node: its name in any case, or its number.
-        `failback`: What a drain moved away: stays, returns at once, or as its policy says.
-        `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-        done.
+        `name`: A node's name (case-insensitive) or id.
+        `failback`: Whether drained VMs stay where they are, return immediately, or follow their failback
+        policy.
+        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        ends.
         """
         return self._send(ActionResult, "POST", "/resume", body={"name": name, "failback": failback, "wait_s": wait_s})
 
     def set_node(self, name: str, *, weight: int) -> ActionResult:
-        """Give a node a vote (NodeWeight 1) or take it away (0); it stays a member and keeps its VMs.
+        """Give a node a vote (NodeWeight 1) or remove its vote (0). It remains a member and keeps its VMs.
 
-        `name`: A node: its name in any case, or its number.
+        `name`: A node's name (case-insensitive) or id.
         """
         return self._send(ActionResult, "POST", "/set-node", body={"name": name, "weight": weight})
 
     def add_node(self, name: str) -> ActionResult:
-        """Let a node into the cluster that was evicted or never in it, and start its process if it is dead.
+        """Add a new or evicted node to the cluster, and start its process if it is dead.
 
-        `name`: A node: its name in any case, or its number.
+        `name`: A node's name (case-insensitive) or id.
         """
         return self._send(ActionResult, "POST", "/add-node", body={"name": name})
 
     def remove_node(self, name: str, *, force: bool = False) -> ActionResult:
-        """Take a node out of the cluster, whether it is up or not: it has no vote, and does not join until it is
-        added.
+        """Evict a node, whether it is up or down. It loses its vote and cannot rejoin until it is added again.
 
-        Refused where quorum would be lost, and while it has VMs: drain it first.
+        The request is refused if the cluster would lose quorum, or if the node still owns VMs and `force` is
+        not set.
 
-        `name`: A node: its name in any case, or its number.
-        `force`: Although it has VMs: they are turned off, and start on the others.
+        `name`: A node's name (case-insensitive) or id.
+        `force`: Evict the node even if it owns VMs. They are turned off and restart on other nodes.
         """
         return self._send(ActionResult, "POST", "/remove-node", body={"name": name, "force": force})
 
     def clear_node(self, name: str, *, force: bool = False) -> ActionResult:
-        """Remove the cluster's configuration from a node that was evicted; it waits with an empty disk to be
-        added.
+        """Erase the cluster configuration of an evicted node, and restart it so that it can be added again.
 
-        `name`: A node: its name in any case, or its number.
-        `force`: Although nobody can say whether it was evicted.
+        `name`: A node's name (case-insensitive) or id.
+        `force`: Clear the node even if no node with quorum can confirm its eviction.
         """
         return self._send(ActionResult, "POST", "/clear-node", body={"name": name, "force": force})
 
     def break_vm(self, vm: str, *, fault: str = "crash") -> ActionResult:
-        """Break a VM; its policy says what the cluster makes of it.
+        """Inject a fault into a VM. The VM's policy determines fault the cluster reacts.
 
-        A restart of the VM mends it, unless it is on its disk (`os-corruption`, `app-corruption`, `virus`):
-        that goes with it to every node, and only a restored disk mends it. `service:NAME`: that service in it
-        fails.
+        A restart clears most faults. Faults on the disk (`os-corruption`, `app-corruption`, `virus`) follow the
+        VM to every node until the disk is restored. `service:NAME` fails one service inside the VM.
 
-        `vm`: A VM, in any case.
+        `vm`: A VM's name (case-insensitive).
         `fault`: crash, hang, application, disk-full, os-corruption, app-corruption, virus or service:NAME.
         """
         return self._send(ActionResult, "POST", "/break-vm", body={"vm": vm, "fault": fault})
@@ -270,15 +268,15 @@ class Calls(ABC):
         ignore_locked: bool = False,
         wait_s: float | None = None,
     ) -> ActionResult:
-        """Move a VM to another node, the best if none is named.
+        """Move a VM to another node; by default, to the best available one.
 
-        live: its memory travels while it runs; quick: it is saved and goes on there; after the others it boots.
-        offline-action: as its policy says. VMs that an affinity rule keeps with it go along, and the answer
-        names them.
+        `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target. `offline-
+        action` follows the VM's policy. The other types reboot the VM. VMs tied to it by an affinity rule move
+        too, and are listed in the result.
 
-        `vm`: A VM or another group, in any case.
-        `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-        done.
+        `vm`: The name of a VM or another group (case-insensitive).
+        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        ends.
         """
         return self._send(
             ActionResult,
@@ -288,58 +286,60 @@ class Calls(ABC):
         )
 
     def cancel_move(self, vm: str) -> ActionResult:
-        """End a live migration that is under way or queued; the VM stays where it is.
+        """Cancel a running or queued live migration. The VM stays on its current node.
 
-        `vm`: A VM, in any case.
+        `vm`: A VM's name (case-insensitive).
         """
         return self._send(ActionResult, "POST", "/cancel-move", body={"vm": vm})
 
     def online(
         self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
     ) -> ActionResult:
-        """Bring a VM, a group or a resource online again that an operator took offline.
+        """Bring a VM, group or resource online.
 
         A failed file share or cloud witness can be brought online too ("File Share Witness", "Cloud Witness").
-        A resource brings along what it depends on. `kind`: what has that name; whichever does, if left out.
+        A resource's dependencies are brought online too. Use `kind` if a group and a resource have the same
+        name.
 
-        `name`: A VM or another group, in any case.
-        `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-        done.
+        `name`: The name of a VM or another group (case-insensitive).
+        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        ends.
         """
         return self._send(ActionResult, "POST", "/online", body={"name": name, "kind": kind, "wait_s": wait_s})
 
     def offline(
         self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
     ) -> ActionResult:
-        """Take a VM offline as its offline_action says (saved, usually), or a group or a resource.
+        """Take a VM, group or resource offline until it is brought online again.
 
-        Only `online` brings it back. A resource takes along what depends on it.
+        A VM is stopped according to its offline_action, usually by saving it. A resource's dependents go
+        offline too.
 
-        `name`: A VM or another group, in any case.
-        `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-        done.
+        `name`: The name of a VM or another group (case-insensitive).
+        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        ends.
         """
         return self._send(ActionResult, "POST", "/offline", body={"name": name, "kind": kind, "wait_s": wait_s})
 
     def set_group(self, name: str, *, settings: Mapping[str, Any]) -> ActionResult:
-        """Change the policy of a VM, its preferred or its possible owners; what is not named stays.
+        """Change a VM's policy, preferred owners or possible owners. Other settings keep their values.
 
-        `name`: A VM or another group, in any case.
-        `settings`: Keys and values of [[vm]] in a lab file, `preferred` and `possible` too; `default` takes
-        back.
+        `name`: The name of a VM or another group (case-insensitive).
+        `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default`
+        resets one.
         """
         return self._send(ActionResult, "POST", "/set-group", body={"name": name, "settings": settings})
 
     def fail_resource(self, resource: str) -> ActionResult:
-        """Have a resource of a role fail (Test-ClusterResourceFailure); its policies say what follows."""
+        """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what follows."""
         return self._send(ActionResult, "POST", "/fail-resource", body={"resource": resource})
 
     def move_csv(self, volume: str, *, to: str | None = None) -> ActionResult:
-        """Let another node coordinate a shared volume, the best if none is named; its VMs notice nothing."""
+        """Move the coordinator role of a shared volume to another node, without interrupting its VMs."""
         return self._send(ActionResult, "POST", "/move-csv", body={"volume": volume, "to": to})
 
     def set_cluster(self, settings: Mapping[str, int | bool]) -> ActionResult:
-        """Change properties of the cluster that may change while it runs.
+        """Change cluster properties at run time.
 
         `settings`: Properties and their new values.
         """
@@ -348,11 +348,12 @@ class Calls(ABC):
     def set_quorum(
         self, witness: Literal["none", "disk", "disk-only", "file-share", "cloud"], *, disk: str | None = None
     ) -> ActionResult:
-        """Give up the witness that the lab file names (none), or use it again; votes follow one at a time.
+        """Stop using the lab file's witness (`none`), or use it again. Votes then change one at a time.
 
-        disk-only: the disk has the only vote: as long as one node has it there is quorum, and no longer.
+        With `disk-only`, the disk has the only vote: the cluster has quorum exactly as long as a node holds the
+        disk.
 
-        `disk`: The disk witness, by its LUN; the one of the lab, if left out.
+        `disk`: The LUN of the disk witness. Default: the one in the lab file.
         """
         return self._send(ActionResult, "POST", "/set-quorum", body={"witness": witness, "disk": disk})
 
@@ -366,13 +367,13 @@ class Calls(ABC):
         drop: Sequence[str] = (),
         soft: bool | None = None,
     ) -> ActionResult:
-        """Make an affinity rule or change one. It binds placements to come, and moves nothing by itself.
+        """Create or change an affinity rule. It applies to future placements and does not move any group.
 
-        `kind`: What it asks for; a new one needs it.
-        `level`: Of fault domains; a site where nothing is said.
-        `add`: These groups as well.
-        `drop`: These groups no more.
-        `soft`: Whether it gives way where no node fits.
+        `kind`: The rule type. Required for a new rule.
+        `level`: The fault domain level. Default: site.
+        `add`: Groups to add to the rule.
+        `drop`: Groups to remove from the rule.
+        `soft`: Allow a violation if no node satisfies the rule.
         """
         return self._send(
             ActionResult,
@@ -382,29 +383,26 @@ class Calls(ABC):
         )
 
     def remove_affinity_rule(self, name: str) -> ActionResult:
-        """Remove an affinity rule; it binds nobody any more."""
+        """Remove an affinity rule."""
         return self._send(ActionResult, "POST", "/remove-affinity-rule", body={"name": name})
 
     def clear_disk_reservation(self, disks: Sequence[str], *, node: str | None = None) -> ActionResult:
-        """Remove from disks what hosts outside the cluster have registered there: their keys and their
-        reservation.
+        """Remove the keys and reservations that hosts outside the cluster have placed on disks.
 
-        The cluster's own keys stay, and a VM that runs keeps its disk. Whatever was cleared cannot write there
-        any more.
+        Those hosts lose write access. The cluster's own keys remain, so running VMs keep their disks.
 
-        `disks`: Disks by their LUNs: `2`, `LUN2` or `Cluster Disk 2`.
-        `node`: Which node does it; its owner if left out, or the leader.
+        `disks`: The disks, as `2`, `LUN2` or `Cluster Disk 2`.
+        `node`: The node that clears the disks. Default: each disk's owner, or else the leader.
         """
         return self._send(ActionResult, "POST", "/clear-disk-reservation", body={"disks": disks, "node": node})
 
     def update(self, nodes: Sequence[str] = ()) -> ActionResult:
-        """Go round the nodes: drain one, restart it as a patch would, resume it and give it its VMs back; then the
-        next.
+        """Run a rolling update: drain, restart and resume each node in turn, and fail its VMs back.
 
-        Those with the fewest VMs are first and the leader is last, unless nodes are named. Stops at the first
-        step that is refused or not done in time (raises Failure).
+        By default, nodes with the fewest VMs go first and the leader goes last. The update stops at the first
+        step that fails or times out.
 
-        `nodes`: In this order; all, if none is named.
+        `nodes`: The nodes to update, in order. Default: all members.
         """
         return self._send(ActionResult, "POST", "/update", body={"nodes": nodes})
 
@@ -487,9 +485,9 @@ class AsyncCalls(ABC):
         )
 
     async def kill(self, name: str) -> ActionResult:
-        """Kill a process at once, as a power cut would (SIGKILL).
+        """Kill a process with SIGKILL, like a power failure.
 
-        `name`: A node (its name or number), san, witness, bus-A, bus-B or switch; any case.
+        `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
         """
         return await self._send(ActionResult, "POST", "/kill", body={"name": name})
 
@@ -499,65 +497,64 @@ class AsyncCalls(ABC):
         *,
         mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
     ) -> ActionResult:
-        """Start a dead process again, and return when it serves.
+        """Start a dead process and wait until it accepts requests.
 
-        `name`: A node (its name or number), san, witness, bus-A, bus-B or switch; any case.
+        `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
         """
         return await self._send(ActionResult, "POST", "/start", body={"name": name, "mode": mode})
 
     async def freeze(self, name: str) -> ActionResult:
-        """Freeze a process in its tracks, as a stalled machine would be (SIGSTOP).
+        """Freeze a process with SIGSTOP, like a stalled machine.
 
-        `name`: A node (its name or number), san, witness, bus-A, bus-B or switch; any case.
+        `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
         """
         return await self._send(ActionResult, "POST", "/freeze", body={"name": name})
 
     async def thaw(self, name: str) -> ActionResult:
-        """Let a frozen process go on (SIGCONT).
+        """Resume a frozen process with SIGCONT.
 
-        `name`: A node (its name or number), san, witness, bus-A, bus-B or switch; any case.
+        `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
         """
         return await self._send(ActionResult, "POST", "/thaw", body={"name": name})
 
     async def stop(self, name: str) -> ActionResult:
-        """Stop a node politely: its VMs move to other nodes first.
+        """Stop a node gracefully, after moving its VMs to other nodes.
 
-        `name`: A node: its name in any case, or its number.
+        `name`: A node's name (case-insensitive) or id.
         """
         return await self._send(ActionResult, "POST", "/stop", body={"name": name})
 
     async def shutdown(self, name: str) -> ActionResult:
-        """Shut a host down: its VMs are migrated first or, without drain_on_shutdown, saved; then its process
-        ends.
+        """Shut down a host. Its VMs are migrated first, or saved if drain_on_shutdown is off.
 
-        `name`: A node: its name in any case, or its number.
+        `name`: A node's name (case-insensitive) or id.
         """
         return await self._send(ActionResult, "POST", "/shutdown", body={"name": name})
 
     async def wipe(self, name: str) -> ActionResult:
-        """Empty the disk of a dead node: its saved state is gone, and it joins as a new one.
+        """Erase the store of a dead node. It rejoins as a new node when it is started.
 
-        `name`: A node: its name in any case, or its number.
+        `name`: A node's name (case-insensitive) or id.
         """
         return await self._send(ActionResult, "POST", "/wipe", body={"name": name})
 
     async def cut(
         self, name: str, *, links: Sequence[str], direction: Literal["both", "out", "in"] = "both"
     ) -> ActionResult:
-        """Cut a node from wires. `out` loses what it sends, `in` what is sent to it.
+        """Cut links of a node. The direction `out` drops what it sends, and `in` drops what it receives.
 
-        `name`: A node: its name in any case, or its number.
-        `links`: Of bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME and witness.
+        `name`: A node's name (case-insensitive) or id.
+        `links`: Links: bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness.
         """
         return await self._send(
             ActionResult, "POST", "/cut", body={"name": name, "links": links, "direction": direction}
         )
 
     async def heal(self, name: str, *, links: Sequence[str] = ()) -> ActionResult:
-        """Heal wires of a node; all of them when none is named.
+        """Heal the given links of a node, or all of them if none is given.
 
-        `name`: A node: its name in any case, or its number.
-        `links`: Of bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME and witness.
+        `name`: A node's name (case-insensitive) or id.
+        `links`: Links: bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness.
         """
         return await self._send(ActionResult, "POST", "/heal", body={"name": name, "links": links})
 
@@ -567,23 +564,23 @@ class AsyncCalls(ABC):
         *,
         mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
     ) -> ActionResult:
-        """Let a quarantined node join the cluster; it is started if it is dead.
+        """Clear a node's quarantine so that it can rejoin. Start the node if it is dead.
 
-        `name`: A node: its name in any case, or its number.
+        `name`: A node's name (case-insensitive) or id.
         """
         return await self._send(ActionResult, "POST", "/clear-quarantine", body={"name": name, "mode": mode})
 
     async def pause(
         self, name: str, *, drain: bool = False, force: bool = False, to: str | None = None, wait_s: float | None = None
     ) -> ActionResult:
-        """Let a node take no VM until it is resumed. It keeps its vote, and the VMs it has unless it is drained.
+        """Pause a node so that it receives no VMs. It keeps its vote, and keeps its VMs unless it is drained.
 
-        `name`: A node: its name in any case, or its number.
-        `drain`: Move away the VMs it has.
-        `force`: With `drain`: turn off what no other node can take.
-        `to`: With `drain`: who gets whatever it can take.
-        `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-        done.
+        `name`: A node's name (case-insensitive) or id.
+        `drain`: Move the node's VMs to other nodes.
+        `force`: With `drain`: turn off VMs that no other node can take.
+        `to`: With `drain`: the preferred target node.
+        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        ends.
         """
         return await self._send(
             ActionResult,
@@ -595,61 +592,60 @@ class AsyncCalls(ABC):
     async def resume(
         self, name: str, *, failback: Literal["none", "immediate", "policy"] = "none", wait_s: float | None = None
     ) -> ActionResult:
-        """Let a paused node take VMs again, and wait for the failback, if there is one.
+        """Resume a paused node and wait for any failback.
 
-        Fails if an immediate failback leaves a VM on another node; the node is resumed all the same.
+        Fails if an immediate failback leaves a VM on another node; the node is still resumed.
 
-        `name`: A node: its name in any case, or its number.
-        `failback`: What a drain moved away: stays, returns at once, or as its policy says.
-        `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-        done.
+        `name`: A node's name (case-insensitive) or id.
+        `failback`: Whether drained VMs stay where they are, return immediately, or follow their failback
+        policy.
+        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        ends.
         """
         return await self._send(
             ActionResult, "POST", "/resume", body={"name": name, "failback": failback, "wait_s": wait_s}
         )
 
     async def set_node(self, name: str, *, weight: int) -> ActionResult:
-        """Give a node a vote (NodeWeight 1) or take it away (0); it stays a member and keeps its VMs.
+        """Give a node a vote (NodeWeight 1) or remove its vote (0). It remains a member and keeps its VMs.
 
-        `name`: A node: its name in any case, or its number.
+        `name`: A node's name (case-insensitive) or id.
         """
         return await self._send(ActionResult, "POST", "/set-node", body={"name": name, "weight": weight})
 
     async def add_node(self, name: str) -> ActionResult:
-        """Let a node into the cluster that was evicted or never in it, and start its process if it is dead.
+        """Add a new or evicted node to the cluster, and start its process if it is dead.
 
-        `name`: A node: its name in any case, or its number.
+        `name`: A node's name (case-insensitive) or id.
         """
         return await self._send(ActionResult, "POST", "/add-node", body={"name": name})
 
     async def remove_node(self, name: str, *, force: bool = False) -> ActionResult:
-        """Take a node out of the cluster, whether it is up or not: it has no vote, and does not join until it is
-        added.
+        """Evict a node, whether it is up or down. It loses its vote and cannot rejoin until it is added again.
 
-        Refused where quorum would be lost, and while it has VMs: drain it first.
+        The request is refused if the cluster would lose quorum, or if the node still owns VMs and `force` is
+        not set.
 
-        `name`: A node: its name in any case, or its number.
-        `force`: Although it has VMs: they are turned off, and start on the others.
+        `name`: A node's name (case-insensitive) or id.
+        `force`: Evict the node even if it owns VMs. They are turned off and restart on other nodes.
         """
         return await self._send(ActionResult, "POST", "/remove-node", body={"name": name, "force": force})
 
     async def clear_node(self, name: str, *, force: bool = False) -> ActionResult:
-        """Remove the cluster's configuration from a node that was evicted; it waits with an empty disk to be
-        added.
+        """Erase the cluster configuration of an evicted node, and restart it so that it can be added again.
 
-        `name`: A node: its name in any case, or its number.
-        `force`: Although nobody can say whether it was evicted.
+        `name`: A node's name (case-insensitive) or id.
+        `force`: Clear the node even if no node with quorum can confirm its eviction.
         """
         return await self._send(ActionResult, "POST", "/clear-node", body={"name": name, "force": force})
 
     async def break_vm(self, vm: str, *, fault: str = "crash") -> ActionResult:
-        """Break a VM; its policy says what the cluster makes of it.
+        """Inject a fault into a VM. The VM's policy determines fault the cluster reacts.
 
-        A restart of the VM mends it, unless it is on its disk (`os-corruption`, `app-corruption`, `virus`):
-        that goes with it to every node, and only a restored disk mends it. `service:NAME`: that service in it
-        fails.
+        A restart clears most faults. Faults on the disk (`os-corruption`, `app-corruption`, `virus`) follow the
+        VM to every node until the disk is restored. `service:NAME` fails one service inside the VM.
 
-        `vm`: A VM, in any case.
+        `vm`: A VM's name (case-insensitive).
         `fault`: crash, hang, application, disk-full, os-corruption, app-corruption, virus or service:NAME.
         """
         return await self._send(ActionResult, "POST", "/break-vm", body={"vm": vm, "fault": fault})
@@ -663,15 +659,15 @@ class AsyncCalls(ABC):
         ignore_locked: bool = False,
         wait_s: float | None = None,
     ) -> ActionResult:
-        """Move a VM to another node, the best if none is named.
+        """Move a VM to another node; by default, to the best available one.
 
-        live: its memory travels while it runs; quick: it is saved and goes on there; after the others it boots.
-        offline-action: as its policy says. VMs that an affinity rule keeps with it go along, and the answer
-        names them.
+        `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target. `offline-
+        action` follows the VM's policy. The other types reboot the VM. VMs tied to it by an affinity rule move
+        too, and are listed in the result.
 
-        `vm`: A VM or another group, in any case.
-        `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-        done.
+        `vm`: The name of a VM or another group (case-insensitive).
+        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        ends.
         """
         return await self._send(
             ActionResult,
@@ -681,58 +677,60 @@ class AsyncCalls(ABC):
         )
 
     async def cancel_move(self, vm: str) -> ActionResult:
-        """End a live migration that is under way or queued; the VM stays where it is.
+        """Cancel a running or queued live migration. The VM stays on its current node.
 
-        `vm`: A VM, in any case.
+        `vm`: A VM's name (case-insensitive).
         """
         return await self._send(ActionResult, "POST", "/cancel-move", body={"vm": vm})
 
     async def online(
         self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
     ) -> ActionResult:
-        """Bring a VM, a group or a resource online again that an operator took offline.
+        """Bring a VM, group or resource online.
 
         A failed file share or cloud witness can be brought online too ("File Share Witness", "Cloud Witness").
-        A resource brings along what it depends on. `kind`: what has that name; whichever does, if left out.
+        A resource's dependencies are brought online too. Use `kind` if a group and a resource have the same
+        name.
 
-        `name`: A VM or another group, in any case.
-        `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-        done.
+        `name`: The name of a VM or another group (case-insensitive).
+        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        ends.
         """
         return await self._send(ActionResult, "POST", "/online", body={"name": name, "kind": kind, "wait_s": wait_s})
 
     async def offline(
         self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
     ) -> ActionResult:
-        """Take a VM offline as its offline_action says (saved, usually), or a group or a resource.
+        """Take a VM, group or resource offline until it is brought online again.
 
-        Only `online` brings it back. A resource takes along what depends on it.
+        A VM is stopped according to its offline_action, usually by saving it. A resource's dependents go
+        offline too.
 
-        `name`: A VM or another group, in any case.
-        `wait_s`: Seconds after which the answer comes, done or not; 0: as soon as it is under way; null: when
-        done.
+        `name`: The name of a VM or another group (case-insensitive).
+        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        ends.
         """
         return await self._send(ActionResult, "POST", "/offline", body={"name": name, "kind": kind, "wait_s": wait_s})
 
     async def set_group(self, name: str, *, settings: Mapping[str, Any]) -> ActionResult:
-        """Change the policy of a VM, its preferred or its possible owners; what is not named stays.
+        """Change a VM's policy, preferred owners or possible owners. Other settings keep their values.
 
-        `name`: A VM or another group, in any case.
-        `settings`: Keys and values of [[vm]] in a lab file, `preferred` and `possible` too; `default` takes
-        back.
+        `name`: The name of a VM or another group (case-insensitive).
+        `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default`
+        resets one.
         """
         return await self._send(ActionResult, "POST", "/set-group", body={"name": name, "settings": settings})
 
     async def fail_resource(self, resource: str) -> ActionResult:
-        """Have a resource of a role fail (Test-ClusterResourceFailure); its policies say what follows."""
+        """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what follows."""
         return await self._send(ActionResult, "POST", "/fail-resource", body={"resource": resource})
 
     async def move_csv(self, volume: str, *, to: str | None = None) -> ActionResult:
-        """Let another node coordinate a shared volume, the best if none is named; its VMs notice nothing."""
+        """Move the coordinator role of a shared volume to another node, without interrupting its VMs."""
         return await self._send(ActionResult, "POST", "/move-csv", body={"volume": volume, "to": to})
 
     async def set_cluster(self, settings: Mapping[str, int | bool]) -> ActionResult:
-        """Change properties of the cluster that may change while it runs.
+        """Change cluster properties at run time.
 
         `settings`: Properties and their new values.
         """
@@ -741,11 +739,12 @@ class AsyncCalls(ABC):
     async def set_quorum(
         self, witness: Literal["none", "disk", "disk-only", "file-share", "cloud"], *, disk: str | None = None
     ) -> ActionResult:
-        """Give up the witness that the lab file names (none), or use it again; votes follow one at a time.
+        """Stop using the lab file's witness (`none`), or use it again. Votes then change one at a time.
 
-        disk-only: the disk has the only vote: as long as one node has it there is quorum, and no longer.
+        With `disk-only`, the disk has the only vote: the cluster has quorum exactly as long as a node holds the
+        disk.
 
-        `disk`: The disk witness, by its LUN; the one of the lab, if left out.
+        `disk`: The LUN of the disk witness. Default: the one in the lab file.
         """
         return await self._send(ActionResult, "POST", "/set-quorum", body={"witness": witness, "disk": disk})
 
@@ -759,13 +758,13 @@ class AsyncCalls(ABC):
         drop: Sequence[str] = (),
         soft: bool | None = None,
     ) -> ActionResult:
-        """Make an affinity rule or change one. It binds placements to come, and moves nothing by itself.
+        """Create or change an affinity rule. It applies to future placements and does not move any group.
 
-        `kind`: What it asks for; a new one needs it.
-        `level`: Of fault domains; a site where nothing is said.
-        `add`: These groups as well.
-        `drop`: These groups no more.
-        `soft`: Whether it gives way where no node fits.
+        `kind`: The rule type. Required for a new rule.
+        `level`: The fault domain level. Default: site.
+        `add`: Groups to add to the rule.
+        `drop`: Groups to remove from the rule.
+        `soft`: Allow a violation if no node satisfies the rule.
         """
         return await self._send(
             ActionResult,
@@ -775,28 +774,25 @@ class AsyncCalls(ABC):
         )
 
     async def remove_affinity_rule(self, name: str) -> ActionResult:
-        """Remove an affinity rule; it binds nobody any more."""
+        """Remove an affinity rule."""
         return await self._send(ActionResult, "POST", "/remove-affinity-rule", body={"name": name})
 
     async def clear_disk_reservation(self, disks: Sequence[str], *, node: str | None = None) -> ActionResult:
-        """Remove from disks what hosts outside the cluster have registered there: their keys and their
-        reservation.
+        """Remove the keys and reservations that hosts outside the cluster have placed on disks.
 
-        The cluster's own keys stay, and a VM that runs keeps its disk. Whatever was cleared cannot write there
-        any more.
+        Those hosts lose write access. The cluster's own keys remain, so running VMs keep their disks.
 
-        `disks`: Disks by their LUNs: `2`, `LUN2` or `Cluster Disk 2`.
-        `node`: Which node does it; its owner if left out, or the leader.
+        `disks`: The disks, as `2`, `LUN2` or `Cluster Disk 2`.
+        `node`: The node that clears the disks. Default: each disk's owner, or else the leader.
         """
         return await self._send(ActionResult, "POST", "/clear-disk-reservation", body={"disks": disks, "node": node})
 
     async def update(self, nodes: Sequence[str] = ()) -> ActionResult:
-        """Go round the nodes: drain one, restart it as a patch would, resume it and give it its VMs back; then the
-        next.
+        """Run a rolling update: drain, restart and resume each node in turn, and fail its VMs back.
 
-        Those with the fewest VMs are first and the leader is last, unless nodes are named. Stops at the first
-        step that is refused or not done in time (raises Failure).
+        By default, nodes with the fewest VMs go first and the leader goes last. The update stops at the first
+        step that fails or times out.
 
-        `nodes`: In this order; all, if none is named.
+        `nodes`: The nodes to update, in order. Default: all members.
         """
         return await self._send(ActionResult, "POST", "/update", body={"nodes": nodes})

@@ -247,7 +247,7 @@ def what(kind: str, name: str, scene: Scene) -> str:
             group = scene["groups"][name]
             where = f" on {group['owner']}" if group["owner"] else ""
             moving = f"; it is moving to {group['to']}" if group["to"] else ""
-            return f"{name} is {group['state'].lower()}{where}, generation {group['generation']}{moving}."
+            return f"{name} is {group['state'].lower()}{where}, fencing token {group['generation']}{moving}."
         case "lun":
             lun = scene["luns"][name]
             held = f"{lun['holder']} alone may write to it" if lun["holder"] else "nobody has reserved it"

@@ -99,7 +99,7 @@ def test_a_kill_by_post_is_explained_by_get(console: Console) -> None:
         ("thaw", {"name": "san"}, HTTPStatus.CONFLICT, Exit.REFUSED, "frozen"),
         ("move", {"vm": "D1", "type": "by hand"}, HTTPStatus.UNPROCESSABLE_ENTITY, Exit.USAGE, "/docs"),
         ("set-cluster", {"settings": {"QuarantineThreshold": 10**30}}, HTTPStatus.UNPROCESSABLE_ENTITY, Exit.USAGE, ""),
-        ("why/D7", None, HTTPStatus.NOT_FOUND, Exit.NOT_FOUND, "there are D1"),
+        ("why/D7", None, HTTPStatus.NOT_FOUND, Exit.NOT_FOUND, "choose from: D1"),
         ("facts?kind=VM_ONLIN", None, HTTPStatus.NOT_FOUND, Exit.NOT_FOUND, "VM_ONLINE"),
         ("nothing", None, HTTPStatus.NOT_FOUND, Exit.NOT_FOUND, ""),
     ],

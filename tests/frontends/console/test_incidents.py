@@ -32,7 +32,7 @@ def test_a_failover_of_a_real_cluster_is_seen_and_explained() -> None:
     account = causes.explain(logs.reel.facts, logs.definition, "Billing")
     assert account is not None
     told = explanation.summary(account, logs.definition)
-    assert "went from HV-12 to HV-11 because HV-12 was removed from membership: group Billing moved" in told
+    assert "failed over from HV-12 to HV-11 because HV-12 was removed from membership: group Billing moved" in told
 
 
 def test_who_was_cut_off_does_not_speak_for_the_others() -> None:

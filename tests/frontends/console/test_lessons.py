@@ -52,10 +52,10 @@ def owner(console: Console, group: str) -> str:
 
 def checked(console: Console, lab: Path, text: str) -> int:
     """Hold what a step tells against the lab itself; returns how many of its sentences could be."""
-    places = re.findall(r"([A-Z]\w+) (?:goes on in|runs in|runs on) ([\w-]+)", text)
+    places = re.findall(r"([A-Z]\w+) (?:failed over to|runs in|runs on) ([\w-]+)", text)
     for group, node in places:
         assert owner(console, group) == node
-    files = re.findall(r"(\S+\.vhd) has (\d+) MiB", text)
+    files = re.findall(r"(\S+\.vhd) \((\d+) MiB", text)
     for name, size in files:
         assert (lab / name).stat().st_size >> 20 == int(size)
     return len(places) + len(files)

@@ -37,9 +37,9 @@ def test_a_host_is_killed_with_the_mouse_and_the_page_says_why_its_vm_moved(cons
     other = hosts.filter(has_not_text=name).filter(has=vm)
     expect(other).to_have_count(1, timeout=SOON_MS)
     vm.click()
-    expect(page.get_by_text(re.compile(f"went from {name} to HyperV-. because {name} was removed"))).to_be_visible(
-        timeout=SOON_MS
-    )
+    expect(
+        page.get_by_text(re.compile(f"failed over from {name} to HyperV-. because {name} was removed"))
+    ).to_be_visible(timeout=SOON_MS)
     expect(page.locator(".clock")).to_contain_text(
         re.compile("detection.*decision.*reservation.*start.*client", re.DOTALL)
     )
@@ -228,7 +228,7 @@ def test_every_button_of_a_host_and_of_a_vm_takes_effect(console: Console, page:
     vm.click()
     press(page, "Take offline", "is offline")
     press(page, "Bring online", "D1 is online")
-    here = page.get_by_text(re.compile(r"^D1 is online on HyperV-\d, generation \d+\.$"))
+    here = page.get_by_text(re.compile(r"^D1 is online on HyperV-\d, fencing token \d+\.$"))
     expect(here).to_be_visible()
     owner = page.locator(".host").filter(has=vm).locator(".thing").first.inner_text()
     target = next(name for name in ("HyperV-1", "HyperV-2") if name != owner)

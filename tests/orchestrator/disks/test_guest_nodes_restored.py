@@ -40,7 +40,7 @@ def test_guest_nodes_are_restored_one_after_the_other(nest: NestedLab) -> None:
         nest.ok("HOSTS", "offline", vm)
     for command in (("restore", "vm"), ("vhd", "import")):
         refused = nest.hvc(*command, "G1", "G1.vhd", "--lab", "HOSTS")
-        assert (refused.returncode, "no other node of it runs" in refused.stderr) == (Exit.REFUSED, True)
+        assert (refused.returncode, "none of its other nodes is running" in refused.stderr) == (Exit.REFUSED, True)
     for vm in ("G1", "G2"):
         nest.ok("HOSTS", "online", vm)
     nest.healthy()

@@ -1,4 +1,4 @@
-"""`hvc why`: the chain behind where a group is, on facts of the simulator and on some that are made by hand."""
+"""Tests for the analysis behind `hvc why`, using simulated and hand-made facts."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ FILES = {path.stem: path for path in SCENARIOS}
 
 
 def recorded(facts: Iterable[Fact]) -> list[RecordedFact]:
-    """Facts of a simulated history as nodes would have kept them; the order of the history is that of time."""
+    """Convert simulated facts to recorded facts, with wall times that preserve their order."""
     found: list[RecordedFact] = []
     wall_us = 0
     for number, fact in enumerate(facts, 1):
@@ -47,33 +47,31 @@ def recorded(facts: Iterable[Fact]) -> list[RecordedFact]:
 
 
 def fact(at_s: float, node: int, kind: FactKind, reason: str = "because", **about: int | str) -> RecordedFact:
-    """One fact made by hand."""
     at = int(at_s * S)
-    particulars = {key: str(value) for key, value in about.items()}
-    return RecordedFact(NodeId(node), at, at, at, kind.name, reason, reason, kind.event_id, 7, particulars)
+    attributes = {key: str(value) for key, value in about.items()}
+    return RecordedFact(NodeId(node), at, at, at, kind.name, reason, reason, kind.event_id, 7, attributes)
 
 
 def assigned(at_s: float, owner: int, generation: int, reason: str = "because; the rule") -> RecordedFact:
-    """An assignment of D1, decided by node 3."""
+    """Return an assignment of D1 by the leader, node 3."""
     about: dict[str, int | str] = {"group": "D1", "owner": owner, "generation": generation, "candidates": "2,3"}
     return fact(at_s, 3, FactKind.GROUP_ASSIGNED, reason, **about)
 
 
 def account(*facts: RecordedFact, generation: int = 0, unread: tuple[NodeId, ...] = ()) -> Account:
-    """The account of D1."""
+    """Explain an assignment of D1."""
     found = explain(facts, DEFINITION, "D1", generation, unread)
     assert found is not None
     return found
 
 
 def kinds(found: Account) -> list[tuple[str, Phase]]:
-    """What the steps are, in their order."""
+    """Return the kind and phase of each timeline entry."""
     return [(step.fact.kind, step.phase) for step in found.steps]
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-def test_every_change_of_owner_of_every_story_is_explained(path: Path) -> None:
-    """Reasons: whatever moved a group in a story, the facts say what it was, and nobody has to guess."""
+def test_every_assignment_in_every_scenario_has_a_known_trigger(path: Path) -> None:
     scenario = read(path)
     facts = recorded(played(path).facts)
     accounts = [
@@ -91,16 +89,15 @@ def test_every_change_of_owner_of_every_story_is_explained(path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("story", "trigger", "wanted"),
+    ("name", "trigger", "wanted"),
     [
         ("node-killed", Trigger.NODE, {"NODE_UNREACHABLE", "NODE_DOWN", "DISK_PREEMPTED", "DISK_ONLINE", "VM_ONLINE"}),
         ("node-stopped-gracefully", Trigger.MOVE, {"GROUP_MOVING", "NODE_LEAVING", "DISK_ONLINE", "VM_ONLINE"}),
     ],
 )
-def test_the_chain_of_a_story_is_complete(story: str, trigger: Trigger, wanted: set[str]) -> None:
-    """From the first cause over decision and disk to the VM: each link that the story has is told."""
-    scenario = read(FILES[story])
-    facts = recorded(played(FILES[story]).facts)
+def test_timeline_covers_cause_decision_disk_and_vm(name: str, trigger: Trigger, wanted: set[str]) -> None:
+    scenario = read(FILES[name])
+    facts = recorded(played(FILES[name]).facts)
     moved = next(f for f in facts if f.kind == "GROUP_ASSIGNED" and f.number("generation") == 2)
     found = explain(facts, scenario.definition, str(moved.about["group"]), 2)
     assert found is not None
@@ -113,7 +110,7 @@ def test_the_chain_of_a_story_is_complete(story: str, trigger: Trigger, wanted: 
 
 
 def lost(*more: RecordedFact) -> list[RecordedFact]:
-    """Node 1 had D1 and is removed; node 2 gets it."""
+    """Return the facts of a failover of D1 from node 1 to node 2, merged with `more`."""
     facts = [
         assigned(10, 1, 1),
         fact(11, 1, FactKind.VM_ONLINE, group="D1", generation=1),
@@ -127,8 +124,7 @@ def lost(*more: RecordedFact) -> list[RecordedFact]:
     return sorted(facts, key=lambda each: each.wall_us)
 
 
-def test_a_node_that_died_says_nothing_and_that_is_said() -> None:
-    """A kill is in nobody's log: the account begins with who noticed, and says what is not known."""
+def test_killed_node_leaves_a_reported_gap_in_the_logs() -> None:
     found = account(*lost())
     assert (found.trigger, found.previous, found.owner, found.zero_us) == (Trigger.NODE, 1, 2, 60 * S)
     assert kinds(found) == [
@@ -145,16 +141,14 @@ def test_a_node_that_died_says_nothing_and_that_is_said() -> None:
     assert kinds(restarted)[-1] == ("SERVICE_STARTED", Phase.OLD_OWNER)
 
 
-def test_an_old_owner_that_lived_on_tells_its_end() -> None:
-    """A node that was cut off or frozen records how it lost quorum and its VM: nothing is unknown."""
+def test_surviving_old_owner_adds_its_own_facts() -> None:
     fenced = fact(75, 1, FactKind.VM_STOPPED, "RESERVATION CONFLICT", group="D1", generation=1, cause="fenced")
     found = account(*lost(fact(62, 1, FactKind.QUORUM_LOST), fenced))
     assert found.unknown == ()
     assert kinds(found)[-2:] == [("QUORUM_LOST", Phase.OLD_OWNER), ("VM_STOPPED", Phase.OLD_OWNER)]
 
 
-def test_what_cannot_be_read_is_named() -> None:
-    """A log that cannot be had, and an assignment that is in none, are told, not passed over."""
+def test_unreadable_logs_and_missing_assignments_are_reported() -> None:
     found = account(*lost(), unread=(NodeId(1),))
     assert [text for text in found.unknown if "HyperV-1" in text] == ["the log of HyperV-1 cannot be read"]
     alone = account(assigned(60, 2, 2))
@@ -167,8 +161,7 @@ def test_what_cannot_be_read_is_named() -> None:
     assert explain([], DEFINITION, "D1") is None
 
 
-def test_an_earlier_account_ends_where_the_next_begins() -> None:
-    """What a later generation did is told in its own account."""
+def test_earlier_assignment_excludes_facts_of_the_next() -> None:
     later = [
         fact(70, 3, FactKind.GROUP_MOVING, "an operator asked for it", group="D1", generation=2),
         assigned(71, 3, 3),
@@ -178,8 +171,7 @@ def test_an_earlier_account_ends_where_the_next_begins() -> None:
     assert (moved.generation, moved.trigger, moved.zero_us) == (3, Trigger.MOVE, 70 * S)
 
 
-def test_sentences_name_nodes_and_reasons() -> None:
-    """People read names, not numbers."""
+def test_text_shows_node_names_rule_and_times() -> None:
     assert with_node_names("all routes to node 1 are down", DEFINITION) == "all routes to HyperV-1 are down"
     text = summary(account(*lost()), DEFINITION)
     assert text.startswith("D1 (fencing token 2) failed over from HyperV-1 to HyperV-2 because HyperV-1 was removed")
@@ -190,8 +182,7 @@ def test_sentences_name_nodes_and_reasons() -> None:
     assert lines[-1] == "Online 1.000 s after the first recorded cause."
 
 
-def test_a_disk_that_was_lost_is_a_failure() -> None:
-    """A group that failed where it was: the fact of its owner is the cause, with the owner's words."""
+def test_lost_disk_is_explained_as_a_failure() -> None:
     facts = [
         assigned(10, 1, 1),
         fact(20, 1, FactKind.DISK_LOST, "another key holds it", group="D1", lun=2, generation=1),
@@ -204,16 +195,14 @@ def test_a_disk_that_was_lost_is_a_failure() -> None:
     assert found.online_us is None
 
 
-def test_a_role_of_resources_is_online_when_its_owner_says_so() -> None:
-    """It has no VM that could tell; a report of another state is none."""
+def test_role_without_vm_is_online_when_its_owner_reports_it() -> None:
     pending = fact(11, 3, FactKind.GROUP_REPORTED, group="D1", generation=1, state="PENDING")
     assert account(assigned(10, 1, 1), pending).online_us is None
     online = fact(12, 3, FactKind.GROUP_REPORTED, group="D1", generation=1, state="ONLINE")
     assert account(assigned(10, 1, 1), pending, online).online_us == 12 * S
 
 
-def test_a_group_that_was_taken_offline_and_wanted_again_says_so() -> None:
-    """An operator's offline and online: the shutdown is the cause; it is no failure."""
+def test_planned_offline_and_online_is_not_a_failure() -> None:
     shut_down = fact(20, 1, FactKind.VM_STOPPED, "it is to be offline", group="D1", generation=1, cause="shutdown")
     found = account(assigned(10, 1, 1), shut_down, assigned(30, 2, 2, "taken offline as planned; its last owner is up"))
     assert (found.trigger, found.zero_us) == (Trigger.ONLINE, 20 * S)
@@ -221,22 +210,19 @@ def test_a_group_that_was_taken_offline_and_wanted_again_says_so() -> None:
     assert kinds(found)[0] == ("VM_STOPPED", Phase.CAUSE)
 
 
-def test_a_group_that_gave_way_to_a_more_important_one_says_so() -> None:
-    """Preemption: the fact that names the other group is the cause."""
-    gave_way = fact(20, 3, FactKind.GROUP_PREEMPTED, "D9 needs its room", group="D1", generation=1)
-    found = account(assigned(10, 1, 1), gave_way, assigned(30, 2, 2))
+def test_preemption_names_the_higher_priority_group() -> None:
+    preempted = fact(20, 3, FactKind.GROUP_PREEMPTED, "D9 needs its room", group="D1", generation=1)
+    found = account(assigned(10, 1, 1), preempted, assigned(30, 2, 2))
     assert found.trigger is Trigger.PREEMPTED
     assert "D9 needs its room" in summary(found, DEFINITION)
 
 
-def test_a_definition_is_needed_for_names_alone() -> None:
-    """Nodes that a definition does not know have numbers."""
+def test_unknown_node_keeps_its_number() -> None:
     empty = ClusterDefinition("X", "x", ())
     assert with_node_names("node 9 leads", empty) == "node 9 leads"
 
 
-def test_times_count_from_the_cause_that_still_holds() -> None:
-    """A path that flapped in the morning, and a failure that was restarted, have nothing to do with the evening."""
+def test_timeline_ignores_causes_that_ended_before_the_failover() -> None:
     found = account(
         assigned(1, 2, 1),
         fact(2, 2, FactKind.VM_ONLINE, group="D1", generation=1),
@@ -251,8 +237,7 @@ def test_times_count_from_the_cause_that_still_holds() -> None:
     assert found.zero_us == 100 * S
 
 
-def test_a_node_that_was_lost_and_heard_again_counts_from_its_last_loss() -> None:
-    """What was noticed of the first loss is over."""
+def test_timeline_starts_at_the_latest_loss_of_a_node() -> None:
     found = account(
         assigned(1, 2, 1),
         fact(10, 3, FactKind.CONNECTION_LOST, peer=2),

@@ -1,4 +1,4 @@
-"""The cluster log and the event log: the product's form, from what nodes have recorded."""
+"""Tests for the format of the cluster log and the event log."""
 
 from __future__ import annotations
 
@@ -26,12 +26,11 @@ LINE = re.compile(
 
 
 def definition(profile: str = "ws2012r2") -> ClusterDefinition:
-    """The cluster of the template, in a version."""
+    """Return the template cluster with the given profile."""
     return replace(lab_file.parse(render("HVCLUSTER", "x")).definition("c0ffee"), properties=defaults(profile))
 
 
 def fact(kind: str, line: str, node: int = 1, event_id: int = 0, after_us: int = 0, **about: str) -> RecordedFact:
-    """One recorded fact."""
     return RecordedFact(
         NodeId(node), after_us + 1, BEGAN_US + after_us, after_us, kind, "because", line, event_id, 0xAB34, about
     )
@@ -46,8 +45,7 @@ ALL = (DOWN, GONE, TAKEN, WITNESS, VERBOSE)
 
 
 @pytest.mark.conforms("cluster-log")
-def test_a_line_has_the_form_of_the_product() -> None:
-    """Process and thread in hexadecimal, GMT to the millisecond, the level padded to five, the component."""
+def test_line_has_the_windows_server_format() -> None:
     assert logs.line(DOWN, definition()) == (
         "0000ab34.0000ab34::2014/06/10-07:54:34.099 INFO  [IM] a route to a peer is down: because"
     )
@@ -59,14 +57,12 @@ def test_a_line_has_the_form_of_the_product() -> None:
 
 @pytest.mark.conforms("cluster-log")
 def test_disk_lines_name_their_resource() -> None:
-    """`[RES] Physical Disk <name>:` before what happened, as the product writes it."""
     assert "[RES] Physical Disk <Cluster Disk 2>: the disk" in logs.line(TAKEN, definition())
     assert "[RES] Physical Disk <Quorum Disk>: this node" in logs.line(WITNESS, definition())
 
 
 @pytest.mark.conforms("cluster-log")
-def test_from_2016_on_the_log_has_sections_and_marks_verbose_lines() -> None:
-    """Before 2016 a log is lines alone, and verbose ones come at log level 4 only."""
+def test_log_has_sections_and_verbose_prefix_from_2016() -> None:
     old = list(logs.of_node(ALL, definition("ws2012r2"), NodeId(1)))
     assert len(old) == 4
     assert len(list(logs.of_node(ALL, definition("ws2012r2"), NodeId(1), log_level=4))) == 5
@@ -75,12 +71,11 @@ def test_from_2016_on_the_log_has_sections_and_marks_verbose_lines() -> None:
     assert new[new.index("[=== Cluster Logs ===]") + 1 :][:4] == old
     assert new[-1].startswith("[Verbose] 0000ab34.")
     assert any("1135" in line for line in new[new.index("[=== System ===]") : new.index("[=== Cluster Logs ===]")])
-    assert list(logs.of_node(ALL, definition(), NodeId(2))) == [], "a node's log is its own"
+    assert list(logs.of_node(ALL, definition(), NodeId(2))) == [], "a log holds only its own node's facts"
 
 
 @pytest.mark.conforms("event-log")
-def test_an_event_is_a_fact_with_an_id() -> None:
-    """One event per fact that carries an id, with the product's level and channel; other facts are none."""
+def test_only_facts_with_an_event_id_become_events() -> None:
     (entry,) = logs.entries(ALL, definition())
     row = logs.row(entry, definition())
     assert (row["id"], row["level"], row["channel"], row["computer"]) == (1135, "Critical", "System", "HyperV-1")
@@ -91,8 +86,7 @@ def test_an_event_is_a_fact_with_an_id() -> None:
     assert message.endswith(": because")
 
 
-def test_an_event_about_a_resource_names_it() -> None:
-    """A role has several, and its name alone does not tell which of them has failed."""
+def test_resource_event_names_the_resource_and_its_role() -> None:
     failed = fact("RESOURCE_FAILED", "[RCM] a resource failed: because", event_id=1069, group="Shop", resource="Till")
     (entry,) = logs.entries([failed], definition())
     assert "(resource 'Till', role 'Shop')" in entry.message
@@ -112,13 +106,11 @@ def test_an_event_about_a_resource_names_it() -> None:
         ("-3", None),
     ],
 )
-def test_a_time_is_a_span_or_a_moment(text: str, expected: int | None) -> None:
-    """`--since` takes what a person writes, and says so of what it cannot read."""
+def test_since_accepts_an_age_or_a_date(text: str, expected: int | None) -> None:
     assert logs.since_us(text, BEGAN_US) == expected
 
 
-def test_a_dead_nodes_file_is_read_to_its_last_whole_line(tmp_path: Path) -> None:
-    """A kill tears the last line; an older file comes first; what a node also told is not told twice."""
+def test_fact_files_are_merged_in_order_without_truncated_or_duplicate_lines(tmp_path: Path) -> None:
     rows = [
         json.dumps(
             {

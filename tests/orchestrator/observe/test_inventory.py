@@ -1,4 +1,4 @@
-"""`hvc get`: columns and states as the product prints them, in every form."""
+"""Tests for the columns, states and output formats of `hvc get`."""
 
 from __future__ import annotations
 
@@ -22,20 +22,19 @@ WHERE = Addresses(vms={"D1": Address("127.0.0.1", 32243)})
 
 
 def routes(peers: tuple[int, ...], *buses: str) -> list[tuple[str, int, bool]]:
-    """Routes that are up."""
+    """Return working routes to `peers` on each of `buses`."""
     return [(bus, peer, True) for bus in buses for peer in peers]
 
 
-def look(one: tuple[str, ...], two: tuple[str, ...], three: tuple[str, ...]) -> Snapshot:
-    """Three nodes that hear each other on these buses."""
+def with_routes(one: tuple[str, ...], two: tuple[str, ...], three: tuple[str, ...]) -> Snapshot:
+    """Return a snapshot of three nodes, each of which receives heartbeats on the given buses."""
     return snapshot(answer(1, routes((2, 3), *one)), answer(2, routes((1, 3), *two)), answer(3, routes((1, 2), *three)))
 
 
-HEALTHY = look(("A", "B"), ("A", "B"), ("A", "B"))
+HEALTHY = with_routes(("A", "B"), ("A", "B"), ("A", "B"))
 
 
 def rows(noun: str, seen: Snapshot = HEALTHY) -> list[Row]:
-    """What is listed."""
     return NOUNS[noun].rows(seen, WHERE)
 
 
@@ -52,8 +51,7 @@ def rows(noun: str, seen: Snapshot = HEALTHY) -> list[Row]:
         ("cluster", ("Name",)),
     ],
 )
-def test_columns_are_those_of_the_product(noun: str, columns: tuple[str, ...]) -> None:
-    """Default columns of the cmdlets, in their order; a wide table adds ours behind them."""
+def test_default_columns_match_the_cmdlets(noun: str, columns: tuple[str, ...]) -> None:
     kind = NOUNS[noun]
     assert kind.columns == columns
     found = rows(noun)
@@ -65,17 +63,15 @@ def test_columns_are_those_of_the_product(noun: str, columns: tuple[str, ...]) -
     assert render(found, kind.columns, kind.wide, "table").splitlines()[0].split() == list(columns)
 
 
-def test_a_wide_table_of_nodes_tells_what_carries_their_paths() -> None:
-    """A path through another node is called by its own name."""
-    said = answer(1, routes((2, 3), "A", "B"))
-    said.paths.extend([
+def test_node_rows_list_transports_and_redirected_paths() -> None:
+    reply = answer(1, routes((2, 3), "A", "B"))
+    reply.paths.extend([
         node_pb2.PathRow(name="A", up=False, transport="iscsi"), node_pb2.PathRow(name="via-2", up=True),
     ])  # fmt: skip
-    assert [row["Transport"] for row in rows("node", snapshot(said))] == [["iSCSI", "via-2"], [], []]
+    assert [row["Transport"] for row in rows("node", snapshot(reply))] == [["iSCSI", "via-2"], [], []]
 
 
-def test_states_are_spelled_as_the_product_does() -> None:
-    """`ONLINE_PENDING` is OnlinePending; a node nobody knows is Unknown."""
+def test_states_use_windows_server_spelling() -> None:
     assert [state_name(state) for state in ("UP", "ONLINE_PENDING", "PARTIAL_ONLINE")] == [
         "Up",
         "OnlinePending",
@@ -86,16 +82,14 @@ def test_states_are_spelled_as_the_product_does() -> None:
     assert rows("group")[0]["OwnerNode"] == "HyperV-2"
 
 
-def test_nodes_that_are_waited_for_or_kept_out_are_called_so() -> None:
-    """Isolated and Quarantined tell more than Down, and the VMs of an isolated node are Unmonitored."""
-    said = answer(1, routes((2, 3), "A", "B"), down=(2, 3))
-    said.nodes[1].status, said.nodes[2].status, said.groups[0].unmonitored = "ISOLATED", "QUARANTINED", True
-    assert [row["State"] for row in rows("node", snapshot(said))] == ["Up", "Isolated", "Quarantined"]
-    assert [row["State"] for row in rows("group", snapshot(said))] == ["Unmonitored"]
+def test_isolated_and_quarantined_nodes_show_their_status() -> None:
+    reply = answer(1, routes((2, 3), "A", "B"), down=(2, 3))
+    reply.nodes[1].status, reply.nodes[2].status, reply.groups[0].unmonitored = "ISOLATED", "QUARANTINED", True
+    assert [row["State"] for row in rows("node", snapshot(reply))] == ["Up", "Isolated", "Quarantined"]
+    assert [row["State"] for row in rows("group", snapshot(reply))] == ["Unmonitored"]
 
 
-def test_without_quorum_nobody_is_up_and_owners_tell_of_their_groups() -> None:
-    """What was known last is old: a silent node is Down, and whether its group runs is Unknown."""
+def test_without_quorum_states_come_from_each_node() -> None:
     survivor = answer(1, [])
     survivor.quorum, survivor.service = False, "ISOLATED"
     survivor.groups[0].resources.add(name="Cluster Disk 2", state="ONLINE")
@@ -113,19 +107,17 @@ def test_without_quorum_nobody_is_up_and_owners_tell_of_their_groups() -> None:
     ("seen", "state"),
     [
         (HEALTHY, "Up"),
-        (look(("B",), ("A", "B"), ("A", "B")), "Partitioned"),
-        (look(("B",), ("B",), ("B",)), "Down"),
+        (with_routes(("B",), ("A", "B"), ("A", "B")), "Partitioned"),
+        (with_routes(("B",), ("B",), ("B",)), "Down"),
         (snapshot(), "Unavailable"),
     ],
 )
-def test_a_network_is_as_its_routes_are(seen: Snapshot, state: str) -> None:
-    """Up, Partitioned, Down, Unavailable: from what the nodes hear of each other on it."""
+def test_network_state_follows_its_routes(seen: Snapshot, state: str) -> None:
     assert network_state(seen, "A") == state
 
 
-def test_an_interface_that_hears_nobody_is_unreachable() -> None:
-    """Of a node that is cut from one bus, that interface alone is not Up; of a silent node both are Unavailable."""
-    cut = look(("B",), ("A", "B"), ("A", "B"))
+def test_interface_without_heartbeats_is_unreachable() -> None:
+    cut = with_routes(("B",), ("A", "B"), ("A", "B"))
     states = {str(row["Name"]): row["State"] for row in rows("networkinterface", cut)}
     assert states["HyperV-1 - Cluster Network A"] == "Unreachable"
     assert states["HyperV-1 - Cluster Network B"] == "Up"
@@ -133,26 +125,23 @@ def test_an_interface_that_hears_nobody_is_unreachable() -> None:
     assert [row["State"] for row in silent if row["Node"] == "HyperV-1"] == ["Unavailable", "Unavailable"]
 
 
-def test_a_node_that_was_evicted_is_in_no_list() -> None:
-    """The product lists members; its machine is for `hvc status` to show."""
-    seen = look(("A", "B"), ("A", "B"), ())
-    for said in seen.replies.values():
-        said.nodes[2].outside, said.nodes[2].state = True, "DOWN"
+def test_evicted_node_is_not_listed() -> None:
+    seen = with_routes(("A", "B"), ("A", "B"), ())
+    for reply in seen.replies.values():
+        reply.nodes[2].outside, reply.nodes[2].state = True, "DOWN"
     for noun in ("node", "networkinterface", "faultdomain"):
         assert not [row for row in rows(noun, seen) if "HyperV-3" in (row["Name"], row.get("Node"))], noun
     assert network_state(seen, "A") == "Up"
 
 
-def test_a_network_of_a_single_node_is_as_its_broker_lives() -> None:
-    """Where no route should be, the broker alone tells."""
+def test_network_state_of_a_single_node_follows_the_broker() -> None:
     alone = replace(snapshot(answer(2, [], down=(1, 3))), members=(Member("bus-A", Role.BUS, Life.DEAD, NodeId(0)),))
     assert network_state(alone, "A") == "Down"
     assert network_state(alone, "B") == "Up"
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_the_quorum_type_is_named_as_the_version_names_it(profile: str) -> None:
-    """From 2016 on every majority is `Majority`."""
+def test_quorum_type_is_majority_from_2016(profile: str) -> None:
     modern = profile in PROFILES[PROFILES.index("ws2016") :]
     seen = replace(HEALTHY, definition=replace(HEALTHY.definition, properties=defaults(profile)))
     (row,) = rows("quorum", seen)
@@ -160,26 +149,24 @@ def test_the_quorum_type_is_named_as_the_version_names_it(profile: str) -> None:
     assert row["QuorumResource"] == "Cluster Disk 1"
 
 
-def test_rules_are_those_of_the_running_cluster() -> None:
-    """Get-ClusterAffinityRule: what operators have made of them, and not what the lab file wished for."""
-    said = answer(1, routes((2, 3), "A", "B"))
-    said.rules.add(name="apart", kind="different-node", groups=["D1", "D2"], soft=True)
-    wished = (AffinityRule("of the file", RuleKind.SAME_NODE, ("D1", "D2")),)
-    (rule,) = rows("affinityrule", replace(snapshot(said), definition=replace(HEALTHY.definition, rules=wished)))
+def test_affinity_rules_come_from_the_running_cluster() -> None:
+    reply = answer(1, routes((2, 3), "A", "B"))
+    reply.rules.add(name="apart", kind="different-node", groups=["D1", "D2"], soft=True)
+    configured = (AffinityRule("of the file", RuleKind.SAME_NODE, ("D1", "D2")),)
+    (rule,) = rows("affinityrule", replace(snapshot(reply), definition=replace(HEALTHY.definition, rules=configured)))
     assert (rule["Name"], rule["RuleType"], rule["SoftAntiAffinity"]) == ("apart", "DifferentNode", True)
     assert rule["Groups"] == ["D1", "D2"]
     assert rows("affinityrule") == []
 
 
-def test_sets_and_sites_are_those_of_the_definition() -> None:
-    """Get-ClusterGroupSet, Get-ClusterFaultDomain: what the lab file wished for."""
+def test_group_sets_and_sites_come_from_the_lab_file() -> None:
     known = HEALTHY.definition
-    wished = replace(
+    configured = replace(
         known,
         nodes=(*(replace(node, site="North") for node in known.nodes[:2]), known.nodes[2]),
         sets=(GroupSet("first", ("D1",)), GroupSet("second", ("D2",), after=("first",), trigger_delay=False)),
     )
-    seen = replace(HEALTHY, definition=wished)
+    seen = replace(HEALTHY, definition=configured)
     assert [row["ProviderNames"] for row in rows("groupset", seen)] == [[], ["first"]]
     assert [row["StartupDelayTrigger"] for row in rows("groupset", seen)] == ["Delay", "Online"]
     site, *nodes = rows("faultdomain", seen)
@@ -188,8 +175,7 @@ def test_sets_and_sites_are_those_of_the_definition() -> None:
 
 
 @pytest.mark.conforms("fault-domains")
-def test_racks_and_chassis_lie_within_sites() -> None:
-    """Get-ClusterFaultDomain: each level names the one around it and what is in it; names may repeat elsewhere."""
+def test_fault_domains_list_their_parent_and_children() -> None:
     known = HEALTHY.definition
     places = (("North", "R1", "C1"), ("North", "R1", ""), ("South", "R1", ""))
     nodes = tuple(
@@ -210,8 +196,7 @@ def test_racks_and_chassis_lie_within_sites() -> None:
     ]  # fmt: skip
 
 
-def test_forms() -> None:
-    """The same rows as a table with dashes, as JSON, as YAML whose texts cannot be misread, as names."""
+def test_rows_render_as_table_json_yaml_and_names() -> None:
     some: list[Row] = [
         {
             "Name": "D1",

@@ -1,4 +1,4 @@
-"""What administrators read of one running lab: logs, events, why a group is where it is; of dead nodes as well."""
+"""Tests that read logs, events and explanations from a running lab with one dead node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.orchestrator.test_lab_end_to_end import Lab
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """One lab for all tests of this module, whose first owner is dead: D1 has moved from HyperV-1 to HyperV-2."""
+    """A lab in which HyperV-1 was killed and D1 has failed over to HyperV-2."""
     made = Lab(Hvc(tmp_path_factory.mktemp("reading")), "READ")
     made.up()
     made.ok("kill", "HyperV-1")
@@ -28,8 +28,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 
 
 @pytest.mark.conforms("cluster-log")
-def test_the_log_of_a_dead_node_can_be_read(lab: Lab, tmp_path: Path) -> None:
-    """Get-ClusterLog: one file per node, that of the killed one among them, every line in the product's form."""
+def test_cluster_log_includes_a_dead_node(lab: Lab, tmp_path: Path) -> None:
     listed = lab.ok("get", "log", "--destination", str(tmp_path)).splitlines()
     assert listed[0].split() == ["Mode", "LastWriteTime", "Length", "Name"]
     files = sorted(tmp_path.iterdir())
@@ -43,17 +42,16 @@ def test_the_log_of_a_dead_node_can_be_read(lab: Lab, tmp_path: Path) -> None:
     assert "a VM is online" in dead
     assert lab.ok("get", "log", "-n", "HyperV-1") == dead
     assert "HyperV-1     INFO  [RCM] a VM is online" in lab.ok("log"), "hvc log reads it as well"
-    assert lab.ok("get", "log", "-n", "1", "--time-span", "0.0001") == "", "nothing was written by the dead since"
+    assert lab.ok("get", "log", "-n", "1", "--time-span", "0.0001") == "", "the dead node has logged nothing since"
 
 
 @pytest.mark.conforms("event-log")
-def test_events_are_told_with_ids_and_nodes(lab: Lab) -> None:
-    """1135 for the node that was lost, 1641 for its role; filters by id, node and time."""
+def test_events_have_ids_and_filter_by_id_node_and_time(lab: Lab) -> None:
     rows = [json.loads(line) for line in lab.ok("get", "events", "--json").splitlines()]
     assert {(1135, "Critical"), (1641, "Information")} <= {(row["id"], row["level"]) for row in rows}
     lost = json.loads(lab.ok("get", "events", "--json", "--id", "1135").splitlines()[0])
     assert "'HyperV-1'" in lost["message"]
-    assert lost["computer"] != "HyperV-1", "who is dead records no loss of its own"
+    assert lost["computer"] != "HyperV-1", "a dead node cannot log its own removal"
     assert len(lab.ok("Get-WinEvent", "-LogName", "System", "-MaxEvents", "1").splitlines()) == 1
     assert {row["channel"] for row in rows} >= {"System", "Microsoft-Windows-FailoverClustering/Operational"}
     assert "1641" not in lab.ok("get", "events", "--channel", "system")
@@ -69,8 +67,7 @@ def test_events_are_told_with_ids_and_nodes(lab: Lab) -> None:
 
 
 @pytest.mark.conforms("event-log")
-def test_why_a_group_is_where_it_is(lab: Lab) -> None:
-    """`hvc why`: the kill, who noticed, who decided by which rule, the preemption and the VM, of real processes."""
+def test_why_explains_a_failover_from_detection_to_vm_start(lab: Lab) -> None:
     account = json.loads(lab.ok("why", "d1", "--generation", "2", "--json"))
     assert (account["trigger"], account["previous_owner"], account["owner"]) == ("node", "HyperV-1", "HyperV-2")
     assert account["candidates"] == ["HyperV-2", "HyperV-3"]
@@ -78,7 +75,7 @@ def test_why_a_group_is_where_it_is(lab: Lab) -> None:
     wanted = ["NODE_UNREACHABLE", "NODE_DOWN", "GROUP_ASSIGNED", "DISK_PREEMPTED", "DISK_ONLINE", "VM_ONLINE"]
     assert [kind for kind in dict.fromkeys(facts) if kind in wanted] == wanted
     assert account["steps"][0]["after_us"] == 0
-    assert account["unknown"] != [], "how a killed node died is in no log"
+    assert account["unknown"] != [], "no log shows how a killed node failed"
     text = lab.ok("why", "D1", "--generation", "2")
     assert text.startswith("D1 is online on HyperV-")
     assert "HyperV-1 was removed from membership" in text
@@ -87,8 +84,7 @@ def test_why_a_group_is_where_it_is(lab: Lab) -> None:
     assert lab.run("why", "D2").returncode == Exit.NOT_FOUND
 
 
-def test_nouns_and_cmdlets_of_a_running_lab(lab: Lab) -> None:
-    """`hvc get` and the product's cmdlets ask the same cluster; a dead node is Down, its interfaces Unavailable."""
+def test_get_and_cmdlets_show_a_dead_node_as_down(lab: Lab) -> None:
     assert lab.ok("get", "node").splitlines()[2].split() == ["HyperV-1", "1", "Down"]
     assert lab.ok("Get-ClusterNode", "hyperv-2", "-o", "name") == "HyperV-2\n"
     assert json.loads(lab.ok("get", "groups", "-o", "json"))[0]["OwnerNode"] == lab.d1()["owner"]
@@ -108,8 +104,7 @@ def test_nouns_and_cmdlets_of_a_running_lab(lab: Lab) -> None:
     assert lab.run("get", "node", "HyperV-7").returncode == Exit.NOT_FOUND
 
 
-def test_verbs_with_nouns_do_what_the_plain_ones_do(lab: Lab) -> None:
-    """Suspend, resume, start, stop and move, as nouns and as cmdlets; what is not emulated is refused with a reason."""
+def test_commands_and_cmdlets_pause_move_stop_and_start(lab: Lab) -> None:
     lab.ok("Suspend-ClusterNode", "HyperV-3")
     assert lab.ok("get", "node", "HyperV-3").splitlines()[2].split()[2] == "Paused"
     lab.ok("resume", "HyperV-3")
@@ -129,8 +124,7 @@ def test_verbs_with_nouns_do_what_the_plain_ones_do(lab: Lab) -> None:
     assert "volumes are defined in the lab file" in refused.stderr
 
 
-def test_a_shell_completes_commands(tmp_path: Path) -> None:
-    """`hvc completion` prints what a shell needs; it completes commands, and cmdlets by their capital."""
+def test_shell_completes_commands_and_cmdlets(tmp_path: Path) -> None:
     hvc = Hvc(tmp_path)
     for shell in ("bash", "zsh", "fish"):
         assert "_HVC_COMPLETE" in hvc("completion", shell).stdout
@@ -147,8 +141,7 @@ def test_a_shell_completes_commands(tmp_path: Path) -> None:
 
 
 @pytest.mark.conforms("validation")
-def test_a_lab_is_validated(lab: Lab, tmp_path: Path) -> None:
-    """Test-Cluster: storage passes on disks of its own, a dead node fails the rest; page, JSON and status agree."""
+def test_validation_passes_storage_and_fails_on_a_dead_node(lab: Lab, tmp_path: Path) -> None:
     page = tmp_path / "report.html"
     before = json.loads(lab.ok("status", "--json"))["luns"]
     storage = json.loads(lab.ok("Test-Cluster", "-Include", "Storage", "--json", "--report", str(page)))

@@ -1,4 +1,4 @@
-"""The settings of a cluster in a file, and the way back to them."""
+"""Tests for backing up and restoring cluster settings."""
 
 from __future__ import annotations
 
@@ -21,20 +21,18 @@ GROUPS = (
     GroupSettings("D1", Policy(), (ONE,), (), True),
     GroupSettings("D2", Policy(priority=Priority.LOW), (), (ONE, TWO), False),
 )
-KEPT = Backup("C", "c1", GROUPS, (APART,), (ONE, TWO, THREE), True, changes=(("auto_balancer_mode", 0),))
+SAVED = Backup("C", "c1", GROUPS, (APART,), (ONE, TWO, THREE), True, changes=(("auto_balancer_mode", 0),))
 
 
-def test_a_file_brings_back_what_was_saved_and_is_never_overwritten(tmp_path: Path) -> None:
-    """Byte for byte the same settings; an older file is kept."""
-    backups.save(tmp_path / "kept.json", KEPT)
-    assert backups.load(tmp_path / "kept.json") == KEPT
+def test_backup_round_trips_and_never_overwrites_a_file(tmp_path: Path) -> None:
+    backups.save(tmp_path / "saved.json", SAVED)
+    assert backups.load(tmp_path / "saved.json") == SAVED
     with pytest.raises(Failure, match="already exists"):
-        backups.save(tmp_path / "kept.json", KEPT)
+        backups.save(tmp_path / "saved.json", SAVED)
 
 
 @pytest.mark.parametrize("text", ["", "{}", "[1]", "\0\0", '{"form": 1}'])
-def test_what_is_no_backup_is_named(text: str, tmp_path: Path) -> None:
-    """Somebody else's file, or half of one."""
+def test_invalid_or_missing_backup_is_rejected(text: str, tmp_path: Path) -> None:
     (tmp_path / "other").write_text(text)
     with pytest.raises(Failure, match="is not a cluster backup"):
         backups.load(tmp_path / "other")
@@ -42,16 +40,14 @@ def test_what_is_no_backup_is_named(text: str, tmp_path: Path) -> None:
         backups.load(tmp_path / "nowhere")
 
 
-def test_settings_of_another_cluster_or_of_groups_that_are_gone_are_refused() -> None:
-    """Nothing is asked for then."""
+def test_backup_of_another_cluster_or_a_deleted_group_is_rejected() -> None:
     with pytest.raises(Failure, match="the backup is from cluster C"):
-        backups.differences(KEPT, replace(KEPT, cluster_id="c2"))
+        backups.differences(SAVED, replace(SAVED, cluster_id="c2"))
     with pytest.raises(Failure, match="D2 is in the backup but no longer exists"):
-        backups.differences(KEPT, replace(KEPT, groups=GROUPS[:1]))
+        backups.differences(SAVED, replace(SAVED, groups=GROUPS[:1]))
 
 
-def test_each_difference_is_one_request_and_votes_are_given_before_they_are_taken() -> None:
-    """Properties, rules, policies, votes, and last what is to be online."""
+def test_restore_orders_steps_and_adds_votes_before_removing_them() -> None:
     now = Backup(
         "C",
         "c1",
@@ -60,8 +56,8 @@ def test_each_difference_is_one_request_and_votes_are_given_before_they_are_take
         (ONE,),
         False,
     )
-    kept = replace(KEPT, voters=(TWO, THREE))
-    assert [step.text for step in backups.differences(kept, now)] == [
+    saved = replace(SAVED, voters=(TWO, THREE))
+    assert [step.text for step in backups.differences(saved, now)] == [
         "set auto_balancer_mode to 0",
         "remove rule other",
         "restore rule apart",
@@ -72,7 +68,7 @@ def test_each_difference_is_one_request_and_votes_are_given_before_they_are_take
         "set NodeWeight of node 1 to 0",
         "take D2 offline",
     ]
-    assert backups.differences(kept, kept) == []
+    assert backups.differences(saved, saved) == []
 
 
 groups = st.tuples(
@@ -102,22 +98,20 @@ settings = st.builds(
 
 
 @given(settings, settings)
-def test_there_is_a_request_exactly_where_something_differs(kept: Backup, now: Backup) -> None:
-    """None is missing and none is for nothing."""
-    differs = {each.name for was, each in zip(kept.groups, now.groups, strict=True) if was != each}
-    differs |= {f"node {node}" for node in set(kept.voters) ^ set(now.voters)}
-    differs |= {"rule apart"} if kept.rules != now.rules else set()
-    differs |= {"witness"} if kept.witness != now.witness else set()
-    differs |= {"auto_balancer_mode"} if kept.changes != now.changes else set()
-    told = " ".join(step.text for step in backups.differences(kept, now))
+def test_restore_has_a_step_exactly_for_each_difference(saved: Backup, now: Backup) -> None:
+    differs = {each.name for was, each in zip(saved.groups, now.groups, strict=True) if was != each}
+    differs |= {f"node {node}" for node in set(saved.voters) ^ set(now.voters)}
+    differs |= {"rule apart"} if saved.rules != now.rules else set()
+    differs |= {"witness"} if saved.witness != now.witness else set()
+    differs |= {"auto_balancer_mode"} if saved.changes != now.changes else set()
+    text = " ".join(step.text for step in backups.differences(saved, now))
     for name in ("D1", "D2", "node 1", "node 2", "node 3", "rule apart", "witness", "auto_balancer_mode"):
-        assert (name in told) == (name in differs), name
+        assert (name in text) == (name in differs), name
 
 
-def test_the_only_vote_of_a_disk_comes_back() -> None:
-    """Disk Only is a setting like others; what was saved before there was such a thing has none."""
-    only = replace(KEPT, disk_only=True)
-    (step,) = backups.differences(only, KEPT)
+def test_disk_only_quorum_is_restored() -> None:
+    only = replace(SAVED, disk_only=True)
+    (step,) = backups.differences(only, SAVED)
     assert (step.text, step.request.set_quorum.only) == ("switch to Disk Only quorum", True)
-    (step,) = backups.differences(KEPT, only)
+    (step,) = backups.differences(SAVED, only)
     assert (step.text, step.request.set_quorum.only) == ("use the witness", False)

@@ -1,4 +1,4 @@
-"""A guest cluster as a lab: what is done to a guest node is done to all that runs in its VM, and to no host."""
+"""Tests for the guest cluster driver. An operation on a guest node affects its whole VM, but not its host."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.orchestrator.test_guest_clusters import LAB
 
 @pytest.fixture
 def guests(tmp_path: Path) -> GuestLab:
-    """Both levels as recorded before their first process starts."""
+    """A host lab and guest cluster that are recorded but have no processes."""
     directory = LabDir(tmp_path / "HOSTS")
     lab = lab_file.parse(LAB)
     for each in (directory, directory.guest("GUESTS")):
@@ -35,7 +35,7 @@ def guests(tmp_path: Path) -> GuestLab:
 
 @pytest.fixture
 def machine(guests: GuestLab) -> Iterator[list[int]]:
-    """G1 as its VM would run it: a program, and one that it has started. Both end here."""
+    """The pids of a stand-in for G1 and of its child process."""
     marks = {MARK: str(guests.hosts.directory.path), "HVC_VM": "G1", "HVC_GENERATION": "1", "HVC_LIFE": "G1:1"}
     shell = subprocess.Popen(
         ["sh", "-c", "sleep 600 & echo $!; wait"], env={**os.environ, **marks}, stdout=subprocess.PIPE, text=True
@@ -54,8 +54,7 @@ def _record(pid: int) -> ProcessRecord:
     return ProcessRecord(ProcessSpec("", Role.NODE, (), "", 0, ""), pid, start_time(pid))
 
 
-async def test_the_processor_of_a_guest_stands_still_for_all_it_runs(guests: GuestLab, machine: list[int]) -> None:
-    """Guest clusters: a frozen guest node is a frozen VM, whose resource monitor and applications do nothing either."""
+async def test_freeze_and_thaw_apply_to_every_process_in_the_vm(guests: GuestLab, machine: list[int]) -> None:
     records = [_record(pid) for pid in machine]
 
     async def until(wanted: Life) -> None:
@@ -70,15 +69,13 @@ async def test_the_processor_of_a_guest_stands_still_for_all_it_runs(guests: Gue
     await until(Life.RUNNING)
 
 
-async def test_a_guest_node_ends_without_its_vm_being_taken_offline(guests: GuestLab, machine: list[int]) -> None:
-    """Guest clusters: a stopped guest node is restarted by the hosts, so nobody asks them for the opposite."""
+async def test_ending_a_guest_node_does_not_take_its_vm_offline(guests: GuestLab, machine: list[int]) -> None:
     record = _record(machine[0])
     await guests.end("G1")
     assert life(record, boot_id()) is Life.DEAD
 
 
-async def test_buses_and_array_belong_to_both_levels(guests: GuestLab) -> None:
-    """Guest clusters: every command works on either level; what both use is broken and mended from both."""
+async def test_buses_array_and_switch_are_forwarded_to_the_host_lab(guests: GuestLab) -> None:
     names = [each.name for each in await guests.members()]
     assert names == ["bus-A", "bus-B", "san", "G1", "G2", "switch"]
     for name in ("bus-A", "san", "switch"):
@@ -86,13 +83,11 @@ async def test_buses_and_array_belong_to_both_levels(guests: GuestLab) -> None:
             await guests.freeze(name)
 
 
-async def test_a_guest_node_has_no_clients_of_its_own(guests: GuestLab) -> None:
-    """Guest clusters: whoever asks all VMs of the hosts for their records does not ask guest nodes, which have none."""
+async def test_guest_nodes_have_no_client_address(guests: GuestLab) -> None:
     assert list((await guests.hosts.addresses()).vms) == []
     assert list((await guests.addresses()).vms) == ["Orders"]
 
 
-async def test_an_evicted_guest_node_is_not_killed_for_a_refusal(guests: GuestLab) -> None:
-    """What cannot be cleared is refused before anything is done to it."""
+async def test_clear_is_refused_before_the_guest_node_is_killed(guests: GuestLab) -> None:
     with pytest.raises(Failure, match="its store is on its VM's disk"):
         await nodes.clear(Observer(guests), "G1")

@@ -1,4 +1,4 @@
-"""Asking a node again whose cluster service started again before it could answer, over real gRPC."""
+"""Tests for `Observer.request_with_retry`, over real gRPC."""
 
 from __future__ import annotations
 
@@ -20,34 +20,34 @@ PAUSE = node_pb2.OperatorRequest(set_node_paused=node_pb2.SetNodePausedRequest(n
 
 
 class Node(node_pb2_grpc.NodeAdminServicer):
-    """A node that answers with the codes it was given, one a question, and after a refusal joins at the third look."""
+    """Replies with the given codes in turn. After a retryable code, it rejoins at the third status query."""
 
     def __init__(self, codes: list[str]) -> None:
         self.codes = codes
-        self.asked = 0
-        self.asked_too_early = 0
-        self.looks = 3
+        self.requests = 0
+        self.early_requests = 0
+        self.polls = 3
         self.joined = True
 
     async def Status(self, request: node_pb2.StatusRequest, context: object) -> node_pb2.StatusReply:
-        self.looks += 1
-        self.joined = self.looks >= 3
+        self.polls += 1
+        self.joined = self.polls >= 3
         service = "UP" if self.joined else "JOINING"
         return node_pb2.StatusReply(
             cluster_id="c", node=1, service=service, quorum=self.joined, leader=int(self.joined)
         )
 
     async def Request(self, request: node_pb2.OperatorRequest, context: object) -> node_pb2.OperatorReply:
-        self.asked += 1
-        self.asked_too_early += not self.joined
+        self.requests += 1
+        self.early_requests += not self.joined
         code = self.codes.pop(0)
         if code in (RESTARTED, LEADERLESS):
-            self.looks, self.joined = 0, False
+            self.polls, self.joined = 0, False
         return node_pb2.OperatorReply(ok=not code, code=code, text=code)
 
 
-class Lone(SimpleNamespace):
-    """What an observer asks of a driver, for one node at a port."""
+class OneNodeDriver(SimpleNamespace):
+    """A minimal driver for one node on a given port."""
 
     port: int
 
@@ -58,15 +58,15 @@ class Lone(SimpleNamespace):
         return Addresses({ME: Address("127.0.0.1", self.port)})
 
 
-async def _insisting(codes: list[str]) -> tuple[Node, node_pb2.OperatorReply | Failure]:
-    node = Node(codes)  # type: ignore[abstract]  # the base answers the other two questions
+async def _request(codes: list[str]) -> tuple[Node, node_pb2.OperatorReply | Failure]:
+    node = Node(codes)  # type: ignore[abstract]  # the base class handles the other calls
 
     def register(server: grpc.aio.Server) -> None:
         node_pb2_grpc.add_NodeAdminServicer_to_server(node, server)
 
     served = await servers.serve(register, [], "127.0.0.1", 0)
     try:
-        driver = Lone(
+        driver = OneNodeDriver(
             port=served.port,
             definition=SimpleNamespace(groups=(), id="c", nodes=(SimpleNamespace(id=1, name="HyperV-1"),)),
         )
@@ -79,23 +79,20 @@ async def _insisting(codes: list[str]) -> tuple[Node, node_pb2.OperatorReply | F
         await served.stop(0)
 
 
-async def test_a_node_that_started_again_is_asked_again_once_it_is_back() -> None:
-    """A pause asked twice is a pause asked once; the question waits until the node is a member with quorum."""
-    node, reply = await _insisting([RESTARTED, RESTARTED, ""])
-    assert (node.asked, isinstance(reply, node_pb2.OperatorReply)) == (3, True)
-    assert node.asked_too_early == 0
+async def test_request_is_retried_after_a_restarted_node_has_rejoined() -> None:
+    node, reply = await _request([RESTARTED, RESTARTED, ""])
+    assert (node.requests, isinstance(reply, node_pb2.OperatorReply)) == (3, True)
+    assert node.early_requests == 0
 
 
-async def test_who_asks_in_the_second_of_a_failover_is_not_sent_away() -> None:
-    """The cluster is asked again once a node says that it leads; until then nobody asks."""
-    node, reply = await _insisting([LEADERLESS, ""])
-    assert (node.asked, isinstance(reply, node_pb2.OperatorReply)) == (2, True)
-    assert node.asked_too_early == 0
+async def test_request_is_retried_after_an_election() -> None:
+    node, reply = await _request([LEADERLESS, ""])
+    assert (node.requests, isinstance(reply, node_pb2.OperatorReply)) == (2, True)
+    assert node.early_requests == 0
 
 
-async def test_a_refusal_is_an_answer_and_nobody_asks_twice() -> None:
-    """Only a node that could not answer yet is worth a second question."""
-    node, failure = await _insisting(["no-such-node", ""])
+async def test_refused_request_is_not_retried() -> None:
+    node, failure = await _request(["no-such-node", ""])
     assert isinstance(failure, Failure)
-    assert (node.asked, failure.text) == (1, "no-such-node")
+    assert (node.requests, failure.text) == (1, "no-such-node")
     assert failure.status is not Exit.OK

@@ -1,4 +1,4 @@
-"""Whose disk a guest cluster can do without: only votes of nodes that are up now count, and that of the witness."""
+"""Tests for the quorum check that precedes the replacement of a guest node's disk."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ name = "G3"
 """
 
 
-def _answer(votes: tuple[int, ...], witness: int, service: str, quorum: bool) -> node_pb2.StatusReply:
+def _reply(votes: tuple[int, ...], witness: int, service: str, quorum: bool) -> node_pb2.StatusReply:
     rows = [node_pb2.NodeRow(id=number, dynamic_weight=vote) for number, vote in enumerate(votes, 1)]
     needed = (sum(votes) + witness) // 2 + 1
     return node_pb2.StatusReply(
@@ -47,16 +47,15 @@ def _answer(votes: tuple[int, ...], witness: int, service: str, quorum: bool) ->
         ((1, 1, 0), 1, {}, False),
     ],
 )
-def test_the_others_need_a_majority(
+def test_other_nodes_and_witness_need_a_majority(
     votes: tuple[int, ...], witness: int, services: dict[int, str], enough: bool
 ) -> None:
-    """G1's disk is to be put back: with it goes all that G1 agreed to, its vote included."""
-    answers = {NodeId(node): _answer(votes, witness, service, True) for node, service in services.items()}
-    snapshot = Snapshot(definition_of(lab_file.parse(LAB)), (), answers)
+    replies = {NodeId(node): _reply(votes, witness, service, True) for node, service in services.items()}
+    snapshot = Snapshot(definition_of(lab_file.parse(LAB)), (), replies)
     assert has_quorum_without(snapshot, "G1") is enough
 
 
-def test_nodes_that_have_lost_quorum_are_not_enough() -> None:
-    """They may have voted for what they have not heard of yet."""
-    answers = {NodeId(2): _answer((0, 1, 0), 0, "UP", False)}
-    assert not has_quorum_without(Snapshot(definition_of(lab_file.parse(LAB)), (), answers), "G1")
+def test_nodes_without_quorum_are_not_enough() -> None:
+    """Their view of the votes may be out of date."""
+    replies = {NodeId(2): _reply((0, 1, 0), 0, "UP", False)}
+    assert not has_quorum_without(Snapshot(definition_of(lab_file.parse(LAB)), (), replies), "G1")
