@@ -227,7 +227,7 @@ def _consequence(case: Case, found: Event) -> str:
         return "Too few votes remained, so it stopped its cluster service."
     seen = join_names(case.node(number) for number in found.numbers("left") if number != case.own)
     reachable = f"only {seen}" if seen else "no other node"
-    return f"{case.here} could reach {reachable}, so it lost quorum and stopped its cluster service."
+    return f"With {reachable} reachable, {case.here} lost quorum and stopped its cluster service."
 
 
 def _still_missed(case: Case, event: Event) -> tuple[Event, ...]:

@@ -23,7 +23,7 @@ def test_quorum_loss_after_a_graceful_stop_is_not_blamed_on_the_network() -> Non
         log(1, f"01 10:00:00 {GRACEFUL}", f"01 10:00:01 {lost(2, '1')}", f"01 10:00:02 {NO_QUORUM.format(node=1)}")
     )
     assert [cause.name for cause in found] == ["left-alone", "stopped-on-purpose"]
-    assert "HV-2 had been shut down gracefully. HV-1 could reach no other node" in found[0].text
+    assert "HV-2 had been shut down gracefully. With no other node reachable, HV-1" in found[0].text
     assert "network" not in found[0].advice
 
 
