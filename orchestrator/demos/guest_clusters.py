@@ -150,7 +150,7 @@ async def kill_host(stage: Stage) -> AsyncGenerator[Plan, None]:
     vm = (await stage.owner(ROLE)).name
     host = (await stage.owner(vm)).name
     pinned = _is_pinned(_vm(stage, vm))
-    then = f"{vm} is lost with its host" if pinned else f"{vm} stays down with its host"
+    then = f"{vm} stays down with its host" if pinned else f"Meanwhile, the other host restarts {vm}, which rejoins"
     yield Plan(
         f"Kill {host}",
         f"`hvc kill {host}` simulates a power failure. This also stops the VM {vm}, which runs {ROLE}.",

@@ -251,7 +251,7 @@ async def _check_late_writes(stage: Stage, name: str, mark: int, acknowledged: i
     snapshot = await stage.hosts.snapshot()
     reply = next((a for a in snapshot.replies.values() if a.name == name), None)
     running = [vm.group for vm in reply.vms] if reply is not None else []
-    narrator.check(not running, f"{name} turned its VM off", f"{name} turned off its copy of {VM}")
-    missing = snapshot.unhealthy()
-    narrator.check(not missing, "every node is up again", "the cluster is healthy again")
+    narrator.check(not running, f"{name} turned off its copy of {VM}", f"{name} still runs {', '.join(running)}")
+    problems = snapshot.unhealthy()
+    narrator.check(not problems, "the cluster is healthy again", f"the cluster is not healthy: {'; '.join(problems)}")
     return len(conflicts(late))

@@ -117,7 +117,7 @@ class BrokenVm:
         tried = ", ".join(stage.hosts.driver.definition.node_name(node) for node in sorted(set(starts)))
         narrator.check(
             len(set(starts)) == len(hosts),
-            f"{vm} failed in all {len(starts)} attempts, on {tried}: the fault is on its disk",
+            f"{vm} failed on every host ({tried}) in {len(starts)} attempts: the fault is on its disk",
             f"{vm} was not tried on every host (tried: {tried or 'none'})",
         )
 

@@ -94,9 +94,7 @@ class ArrayStatus:
 
 async def query(observer: Observer) -> ArrayStatus:
     """Query the array. Raises Failure UNREACHABLE if it does not respond."""
-    address = (await observer.driver.addresses()).san
-    if address is None:
-        raise Failure(Exit.UNREACHABLE, "the array is unreachable", "start it with `hvc start san`")
+    address = await observer.san_address()
     admin = observer.san_stub(address)
     snapshot = await observer.snapshot()
     sessions = (await channels.unary(admin.ListSessions, san_pb2.SanSessionsRequest(), TIMEOUT_S)).reply

@@ -87,6 +87,13 @@ class Observer:
         """Return a stub for a node's admin service."""
         return node_pb2_grpc.NodeAdminStub(self._channel(address))
 
+    async def san_address(self) -> Address:
+        """Return the array's address. Raises Failure UNREACHABLE if it has none."""
+        address = (await self.driver.addresses()).san
+        if address is None:
+            raise Failure(Exit.UNREACHABLE, "the array is unreachable", "start it with `hvc start san`")
+        return address
+
     def san_stub(self, address: Address) -> san_pb2_grpc.SanAdminAsyncStub:
         """Return a stub for the array's admin service."""
         return san_pb2_grpc.SanAdminStub(self._channel(address))
@@ -296,9 +303,7 @@ class Observer:
 
     async def journal(self, start: int = 1) -> list[san_pb2.SanJournalRow]:
         """Return the array's journal of state-changing and rejected commands. Raises Failure UNREACHABLE."""
-        address = (await self.driver.addresses()).san
-        if address is None:
-            raise Failure(Exit.UNREACHABLE, "the array is unreachable", "start it with `hvc start san`")
+        address = await self.san_address()
         rows: list[san_pb2.SanJournalRow] = []
         try:
             request = san_pb2.SanJournalRequest(from_sequence=start)

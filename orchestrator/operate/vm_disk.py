@@ -60,8 +60,7 @@ async def offline_disk(observer: Observer, vm: str) -> VmDisk:
 
 async def locate_disk(observer: Observer, group: GroupDefinition) -> VmDisk:
     """Return the location of a VM's disk, even if the VM is running. Raises Failure if the array does not respond."""
-    if (await observer.driver.addresses()).san is None:
-        raise Failure(Exit.UNREACHABLE, "the array is unreachable", "start it with `hvc start san`")
+    await observer.san_address()
     lun = (await observer.snapshot()).lun(group.lun)
     if lun is None:
         raise Failure(Exit.UNREACHABLE, f"the array did not report the size of LUN {group.lun}", "see `hvc status`")
@@ -73,9 +72,7 @@ async def locate_disk(observer: Observer, group: GroupDefinition) -> VmDisk:
 @contextlib.asynccontextmanager
 async def session(observer: Observer, lun: LunId) -> AsyncIterator[Session]:
     """Open a session with a unique initiator name that can access only `lun`. Raises Failure."""
-    address = (await observer.driver.addresses()).san
-    if address is None:
-        raise Failure(Exit.UNREACHABLE, "the array is unreachable", "start it with `hvc start san`")
+    address = await observer.san_address()
     admin = observer.san_stub(address)
     name = f"{PREFIX}{secrets.token_hex(4)}"
     mask = san_pb2.LunMaskRequest(lun=lun, initiator=name)

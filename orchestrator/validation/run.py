@@ -109,9 +109,7 @@ async def _on_disks(observer: Observer, tests: list[Test]) -> dict[str, list[Lin
     if not tests:
         return found
     try:
-        address = (await observer.driver.addresses()).san
-        if address is None:
-            return {test.name: [failed("the array is unreachable")] for test in tests}
+        address = await observer.san_address()
         async with scratch(observer.san_stub(address), address, observer.driver.definition) as disks:
             for test in tests:
                 assert test.disks is not None, "the caller passes only storage tests"
