@@ -228,7 +228,7 @@ def _type(number: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """A table of `hvc san`: its row function, its default columns, and the extra columns of the wide format."""
+    """An array table of `hvc get`: its row function, its default columns, and the extra columns of the wide format."""
 
     rows: Callable[[ArrayStatus], list[Row]]
     columns: tuple[str, ...]

@@ -50,14 +50,22 @@ def why(name: str, generation: int | None, as_json: bool, selector: LabSelector)
 
 
 async def _explain_group(driver: Driver, name: str, generation: int, *, as_json: bool) -> None:
-    from orchestrator.observe import explanation
+    from orchestrator.observe import explanation, json_models
     from orchestrator.observe.observer import Observer
 
     try:
         async with Observer(driver) as observer:
             result = await explanation.why(observer, name, generation)
     except explanation.NeverStarted as error:
-        document = {"group": name, "now": error.now, "generation": 0, "steps": []}
+        document: dict[str, object] = dict.fromkeys(json_models.Explanation.__annotations__) | {
+            "group": name,
+            "current_state": error.now,
+            "generation": 0,
+            "summary": "It has never been started.",
+            "candidates": [],
+            "steps": [],
+            "unknown": [],
+        }
         click.echo(json.dumps(document, indent=2) if as_json else f"{error.now}\nIt has never been started.")
         return
     warn_unreadable(result.records, driver)
@@ -92,7 +100,7 @@ async def _explain_node(driver: Driver, name: str, *, as_json: bool) -> None:
         for fact in node_history.recent_changes(found.facts, node)
     ]
     if as_json:
-        click.echo(json.dumps({"node": name, "now": now, "steps": steps}, indent=2))
+        click.echo(json.dumps({"node": name, "current_state": now, "steps": steps}, indent=2))
         return
     click.echo(now)
     for step in steps:

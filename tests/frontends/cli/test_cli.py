@@ -121,7 +121,6 @@ def test_exit_statuses(hvc: Hvc, arguments: tuple[str, ...], status: Exit, words
 
 
 def test_invalid_lab_file_reports_all_problems_and_starts_nothing(hvc: Hvc) -> None:
-    """Bad input: all problems at once, exit status 6, nothing started."""
     (hvc.folder / "lab.toml").write_text('[cluster]\nname = 3\n[[vm]]\nname = "D1"\nlun = 4\n')
     done = hvc("up")
     assert done.returncode == Exit.LAB_INVALID
@@ -131,7 +130,6 @@ def test_invalid_lab_file_reports_all_problems_and_starts_nothing(hvc: Hvc) -> N
 
 
 def test_busy_port_error_names_the_port_and_its_process(hvc: Hvc) -> None:
-    """Bad input: a busy port says which and by whom; nothing stays started."""
     with socket.create_server(("127.0.0.1", 0)) as holder:
         port = holder.getsockname()[1]
         text = render("BUSY", "lab.toml").replace("# ports = [1883, 1884]", f"ports = [{port}, 0]")
@@ -150,7 +148,6 @@ def test_new_lab_does_not_overwrite(hvc: Hvc) -> None:
 
 
 def test_help_does_not_import_heavy_libraries(hvc: Hvc) -> None:
-    """A command answers at once: what is heavy is imported by the commands that need it."""
     program = (
         "import sys, json; from frontends.cli import run; run(['--help']); run(['kill', '--help']);"
         "print(json.dumps([m for m in ('grpc', 'rich', 'aiohttp', 'aiomqtt', 'uvloop') if m in sys.modules]))"

@@ -92,7 +92,6 @@ def test_cmdlet_translates_to_command(line: str, expected: str) -> None:
     ],
 )
 def test_invalid_parameters_are_a_usage_error(line: str, words: str) -> None:
-    """Bad input: what is wrong with it is said, with the parameters that are known; nothing is done."""
     with pytest.raises(click.UsageError, match=words):
         commands(line)
 
@@ -107,14 +106,12 @@ def test_invalid_parameters_are_a_usage_error(line: str, words: str) -> None:
     ],
 )
 def test_unsupported_parameter_is_refused_with_a_reason(line: str, words: str) -> None:
-    """It is never passed over silently, and what has been said besides is not done."""
     with pytest.raises(Failure, match=words) as refused:
         commands(line)
     assert refused.value.status is Exit.REFUSED
 
 
 def test_cmdlet_returns_its_targets_unless_silent() -> None:
-    """After the commands comes a look at it, in the lab and the form that were asked for; some return nothing."""
     resumed = call("Resume-ClusterNode HyperV-1,HyperV-2 -Cluster TWO -o json")
     assert resumed.lines == tuple(("resume", f"HyperV-{n}", "--wait", "0", "--lab", "TWO") for n in (1, 2))
     assert (resumed.returns, " ".join(resumed.query)) == (True, "get node HyperV-1 HyperV-2 --lab TWO -o json")
@@ -135,20 +132,17 @@ def test_cmdlet_returns_its_targets_unless_silent() -> None:
     ],
 )
 def test_confirmation_matches_windows_server(line: str, confirm: bool) -> None:
-    """A script that would stop at a question there stops here."""
     assert call(line).confirm is confirm
 
 
 @pytest.mark.parametrize("name", sorted(NOT_EMULATED))
 def test_unsupported_cmdlet_is_refused_with_a_reason(name: str) -> None:
-    """Nothing pretends: a cmdlet that is not emulated says why, or what to do instead."""
     with pytest.raises(Failure, match=f"{name} is not emulated: ") as refused:
         commands(f"{name.lower()} -Anything goes")
     assert refused.value.status is Exit.REFUSED
 
 
 def test_unknown_cmdlet_suggests_a_similar_name() -> None:
-    """A name that only looks like a cmdlet is answered with near ones; what is no cmdlet at all is left alone."""
     with pytest.raises(Failure, match="Get-ClusterNoed") as missing:
         commands("Get-ClusterNoed")
     assert missing.value.status is Exit.NOT_FOUND

@@ -60,19 +60,16 @@ def test_every_parameter_maps_to_an_existing_option(name: str) -> None:
 
 
 def test_supported_and_unsupported_cmdlets_are_disjoint() -> None:
-    """One answer for each name."""
     assert not NOT_EMULATED.keys() & CMDLETS.keys()
     assert WINDOWS_CMDLETS.keys() == CMDLETS.keys()
 
 
 def test_cmdlet_reference_is_current() -> None:
-    """docs/cmdlets.md: each cmdlet with its command, what it takes and what it returns."""
     rows = [line for line in DOCUMENT.read_text(encoding="utf-8").splitlines() if line.startswith("| `")]
     assert rows == [row(name) for name in CMDLETS]
 
 
 def test_cmdlet_help_describes_waiting_and_unsupported_parameters() -> None:
-    """`hvc Suspend-ClusterNode --help` teaches the product's own parameters, in the words of our command."""
     text = " ".join(format_help("Suspend-ClusterNode", helps_of).split())
     for words in (
         "-Drain Move the node's VMs to other nodes. -",
@@ -102,7 +99,6 @@ QUERY = ("get", "node", "A", "B")
 
 
 def test_only_the_returned_object_goes_to_stdout(capsys: pytest.CaptureFixture[str]) -> None:
-    """Scripts read what the cmdlet returns; people also see what our commands tell."""
     shell = Shell()
     assert (
         execute(Invocation(LINES, "Suspend-ClusterNode", ("A", "B"), QUERY, returns=True), shell, helps_of) == Exit.OK
@@ -112,7 +108,6 @@ def test_only_the_returned_object_goes_to_stdout(capsys: pytest.CaptureFixture[s
 
 
 def test_failure_stops_execution_and_returns_no_object(capsys: pytest.CaptureFixture[str]) -> None:
-    """The exit status is the command's own."""
     shell = Shell(Exit.REFUSED)
     assert (
         execute(Invocation(LINES, "Suspend-ClusterNode", ("A", "B"), QUERY, returns=True), shell, helps_of)
@@ -123,7 +118,6 @@ def test_failure_stops_execution_and_returns_no_object(capsys: pytest.CaptureFix
 
 
 def test_what_if_only_looks_up_the_targets(capsys: pytest.CaptureFixture[str]) -> None:
-    """-WhatIf: the objects are looked up, and stay as they are."""
     shell = Shell()
     execute(Invocation(LINES, "Suspend-ClusterNode", ("A", "B"), QUERY, what_if=True, confirm=True), shell, helps_of)
     assert shell.lines == ["get node A B"]

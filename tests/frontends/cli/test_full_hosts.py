@@ -14,10 +14,13 @@ from tests.orchestrator.test_lab_end_to_end import Lab
 
 TIGHT = """
 node = [{ name = "HV-1", memory_mb = 1500 }, { name = "HV-2", memory_mb = 1500 }]
-lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "16 MiB" }, { id = 3, size = "16 MiB" }]
+lun = [
+    { id = 1, size = "16 MiB" }, { id = 2, size = "16 MiB" }, { id = 3, size = "16 MiB" }, { id = 4, size = "16 MiB" },
+]
 vm = [
     { name = "D1", lun = 2, owner = "HV-1", offline_action = "turn-off" },
     { name = "D2", lun = 3, owner = "HV-2", offline_action = "turn-off" },
+    { name = "Spare", lun = 4, priority = "no-auto-start" },
 ]
 [cluster]
 name = "TIGHT"
@@ -45,6 +48,10 @@ def errors_about_d1(lab: Lab) -> list[int]:
 
 
 def test_full_host_takes_offline_vms_only_and_every_command_reports_why(lab: Lab, tmp_path: Path) -> None:
+    never_started = json.loads(lab.ok("why", "Spare", "--json"))
+    assert (never_started["generation"], never_started["steps"]) == (0, [])
+    assert never_started["current_state"].startswith("Spare is offline")
+
     refused = lab.run("Move-ClusterVirtualMachineRole", "D1", "-Node", "HV-2")
     assert (refused.returncode, "0x8007000E" in refused.stderr) == (Exit.REFUSED, True)
     assert (lab.d1()["owner"], lab.d1()["state"]) == ("HV-1", "ONLINE")

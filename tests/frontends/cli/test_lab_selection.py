@@ -43,7 +43,6 @@ def stop(home: Path, name: str) -> LabDir:
 
 
 def test_stopped_lab_is_listed_and_can_be_purged_by_name(hvc: Hvc) -> None:
-    """What a plain `hvc down` leaves can be seen, and removed by name."""
     home = hvc.folder / "state" / "hvcluster"
     one, two = stop(home, "ONE"), stop(home, "TWO")
     listed = hvc("labs").stdout.splitlines()
@@ -68,7 +67,6 @@ def test_stopped_lab_is_listed_and_can_be_purged_by_name(hvc: Hvc) -> None:
 
 
 def test_ambiguous_guest_cluster_name_selects_the_running_one_or_fails(tmp_path: Path) -> None:
-    """Labs side by side: `--lab GUESTS` is the one that runs, and never silently one of two."""
     one, two = stop(tmp_path, "ONE"), stop(tmp_path, "TWO")
     for directory in (one, two):
         directory.guest("GUESTS").make()
@@ -104,7 +102,6 @@ def test_down_on_guest_cluster_suggests_its_host_lab(hvc: Hvc) -> None:
 
 
 def test_lab_with_unreadable_record_can_be_listed_and_purged(hvc: Hvc) -> None:
-    """A lab whose record cannot be read is listed all the same, and its data can be removed."""
     directory = stop(hvc.folder / "state" / "hvcluster", "OLD")
     (directory.path / RECORD).write_text('{"version": 99}')
     assert "OLD" in hvc("labs").stdout
@@ -181,7 +178,6 @@ def test_initial_votes_depend_on_dynamic_witness(change: str, votes: int, witnes
 
 
 def test_check_prints_counts_and_quorum(tmp_path: Path) -> None:
-    """One VM is no VMs."""
     file = tmp_path / "x.toml"
     file.write_text(GOOD)
     output = CliRunner().invoke(lab_commands.check, [str(file)]).output
@@ -210,7 +206,6 @@ class Fake:
     ],
 )
 def test_hints_select_the_same_lab(monkeypatch: pytest.MonkeyPatch, arguments: tuple[str, ...], hint: str) -> None:
-    """Whoever types what a command says to type next reaches the same lab, also where containers are the lab."""
     monkeypatch.setattr(LabSelector, "driver", lambda _: Fake())
     done = CliRunner().invoke(faults.kill, ["1", *arguments])
     assert done.output == f"HyperV-1 killed; start it again: {hint}\n"

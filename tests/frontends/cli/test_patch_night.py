@@ -38,7 +38,6 @@ def node(lab: Lab, name: str) -> dict[str, Any]:
 
 @pytest.mark.conforms("drain")
 def test_suspend_clusternode_returns_before_the_drain_unless_wait_is_given(lab: Lab) -> None:
-    """Suspend-ClusterNode -Drain returns at once, with VMs still there; who restarts the host then kills them."""
     owner = lab.healthy()["owner"]
     (begun,) = json.loads(lab.ok("Suspend-ClusterNode", "-Name", owner, "-Drain", "-o", "json"))
     assert (begun["State"], begun["DrainStatus"], begun["Groups"]) == ("Paused", "InProgress", ["D1"])
@@ -51,7 +50,6 @@ def test_suspend_clusternode_returns_before_the_drain_unless_wait_is_given(lab: 
 
 
 def test_wait_0_returns_before_a_move_or_stop_completes(lab: Lab) -> None:
-    """Move-ClusterGroup -Wait 0 and Stop-ClusterGroup -Wait 0; without it, both return when it is done."""
     before = lab.healthy()
     owner = before["owner"]
     (moving,) = json.loads(lab.ok("Move-ClusterGroup", "D1", "-Wait", "0", "-o", "json"))
@@ -64,7 +62,6 @@ def test_wait_0_returns_before_a_move_or_stop_completes(lab: Lab) -> None:
 
 
 def test_drain_honours_target_node_what_if_and_confirmation(lab: Lab) -> None:
-    """-TargetNode, -WhatIf, -Confirm: in the lab as in the product."""
     before = lab.healthy()
     owner = before["owner"]
     target = "HyperV-3" if owner != "HyperV-3" else "HyperV-2"

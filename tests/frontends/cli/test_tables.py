@@ -91,7 +91,6 @@ def test_routes_are_counted_against_the_expected_routes() -> None:
      ("FAILED", "PAUSED (drain failed)")],
 )  # fmt: skip
 def test_paused_node_shows_drain_status(drain: str, expected: str) -> None:
-    """Planned work: whoever waits for an empty node reads it beside its state."""
     reply = answer(2, ALL)
     reply.nodes[0].state, reply.nodes[0].drain = "PAUSED", drain
     assert expected in format_status(snapshot(reply), 110)
@@ -113,12 +112,10 @@ def test_lun_of_another_cluster_is_not_shown_as_free() -> None:
 
 
 def test_no_route_is_expected_to_a_down_node() -> None:
-    """Only peers that are up are expected to be heard."""
     assert " 2/2 " in format_status(snapshot(answer(2, [("A", 3, True), ("B", 3, True)], down=(1,))), 80)
 
 
 def test_json_lists_missing_routes() -> None:
-    """`routes_down` names bus and peer of each route that should be up and is not."""
     document = json_views.as_json(snapshot(answer(2, [("B", 1, True), ("B", 3, True)])), Addresses())
     nodes = document["nodes"]
     assert isinstance(nodes, list)
@@ -177,7 +174,6 @@ def test_problem_shows_reason_retry_time_and_remedy(retry_ms: int | None, expect
 
 
 def test_conflicts_are_a_subset_of_refused_commands() -> None:
-    """`--conflicts` shows what a reservation kept out; `--refused` all that was not GOOD."""
     rows = [san_pb2.SanJournalRow(sequence=status, status=status) for status in (1, 2, 3, 4)]  # type: ignore[arg-type]
     assert [row.status for row in array_status.refused(rows)] == [2, 3, 4]
     assert [row.status for row in array_status.conflicts(rows)] == [san_pb2.SCSI_STATUS_RESERVATION_CONFLICT]
