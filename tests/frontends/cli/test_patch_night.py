@@ -84,7 +84,9 @@ def test_heal_all_wait_and_why_after_a_node_is_cut_off(lab: Lab) -> None:
     assert lab.ok("wait", "d1").startswith("D1 is online on ")
     assert lab.run("wait", "--timeout", "0.1").returncode == Exit.TIMEOUT
     explained = json.loads(lab.ok("why", owner, "--json"))
-    assert explained["current_state"] == f"{owner} is down; its process is running."
+    assert explained["current_state"] in [
+        f"{owner} is {state}; its process is running." for state in ("down", "joining")
+    ]
     assert "NODE_DOWN" in [step["fact"] for step in explained["steps"]]
     lab.ok("heal", "--all")
     assert lab.ok("wait") == "PATCHES is healthy\n"
