@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from frontends.api import service
-from frontends.api.feed.watch import Watch
+from frontends.api.live.monitor import LabMonitor
 from frontends.api.routes import PREFIX
 from orchestrator.driver.driver import Driver
 
@@ -74,7 +74,7 @@ def openapi_document() -> dict[str, Any]:
     def no_lab() -> Driver:
         raise AssertionError("building the document must not need a lab")
 
-    return service.application(Watch(no_lab)).openapi()
+    return service.application(LabMonitor(no_lab)).openapi()
 
 
 def type_hint(schema: Mapping[str, Any], *, argument: bool = False) -> str:

@@ -1,1 +1,1 @@
-"""The HTTP API: what is read, what can be done, and how errors are said. It knows no page."""
+"""The HTTP API and the Prometheus metrics of a lab. This package does not depend on NiceGUI."""

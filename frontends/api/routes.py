@@ -16,8 +16,8 @@ from fastapi.responses import PlainTextResponse, StreamingResponse
 from pydantic import BaseModel
 from typing_extensions import TypedDict
 
-from frontends.api.feed.actions import ACTIONS, Action
-from frontends.api.feed.watch import Lab, Watch
+from frontends.api.live.actions import ACTIONS, Action
+from frontends.api.live.monitor import LabMonitor, LiveLab
 from model.cluster.vocabulary import NO_NODE, NodeId
 from model.formats.control_characters import escape_controls
 from model.history.facts import FactKind
@@ -70,7 +70,7 @@ class ActionResult(BaseModel):
     command: str = ""
 
 
-def router(watch: Watch) -> APIRouter:
+def router(monitor: LabMonitor) -> APIRouter:
     """Return the API routes for the monitored lab."""
     errors: dict[int | str, dict[str, Any]] = {
         status: {"model": ProblemDetails, "content": {MEDIA_TYPE: {}}, "description": description}
@@ -84,10 +84,10 @@ def router(watch: Watch) -> APIRouter:
         }.items()
     }
     api = APIRouter(prefix=PREFIX, responses=errors, generate_unique_id_function=lambda route: route.name)
-    _add_state_routes(api, watch)
-    _add_history_routes(api, watch)
+    _add_state_routes(api, monitor)
+    _add_history_routes(api, monitor)
     for action in ACTIONS.values():
-        _add_action_route(api, watch, action)
+        _add_action_route(api, monitor, action)
 
     @api.api_route("/{rest:path}", methods=["GET", "POST", "PUT", "PATCH", "DELETE"], include_in_schema=False)
     async def not_found(rest: str) -> None:
@@ -96,16 +96,16 @@ def router(watch: Watch) -> APIRouter:
     return api
 
 
-async def _fresh_status(lab: Lab) -> json_models.Status:
+async def _fresh_status(lab: LiveLab) -> json_models.Status:
     """Query the lab now, because the cached snapshot may be seconds old."""
     return json_views.as_json(await lab.observer.snapshot(), await lab.driver.addresses())
 
 
-def _add_state_routes(api: APIRouter, watch: Watch) -> None:
+def _add_state_routes(api: APIRouter, monitor: LabMonitor) -> None:
     @api.get("/cluster", tags=["read"])
     async def status() -> ClusterStatus:
         """Return the lab's health, nodes, groups, disks and quorum."""
-        lab = watch.of()
+        lab = monitor.require_lab()
         snapshot = await lab.observer.snapshot()
         properties = properties_of(snapshot)
         values = {name: getattr(properties, name) for name in properties.__slots__}
@@ -114,17 +114,17 @@ def _add_state_routes(api: APIRouter, watch: Watch) -> None:
     @api.get("/nodes", tags=["read"])
     async def nodes() -> list[json_models.Node]:
         """List the nodes with their states, votes and failed links."""
-        return (await _fresh_status(watch.of()))["nodes"]
+        return (await _fresh_status(monitor.require_lab()))["nodes"]
 
     @api.get("/groups", tags=["read"])
     async def groups() -> list[json_models.Group]:
         """List the VMs and other roles with their states and owners."""
-        return (await _fresh_status(watch.of()))["groups"]
+        return (await _fresh_status(monitor.require_lab()))["groups"]
 
     @api.get("/resources", tags=["read"])
     async def resources() -> list[OwnedResource]:
         """List the resources of all groups."""
-        found = (await _fresh_status(watch.of()))["groups"]
+        found = (await _fresh_status(monitor.require_lab()))["groups"]
         return [
             {**resource, "group": group["name"], "owner": group["owner"]}
             for group in found
@@ -134,7 +134,7 @@ def _add_state_routes(api: APIRouter, watch: Watch) -> None:
     @api.get("/disks", tags=["read"])
     async def disks() -> list[json_models.Lun]:
         """List the array's LUNs with their registrations and reservations."""
-        found = (await _fresh_status(watch.of()))["luns"]
+        found = (await _fresh_status(monitor.require_lab()))["luns"]
         if found is None:
             raise Failure(Exit.UNREACHABLE, "the array does not answer", "start it with `hvc start san`")
         return found
@@ -142,7 +142,7 @@ def _add_state_routes(api: APIRouter, watch: Watch) -> None:
     @api.get("/quorum", tags=["read"])
     async def quorum() -> json_models.Quorum:
         """Return the votes and the state of the witness."""
-        found = (await _fresh_status(watch.of()))["quorum"]
+        found = (await _fresh_status(monitor.require_lab()))["quorum"]
         if found is None:
             raise Failure(Exit.UNREACHABLE, "no node answers", "start one with `hvc start NODE`")
         return found
@@ -150,7 +150,7 @@ def _add_state_routes(api: APIRouter, watch: Watch) -> None:
     @api.get("/networks", tags=["read"])
     async def networks() -> list[Network]:
         """List the heartbeat networks."""
-        snapshot = await watch.of().observer.snapshot()
+        snapshot = await monitor.require_lab().observer.snapshot()
         return [{"name": bus, "state": network_state(snapshot, bus)} for bus in BUS_NAMES]
 
     @api.get("/why/{group}", tags=["read"])
@@ -159,12 +159,12 @@ def _add_state_routes(api: APIRouter, watch: Watch) -> None:
         generation: Annotated[int, Query(ge=0, description="The fencing token to explain; 0 for the latest.")] = 0,
     ) -> json_models.Explanation:
         """Explain why a group is on its node, from the first cause until it came online."""
-        lab = watch.of()
-        answer = await explanation.why(lab.observer, group, generation)
-        return explanation.as_document(answer, lab.definition)
+        lab = monitor.require_lab()
+        result = await explanation.why(lab.observer, group, generation)
+        return explanation.as_document(result, lab.definition)
 
 
-def _add_history_routes(api: APIRouter, watch: Watch) -> None:
+def _add_history_routes(api: APIRouter, monitor: LabMonitor) -> None:
     @api.get("/events", tags=["records"])
     async def events(
         node: NodeName = None,
@@ -174,11 +174,11 @@ def _add_history_routes(api: APIRouter, watch: Watch) -> None:
         ] = 1000,
     ) -> list[json_models.Event]:
         """Return the Windows event log of the cluster, oldest first."""
-        lab = watch.of()
+        lab = monitor.require_lab()
         node_id = await _node_id(lab.observer, node)
         found = [
             logs.row(entry, lab.definition)
-            for entry in logs.entries((fact for fact in lab.reel.facts if fact.node), lab.definition)
+            for entry in logs.entries((fact for fact in lab.fact_log.facts if fact.node), lab.definition)
             if node_id in (NO_NODE, entry.fact.node) and id in (None, entry.event.id)
         ]
         return found[-last:]
@@ -186,9 +186,11 @@ def _add_history_routes(api: APIRouter, watch: Watch) -> None:
     @api.get("/log", tags=["records"], response_class=PlainTextResponse)
     async def log(node: Annotated[str, Query(description="The node whose log to return.")]) -> str:
         """Return a node's cluster log in the format of Get-ClusterLog."""
-        lab = watch.of()
+        lab = monitor.require_lab()
         number = await _node_id(lab.observer, node)
-        return "".join(f"{escape_controls(line)}\n" for line in logs.of_node(lab.reel.facts, lab.definition, number))
+        return "".join(
+            f"{escape_controls(line)}\n" for line in logs.of_node(lab.fact_log.facts, lab.definition, number)
+        )
 
     @api.get(
         "/facts",
@@ -210,7 +212,7 @@ def _add_history_routes(api: APIRouter, watch: Watch) -> None:
         With `follow`, each fact is a server-sent event whose id is its `wall_us`. Pass the last id as `since` to
         resume the stream.
         """
-        lab = watch.of()
+        lab = monitor.require_lab()
         kinds = {find("fact", each, FactKind.__members__) for each in kind}
         number = await _node_id(lab.observer, node)
 
@@ -219,10 +221,10 @@ def _add_history_routes(api: APIRouter, watch: Watch) -> None:
                 return False
             return number in (NO_NODE, fact.node) and (not kinds or fact.kind in kinds)
 
-        found = [_fact(fact, lab) for fact in lab.reel.facts if matches(fact)][-last:]
+        found = [_fact(fact, lab) for fact in lab.fact_log.facts if matches(fact)][-last:]
         if not follow:
             return found
-        return StreamingResponse(_stream(lab, found, lab.reel.total, matches), media_type="text/event-stream")
+        return StreamingResponse(_stream(lab, found, lab.fact_log.total, matches), media_type="text/event-stream")
 
 
 async def _node_id(observer: Observer, name: str | None) -> NodeId:
@@ -230,7 +232,7 @@ async def _node_id(observer: Observer, name: str | None) -> NodeId:
     return NO_NODE if name is None else (await member(observer.driver, name, Role.NODE)).node
 
 
-def _fact(fact: RecordedFact, lab: Lab) -> json_models.Fact:
+def _fact(fact: RecordedFact, lab: LiveLab) -> json_models.Fact:
     return {
         "node": lab.definition.node_name(fact.node),
         "sequence": fact.sequence,
@@ -244,7 +246,7 @@ def _fact(fact: RecordedFact, lab: Lab) -> json_models.Fact:
 
 
 async def _stream(
-    lab: Lab, found: list[json_models.Fact], cursor: int, matches: Callable[[RecordedFact], bool]
+    lab: LiveLab, found: list[json_models.Fact], cursor: int, matches: Callable[[RecordedFact], bool]
 ) -> AsyncIterator[str]:
     """Yield server-sent events for `found`, then for each matching fact after position `cursor`."""
     more = asyncio.Event()
@@ -260,7 +262,7 @@ async def _stream(
                 yield f": {int(time.time())}\n\n"
                 continue
             more.clear()
-            new, cursor = lab.reel.since(cursor), lab.reel.total
+            new, cursor = lab.fact_log.since(cursor), lab.fact_log.total
             for recorded in new:
                 if matches(recorded):
                     yield _event(_fact(recorded, lab))
@@ -270,9 +272,9 @@ def _event(fact: json_models.Fact) -> str:
     return f"id: {fact['wall_us']}\nevent: fact\ndata: {json.dumps(fact)}\n\n"
 
 
-def _add_action_route(api: APIRouter, watch: Watch, action: Action) -> None:
+def _add_action_route(api: APIRouter, monitor: LabMonitor, action: Action) -> None:
     async def act(body: Any) -> ActionResult:
-        done = await watch.of().do(action, body)
+        done = await monitor.require_lab().run(action, body)
         return ActionResult(message=done.text, hint=done.then, command=done.command)
 
     act.__annotations__["body"] = action.model

@@ -1,4 +1,4 @@
-"""The HTTP API and the metrics of a lab, at one port: all that programs need. `server` puts the pages on top."""
+"""Builds and serves the application with the HTTP API and the metrics. The console adds its pages to it."""
 
 from __future__ import annotations
 
@@ -15,34 +15,33 @@ from fastapi_offline import FastAPIOffline
 from starlette.exceptions import HTTPException
 
 from frontends.api import guard, problems, routes
-from frontends.api.feed.watch import Watch
 from frontends.api.http_protocol import limited_protocol
+from frontends.api.live.monitor import LabMonitor
 from frontends.api.metrics import route as metrics
 from orchestrator.errors import Failure
 from runtime.process.connections import raise_open_file_limit
 
 LOCAL: Final = ("localhost", "127.0.0.1", "[::1]")
-"""By which names it may be reached: a page from elsewhere that points its own name here is refused."""
+"""The accepted Host headers. Refusing others prevents DNS rebinding."""
 MAX_CONNECTIONS: Final = 1_024
-DESCRIPTION: Final = """A failover cluster on this machine: look at it, break it, and read why it is as it is.
+DESCRIPTION: Final = """Inspect an emulated Hyper-V failover cluster, inject faults and operate it.
 
-Nouns are read with GET; every fault and every request of an operator is a POST. Errors are problems (RFC 9457) and say
-what to do next.
+GET reads state; POST injects a fault or runs an operation. Errors are RFC 9457 problem documents with a `remedy`.
 """
 
 
-class Runs(Protocol):
-    """What goes on for as long as something is served."""
+class BackgroundTask(Protocol):
+    """A task that runs for the lifetime of the server."""
 
     async def run(self) -> None: ...
 
 
-def application(watch: Watch, *beside: Runs, hosts: Sequence[str] = LOCAL) -> FastAPI:
-    """The API and the metrics of the lab that is watched. `beside`: what runs as long; `hosts`: its names."""
+def application(monitor: LabMonitor, *background: BackgroundTask, hosts: Sequence[str] = LOCAL) -> FastAPI:
+    """Return the application. The `background` tasks run with it; `hosts` are the accepted Host headers."""
 
     @contextlib.asynccontextmanager
-    async def life(_: FastAPI) -> AsyncIterator[None]:
-        tasks = [asyncio.create_task(each.run(), name=type(each).__name__) for each in (watch, *beside)]
+    async def lifespan(_: FastAPI) -> AsyncIterator[None]:
+        tasks = [asyncio.create_task(each.run(), name=type(each).__name__) for each in (monitor, *background)]
         try:
             yield
         finally:
@@ -50,26 +49,26 @@ def application(watch: Watch, *beside: Runs, hosts: Sequence[str] = LOCAL) -> Fa
                 task.cancel()
             await asyncio.wait(tasks)
 
-    app: FastAPI = FastAPIOffline(title="hvcluster", version="1", description=DESCRIPTION, lifespan=life)
+    app: FastAPI = FastAPIOffline(title="hvcluster", version="1", description=DESCRIPTION, lifespan=lifespan)
     app.add_exception_handler(Failure, problems.on_failure)
     app.add_exception_handler(RequestValidationError, problems.on_invalid_request)
     app.add_exception_handler(HTTPException, problems.on_http_error)
     guard.protect(app, hosts)
-    app.include_router(routes.router(watch))
-    app.include_router(metrics.router(watch))
+    app.include_router(routes.router(monitor))
+    app.include_router(metrics.router(monitor))
     return app
 
 
 class _Server(uvicorn.Server):
-    """Says when it serves, and leaves signals to the process."""
+    """A uvicorn server that sets an event when it has started, and installs no signal handlers."""
 
     def __init__(self, config: uvicorn.Config) -> None:
         super().__init__(config)
-        self.serves = asyncio.Event()
+        self.ready = asyncio.Event()
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
         await super().startup(sockets)
-        self.serves.set()
+        self.ready.set()
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
@@ -95,12 +94,12 @@ async def serve(app: FastAPI, host: str, port: int, ready: Callable[[str], None]
         config = uvicorn.Config(app, http=http, log_level="warning", access_log=False, timeout_graceful_shutdown=1)
         server = _Server(config)
         serving = asyncio.create_task(server.serve(listeners), name="server")
-        starting = asyncio.create_task(server.serves.wait(), name="server started")
+        starting = asyncio.create_task(server.ready.wait(), name="server started")
         try:
             await asyncio.wait((serving, starting), return_when=asyncio.FIRST_COMPLETED)
-            if server.serves.is_set():
-                shown = "127.0.0.1" if host in ("0.0.0.0", "::") else f"[{host}]" if ":" in host else host
-                ready(f"http://{shown}:{bound.getsockname()[1]}/")
+            if server.ready.is_set():
+                url_host = "127.0.0.1" if host in ("0.0.0.0", "::") else f"[{host}]" if ":" in host else host
+                ready(f"http://{url_host}:{bound.getsockname()[1]}/")
             await asyncio.shield(serving)
         finally:
             starting.cancel()

@@ -1,1 +1,1 @@
-"""One process that shows a cluster in the browser and answers over HTTP. It decides nothing."""
+"""The web console. It displays and operates a lab, but takes no part in cluster decisions."""

@@ -1,4 +1,4 @@
-"""The console: the pages, on top of the API and the metrics that `service` serves."""
+"""Builds the console application by adding the pages to the API application."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from starlette.responses import RedirectResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from frontends.api import guard, service
-from frontends.api.feed.watch import Watch
-from frontends.console.feed.lessons import Lessons
-from frontends.console.feed.recordings import Recording, Shelf
-from frontends.console.feed.shown import Shown, Source
+from frontends.api.live.monitor import LabMonitor
 from frontends.console.pages import lessons, live, quorum, quorum_page, timeline, what_if
+from frontends.console.state.lessons import LessonRunner
+from frontends.console.state.recordings import Recording, RecordingSource
+from frontends.console.state.viewable import Viewable, ViewSource
 from orchestrator.driver.driver import Driver
 
 ICON: Final = """<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><path fill="#0b62d6"
  d="M1 1h6v6H1zM9 1h6v6H9zM4 7h1v3h6V7h1v4H8.5v1H12v3H4v-3h3.5v-1H4z"/></svg>"""
 
-AWAY_S: Final = 20.0
-"""A page that was without its server for so long, as on a busy machine, goes on where it was; later it begins anew."""
+RECONNECT_TIMEOUT_S: Final = 20.0
+"""A page that reconnects within this time keeps its state. After that it reloads."""
 MAX_UNCONNECTED_PAGES: Final = 32
 """NiceGUI keeps each page that it served for a minute, waiting for a websocket that curl and wrk never open."""
 
@@ -43,29 +43,30 @@ class _LimitUnconnectedPages:
 
 
 def application(
-    choose: Callable[[], Driver], home: Path, hosts: Sequence[str] = service.LOCAL, reaching: Callable[[str], str] = str
+    choose: Callable[[], Driver], home: Path, hosts: Sequence[str] = service.LOCAL, retarget: Callable[[str], str] = str
 ) -> FastAPI:
-    """Everything that is served, on the lab that `choose` finds. `home`: where labs keep their state; `hosts`: by which
-    names browsers come; `reaching` changes the commands in a text so that they reach that lab.
+    """Return the console for the lab that `choose` finds.
+
+    `home` is the labs directory, and `hosts` are the accepted Host headers. See `LabMonitor` for `retarget`.
     """
-    watch = Watch(choose, reaching)
-    teaching = Lessons(home, lessons.visited)
-    app = service.application(watch, teaching, hosts=hosts)
-    live.add(watch)
-    lessons.add(watch, teaching)
-    return with_pages(app, watch)
+    monitor = LabMonitor(choose, retarget)
+    runner = LessonRunner(home, lessons.has_visitors)
+    app = service.application(monitor, runner, hosts=hosts)
+    live.add(monitor)
+    lessons.add(monitor, runner)
+    return with_pages(app, monitor)
 
 
-def reading(recording: Recording, hosts: Sequence[str] = service.LOCAL) -> FastAPI:
-    """What is served of a history or an incident: the pages that need no running lab."""
+def recording_application(recording: Recording, hosts: Sequence[str] = service.LOCAL) -> FastAPI:
+    """Return the console for a recording, with only the pages that need no running lab."""
     app = FastAPI(title="hvcluster", docs_url=None, redoc_url=None, openapi_url=None)
     guard.protect(app, hosts)
     app.add_api_route("/", lambda: RedirectResponse("/timeline"))
-    return with_pages(app, Shelf(recording))
+    return with_pages(app, RecordingSource(recording))
 
 
-def with_pages(app: FastAPI, source: Source[Shown]) -> FastAPI:
-    """The application, with the pages that show a lab or a history alike."""
+def with_pages(app: FastAPI, source: ViewSource[Viewable]) -> FastAPI:
+    """Add the pages that work for both labs and recordings."""
     timeline.add(source)
     what_if.add(source)
     quorum.add(source)
@@ -73,6 +74,6 @@ def with_pages(app: FastAPI, source: Source[Shown]) -> FastAPI:
     app.add_middleware(_LimitUnconnectedPages)
     ui.run_with(
         app, title="hvcluster", dark=None, tailwind=False, show_welcome_message=False, favicon=ICON,
-        reconnect_timeout=AWAY_S,
+        reconnect_timeout=RECONNECT_TIMEOUT_S,
     )  # fmt: skip
     return app

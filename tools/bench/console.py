@@ -21,7 +21,7 @@ from typing import Any, Final, cast
 from fastapi import FastAPI
 
 from frontends.api import service
-from frontends.api.feed.watch import Lab, Watch
+from frontends.api.live.monitor import LabMonitor, LiveLab
 from frontends.console import server
 from frontends.console.pages import live
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
@@ -43,13 +43,13 @@ class Moving:
         groups = tuple(GroupDefinition(f"D{number}", LunId(number + 1)) for number in range(1, vms + 1))
         self._hosts, self._vms, self._moves = hosts, vms, 0
         definition = ClusterDefinition("LARGE", "large", nodes, groups, LunId(1))
-        self.lab = Lab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=definition))))
+        self.lab = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=definition))))
         self._sequence = 0
-        self._take([self._fact(node.id, "SERVICE_STARTED", {}) for node in nodes])
-        self._take([self._fact(nodes[0].id, "LEADER_ELECTED", {"term": "1"})])
-        self._take([self._fact(nodes[0].id, "NODE_UP", {"peer": str(node.id)}) for node in nodes])
+        self._apply([self._fact(node.id, "SERVICE_STARTED", {}) for node in nodes])
+        self._apply([self._fact(nodes[0].id, "LEADER_ELECTED", {"term": "1"})])
+        self._apply([self._fact(nodes[0].id, "NODE_UP", {"peer": str(node.id)}) for node in nodes])
         for number in range(1, vms + 1):
-            self._take(self._placed(number, 1 + number % hosts, 1))
+            self._apply(self._placed(number, 1 + number % hosts, 1))
 
     def _fact(self, node: int, kind: str, about: dict[str, str]) -> RecordedFact:
         self._sequence += 1
@@ -60,24 +60,24 @@ class Moving:
         about = {"group": f"D{vm}", "owner": str(host), "generation": str(generation), "lun": str(vm + 1)}
         return [self._fact(host, kind, about) for kind in ("GROUP_ASSIGNED", "DISK_ONLINE", "VM_ONLINE")]
 
-    def _take(self, facts: list[RecordedFact]) -> None:
-        self.lab.reel.extend(facts)
+    def _apply(self, facts: list[RecordedFact]) -> None:
+        self.lab.fact_log.extend(facts)
         for fact in facts:
-            self.lab._live.apply(fact)  # what Lab does with facts that have arrived
-            self.lab.clocks.hear(fact)
+            self.lab._live.apply(fact)  # as LiveLab does with new facts
+            self.lab.failover_timer.apply(fact)
 
     def move(self) -> None:
         """One event."""
         self._moves += 1
         vm = 1 + self._moves % self._vms
-        self._take(self._placed(vm, 1 + (vm + self._moves) % self._hosts, 1 + self._moves))
-        self.lab._tell()
+        self._apply(self._placed(vm, 1 + (vm + self._moves) % self._hosts, 1 + self._moves))
+        self.lab._notify()
 
 
 async def show(hosts: int, vms: int) -> None:
     """Be the console: print the address, then move a VM for each line that comes in, and print when."""
     moving = Moving(hosts, vms)
-    watch = Watch(cast("Any", None))
+    watch = LabMonitor(cast("Any", None))
     watch.lab = moving.lab
     live.add(watch)
     app = server.with_pages(FastAPI(), watch)

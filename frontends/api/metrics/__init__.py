@@ -1,1 +1,1 @@
-"""A cluster as Prometheus reads it: the series of windows_exporter and our own. Tells what is watched; asks no node."""
+"""Prometheus metrics: the series of windows_exporter and hvcluster's own, built from the monitored state."""

@@ -1,4 +1,4 @@
-"""GET /metrics: what is known of the lab already, and one question to the array. Nothing here makes a node work."""
+"""GET /metrics. A scrape uses the cached snapshot and one query to the array, so it puts no load on the nodes."""
 
 from __future__ import annotations
 
@@ -13,58 +13,60 @@ from fastapi.responses import Response
 from prometheus_client.core import Metric
 from prometheus_client.exposition import choose_encoder
 
-from frontends.api.feed.watch import Lab, Watch
-from frontends.api.metrics import emulator, product
-from frontends.api.metrics.emulator import Tally
+from frontends.api.live.monitor import LabMonitor, LiveLab
+from frontends.api.metrics import emulator, windows_exporter
+from frontends.api.metrics.emulator import FactCounters
 from orchestrator.observe.json_views import lun_use
 from orchestrator.observe.snapshot import Snapshot
 
 
 @dataclass(frozen=True, slots=True)
 class Scrape:
-    """Everything that is served of one moment, as prometheus-client encodes it. `counted`: what no look can tell."""
+    """The data of one scrape, as a prometheus-client collector. `counted` holds the counters and histograms."""
 
     snapshot: Snapshot | None = None
     counted: Sequence[Metric] = ()
 
     def collect(self) -> Iterator[Metric]:
-        """All families, each once. A large cluster has tens of thousands of series: this is for a thread."""
+        """Yield all families. Call this in a thread: a large cluster has tens of thousands of series."""
         yield emulator.up(self.snapshot is not None)
         if self.snapshot is not None:
-            yield from product.families(self.snapshot)
-            yield from emulator.of_look(self.snapshot)
+            yield from windows_exporter.families(self.snapshot)
+            yield from emulator.from_snapshot(self.snapshot)
         yield from self.counted
 
 
 class Exporter:
-    """Keeps the counts of the lab that is watched."""
+    """Keeps the counters of the monitored lab between scrapes."""
 
-    def __init__(self, watch: Watch) -> None:
-        self._watch = watch
-        self._counted: tuple[Lab, Tally] | None = None
+    def __init__(self, monitor: LabMonitor) -> None:
+        self._monitor = monitor
+        self._counted: tuple[LiveLab, FactCounters] | None = None
 
     async def scrape(self) -> Scrape:
-        """What is known now."""
-        lab = self._watch.lab
+        """Update the counters and return the current data."""
+        lab = self._monitor.lab
         if lab is None or lab.snapshot is None:
             return Scrape()
         if self._counted is None or self._counted[0] is not lab:
-            self._counted = lab, Tally(lab.definition)
-        tally, snapshot = self._counted[1], lab.snapshot
+            self._counted = lab, FactCounters(lab.definition)
+        counters, snapshot = self._counted[1], lab.snapshot
         conflicts = await lab.observer.conflicts()
-        tally.read(lab.reel.facts, time.time_ns() // 1000, lab.reel.dropped)
+        counters.read(lab.fact_log.facts, time.time_ns() // 1000, lab.fact_log.dropped)
         uses = {lun: lun_use(snapshot, lun) for lun in conflicts}
-        return Scrape(snapshot, [*emulator.of_records(tally, snapshot.definition), *emulator.of_array(conflicts, uses)])
+        return Scrape(
+            snapshot, [*emulator.from_counters(counters, snapshot.definition), *emulator.from_array(conflicts, uses)]
+        )
 
 
-def router(watch: Watch) -> APIRouter:
-    """The route, beside the API."""
+def router(monitor: LabMonitor) -> APIRouter:
+    """Return the router for /metrics."""
     api = APIRouter()
-    exporter = Exporter(watch)
+    exporter = Exporter(monitor)
 
     @api.get("/metrics", tags=["records"], response_class=Response)
     async def metrics(accept: Annotated[str, Header()] = "") -> Response:
-        """The cluster as Prometheus reads it, under the names of windows_exporter and our own."""
+        """Return Prometheus metrics: the series of windows_exporter, and hvcluster's own."""
         encode, media_type = choose_encoder(accept)
         return Response(await asyncio.to_thread(encode, await exporter.scrape()), media_type=media_type)
 

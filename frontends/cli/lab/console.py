@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from fastapi import FastAPI
 
     from analysis.explain.correlation import Incident
-    from frontends.console.feed.recordings import Recording
+    from frontends.console.state.recordings import Recording
     from orchestrator.driver.state import LabDir
 
 PORT: Final = 8088
@@ -104,17 +104,17 @@ def console(
 def show_history(facts: Any, start: Any) -> None:
     """Show a simulated history in the console until Ctrl-C."""
     require_extra("console")
-    from frontends.console.feed.recordings import History
+    from frontends.console.state.recordings import SimulatorRun
 
-    _show_recording(History(facts, start))
+    _show_recording(SimulatorRun(facts, start))
 
 
 def show_incident(incident: Incident) -> None:
     """Show an incident from Windows cluster logs in the console until Ctrl-C."""
     require_extra("console")
-    from frontends.console.feed.recordings import Logs
+    from frontends.console.state.recordings import IncidentRecording
 
-    _show_recording(Logs(incident))
+    _show_recording(IncidentRecording(incident))
 
 
 def _show_recording(recording: Recording) -> None:
@@ -125,7 +125,7 @@ def _show_recording(recording: Recording) -> None:
         click.echo(f"See it at {address} (Ctrl-C to stop).")
 
     port = PORT if ports.is_free(PORT) else 0
-    _serve(lambda: server.reading(recording), ports.LOOPBACK, port, ready)
+    _serve(lambda: server.recording_application(recording), ports.LOOPBACK, port, ready)
 
 
 def _serve(

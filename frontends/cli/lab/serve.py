@@ -65,9 +65,9 @@ async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
             await wait_until_healthy(driver, timeout_s)
             await loading
             from frontends.api import service
-            from frontends.api.feed.watch import Watch
+            from frontends.api.live.monitor import LabMonitor
 
-            await service.serve(service.application(Watch(lambda: driver)), ports.LOOPBACK, port, ready)
+            await service.serve(service.application(LabMonitor(lambda: driver)), ports.LOOPBACK, port, ready)
 
     await loop.until_stopped(stop, work(), "serve")
     return Exit.OK

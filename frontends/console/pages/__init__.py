@@ -1,1 +1,1 @@
-"""The pages that people look at. They show what `frontends.console.feed` knows, and act through it."""
+"""The NiceGUI pages of the console."""

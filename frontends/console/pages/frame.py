@@ -1,4 +1,4 @@
-"""What all pages have around them: the name of the cluster, how it is, and the way to the other pages."""
+"""The layout that all pages share: navigation, the cluster's status, and live updates."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from typing import Final
 
 from nicegui import background_tasks, ui
 
-from frontends.api.feed.watch import Lab
-from frontends.console.feed.shown import S, Shown, Source
+from frontends.api.live.monitor import LiveLab
+from frontends.console.state.viewable import S, Viewable, ViewSource
 
 MAX_PROBLEM_CHARS: Final = 32
 """The header shows the start of the first health problem; `hvc status` lists all of them."""
@@ -23,66 +23,66 @@ PAGES: Final = {
     "/lessons": "Lessons",
     "/quorum": "Quorum",
 }
-ON_PROCESSES: Final = frozenset({"/", "/lessons"})
-"""Pages about what runs; a history has none of them."""
-CALM_S: Final = 0.04
-LATEST_S: Final = 0.15
-"""Changes that come together are drawn together: when none has come for `CALM_S`, or `LATEST_S` after the first. So the
-browser leaves the processors to the VMs that fail over, and draws when they are there.
+LIVE_ONLY: Final = frozenset({"/", "/lessons"})
+"""Pages that need running processes. They are hidden for a recording."""
+QUIET_S: Final = 0.04
+MAX_DELAY_S: Final = 0.15
+"""Changes are batched: the page redraws after `QUIET_S` without a change, or `MAX_DELAY_S` after the first one. This
+keeps the browser from competing for CPU with a failover.
 """
 
 
 @contextlib.contextmanager
-def frame(source: Source[Shown], here: str, *, about_it: bool = True) -> Iterator[None]:
-    """The page around its content. `here`: its address. `about_it`: the page is about what `source` shows."""
+def frame(source: ViewSource[Viewable], path: str, *, show_status: bool = True) -> Iterator[None]:
+    """Wrap a page's content in the header. `path` is the page's URL path."""
     ui.add_css(STYLE)
     ui.dark_mode(None)
     ui.colors(primary="var(--mark)")
     with ui.header().classes("top items-center justify-between"):
         with ui.element("nav").props('aria-label="Pages"'):
-            shown = source.lab
+            current = source.lab
             for address, title in PAGES.items():
-                if address in ON_PROCESSES and shown is not None and shown.virtual:
-                    continue  # nothing lives in a history
+                if address in LIVE_ONLY and current is not None and current.virtual:
+                    continue
                 link = ui.link(title, address)
-                if address == here:
+                if address == path:
                     link.props('aria-current="page"')
-        if about_it:
+        if show_status:
             state = ui.label().classes("pill").props('role="status"')
-            follow(source, lambda lab: _show_state(state, lab), lambda: _show_nothing(state))
+            follow(source, lambda lab: _show_state(state, lab), lambda: _show_no_lab(state))
     with ui.element("main").classes("page"):
         yield
 
 
-def _show_state(label: ui.label, lab: Shown) -> None:
+def _show_state(label: ui.label, lab: Viewable) -> None:
     cluster = lab.scene["cluster"]
     held = cluster["quorum"]
     text = f"{cluster['name']}: quorum {'held' if held else 'lost'}"
-    missing = lab.status["problems"] if held and isinstance(lab, Lab) and lab.status is not None else []
-    if missing:
-        text += f", not healthy: {missing[0][:MAX_PROBLEM_CHARS]}"
+    problems = lab.status["problems"] if held and isinstance(lab, LiveLab) and lab.status is not None else []
+    if problems:
+        text += f", not healthy: {problems[0][:MAX_PROBLEM_CHARS]}"
     label.set_text(text)
-    label.classes(replace=f"pill {'bad' if not held else 'wait' if missing else 'good'}")
+    label.classes(replace=f"pill {'bad' if not held else 'wait' if problems else 'good'}")
 
 
-def _show_nothing(label: ui.label) -> None:
-    label.set_text("no lab runs")
+def _show_no_lab(label: ui.label) -> None:
+    label.set_text("no lab is running")
     label.classes(replace="pill wait")
 
 
-async def _calm(more: asyncio.Event) -> None:
-    """Wait for a change, and for those that come with it."""
+async def _next_batch(more: asyncio.Event) -> None:
+    """Wait for the next batch of changes."""
     await more.wait()
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(LATEST_S):
+        async with asyncio.timeout(MAX_DELAY_S):
             while more.is_set():
                 more.clear()
-                await asyncio.sleep(CALM_S)
+                await asyncio.sleep(QUIET_S)
     more.clear()
 
 
-def follow(source: Source[S], changed: Callable[[S], Awaitable[None] | None], gone: Callable[[], None]) -> None:
-    """Call `changed` now and after every change of the lab, and `gone` while there is none; ends with the page."""
+def follow(source: ViewSource[S], changed: Callable[[S], Awaitable[None] | None], gone: Callable[[], None]) -> None:
+    """Call `changed` now and after every change, and `gone` when no lab is running, until the page is closed."""
     client = ui.context.client
     slot = ui.context.slot
 
@@ -92,17 +92,17 @@ def follow(source: Source[S], changed: Callable[[S], Awaitable[None] | None], go
             if lab is None:
                 with slot:
                     gone()
-                await source.another(None)
+                await source.wait_for_change(None)
                 continue
             more = asyncio.Event()
             more.set()
             with lab.listening(more.set):
                 while source.lab is lab:
-                    await _calm(more)
+                    await _next_batch(more)
                     with slot:
                         result = changed(lab)
                         if result is not None:
                             await result
 
-    task = background_tasks.create(work(), name="a page follows the lab")
+    task = background_tasks.create(work(), name="page updates")
     client.on_delete(task.cancel)

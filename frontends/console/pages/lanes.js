@@ -1,10 +1,10 @@
-// One axis of time with a lane for each node and each VM, a mark for each fact, and the instant that is shown.
+// A time axis with one lane per node and VM, one mark per fact, and a cursor.
 
 export default {
   props: { lanes: Array, at: Number },
   emits: ["jump"],
   template: `
-    <div class="lanes" role="img" :aria-label="'Facts of ' + lanes.length + ' lanes; the slider above goes through them'">
+    <div class="lanes" role="img" :aria-label="'Timeline with ' + lanes.length + ' lanes; use the slider above to navigate'">
       <div v-for="lane in lanes" :key="lane.name" class="lane">
         <span class="lane-name">{{ lane.name }}</span>
         <svg class="lane-marks" viewBox="0 0 1000 20" preserveAspectRatio="none" @click="jump($event, lane)">
@@ -15,7 +15,7 @@ export default {
       </div>
     </div>`,
   methods: {
-    // The mark that is nearest to the click.
+    // Jump to the mark nearest to the click.
     jump(event, lane) {
       const box = event.currentTarget.getBoundingClientRect();
       const x = ((event.clientX - box.left) / box.width) * 1000;

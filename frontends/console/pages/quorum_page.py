@@ -1,4 +1,4 @@
-"""The quorum calculator as one file: for any web server, or for none. Nothing runs behind it."""
+"""Exports the quorum calculator as a standalone HTML file that needs no server."""
 
 from __future__ import annotations
 
@@ -22,24 +22,24 @@ ADDRESS: Final = "/quorum.html"
 
 
 def page(setup: Setup) -> str:
-    """The whole page, of a megabyte and a half for four nodes. Takes some seconds."""
-    made = table(setup)
+    """Return the HTML. For four nodes this is about 1.5 MB and takes a few seconds."""
+    computed = table(setup)
     witness = "no witness" if setup.witness == "none" else f"a {setup.witness} witness"
     title = f"{setup.nodes} node{'s' if setup.nodes > 1 else ''} and {witness}, {VERSIONS[setup.version]}"
-    values = {"looks": made.entries, "texts": made.texts, "witness": setup.witness != "none"}
-    said = json.dumps(values, separators=(",", ":")).replace("<", "\\u003c")
-    return Template(PAGE.read_text()).substitute(title=html.escape(title), style=STYLE.read_text(), table=said)
+    values = {"entries": computed.entries, "texts": computed.texts, "witness": setup.witness != "none"}
+    encoded = json.dumps(values, separators=(",", ":")).replace("<", "\\u003c")
+    return Template(PAGE.read_text()).substitute(title=html.escape(title), style=STYLE.read_text(), table=encoded)
 
 
 def add(app: FastAPI) -> None:
-    """Serve it as a file to keep."""
+    """Register the download route."""
 
     @app.get(ADDRESS, include_in_schema=False)
     async def exported(at: str = "") -> Response:
         situation = replay(at)
         setup = situation.setup
         if setup.nodes > MAX_TABLE_NODES:
-            return PlainTextResponse(f"One page holds clusters of at most {MAX_TABLE_NODES} nodes.", 422)
+            return PlainTextResponse(f"The exported page supports at most {MAX_TABLE_NODES} nodes.", 422)
         name = f"quorum-{setup.code()}.html"
         headers = {"Content-Disposition": f'attachment; filename="{name}"'}
         return HTMLResponse(await asyncio.to_thread(page, setup), headers=headers)

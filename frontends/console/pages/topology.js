@@ -1,9 +1,9 @@
-// Draws a scene (frontends/api/feed/scene.py) as an administrator would: clients, hosts with their VMs, networks, and the array.
+// Draws a scene (frontends/api/live/scene.py) as a diagram: clients, hosts with their VMs, networks, and the array.
 //
-// Gets whole parts of a scene and keeps the rest. Draws cables as lines between what is on the page, so that it needs
-// no positions of its own.
+// Updates contain only the changed entries of the scene. CSS lays out the items; links are SVG lines between their
+// measured positions.
 
-const LINES_UP_TO = 12; // hosts: with more of them only the lines of what is selected are drawn
+const MAX_LINKED_HOSTS = 12; // with more hosts, only the links of the selected item are drawn
 const MOVE_MS = 900;
 const SIGNS = { Online: "●", Pending: "◔", Offline: "○", Failed: "✕", Unmonitored: "◌" };
 
@@ -12,10 +12,10 @@ export default {
   emits: ["pick"],
   template: `
     <div ref="root" class="topology" :class="{ dense: dense }" role="group" :aria-label="'Cluster ' + (now.cluster || {}).name">
-      <svg ref="wires" class="wires" aria-hidden="true">
-        <g v-for="wire in wires" :key="wire.key" :class="['wire', wire.kind, { cut: wire.cut }]">
-          <path :d="wire.path" />
-          <text v-if="wire.cut" :x="wire.x" :y="wire.y">✕</text>
+      <svg ref="links" class="links" aria-hidden="true">
+        <g v-for="link in links" :key="link.key" :class="['link', link.kind, { cut: link.cut }]">
+          <path :d="link.path" />
+          <text v-if="link.cut" :x="link.x" :y="link.y">✕</text>
         </g>
       </svg>
       <div class="band clients" :ref="(e) => place('clients', e)"><span class="band-name">Clients</span></div>
@@ -23,7 +23,7 @@ export default {
         <section v-for="(host, name) in now.nodes" :key="name" class="host" :class="hostClass(name, host)">
           <button class="host-name" :ref="(e) => place('node ' + name, e)" :aria-pressed="chosen === 'node ' + name"
                   @click="pick('node', name)">
-            <span class="thing">{{ name }}</span>
+            <span class="label">{{ name }}</span>
             <span class="state">{{ hostState(name, host) }}</span>
           </button>
           <ul class="vms" :aria-label="'Runs on ' + name">
@@ -41,14 +41,14 @@ export default {
           </ul>
         </section>
       </div>
-      <div v-if="nowhere.length" class="band nowhere">Nowhere:
-        <button v-for="vm in nowhere" :key="vm" class="vm" :aria-pressed="chosen === 'group ' + vm" @click="pick('group', vm)">
+      <div v-if="unowned.length" class="band unowned">No owner:
+        <button v-for="vm in unowned" :key="vm" class="vm" :aria-pressed="chosen === 'group ' + vm" @click="pick('group', vm)">
           {{ vm }} <span class="state">{{ now.groups[vm].state }}</span>
         </button>
       </div>
-      <div v-for="(life, name) in buses" :key="name" class="band bus" :class="life">
+      <div v-for="(state, name) in buses" :key="name" class="band bus" :class="state">
         <button :ref="(e) => place(name, e)" :aria-pressed="chosen === 'process ' + name" @click="pick('process', name)">
-          Heartbeat network {{ name.slice(4) }}<span v-if="life !== 'running' && life !== 'unknown'"> is {{ life }}</span>
+          Heartbeat network {{ name.slice(4) }}<span v-if="state !== 'running' && state !== 'unknown'"> is {{ state }}</span>
         </button>
       </div>
       <section class="san" :class="now.processes && now.processes.san">
@@ -68,11 +68,11 @@ export default {
       </section>
     </div>`,
   data() {
-    return { now: this.scene || {}, chosen: "", wires: [], signs: SIGNS };
+    return { now: this.scene || {}, chosen: "", links: [], signs: SIGNS };
   },
   computed: {
     dense() {
-      return Object.keys(this.now.nodes || {}).length > LINES_UP_TO;
+      return Object.keys(this.now.nodes || {}).length > MAX_LINKED_HOSTS;
     },
     buses() {
       return Object.fromEntries(Object.entries(this.now.processes || {}).filter(([name]) => name.startsWith("bus-")));
@@ -83,7 +83,7 @@ export default {
       for (const [name, group] of Object.entries(this.now.groups || {})) (found[group.owner] || []).push(name);
       return found;
     },
-    nowhere() {
+    unowned() {
       const { nodes, groups } = { groups: {}, ...this.now };
       return Object.keys(groups).filter((name) => !(groups[name].owner in nodes || groups[name].owner in groups));
     },
@@ -112,7 +112,7 @@ export default {
     this.resized.disconnect();
   },
   methods: {
-    // Take over parts of a scene; a VM that has another owner is seen to travel there.
+    // Merge an update into the scene, and animate the VMs that changed owner.
     change(parts) {
       const from = {};
       for (const [name, group] of Object.entries(parts.groups || {})) {
@@ -124,11 +124,11 @@ export default {
         this.now[part] = part === "cluster" ? value : { ...this.now[part], ...value };
       }
       this.$nextTick(() => {
-        this.travel(from);
+        this.animateMoves(from);
         this.draw();
       });
     },
-    travel(from) {
+    animateMoves(from) {
       if (window.matchMedia("(prefers-reduced-motion: reduce)").matches) return;
       for (const [name, before] of Object.entries(from)) {
         const place = this.places["group " + name];
@@ -147,13 +147,13 @@ export default {
       if (element) this.places[name] = element;
       else delete this.places[name];
     },
-    choose(thing) {
-      this.chosen = thing;
+    choose(item) {
+      this.chosen = item;
     },
     pick(kind, name) {
       this.$emit("pick", { kind, name: String(name) });
     },
-    // Whether a host, or the host of a VM, runs; what the cluster has not noticed yet counts as well.
+    // True if the process of a host, or of a VM's host, is running, whatever the cluster believes.
     runs(name) {
       const { process } = this.now.nodes[name] || this.now.nodes[(this.now.groups[name] || {}).owner] || {};
       return process !== "dead" && process !== "frozen";
@@ -164,12 +164,12 @@ export default {
     },
     hostState(name, host) {
       const process = host.process === "dead" || host.process === "frozen" ? host.process : host.state;
-      const said = [process];
-      if (this.now.cluster.leader === name) said.push("leads");
-      if (host.vote && this.now.cluster.quorum) said.push("votes");
-      return said.join(", ");
+      const labels = [process];
+      if (this.now.cluster.leader === name) labels.push("leader");
+      if (host.vote && this.now.cluster.quorum) labels.push("voter");
+      return labels.join(", ");
     },
-    // Cables and reservations, from where things are on the page now.
+    // Compute the lines for links and reservations from the current layout.
     draw() {
       const root = this.$refs.root;
       if (!root || !this.now.nodes) return;
@@ -198,7 +198,7 @@ export default {
           const cut = host.cut.includes("bus:" + bus.slice(4)) || this.buses[bus] === "dead";
           if (cable) line("heartbeat", bus + name, { x, y: card.bottom - origin.top }, { x, y: cable.y }, cut);
         });
-        const paths = host.cut.filter((wire) => wire.startsWith("array"));
+        const paths = host.cut.filter((link) => link.startsWith("array"));
         if (paths.length) {
           const x = card.right - origin.left - 14;
           line("path", "san" + name, { x, y: card.bottom - origin.top }, at("san", "top"), true);
@@ -222,7 +222,7 @@ export default {
           line("witness", "witness", start, at("lun " + this.now.cluster.witness_lun, "top"), false);
         }
       }
-      this.wires = found;
+      this.links = found;
     },
   },
 };

@@ -1,4 +1,4 @@
-"""A lab with its console, and a browser: what all tests of pages and of the API share."""
+"""Fixtures for the API and page tests: a lab with its console, and a browser."""
 
 from __future__ import annotations
 
@@ -25,42 +25,42 @@ QUIET = (
     "--disable-component-update",
     "--disable-sync",
 )
-"""It asks nobody but the console."""
+"""Keeps Chromium from contacting anything but the console."""
 SOON_MS = 60_000
 
-needs_browser = pytest.mark.skipif(CHROMIUM is None, reason="no Chromium is installed")
+needs_browser = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
 
 
 @dataclass(frozen=True, slots=True)
 class Console:
-    """A running console: its address, the command for its lab, and its process."""
+    """A running console, with the `hvc` runner for its lab."""
 
     address: str
     hvc: Hvc
     process: subprocess.Popen[str]
 
     def healthy(self) -> None:
-        """Every process runs, and the lab is well."""
+        """Start any dead node and wait until the lab is healthy."""
         for name in ("HyperV-1", "HyperV-2", "HyperV-3"):
             self.hvc("start", name)
         done = self.hvc("status", "--wait", "60")
         assert done.returncode == Exit.OK, done.stderr
 
 
-def ended(process: subprocess.Popen[str]) -> int:
-    """Ask a console to end; returns its exit status. It stands back for everything else, so this may take long."""
+def stop_console(process: subprocess.Popen[str]) -> int:
+    """Stop a console and return its exit status. It runs at low priority, so this can take a while."""
     process.terminate()
     return process.wait(120)
 
 
-def started(hvc: Hvc, *options: str) -> subprocess.Popen[str]:
-    """`hvc console` on a free port; its first line says where."""
+def start_console(hvc: Hvc, *options: str) -> subprocess.Popen[str]:
+    """Start `hvc console` on a free port."""
     command = [sys.executable, "-m", "hvcluster", "console", "--port", "0", *options]
     return subprocess.Popen(command, cwd=hvc.folder, env=hvc.environment, stdout=subprocess.PIPE, text=True)
 
 
 def address_of(process: subprocess.Popen[str]) -> str:
-    """Where a console is that has just been started."""
+    """Read the URL that a console prints on its first line."""
     assert process.stdout is not None
     line = process.stdout.readline()
     found = re.search(r"http://\S+/", line)
@@ -70,46 +70,44 @@ def address_of(process: subprocess.Popen[str]) -> str:
 
 @pytest.fixture(scope="package")
 def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Console]:
-    """A lab of three hosts and one VM, with its console."""
+    """A lab with three hosts and one VM, and its console."""
     folder: Path = tmp_path_factory.mktemp("console")
     hvc = Hvc(folder)
     (folder / "lab.toml").write_text(LAB.format(name="SHOWN"))
     done = hvc("up")
     assert done.returncode == Exit.OK, done.stderr
-    process = started(hvc)
+    process = start_console(hvc)
     try:
         yield Console(address_of(process), hvc, process)
     finally:
-        ended(process)
+        stop_console(process)
         hvc("down", "--purge")
 
 
-STANDS_BACK = """#!/bin/sh
+LOW_PRIORITY_WRAPPER = """#!/bin/sh
 read -r _ _ _ _ _ session _ </proc/$$/stat
 [ "$session" != $$ ] || echo 10 >/proc/$$/autogroup
 exec nice -n 10 "{}" "$@"
 """
-"""Linux weighs sessions: the browser's own one stands back as a whole."""
+"""Linux schedules by session (autogroup), so the browser's whole session needs a lower priority."""
 
 
 @pytest.fixture(scope="module")
 def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
-    """Debian's Chromium, without a window. It takes what the lab leaves of the processors, and ends with these tests:
-    as long as it is there, this process has an event loop.
-    """
+    """Headless Chromium at low priority. Module-scoped, because Playwright keeps an event loop running."""
     program = tmp_path_factory.mktemp("browser") / "chromium"
-    program.write_text(STANDS_BACK.format(shutil.which(CHROMIUM or "")))
+    program.write_text(LOW_PRIORITY_WRAPPER.format(shutil.which(CHROMIUM or "")))
     program.chmod(0o700)
     expect.set_options(timeout=SOON_MS)
     with sync_playwright() as playwright:
-        started = playwright.chromium.launch(executable_path=program, args=QUIET)
-        yield started
-        started.close()
+        chromium = playwright.chromium.launch(executable_path=program, args=QUIET)
+        yield chromium
+        chromium.close()
 
 
 @pytest.fixture
 def page(browser: Browser) -> Iterator[Page]:
-    """An empty page; an error in it fails the test."""
+    """A blank page. Any JavaScript error fails the test."""
     errors: list[str] = []
     opened = browser.new_page(viewport={"width": 1280, "height": 900})
     opened.on("pageerror", lambda error: errors.append(str(error)))

@@ -1,4 +1,4 @@
-"""Debian's Prometheus with the configuration of compose/watch, on a console of the tests: what it sees and says."""
+"""Runs a real Prometheus, configured from compose/watch, against a test console."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from runtime.process import ports
 
 WATCH: Final = Path(__file__).parents[3] / "compose" / "watch"
 MISSING: Final = [name for name in ("prometheus", "promtool") if shutil.which(name) is None]
-LOOK_S: Final = 0.25
+POLL_INTERVAL_S: Final = 0.25
 
 
 class Prometheus:
-    """A running server that reads one console every second. `address`: the console's."""
+    """A Prometheus server that scrapes the console at `address` every second."""
 
     def __init__(self, folder: Path, address: str) -> None:
         target = urllib.parse.urlsplit(address).netloc
@@ -41,30 +41,29 @@ class Prometheus:
         )
 
     def stop(self) -> None:
-        """End it."""
         self.process.terminate()
         self.process.wait(20)
 
-    def ask(self, path: str, **parameters: str) -> Any:
-        """The data of an answer of its API."""
+    def get(self, path: str, **parameters: str) -> Any:
+        """Call the Prometheus API and return the `data` of the response."""
         address = f"{self._base}/api/v1/{path}?{urllib.parse.urlencode(parameters)}"
         with urllib.request.urlopen(address, timeout=10) as response:
             return json.load(response)["data"]
 
     def values(self, expression: str) -> list[float]:
-        """What an expression says now, without its labels."""
-        return [float(row["value"][1]) for row in self.ask("query", query=expression)["result"]]
+        """Return the current values of an expression, without labels."""
+        return [float(row["value"][1]) for row in self.get("query", query=expression)["result"]]
 
     def ready(self) -> bool:
-        """Whether it has read the console."""
+        """Return True once the console has been scraped."""
         try:
             return self.values("hvcluster_up") == [1.0]
         except urllib.error.URLError:
             return False
 
     def firing(self) -> set[tuple[str, str]]:
-        """Each alert that fires now, and whom it names."""
-        alerts = self.ask("alerts")["alerts"]
+        """Return the alert name and `name` label of each firing alert."""
+        alerts = self.get("alerts")["alerts"]
         return {
             (alert["labels"]["alertname"], alert["labels"].get("name", ""))
             for alert in alerts
@@ -73,8 +72,8 @@ class Prometheus:
 
 
 def until(done: Callable[[], bool], limit_s: float, what: str) -> None:
-    """Wait for a condition; fails the test when the time is over."""
+    """Wait for a condition, and fail the test on timeout."""
     end = time.monotonic() + limit_s
     while not done():
-        assert time.monotonic() < end, f"not within {limit_s:g} s: {what}"
-        time.sleep(LOOK_S)
+        assert time.monotonic() < end, f"timed out after {limit_s:g} s waiting for {what}"
+        time.sleep(POLL_INTERVAL_S)

@@ -1,4 +1,4 @@
-"""What must hold, 4: whatever the API is sent that its document does not allow, it refuses, and the lab goes on."""
+"""Schemathesis sends requests that violate the OpenAPI schema. The API must refuse them without harming the lab."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 from orchestrator.errors import Exit
 from tests.conftest import WHOLE
 from tests.frontends.console.conftest import Console
-from tests.frontends.console.test_api import ask
+from tests.frontends.console.test_api import call_api
 
 CHECKS = (
     "status_code_conformance",
@@ -18,11 +18,10 @@ CHECKS = (
     "content_type_conformance",
     "negative_data_rejection",
 )
-"""A status of 500 is in no document, so the first of them finds it."""
+"""The schema lists no status 500, so the first check catches server errors."""
 
 
-def test_no_bad_input_is_taken_or_breaks_anything(console: Console) -> None:
-    """Every call with wrong names, types and sizes; afterwards everything runs that ran, and no record is lost."""
+def test_invalid_requests_are_refused_and_the_lab_stays_healthy(console: Console) -> None:
     console.healthy()
     before = _generations(console.hvc("status", "--json").stdout)
     phases = "coverage,fuzzing" if WHOLE else "coverage"
@@ -42,9 +41,9 @@ def test_no_bad_input_is_taken_or_breaks_anything(console: Console) -> None:
     assert after.returncode == Exit.OK
     for group, generation in _generations(after.stdout).items():
         for each in range(before[group] + 1, generation + 1):
-            reasons = [step["reason"] for step in ask(console, f"why/{group}?generation={each}")[1]["steps"]]
+            reasons = [step["reason"] for step in call_api(console, f"why/{group}?generation={each}")[1]["steps"]]
             silent = any(reason.startswith("nothing heard on any route") for reason in reasons)
-            assert silent, "nobody but a host that got no processor for a second loses its VM"
+            assert silent, "a VM may fail over only because its host stalled under load"
     console.hvc.probe("D1", "SHOWN", 1)
 
 

@@ -1,4 +1,4 @@
-"""The dashboard and the rules as files: what Grafana's own models and Prometheus' own tools say of them."""
+"""Validates the dashboard with Grafana's models, and the alert rules with promtool."""
 
 from __future__ import annotations
 
@@ -15,21 +15,25 @@ from grafana_foundation_sdk.models.dashboard import Dashboard
 from tests.frontends.console.prometheus import MISSING, WATCH
 
 
-def lost(written: Any, read: Any, where: str = "") -> list[str]:
-    """What a file says and its reader does not know: paths to it."""
+def dropped_paths(written: Any, read: Any, where: str = "") -> list[str]:
+    """Return the paths of the values that were lost in a round trip."""
     if isinstance(written, dict) and isinstance(read, dict):
-        return [path for key, value in written.items() for path in lost(value, read.get(key), f"{where}.{key}")]
+        return [
+            path for key, value in written.items() for path in dropped_paths(value, read.get(key), f"{where}.{key}")
+        ]
     if isinstance(written, list) and isinstance(read, list) and len(written) == len(read):
         return [
-            path for at, pair in enumerate(zip(written, read, strict=True)) for path in lost(*pair, f"{where}[{at}]")
+            path
+            for at, pair in enumerate(zip(written, read, strict=True))
+            for path in dropped_paths(*pair, f"{where}[{at}]")
         ]
     return [] if written == read else [where]
 
 
-def strange(read: object) -> list[str]:
-    """Words in a dashboard, as it was read, that are none of those that Grafana has for them."""
+def unknown_values(read: object) -> list[str]:
+    """Return the enum values in a parsed dashboard that Grafana does not define."""
     if isinstance(read, list | dict):
-        return [word for part in (read.values() if isinstance(read, dict) else read) for word in strange(part)]
+        return [word for part in (read.values() if isinstance(read, dict) else read) for word in unknown_values(part)]
     if not type(read).__module__.startswith("grafana_foundation_sdk") or isinstance(read, Enum):
         return []
     found = []
@@ -38,24 +42,22 @@ def strange(read: object) -> list[str]:
         kinds = [kind for kind in get_args(hint) or (hint,) if isinstance(kind, EnumType)]
         if kinds and value is not None and not any(value in list(kind) for kind in kinds):
             found.append(f"{type(read).__name__}.{name}: {value}")
-        found += strange(value)
+        found += unknown_values(value)
     return found
 
 
-def test_grafana_knows_everything_that_the_dashboard_says() -> None:
-    """A: the dashboard is held against the schema that Grafana publishes: no key and no word in it is unknown."""
+def test_dashboard_has_no_keys_or_values_unknown_to_grafana() -> None:
     register_default_plugins()
     text = (WATCH / "dashboard.json").read_text()
     written, read = json.loads(text), Dashboard.from_json(json.loads(text))
-    assert lost(written, json.loads(JSONEncoder().encode(read))) == []
-    assert strange(read) == []
+    assert dropped_paths(written, json.loads(JSONEncoder().encode(read))) == []
+    assert unknown_values(read) == []
     wrong = Dashboard.from_json(json.loads(text.replace('"stepAfter"', '"stairs"')))
-    assert strange(wrong) == ["GraphFieldConfig.line_interpolation: stairs"]
-    assert lost({**written, "panel": []}, json.loads(JSONEncoder().encode(read))) == [".panel"]
+    assert unknown_values(wrong) == ["GraphFieldConfig.line_interpolation: stairs"]
+    assert dropped_paths({**written, "panel": []}, json.loads(JSONEncoder().encode(read))) == [".panel"]
 
 
-def test_no_two_panels_lie_on_each_other() -> None:
-    """Each panel has an id and a place of its own, and a sentence that says what it shows."""
+def test_panels_do_not_overlap_and_have_unique_ids_and_descriptions() -> None:
     panels = json.loads((WATCH / "dashboard.json").read_text())["panels"]
     cells = [
         (x, y)
@@ -76,7 +78,6 @@ def test_no_two_panels_lie_on_each_other() -> None:
     [("check", "config", "prometheus.yaml"), ("test", "rules", "rules.test.yaml")],
     ids=["configuration", "rules"],
 )
-def test_promtool_finds_nothing_wrong(arguments: tuple[str, ...]) -> None:
-    """A: `promtool test rules` over every alert: when it fires, when it does not, and what it says."""
+def test_promtool_accepts_the_configuration_and_rule_tests(arguments: tuple[str, ...]) -> None:
     done = subprocess.run(["promtool", *arguments], cwd=WATCH, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -1,4 +1,4 @@
-"""Lessons in a real browser: played to their end by clicking, told from what was measured, and gone without a trace."""
+"""Lessons in a real browser."""
 
 from __future__ import annotations
 
@@ -11,32 +11,32 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from frontends.console.feed.lessons import FOLDER
+from frontends.console.state.lessons import FOLDER
 from orchestrator.demos.catalogue import DEMOS
 from orchestrator.driver.state import marked
 from tests.conftest import WHOLE, sample
 from tests.frontends.cli.test_cli import Hvc
-from tests.frontends.console.conftest import SOON_MS, Console, address_of, needs_browser, started
+from tests.frontends.console.conftest import SOON_MS, Console, address_of, needs_browser, start_console
 
 STEP_MS = 120_000
-"""A step waits for VMs that boot, on a machine that may be busy."""
+"""A step may wait for VMs to boot on a busy machine."""
 
 
 def labs(console: Console) -> Path:
-    """Where the labs of lessons are."""
+    """Return the folder of the lessons' labs."""
     return console.hvc.folder / "state" / "hvcluster" / FOLDER
 
 
-def chosen(console: Console, page: Page, name: str) -> None:
-    """Choose a lesson, and wait until its first step can be played."""
+def open_lesson(console: Console, page: Page, name: str) -> None:
+    """Start a lesson and wait until its first step is ready."""
     page.goto(f"{console.address}lessons")
     page.get_by_role("button", name=re.compile(rf"{re.escape(DEMOS[name].title)}$")).click()
     expect(page.get_by_role("heading", name=DEMOS[name].title)).to_be_visible()
     expect(page.locator(".do")).to_be_enabled(timeout=STEP_MS)
 
 
-def played(page: Page, title: str) -> str:
-    """Play the step that waits, and return what the page then says that happened."""
+def run_step(page: Page, title: str) -> str:
+    """Run the waiting step and return its report."""
     expect(page.get_by_role("heading", name=title, exact=True)).to_be_visible()
     page.locator(".do").click()
     expect(page.locator(".steps button[aria-current=step]")).to_contain_text("✓", timeout=STEP_MS)
@@ -44,14 +44,14 @@ def played(page: Page, title: str) -> str:
 
 
 def owner(console: Console, group: str) -> str:
-    """Who has a group of the lesson's lab, as its own cluster says."""
+    """Return a group's owner according to the lesson's own cluster."""
     level = ("--lab", "GUESTS") if group == "Orders" else ()
     done = console.hvc("get", "group", group, "-o", "json", "--state", str(labs(console)), *level)
     return str(json.loads(done.stdout)[0]["OwnerNode"])
 
 
-def checked(console: Console, lab: Path, text: str) -> int:
-    """Hold what a step tells against the lab itself; returns how many of its sentences could be."""
+def check_claims(console: Console, lab: Path, text: str) -> int:
+    """Check the claims in a step's report against the lab. Return how many were checked."""
     places = re.findall(r"([A-Z]\w+) (?:failed over to|runs in|runs on) ([\w-]+)", text)
     for group, node in places:
         assert owner(console, group) == node
@@ -63,36 +63,33 @@ def checked(console: Console, lab: Path, text: str) -> int:
 
 @needs_browser
 @pytest.mark.parametrize("name", list(DEMOS) if WHOLE else sample(["recovery", "guest-cluster"], 1))
-def test_a_lesson_is_played_to_its_end_and_leaves_nothing(console: Console, page: Page, name: str) -> None:
-    """The lessons: each step by a click, told from what was measured, and what was lost in a table. Whoever looks at
-    another lab goes on doing so.
-    """
-    chosen(console, page, name)
+def test_lesson_runs_to_completion_and_removes_its_lab(console: Console, page: Page, name: str) -> None:
+    """The reports match the lab, and the console's main lab is unaffected."""
+    open_lesson(console, page, name)
     (lab,) = labs(console).iterdir()
-    held = 0
+    claims = 0
     steps = [step.title for step in DEMOS[name].steps()]
-    for title, then in zip(steps, [*steps[1:], ""], strict=True):
-        held += checked(console, lab, played(page, title))
-        if then:
-            page.get_by_role("button", name=f"Next: {then}").click()
-    assert held > 0
-    expect(page.get_by_text("That was all")).to_be_visible()
+    for title, following in zip(steps, [*steps[1:], ""], strict=True):
+        claims += check_claims(console, lab, run_step(page, title))
+        if following:
+            page.get_by_role("button", name=f"Next: {following}").click()
+    assert claims > 0
+    expect(page.get_by_text("Lesson complete")).to_be_visible()
     assert page.context.request.get(f"{console.address}api/v1/cluster").json()["cluster"] == "SHOWN"
     expect(page.locator(".losses tbody")).to_contain_text(re.compile(r"\d+(\.\d)? m?s"))
     expect(page.locator(".losses tbody")).not_to_contain_text("not known")
     page.get_by_role("button", name="End the lesson").click()
-    expect(page.get_by_text("its lab is gone")).to_be_visible()
+    expect(page.get_by_text("its lab has been removed")).to_be_visible()
     assert marked(lab) == []
     assert not labs(console).exists()
 
 
 @needs_browser
-def test_a_lesson_ends_with_its_console_however_that_ends(tmp_path: Path, page: Page) -> None:
-    """Nothing is left of a lesson whose console is killed."""
+def test_killing_the_console_stops_the_lesson_lab(tmp_path: Path, page: Page) -> None:
     hvc = Hvc(tmp_path)
-    process = started(hvc)
+    process = start_console(hvc)
     console = Console(address_of(process), hvc, process)
-    chosen(console, page, "recovery")
+    open_lesson(console, page, "recovery")
     (lab,) = labs(console).iterdir()
     assert marked(lab)
     page.goto("about:blank")

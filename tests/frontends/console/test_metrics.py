@@ -1,4 +1,4 @@
-"""What `/metrics` says of a real lab, held against the names and numbers that windows_exporter has for a cluster."""
+"""`/metrics` of a real lab, checked against the names and values of windows_exporter."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ from typing import Final
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from frontends.api.metrics.emulator import PHASES, Tally
-from frontends.api.metrics.product import of_cluster
+from frontends.api.metrics.cluster_properties import property_values
+from frontends.api.metrics.counters import PHASES, FactCounters
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import LunId, NodeId
 from orchestrator.observe.records import RecordedFact
 from orchestrator.observe.snapshot import Snapshot
 from tests.frontends.cli.test_cli import Hvc
-from tests.frontends.console.conftest import Console, address_of, ended, started
+from tests.frontends.console.conftest import Console, address_of, start_console, stop_console
 from tests.frontends.console.prometheus import until
-from tests.frontends.console.test_api import ask
+from tests.frontends.console.test_api import call_api
 
 Series = dict[tuple[str, frozenset[tuple[str, str]]], float]
 
 SOON_S: Final = 60.0
-"""The console lets a busy lab rest between two looks, for four times as long as one took."""
+"""The console pauses between snapshots of a busy lab, for four times the duration of one."""
 
 EXPORTED: Final = {
     "cluster": """add_evict_delay admin_access_point auto_assign_node_site auto_balancer_level auto_balancer_mode
@@ -53,14 +53,14 @@ EXPORTED: Final = {
         failback_window_start failover_period failover_threshold flags group_type owner_node priority resiliency_period
         state""",
 }
-"""The names of windows_exporter 0.31.8 after `windows_mscluster_` and the kind of object."""
+"""The series names of windows_exporter 0.31.8, after `windows_mscluster_<kind>_`."""
 LABELS: Final = {"resource": {"type", "owner_group", "name"}}
 NEWER: Final = {"cluster_functional_level", "quarantine_threshold", "resiliency_level", "cross_site_delay"}
-"""Some of the properties that came with Windows Server 2016."""
+"""Some of the properties introduced in Windows Server 2016."""
 
 
-def scraped(address: str) -> Series:
-    """Every series by its name and labels."""
+def scrape(address: str) -> Series:
+    """Return all series, keyed by name and labels."""
     with urllib.request.urlopen(f"{address}metrics", timeout=20) as response:
         assert response.status == HTTPStatus.OK
         text = response.read().decode()
@@ -72,36 +72,37 @@ def scraped(address: str) -> Series:
 
 
 def value(series: Series, name: str, /, **labels: str) -> float:
-    """The one series of that name which has these labels, and maybe more."""
+    """Return the value of the only series with this name and at least these labels."""
     (found,) = [number for (each, has), number in series.items() if each == name and labels.items() <= has]
     return found
 
 
-def test_every_name_and_label_is_one_of_windows_exporter(console: Console) -> None:
-    """A: names and labels as the exporter really serves them, so that existing dashboards fit."""
+def test_names_and_labels_match_windows_exporter(console: Console) -> None:
     console.healthy()
-    until(lambda: value(scraped(console.address), "hvcluster_up") == 1, SOON_S, "a first look")
+    until(lambda: value(scrape(console.address), "hvcluster_up") == 1, SOON_S, "the first snapshot")
     known = {f"windows_mscluster_{kind}_{name}": kind for kind, names in EXPORTED.items() for name in names.split()}
-    told = {(name, frozenset(dict(labels))) for name, labels in scraped(console.address) if name.startswith("windows_")}
-    assert {name for name, _ in told} <= known.keys()
-    assert len(told) == len({name for name, _ in told}), "a name has the same labels everywhere"
-    for name, labels in told:
+    exported = {
+        (name, frozenset(dict(labels))) for name, labels in scrape(console.address) if name.startswith("windows_")
+    }
+    assert {name for name, _ in exported} <= known.keys()
+    assert len(exported) == len({name for name, _ in exported}), "all series of a name have the same labels"
+    for name, labels in exported:
         more = {"node_name"} if name.endswith("_owner_node") else set()
         assert labels == LABELS.get(known[name], {"name"}) | more, name
-    assert {known[name] for name, _ in told} == EXPORTED.keys()
+    assert {known[name] for name, _ in exported} == EXPORTED.keys()
 
 
-def test_the_numbers_of_a_healthy_lab_are_the_products(console: Console) -> None:
-    """A: up is 0 for nodes and 3 for networks, online is 0 for groups and 2 for resources; one owner each."""
+def test_healthy_lab_reports_windows_state_values(console: Console) -> None:
+    """Up is 0 for nodes and 3 for networks; Online is 0 for groups and 2 for resources."""
     console.healthy()
     owner = json.loads(console.hvc("status", "--json").stdout)["groups"][0]["owner"]
 
     def seen() -> bool:
-        return value(scraped(console.address), "windows_mscluster_resourcegroup_owner_node", node_name=owner) == 1
+        return value(scrape(console.address), "windows_mscluster_resourcegroup_owner_node", node_name=owner) == 1
 
     until(seen, SOON_S, f"D1 on {owner}")
-    until(lambda: _healthy(scraped(console.address)), SOON_S, "a healthy lab in the metrics")
-    series = scraped(console.address)
+    until(lambda: _healthy(scrape(console.address)), SOON_S, "a healthy lab in the metrics")
+    series = scrape(console.address)
     hosted = [number for (name, _), number in series.items() if name == "windows_mscluster_resourcegroup_owner_node"]
     assert sorted(hosted) == [0, 0, 1]
     assert value(series, "windows_mscluster_cluster_same_subnet_delay", name="SHOWN") == 1000
@@ -119,19 +120,19 @@ def _healthy(series: Series) -> bool:
     )
 
 
-def test_a_failover_is_counted_with_the_time_of_each_part(console: Console) -> None:
-    """A: failover phases as histograms; a planned move is no failover. A kill by the console has its exact instant."""
+def test_failover_is_counted_per_phase_and_planned_move_is_not(console: Console) -> None:
+    """The kill goes through the API, so that its exact time is known."""
     console.healthy()
-    before = scraped(console.address)
+    before = scrape(console.address)
     console.hvc("move", "D1")
     owner = json.loads(console.hvc("status", "--json", "--wait", "30").stdout)["groups"][0]["owner"]
-    assert ask(console, "kill", {"name": owner})[0] == HTTPStatus.OK
+    assert call_api(console, "kill", {"name": owner})[0] == HTTPStatus.OK
 
     def counted() -> bool:
-        return _phase(scraped(console.address), "client") == _phase(before, "client") + 1
+        return _phase(scrape(console.address), "client") == _phase(before, "client") + 1
 
-    until(counted, SOON_S, "the failover, up to its first client")
-    after = scraped(console.address)
+    until(counted, SOON_S, "the client phase of the failover")
+    after = scrape(console.address)
     assert value(after, "hvcluster_failovers_total") == value(before, "hvcluster_failovers_total") + 1
     assert [_phase(after, phase) - _phase(before, phase) for phase in PHASES] == [1] * len(PHASES)
     console.hvc("start", owner)
@@ -141,38 +142,36 @@ def _phase(series: Series, phase: str) -> float:
     return value(series, "hvcluster_failover_phase_seconds_count", phase=phase)
 
 
-def test_a_console_without_a_lab_says_so(tmp_path: Path) -> None:
-    """A: 200 and `hvcluster_up 0`, so that Prometheus tells a missing lab from a missing console."""
-    process = started(Hvc(tmp_path))
+def test_console_without_a_lab_reports_up_zero(tmp_path: Path) -> None:
+    """This lets Prometheus distinguish a missing lab from a missing console."""
+    process = start_console(Hvc(tmp_path))
     try:
-        assert scraped(address_of(process)) == {("hvcluster_up", frozenset()): 0.0}
+        assert scrape(address_of(process)) == {("hvcluster_up", frozenset()): 0.0}
     finally:
-        ended(process)
+        stop_console(process)
 
 
 def definition(profile: str) -> ClusterDefinition:
-    """Two nodes and a VM."""
+    """Return a cluster with two nodes and one VM."""
     nodes = tuple(NodeDefinition(NodeId(number), f"N{number}") for number in (1, 2))
     return ClusterDefinition("C", "id", nodes, (GroupDefinition("D1", LunId(1)),), None, (), defaults(profile))
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_a_version_has_its_own_properties_and_no_newer_ones(profile: str) -> None:
-    """A: no series for what the version does not have; all others are there."""
-    told = of_cluster(Snapshot(definition(profile), ()))
-    assert told.keys() <= set(EXPORTED["cluster"].split())
-    assert (told.keys() >= NEWER) == (profile >= "ws2016")
-    assert told.keys().isdisjoint(NEWER) == (profile < "ws2016")
+def test_each_version_exports_only_its_own_properties(profile: str) -> None:
+    exported = property_values(Snapshot(definition(profile), ()))
+    assert exported.keys() <= set(EXPORTED["cluster"].split())
+    assert (exported.keys() >= NEWER) == (profile >= "ws2016")
+    assert exported.keys().isdisjoint(NEWER) == (profile < "ws2016")
 
 
 def fact(at_ms: int, node: int, kind: str, **about: object) -> RecordedFact:
-    """One recorded fact."""
     text = {name: str(what) for name, what in about.items()}
     return RecordedFact(NodeId(node), at_ms, at_ms * 1000, at_ms * 1000, kind, "", "", about=text)
 
 
-def test_only_unwanted_changes_of_owner_are_failovers() -> None:
-    """A first owner, a restart where it was, a move and a start after a planned end are none."""
+def test_only_unplanned_owner_changes_count_as_failovers() -> None:
+    """First assignments, local restarts, moves and starts after a planned stop do not count."""
     facts = [
         fact(0, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=1),
         fact(10, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=2),
@@ -184,20 +183,19 @@ def test_only_unwanted_changes_of_owner_are_failovers() -> None:
         fact(70, 2, "GROUP_ASSIGNED", group="D1", owner=2, generation=5),
         fact(95, 2, "DISK_ONLINE", group="D1", generation=5),
     ]
-    tally = Tally(definition("ws2012r2"))
+    counters = FactCounters(definition("ws2012r2"))
     for count in range(len(facts) + 1):
-        tally.read(facts[:count], now_us=0)
-    assert tally.failovers == {"D1": 1}
-    assert [phase.counts for phase in tally.phases.values()] == [[0] * len(tally.phases["start"].counts)] * 5
-    tally.read(facts, now_us=60_000_000)
-    assert tally.phases["decision"].sum_s == pytest.approx(0.010)
-    assert tally.phases["reservation"].buckets()[0] == ("0.01", 0)
-    assert tally.phases["reservation"].buckets()[1] == ("0.025", 1)
+        counters.read(facts[:count], now_us=0)
+    assert counters.failovers == {"D1": 1}
+    assert [phase.counts for phase in counters.phases.values()] == [[0] * len(counters.phases["start"].counts)] * 5
+    counters.read(facts, now_us=60_000_000)
+    assert counters.phases["decision"].sum_s == pytest.approx(0.010)
+    assert counters.phases["reservation"].buckets()[0] == ("0.01", 0)
+    assert counters.phases["reservation"].buckets()[1] == ("0.025", 1)
 
 
-def test_a_move_that_its_node_does_not_survive_is_a_failover() -> None:
-    """Nobody asked for that one; a live migration that came to nothing is forgotten as well."""
-    tally = Tally(definition("ws2012r2"))
+def test_failover_during_or_after_an_aborted_move_counts() -> None:
+    counters = FactCounters(definition("ws2012r2"))
     facts = [
         fact(0, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=1),
         fact(10, 1, "GROUP_MOVING", group="D1", target=2, generation=1),
@@ -207,26 +205,25 @@ def test_a_move_that_its_node_does_not_survive_is_a_failover() -> None:
         fact(50, 2, "MIGRATION_ENDED", group="D1", generation=2),
         fact(60, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=3),
     ]
-    tally.read(facts, now_us=0)
-    assert tally.failovers == {"D1": 2}
+    counters.read(facts, now_us=0)
+    assert counters.failovers == {"D1": 2}
 
 
-def test_heartbeats_are_missed_on_a_silent_route_and_not_on_a_broken_connection() -> None:
-    """As many as SameSubnetThreshold, each time; a peer whose port refuses connections was not waited for."""
-    tally = Tally(definition("ws2012r2"))
+def test_missed_heartbeats_count_for_silent_routes_only() -> None:
+    """Each silent route adds SameSubnetThreshold. A refused connection adds nothing."""
+    counters = FactCounters(definition("ws2012r2"))
     facts = [
         fact(0, 1, "ROUTE_DOWN", peer=2, route="A"),
         fact(10, 1, "ROUTE_UP", peer=2, route="A"),
         fact(20, 1, "CONNECTION_LOST", peer=2),
         fact(30, 1, "ROUTE_DOWN", peer=2, route="A"),
     ]
-    tally.read(facts, now_us=0)
-    assert tally.missed == {(2, "A"): 10}
+    counters.read(facts, now_us=0)
+    assert counters.missed == {(2, "A"): 10}
 
 
-def test_each_series_of_ours_is_documented(console: Console) -> None:
-    """docs/metrics.md has a row for each, and none for what is not there."""
-    told = {name for name, _ in scraped(console.address) if name.startswith("hvcluster_")}
+def test_documented_series_match_the_exported_ones(console: Console) -> None:
+    exported = {name for name, _ in scrape(console.address) if name.startswith("hvcluster_")}
     rows = (Path(__file__).parents[3] / "docs" / "metrics.md").read_text().splitlines()
     named = {name for row in rows if row.startswith("| `hvcluster_") for name in re.findall(r"`(hvcluster_\w+)`", row)}
-    assert {re.sub(r"_(bucket|sum|count)$", "", name) for name in told} == named
+    assert {re.sub(r"_(bucket|sum|count)$", "", name) for name in exported} == named

@@ -1,4 +1,4 @@
-"""The panel of a thing says what came of each button."""
+"""The side panel reports the result of each button click."""
 
 from __future__ import annotations
 
@@ -6,32 +6,32 @@ import asyncio
 
 import pytest
 
-from frontends.console.pages.panel import Answers
+from frontends.console.pages.panel import ActionResults
 from orchestrator.operate.done import Done
 
 
-def test_a_slow_action_does_not_hide_the_refusal_of_a_later_one() -> None:
-    """Both lines stay, in the order of the clicks, until the next click."""
-    answers = Answers()
-    online, move = answers.expect("Bring online"), answers.expect("To HyperV-2")
-    answers.give(move, "bad", "D1 is not online")
-    assert answers.html() == "<p class='wait'>Bring online ...</p><p class='bad'>D1 is not online</p>"
-    answers.give(online, "good", "D1 is online")
-    assert answers.html() == "<p class='good'>D1 is online</p><p class='bad'>D1 is not online</p>"
-    answers.expect("To <HyperV-2>")
-    assert answers.html() == "<p class='wait'>To &lt;HyperV-2&gt; ...</p>"
+def test_slow_action_does_not_hide_the_refusal_of_a_later_one() -> None:
+    """Both lines stay, in click order, until the next click."""
+    results = ActionResults()
+    online, move = results.begin("Bring online"), results.begin("To HyperV-2")
+    results.finish(move, "bad", "D1 is not online")
+    assert results.html() == "<p class='wait'>Bring online ...</p><p class='bad'>D1 is not online</p>"
+    results.finish(online, "good", "D1 is online")
+    assert results.html() == "<p class='good'>D1 is online</p><p class='bad'>D1 is not online</p>"
+    results.begin("To <HyperV-2>")
+    assert results.html() == "<p class='wait'>To &lt;HyperV-2&gt; ...</p>"
 
 
 @pytest.mark.parametrize("error", [OSError("Too many open files"), asyncio.CancelledError()], ids=repr)
 async def test_an_action_that_raises_does_not_leave_its_line_waiting(error: BaseException) -> None:
     """The line shows the error, and the exception still reaches the caller."""
-    answers = Answers()
+    results = ActionResults()
     shown: list[str] = []
 
     async def action() -> Done:
         raise error
 
     with pytest.raises(type(error)):
-        await answers.report("Kill", action, shown.append)
+        await results.report("Kill", action, shown.append)
     assert shown[0] == "<p class='wait'>Kill ...</p>"
     assert shown[-1].startswith(f"<p class='bad'>Kill: ended unexpectedly ({type(error).__name__}")

@@ -1,4 +1,4 @@
-"""A scene that is told by facts alone shows what the cluster itself knows."""
+"""A scene built from facts alone matches the cluster's own state."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from frontends.api.feed import playback
-from frontends.api.feed.playback import Reel
-from frontends.api.feed.scene import Scene
-from frontends.console.feed.recordings import recorded
+from frontends.api.live import playback
+from frontends.api.live.playback import FactLog
+from frontends.api.live.scene import Scene
+from frontends.console.state.recordings import recorded
 from model.cluster.vocabulary import US_PER_S
 from orchestrator.observe.inventory import state_name
 from sim.checkers.lab import Lab
@@ -19,34 +19,33 @@ from sim.faults.schedule import draw
 from tests.conftest import amount
 
 MINUTES = 1.0
-PATIENCE_S = 1_200
+RECOVERY_TIMEOUT_S = 1_200
 
 
-def played(plan: Plan, seed: int) -> tuple[Lab, Reel]:
-    """A lab after its faults, healthy again, and what its facts tell."""
+def played(plan: Plan, seed: int) -> tuple[Lab, FactLog]:
+    """Run random faults, repair the lab, and return it with its fact log."""
     lab = Lab(plan.definition(), seed)
     play = FaultPlayer(lab, draw(plan, seed))
     lab.start()
     play.until(int(plan.minutes * 60 * US_PER_S))
     play.repair_all()
-    for _ in range(PATIENCE_S):
+    for _ in range(RECOVERY_TIMEOUT_S):
         if not lab.checker.problems():
             break
         lab.run_for(US_PER_S)
     lab.run_for(20 * US_PER_S)
-    return lab, Reel(lab.definition, recorded(lab.definition, lab.facts, play.performed))
+    return lab, FactLog(lab.definition, recorded(lab.definition, lab.facts, play.performed))
 
 
 def owners(scene: Scene) -> dict[str, tuple[str, int, str]]:
-    """Where the groups of a scene are."""
-    return {name: (look["owner"], look["generation"], look["state"]) for name, look in scene["groups"].items()}
+    """Return each group's owner, fencing token and state."""
+    return {name: (view["owner"], view["generation"], view["state"]) for name, view in scene["groups"].items()}
 
 
 @pytest.mark.parametrize("seed", range(amount(4, 40)))
-def test_facts_alone_tell_where_everything_is(seed: int) -> None:
-    """Rewind: after any disasters, the scene that facts make is what the leader's database says."""
-    lab, reel = played(random_plan(seed, replace(Plan(), minutes=MINUTES)), seed)
-    scene = reel.after(len(reel.facts))
+def test_replayed_scene_matches_the_leaders_database(seed: int) -> None:
+    lab, fact_log = played(random_plan(seed, replace(Plan(), minutes=MINUTES)), seed)
+    scene = fact_log.after(len(fact_log.facts))
     leader = max((m for m in lab.machines.values() if m.alive and m.core.state.leads), key=lambda m: m.core.state.term)
     database = leader.core.replica.database
     assert scene["cluster"]["leader"] == leader.name
@@ -60,14 +59,14 @@ def test_facts_alone_tell_where_everything_is(seed: int) -> None:
         for group in database.groups.values()
     }
     up = {lab.definition.node_name(node): not member.outside for node, member in database.members.items()}
-    assert {name: look["state"] in ("Up", "Paused") for name, look in scene["nodes"].items()} == up
+    assert {name: view["state"] in ("Up", "Paused") for name, view in scene["nodes"].items()} == up
 
 
-def test_limited_reel_drops_old_facts_and_keeps_the_scenes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_limited_fact_log_drops_old_facts_and_keeps_the_scenes(monkeypatch: pytest.MonkeyPatch) -> None:
     """The console's memory is bounded; positions, scenes and streams stay correct for the facts that remain."""
     monkeypatch.setattr(playback, "KEYFRAME", 10)
     _, whole = played(replace(Plan(), minutes=MINUTES), 1)
-    limited, streamed, seen = Reel(whole.definition, limit=25), [], 0
+    limited, streamed, seen = FactLog(whole.definition, limit=25), [], 0
     for fact in whole.facts:
         limited.extend([fact])
         streamed += limited.since(seen)

@@ -1,4 +1,4 @@
-"""What if: a running lab is taken up as it is, and what came of a branch is measured from its facts."""
+"""What-if branches start from the lab's state, and their outcomes are measured from facts."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from dataclasses import replace
 
 import pytest
 
-from frontends.api.feed.scene import Scene
-from frontends.console.feed import what_if
-from frontends.console.feed.recordings import History
+from frontends.api.live.scene import Scene
+from frontends.console.state import what_if
+from frontends.console.state.recordings import SimulatorRun
 from model.cluster.definition import ClusterDefinition, Extent, GroupDefinition, NodeDefinition, VolumeDefinition
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import US_PER_S, LunId, NodeId
@@ -28,7 +28,7 @@ DEFINITION = ClusterDefinition(
     LunId(1),
     properties=replace(defaults("ws2016"), time_scale=0.1),
 )
-TROUBLES = (
+FAULT_SETS = (
     (),
     (Fault(FaultKind.KILL, "HyperV-1"),),
     (Fault(FaultKind.KILL, "HyperV-2"), Fault(FaultKind.KILL, "HyperV-3")),
@@ -39,76 +39,74 @@ TROUBLES = (
 
 
 def places(scene: Scene) -> dict[str, tuple[str, str]]:
-    return {name: (look["owner"], look["state"]) for name, look in scene["groups"].items()}
+    return {name: (view["owner"], view["state"]) for name, view in scene["groups"].items()}
 
 
-@pytest.mark.parametrize("trouble", TROUBLES, ids=str)
-def test_a_lab_in_trouble_is_taken_up_as_it_is(trouble: tuple[Fault, ...]) -> None:
-    """What if: from the committed state of a lab alone, a simulated one gets to the same place."""
-    lab = what_if.told(play(branch_point_after(DEFINITION, trouble), Change(), US_PER_S))
+@pytest.mark.parametrize("trouble", FAULT_SETS, ids=str)
+def test_simulator_recreates_a_degraded_lab_from_its_scene(trouble: tuple[Fault, ...]) -> None:
+    lab = what_if.to_result(play(branch_point_after(DEFINITION, trouble), Change(), US_PER_S))
     scene = lab.after(SECONDS)
-    begun = branch_point_after(what_if.placed(DEFINITION, scene), what_if.deviations(scene))
-    again = what_if.told(play(begun, Change(), US_PER_S)).after(SECONDS)
+    begun = branch_point_after(what_if.with_current_owners(DEFINITION, scene), what_if.deviations(scene))
+    again = what_if.to_result(play(begun, Change(), US_PER_S)).after(SECONDS)
     assert places(again) == places(scene)
-    assert {name: (look["state"], look["process"]) for name, look in again["nodes"].items()} == {
-        name: (look["state"], look["process"]) for name, look in scene["nodes"].items()
+    assert {name: (view["state"], view["process"]) for name, view in again["nodes"].items()} == {
+        name: (view["state"], view["process"]) for name, view in scene["nodes"].items()
     }
     assert again["cluster"]["votes"] == scene["cluster"]["votes"]
 
 
 def test_terabyte_disks_on_a_volume_need_no_memory_in_the_simulator() -> None:
-    scene = what_if.told(play(branch_point_after(DEFINITION, ()), Change(), US_PER_S)).after(SECONDS)
+    scene = what_if.to_result(play(branch_point_after(DEFINITION, ()), Change(), US_PER_S)).after(SECONDS)
     groups = tuple(
         replace(group, lun=LunId(2), extent=Extent(1 + (index << 31), 1 << 31))
         for index, group in enumerate(DEFINITION.groups)
     )
     large = replace(DEFINITION, groups=groups, volumes=(VolumeDefinition("Volume1", LunId(2)),))
-    again = what_if.told(play(branch_point_after(what_if.placed(large, scene), ()), Change(), US_PER_S)).after(SECONDS)
+    again = what_if.to_result(
+        play(branch_point_after(what_if.with_current_owners(large, scene), ()), Change(), US_PER_S)
+    ).after(SECONDS)
     assert places(again) == places(scene)
 
 
-async def test_branches_of_a_history_are_played_beside_it() -> None:
-    """What if: the VMs of a killed host are away for a while, those of others never."""
+async def test_only_vms_of_killed_hosts_have_downtime() -> None:
     start = branch_point_after(DEFINITION, ())
-    history = History(play(start, Change(), US_PER_S).facts, start)
+    history = SimulatorRun(play(start, Change(), US_PER_S).facts, start)
     scene = history.scene
     lost = scene["groups"]["D1"]["owner"]
     nothing, killed, dead = await what_if.play(
         history,
-        len(history.reel.facts),
+        len(history.fact_log.facts),
         [Change(), Change((Fault(FaultKind.KILL, lost),)), Change((Fault(FaultKind.KILL_ALL),))],
     )
-    length = what_if.FOR_S * DEFINITION.properties.time_scale
-    assert all(end.away_s == 0 for end in nothing.groups)
+    length = what_if.BRANCH_LENGTH_S * DEFINITION.properties.time_scale
+    assert all(end.downtime_s == 0 for end in nothing.groups)
     for end in killed.groups:
         was = scene["groups"][end.name]["owner"]
-        assert (end.away_s > 0, end.owner != was) == (was == lost, was == lost)
-        assert end.away_s < length
-    assert [end.away_s for end in dead.groups] == [pytest.approx(length)] * 4
-    assert {end.state for end in dead.groups} == {"Away"}
+        assert (end.downtime_s > 0, end.owner != was) == (was == lost, was == lost)
+        assert end.downtime_s < length
+    assert [end.downtime_s for end in dead.groups] == [pytest.approx(length)] * 4
+    assert {end.state for end in dead.groups} == {"Unavailable"}
     assert not dead.after(length)["cluster"]["quorum"]
 
 
-async def test_a_simulator_that_dies_is_told_of(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What if: a page says so, and waits no more."""
+async def test_dead_simulator_process_raises_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     start = branch_point_after(DEFINITION, ())
-    history = History(play(start, Change(), US_PER_S).facts, start)
+    history = SimulatorRun(play(start, Change(), US_PER_S).facts, start)
     monkeypatch.setattr(what_if, "play_all", _killed)
-    with pytest.raises(Failure, match="the simulator's process did not answer"):
-        await what_if.play(history, len(history.reel.facts), [Change()])
+    with pytest.raises(Failure, match="the simulator process failed"):
+        await what_if.play(history, len(history.fact_log.facts), [Change()])
 
 
 def _killed(*_: object) -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-def test_branches_of_a_history_begin_where_nothing_was_wrong_yet() -> None:
-    """What if: nobody has to look for the instant first."""
+def test_recording_branches_before_its_first_fault_by_default() -> None:
     start = branch_point_after(DEFINITION, [Fault(FaultKind.KILL, "HyperV-2")])
-    history = History(play(start, Change(), US_PER_S).facts, start)
-    reel = history.reel
-    at = what_if.beginning(history)
-    assert 0 < at < len(reel.facts)
-    assert reel.after(at)["nodes"]["HyperV-2"]["process"] != "dead"
-    assert reel.after(at + 1)["nodes"]["HyperV-2"]["process"] == "dead"
-    assert what_if.interesting(history, reel.after(at), ["HyperV-2", "HyperV-3"]) == "HyperV-3"
+    history = SimulatorRun(play(start, Change(), US_PER_S).facts, start)
+    fact_log = history.fact_log
+    at = what_if.default_branch_point(history)
+    assert 0 < at < len(fact_log.facts)
+    assert fact_log.after(at)["nodes"]["HyperV-2"]["process"] != "dead"
+    assert fact_log.after(at + 1)["nodes"]["HyperV-2"]["process"] == "dead"
+    assert what_if.default_host(history, fact_log.after(at), ["HyperV-2", "HyperV-3"]) == "HyperV-3"

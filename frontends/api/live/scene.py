@@ -1,7 +1,7 @@
-"""What the pages draw: a cluster at one instant, as plain values that go to the browser as they are.
+"""A scene is the state of a cluster at one instant, as JSON values for the browser to draw.
 
-A scene comes from a look at a running lab (`of_status`), or from recorded facts (`playback`). Both say the same in the
-same words, so that a page does not know which it shows.
+Scenes are built from a snapshot of a running lab (`from_status`) or from recorded facts (`playback`). Both use the same
+format, so pages need not know the source.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ GUEST_NODE = "guest node"
 """The kind of a VM that is a node of a guest cluster."""
 
 
-class ClusterLook(TypedDict):
-    """The cluster. `witness`: what kind of witness counts, "" for none. `needed` of `votes` make quorum."""
+class ClusterSummary(TypedDict):
+    """The cluster. `witness` is the kind of witness in use, or "". Quorum requires `needed` of `votes`."""
 
     name: str
     profile: str
@@ -37,8 +37,8 @@ class ClusterLook(TypedDict):
     witness_holder: str
 
 
-class NodeLook(TypedDict):
-    """A host. `process`: running, frozen, dead or unknown. `cut`: wires that do not work, as `hvc cut` names them."""
+class NodeView(TypedDict):
+    """A host. `process` is running, frozen, dead or unknown. `cut` lists failed links, named as in `hvc cut`."""
 
     id: int
     site: str
@@ -48,8 +48,8 @@ class NodeLook(TypedDict):
     cut: list[str]
 
 
-class GroupLook(TypedDict):
-    """A VM or role. `to`: the node that it is moving to. `why`: the sentence that was recorded for its place."""
+class GroupView(TypedDict):
+    """A VM or role. `to` is the target of a move in progress. `why` is the recorded reason for its placement."""
 
     kind: str
     owner: str
@@ -60,25 +60,25 @@ class GroupLook(TypedDict):
     why: str
 
 
-class LunLook(TypedDict):
-    """A disk of the array: what it is for, and which host may write to it."""
+class LunView(TypedDict):
+    """A disk of the array, with its purpose and the node that holds its reservation."""
 
     use: str
     holder: str
 
 
 class Scene(TypedDict):
-    """Everything that is drawn, by name. `processes`: what is no node, such as san and bus-A, and how it lives."""
+    """Everything that is drawn, keyed by name. `processes` has the states of non-node processes: san, bus-A, ..."""
 
-    cluster: ClusterLook
-    nodes: dict[str, NodeLook]
-    groups: dict[str, GroupLook]
-    luns: dict[str, LunLook]
+    cluster: ClusterSummary
+    nodes: dict[str, NodeView]
+    groups: dict[str, GroupView]
+    luns: dict[str, LunView]
     processes: dict[str, str]
 
 
 def empty(definition: ClusterDefinition) -> Scene:
-    """A cluster of which nothing is known yet but what it is made of."""
+    """Return the scene of a cluster whose state is not known yet."""
     witness = "disk" if definition.witness_lun is not None else ""
     if definition.file_witness is not None:
         witness = definition.file_witness.value
@@ -131,7 +131,6 @@ def _kind(group: GroupDefinition) -> str:
 
 
 def _uses(definition: ClusterDefinition) -> dict[int, str]:
-    """What each LUN is for."""
     uses: dict[int, str] = {group.lun: group.name for group in definition.groups if group.extent is None}
     uses |= {volume.lun: volume.name for volume in definition.volumes}
     return uses if definition.witness_lun is None else {definition.witness_lun: "witness", **uses}
@@ -140,10 +139,10 @@ def _uses(definition: ClusterDefinition) -> dict[int, str]:
 _STATES = {"UP": "Up", "DOWN": "Down", "PAUSED": "Paused", "JOINING": "Joining"}
 
 
-def of_status(status: json_models.Status, definition: ClusterDefinition) -> Scene:
-    """What one look at a running lab shows."""
+def from_status(status: json_models.Status, definition: ClusterDefinition) -> Scene:
+    """Return the scene for a snapshot of a running lab."""
     scene = empty(definition)
-    lives = {process["name"]: process["state"] for process in status["processes"]}
+    states = {process["name"]: process["state"] for process in status["processes"]}
     cluster, quorum = scene["cluster"], status["quorum"]
     cluster["leader"] = status["leader"] or ""
     cluster["term"] = status["term"] or 0
@@ -154,25 +153,25 @@ def of_status(status: json_models.Status, definition: ClusterDefinition) -> Scen
         cluster["witness_vote"] = quorum["witness_vote"]
         cluster["witness_holder"] = quorum["witness_holder"] or ""
     for node in status["nodes"]:
-        look = scene["nodes"][node["name"]]
-        look["process"] = lives.get(node["name"], UNKNOWN)
-        look["vote"] = node["vote"] or 0
-        look["state"] = node_state(node)
-        look["cut"] = sorted(_cut(node, [each["name"] for each in status["nodes"]]))
+        view = scene["nodes"][node["name"]]
+        view["process"] = states.get(node["name"], UNKNOWN)
+        view["vote"] = node["vote"] or 0
+        view["state"] = node_state(node)
+        view["cut"] = sorted(_cut(node, [each["name"] for each in status["nodes"]]))
     for group in status["groups"]:
-        shown = scene["groups"][group["name"]]
-        shown["owner"], shown["generation"] = group["owner"] or "", group["generation"]
-        shown["state"] = "Unmonitored" if group["unmonitored"] else group["state"].capitalize()
-        shown["to"], shown["why"] = group["moving_to"] or "", group["reason"]
+        entry = scene["groups"][group["name"]]
+        entry["owner"], entry["generation"] = group["owner"] or "", group["generation"]
+        entry["state"] = "Unmonitored" if group["unmonitored"] else group["state"].capitalize()
+        entry["to"], entry["why"] = group["moving_to"] or "", group["reason"]
     for lun in status["luns"] or ():
-        held = lun["holder"] if lun["holder"] in scene["nodes"] else ""
-        scene["luns"].setdefault(str(lun["lun"]), {"use": lun["use"], "holder": ""})["holder"] = held
-    scene["processes"] = {name: state for name, state in lives.items() if name not in scene["nodes"]}
+        holder = lun["holder"] if lun["holder"] in scene["nodes"] else ""
+        scene["luns"].setdefault(str(lun["lun"]), {"use": lun["use"], "holder": ""})["holder"] = holder
+    scene["processes"] = {name: state for name, state in states.items() if name not in scene["nodes"]}
     return scene
 
 
 def node_state(node: json_models.Node) -> str:
-    """How a node is, in one word of the product's."""
+    """Return a node's state as Windows Server displays it."""
     if node["evicted"]:
         return "Evicted"
     if node["status"] not in (None, "NORMAL"):
@@ -183,7 +182,7 @@ def node_state(node: json_models.Node) -> str:
 
 
 def _cut(node: json_models.Node, nodes: Iterable[str]) -> Iterable[str]:
-    """Wires of a node that no neighbour is heard on, and its lost paths."""
+    """Yield the heartbeat networks on which a node reaches no peer, and its failed array paths."""
     others = {name for name in nodes if name != node["name"]}
     down: dict[str, set[str]] = {}
     for route in node["routes_down"]:
@@ -194,7 +193,7 @@ def _cut(node: json_models.Node, nodes: Iterable[str]) -> Iterable[str]:
 
 
 def changes(before: Scene | None, after: Scene) -> dict[str, object]:
-    """What a page that shows `before` needs to show `after`: whole parts that differ, by the same names."""
+    """Return the entries of `after` that differ from `before`, in the structure of a scene."""
     if before is None:
         return dict(after)
     found: dict[str, object] = {}
@@ -202,26 +201,26 @@ def changes(before: Scene | None, after: Scene) -> dict[str, object]:
         found["cluster"] = after["cluster"]
     for part in ("nodes", "groups", "luns", "processes"):
         old, new = before[part], after[part]
-        different = {name: look for name, look in new.items() if old.get(name) != look}
+        different = {name: view for name, view in new.items() if old.get(name) != view}
         if different:
             found[part] = different
     return found
 
 
-def copied(scene: Scene) -> Scene:
-    """The scene as a value of its own: those of a running lab are changed in place."""
+def copy_scene(scene: Scene) -> Scene:
+    """Return a copy. The scene of a running lab is modified in place."""
     return {
         "cluster": {**scene["cluster"]},
-        "nodes": {name: {**look} for name, look in scene["nodes"].items()},
-        "groups": {name: {**look} for name, look in scene["groups"].items()},
-        "luns": {name: {**look} for name, look in scene["luns"].items()},
+        "nodes": {name: {**view} for name, view in scene["nodes"].items()},
+        "groups": {name: {**view} for name, view in scene["groups"].items()},
+        "luns": {name: {**view} for name, view in scene["luns"].items()},
         "processes": dict(scene["processes"]),
     }
 
 
 def nested(hosts: Scene, guests: Scene | None = None) -> Scene:
-    """Two levels as one scene: the groups of a guest cluster are owned by VMs of the hosts, which are its nodes."""
-    scene = copied(hosts)
+    """Merge a guest cluster into the scene of its hosts. The guest cluster's groups are owned by VMs."""
+    scene = copy_scene(hosts)
     if guests is None:
         return scene
     for name in guests["nodes"]:

@@ -1,7 +1,7 @@
-"""Every fault and every request of an operator, as the API and the pages name them.
+"""The faults and operations that the API and the console offer.
 
-An action is a function of `orchestrator.operate`, the same that `hvc` calls. What it takes is read off its signature:
-its words, their defaults, and what may be written there.
+Each action is the function in `orchestrator.operate` that `hvc` also calls. Its request schema is derived from the
+function's signature: parameter names, defaults and `Annotated` descriptions.
 """
 
 from __future__ import annotations
@@ -20,32 +20,34 @@ from orchestrator.observe.observer import Observer
 from orchestrator.operate import faults, groups, nodes, rolling_update, settings
 from orchestrator.operate.done import Done
 
-_GIVEN: Final = {"observer", "driver", "progress"}
-"""What an action gets from whoever calls it, and no client sends."""
+_INJECTED: Final = {"observer", "driver", "progress"}
+"""Parameters that the server supplies. They are not part of the request body."""
 
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """One action. `kind`: what it is about; `example`: a body that makes sense in the example lab."""
+    """An action and its request schema. `kind` is its OpenAPI tag; `example` is a valid body for the default lab."""
 
     name: str
     kind: str
-    work: Callable[..., Awaitable[Done]]
+    function: Callable[..., Awaitable[Done]]
     example: Mapping[str, Any]
     model: type[BaseModel] = field(init=False)
     enums: Mapping[str, type[Enum]] = field(init=False)
 
     def __post_init__(self) -> None:
-        hints = typing.get_type_hints(self.work, localns={"Observer": Observer, "Driver": Driver}, include_extras=True)
+        hints = typing.get_type_hints(
+            self.function, localns={"Observer": Observer, "Driver": Driver}, include_extras=True
+        )
         fields: dict[str, Any] = {}
         enums: dict[str, type[Enum]] = {}
-        for name, parameter in inspect.signature(self.work).parameters.items():
-            if name in _GIVEN:
+        for name, parameter in inspect.signature(self.function).parameters.items():
+            if name in _INJECTED:
                 continue
             hint, default = hints[name], parameter.default
             if isinstance(hint, type) and issubclass(hint, Enum):
                 enums[name] = hint
-                hint, default = Literal[tuple(_word(each) for each in hint)], _word(default)
+                hint, default = Literal[tuple(_enum_name(each) for each in hint)], _enum_name(default)
             fields[name] = _field(hint, ... if default is inspect.Parameter.empty else default)
         model = create_model(_title(self.name), __config__=ConfigDict(extra="forbid", strict=True), **fields)
         object.__setattr__(self, "model", model)
@@ -53,26 +55,26 @@ class Action:
 
     @property
     def summary(self) -> str:
-        """What it does, in a line."""
-        return (self.work.__doc__ or "").strip().partition("\n")[0]
+        """The first line of the description."""
+        return (self.function.__doc__ or "").strip().partition("\n")[0]
 
     @property
     def description(self) -> str:
-        """What it does."""
-        return inspect.cleandoc(self.work.__doc__ or "")
+        """The docstring of the function."""
+        return inspect.cleandoc(self.function.__doc__ or "")
 
-    async def do(self, observer: Observer, wanted: BaseModel) -> Done:
-        """Do it. Raises Failure."""
-        said = {name: getattr(wanted, name) for name in type(wanted).model_fields}
+    async def run(self, observer: Observer, body: BaseModel) -> Done:
+        """Call the function with a validated request body. Raises Failure."""
+        arguments = {name: getattr(body, name) for name in type(body).model_fields}
         for name, enum in self.enums.items():
-            said[name] = next(each for each in enum if _word(each) == said[name])
-        given = {"observer": observer, "driver": observer.driver}
-        names = inspect.signature(self.work).parameters
-        return await self.work(**{name: value for name, value in given.items() if name in names}, **said)
+            arguments[name] = next(each for each in enum if _enum_name(each) == arguments[name])
+        injected = {"observer": observer, "driver": observer.driver}
+        names = inspect.signature(self.function).parameters
+        return await self.function(**{name: value for name, value in injected.items() if name in names}, **arguments)
 
 
-def _word(value: Enum) -> str:
-    """A value of an enum as clients write it."""
+def _enum_name(value: Enum) -> str:
+    """Return an enum value as it is spelled in a request."""
     return value.name.lower().replace("_", "-")
 
 
@@ -81,15 +83,15 @@ def _title(name: str) -> str:
 
 
 def _field(hint: Any, default: Any) -> tuple[Any, Any]:
-    """A hint with its default; a text beside the type says what may be written there."""
+    """Return a pydantic field definition. A string in `Annotated` becomes its description."""
     if get_origin(hint) is Literal and all(type(value) is int for value in get_args(hint)):
-        hint = Annotated[int, Field(ge=min(get_args(hint)), le=max(get_args(hint)))]  # a Literal takes True for 1
+        hint = Annotated[int, Field(ge=min(get_args(hint)), le=max(get_args(hint)))]  # a Literal would accept True as 1
         return hint, default
     if get_origin(hint) is not Annotated:
         return hint, default
     plain, *notes = get_args(hint)
-    said = next((note for note in notes if isinstance(note, str)), None)
-    return plain, Field(default, description=said)
+    description = next((note for note in notes if isinstance(note, str)), None)
+    return plain, Field(default, description=description)
 
 
 _ACTIONS: Final = (
@@ -125,4 +127,3 @@ _ACTIONS: Final = (
     Action("update", "cluster", rolling_update.update, {"nodes": []}),
 )
 ACTIONS: Final = {action.name: action for action in _ACTIONS}
-"""All actions by name."""

@@ -1,4 +1,4 @@
-"""What is over and can be looked at as a lab is: a history of the simulator, or a real cluster's incident."""
+"""Finished recordings that the console can show like a lab: simulator runs, and incidents from real cluster logs."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from typing import Final
 from analysis.explain import as_facts
 from analysis.explain.cause import Cause
 from analysis.explain.correlation import Incident
-from frontends.api.feed.clocks import PROCESS, Clocks
-from frontends.api.feed.playback import Reel
-from frontends.api.feed.scene import Scene
+from frontends.api.live.failover_timer import PROCESS, FailoverTimer
+from frontends.api.live.playback import FactLog
+from frontends.api.live.scene import Scene
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NO_NODE
 from model.history.facts import Fact
@@ -23,49 +23,43 @@ from orchestrator.observe.records import RecordedFact
 from sim.faults.schedule import ScheduledFault
 from sim.scenario.branches import BranchPoint
 
-# ----------------------------------------------------------------------------------------------------------------------
-# What is over and can be looked at: nothing changes any more.
-
 
 class Recording:
-    """A cluster from its first fact to its last. `undisturbed`: how many there were before anything went wrong."""
+    """The complete facts of a cluster. `undisturbed` is the number of facts before the first fault."""
 
     virtual = True
 
     def __init__(self, definition: ClusterDefinition, facts: Sequence[RecordedFact], undisturbed: int) -> None:
         self.definition = definition
         self.undisturbed = undisturbed
-        self.reel = Reel(definition, facts)
-        self.clocks = Clocks()
+        self.fact_log = FactLog(definition, facts)
+        self.failover_timer = FailoverTimer()
         for fact in facts:
-            self.clocks.hear(fact)
+            self.failover_timer.apply(fact)
 
     @property
     def scene(self) -> Scene:
-        """How it ended."""
-        return self.reel.after(len(self.reel.facts))
+        """The final scene."""
+        return self.fact_log.after(len(self.fact_log.facts))
 
     def listening(self, listener: Callable[[], None]) -> contextlib.AbstractContextManager[None]:
-        """Nobody is ever called."""
+        """Do nothing: a recording never changes."""
         return contextlib.nullcontext()
 
 
-class Shelf:
-    """The one recording that a console shows."""
+class RecordingSource:
+    """A `ViewSource` that always provides the same recording."""
 
     def __init__(self, recording: Recording) -> None:
         self.lab = recording
 
-    async def another(self, lab: object) -> None:
-        """There is no other one."""
+    async def wait_for_change(self, lab: object) -> None:
+        """Wait forever if `lab` is this recording."""
         if lab is self.lab:
             await asyncio.Event().wait()
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Histories of the simulator, shown as a running lab is: the same facts in the same form.
-
-_LIVES: Final = {
+_PROCESS_STATES: Final = {
     FaultKind.KILL: "dead",
     FaultKind.CRASH: "dead",
     FaultKind.START: "running",
@@ -80,7 +74,7 @@ _LIVES: Final = {
 def recorded(
     definition: ClusterDefinition, facts: Iterable[Fact], performed: Iterable[ScheduledFault] = ()
 ) -> list[RecordedFact]:
-    """Facts of the simulator as nodes of a lab record them, and what became of processes; times are virtual."""
+    """Convert simulator facts to recorded facts, and add a PROCESS fact for each process fault. Times are virtual."""
     ids = {node.name: node.id for node in definition.nodes}
     found = [
         RecordedFact(
@@ -97,17 +91,17 @@ def recorded(
         for number, fact in enumerate(facts, 1)
     ]
     for scheduled in performed:
-        for process, life in _lives(scheduled.fault, list(ids)):
-            about = {"process": process, "life": life, "node": str(ids.get(process, 0))}
-            text = f"{process} is {life}"
+        for process, state in _process_changes(scheduled.fault, list(ids)):
+            about = {"process": process, "state": state, "node": str(ids.get(process, 0))}
+            text = f"{process} is {state}"
             found.append(RecordedFact(NO_NODE, 0, scheduled.at_us, scheduled.at_us, PROCESS, text, text, about=about))
     return sorted(found, key=lambda fact: (fact.wall_us, fact.node, fact.sequence))
 
 
-def _lives(fault: Fault, nodes: list[str]) -> Iterator[tuple[str, str]]:
-    """Which processes a fault ends or begins, and how each of them lives then."""
-    if fault.kind in _LIVES:
-        yield from ((name, _LIVES[fault.kind]) for name in nodes if fault.target == name)
+def _process_changes(fault: Fault, nodes: list[str]) -> Iterator[tuple[str, str]]:
+    """Yield the name and new state of each process that a fault affects."""
+    if fault.kind in _PROCESS_STATES:
+        yield from ((name, _PROCESS_STATES[fault.kind]) for name in nodes if fault.target == name)
     elif fault.kind is FaultKind.KILL_ALL:
         yield from ((name, "dead") for name in nodes)
     elif fault.kind is FaultKind.START_ALL:
@@ -120,34 +114,30 @@ def _lives(fault: Fault, nodes: list[str]) -> Iterator[tuple[str, str]]:
         yield from ((name, "running") for name in (*nodes, "san", *(f"bus-{bus}" for bus in BUS_NAMES)))
 
 
-class History(Recording):
-    """A history of the simulator. `start`: from which it can be played again."""
+class SimulatorRun(Recording):
+    """A simulator run. `start` has what is needed to replay it."""
 
     def __init__(self, facts: Iterable[Fact], start: BranchPoint) -> None:
         self.start = start
-        told = recorded(start.scenario.definition, facts, start.faults)
-        calm = len(told)
+        converted = recorded(start.scenario.definition, facts, start.faults)
+        undisturbed = len(converted)
         if start.faults:
-            calm = bisect.bisect_left(told, start.faults[0].at_us, key=lambda fact: fact.wall_us)
-        super().__init__(start.scenario.definition, told, calm)
+            undisturbed = bisect.bisect_left(converted, start.faults[0].at_us, key=lambda fact: fact.wall_us)
+        super().__init__(start.scenario.definition, converted, undisturbed)
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# A real cluster's incident, shown as a lab is: what `hvc explain` has read out of its logs.
-
-
-class Logs(Recording):
-    """The incident that some logs tell. `causes`: what went wrong, the most likely one first."""
+class IncidentRecording(Recording):
+    """An incident that `hvc explain` found in cluster logs. `causes` has the most likely cause first."""
 
     def __init__(self, incident: Incident) -> None:
-        told = as_facts.convert(incident)
+        converted = as_facts.convert(incident)
         self.causes = incident.causes
         self._numbers: dict[int, int] = {}
-        for number, event in enumerate(told.events, 1):
+        for number, event in enumerate(converted.events, 1):
             self._numbers.setdefault(event, number)
-        proofs = [number for cause in self.causes for number, _ in self.evidence(cause)]
-        super().__init__(told.definition, told.facts, min(proofs, default=len(told.facts) + 1) - 1)
+        positions = [number for cause in self.causes for number, _ in self.evidence(cause)]
+        super().__init__(converted.definition, converted.facts, min(positions, default=len(converted.facts) + 1) - 1)
 
     def evidence(self, cause: Cause) -> list[tuple[int, str]]:
-        """The lines that speak for a cause, each with the number of the fact that it is here."""
+        """Return the log lines that support a cause, each with the position of its fact."""
         return [(self._numbers[id(event)], event.line.text) for event in cause.evidence]

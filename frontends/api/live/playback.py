@@ -1,7 +1,7 @@
-"""Plays recorded facts into scenes: how a cluster was at any instant, told by what its nodes wrote down.
+"""Replays recorded facts to reconstruct the scene at any point in time.
 
-Each fact changes a scene as little as it says. What no fact says stays unknown: a node that is killed writes nothing,
-and is seen to be gone when another one says so.
+A fact changes only what it reports; nothing is inferred. For example, a killed node records nothing, so it appears as
+Down only when another node reports that.
 """
 
 from __future__ import annotations
@@ -10,83 +10,82 @@ import copy
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from frontends.api.feed.clocks import PROCESS
-from frontends.api.feed.scene import Scene, empty
+from frontends.api.live.failover_timer import PROCESS
+from frontends.api.live.scene import Scene, empty
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.cluster.votes import majority
 from orchestrator.observe.records import RecordedFact
 
 KEYFRAME: Final = 2_000
-"""A copy of the scene is kept after so many facts, so that a jump back plays no more than these."""
+"""The number of facts between saved copies of the scene. A seek replays at most this many."""
 
 LIVE_FACTS: Final = 50_000
-"""The newest facts of a running lab that the console keeps: about 50 MB."""
+"""The number of facts kept for a running lab: about 50 MB."""
 
-PAUSE_US: Final = 1_500_000
-"""On an axis of time, no pause is longer: a lab may run for days between two events."""
+MAX_GAP_US: Final = 1_500_000
+"""Longer gaps are shortened to this on the time axis, because a lab may be idle for days."""
 
 
 class Playback:
-    """One cluster, as far as its facts have been played."""
+    """The state of a cluster after the facts applied so far."""
 
     def __init__(self, definition: ClusterDefinition) -> None:
         self.scene: Scene = empty(definition)
         self._definition = definition
-        self._silent: dict[str, set[tuple[str, int]]] = {name: set() for name in self.scene["nodes"]}
-        """Of each node: the routes on which it does not hear a peer."""
-        self._lost: dict[str, set[str]] = {name: set() for name in self.scene["nodes"]}
-        """Of each node: its paths to the array and its cables to the networks of VMs that are down."""
+        self._routes_down: dict[str, set[tuple[str, int]]] = {name: set() for name in self.scene["nodes"]}
+        """Per node: the (route, peer) pairs that are down."""
+        self._links_down: dict[str, set[str]] = {name: set() for name in self.scene["nodes"]}
+        """Per node: the array paths and VM network links that are down."""
         self._paused: set[str] = set()
 
     def copy(self) -> Playback:
-        """The same state, to go on from apart."""
+        """Return an independent copy."""
         return copy.deepcopy(self, {id(self._definition): self._definition})
 
-    def correct(self, scene: Scene) -> None:
-        """Take over a scene that a look at the lab has shown."""
+    def replace_scene(self, scene: Scene) -> None:
+        """Replace the scene with one built from a snapshot of the lab."""
         self.scene = scene
 
     def apply(self, fact: RecordedFact) -> None:
-        """What a fact changes."""
-        play = _PLAYS.get(fact.kind)
-        if play is not None:
-            play(self, fact, self._name(fact.node))
+        """Update the scene with a fact."""
+        handler = _HANDLERS.get(fact.kind)
+        if handler is not None:
+            handler(self, fact, self._name(fact.node))
 
     def _name(self, node: int) -> str:
         return self._definition.node_name(NodeId(node)) if node else ""
 
-    def _life(self, fact: RecordedFact, _: str) -> None:
-        """What the console has seen of a process itself."""
-        name, life = fact.about.get("process", ""), fact.about.get("life", "")
+    def _process_state(self, fact: RecordedFact, _: str) -> None:
+        name, state = fact.about.get("process", ""), fact.about.get("state", "")
         if name in self.scene["nodes"]:
-            self.scene["nodes"][name]["process"] = life
+            self.scene["nodes"][name]["process"] = state
         else:
-            self.scene["processes"][name] = life
-        self._count_the_living()
+            self.scene["processes"][name] = state
+        self._check_any_node_left()
 
-    def _count_the_living(self) -> None:
-        """Where nobody is left, nobody records that quorum is lost."""
+    def _check_any_node_left(self) -> None:
+        """Clear quorum if no node is left, because no node can record its loss."""
         nodes = self.scene["nodes"].values()
         if all(node["process"] == "dead" or node["state"] in ("Down", "Joining", "Evicted") for node in nodes):
             self.scene["cluster"].update({"leader": "", "quorum": False})
 
-    # Each of these is one kind of fact. `me`: the node that recorded it.
+    # One handler per kind of fact. `me` is the node that recorded it.
 
     def _started(self, fact: RecordedFact, me: str) -> None:
         node = self.scene["nodes"][me]
         node["process"] = "running"
         if node["state"] == "Down":
             node["state"] = "Joining"
-        self._silent[me].clear()
-        self._lost[me].clear()
-        self._wires(me)
+        self._routes_down[me].clear()
+        self._links_down[me].clear()
+        self._update_cut_links(me)
 
     def _stopped(self, fact: RecordedFact, me: str) -> None:
         if self.scene["nodes"][me]["state"] != "Evicted":
             self.scene["nodes"][me]["state"] = "Down"
         self._forget_leader(me)
-        self._count_the_living()
+        self._check_any_node_left()
 
     def _forget_leader(self, me: str) -> None:
         cluster = self.scene["cluster"]
@@ -95,14 +94,14 @@ class Playback:
         if cluster["witness_holder"] == me:
             cluster["witness_holder"] = ""
 
-    def _leads(self, fact: RecordedFact, me: str) -> None:
+    def _leader_elected(self, fact: RecordedFact, me: str) -> None:
         self.scene["cluster"].update({"leader": me, "term": fact.number("term"), "quorum": True})
 
     def _resigned(self, fact: RecordedFact, me: str) -> None:
         if self.scene["cluster"]["leader"] == me:
             self.scene["cluster"].update({"leader": "", "quorum": False})
 
-    def _held(self, fact: RecordedFact, me: str) -> None:
+    def _quorum_held(self, fact: RecordedFact, me: str) -> None:
         self.scene["cluster"].update({"leader": self._name(fact.number("leader")), "quorum": True})
         self._state(me, "Up")
 
@@ -217,33 +216,33 @@ class Playback:
 
     def _route(self, fact: RecordedFact, me: str) -> None:
         route = (fact.about.get("route", ""), fact.number("peer"))
-        (self._silent[me].discard if fact.kind == "ROUTE_UP" else self._silent[me].add)(route)
-        self._wires(me)
+        (self._routes_down[me].discard if fact.kind == "ROUTE_UP" else self._routes_down[me].add)(route)
+        self._update_cut_links(me)
 
-    def _cable(self, fact: RecordedFact, me: str) -> None:
+    def _link(self, fact: RecordedFact, me: str) -> None:
         name = f"array:{fact.about['path']}" if "path" in fact.about else f"network:{fact.about.get('network', '')}"
-        (self._lost[me].discard if fact.kind in ("PATH_UP", "LINK_UP") else self._lost[me].add)(name)
-        self._wires(me)
+        (self._links_down[me].discard if fact.kind in ("PATH_UP", "LINK_UP") else self._links_down[me].add)(name)
+        self._update_cut_links(me)
 
-    def _wires(self, me: str) -> None:
-        """A wire is cut when nobody is heard on it while somebody is heard elsewhere."""
+    def _update_cut_links(self, me: str) -> None:
+        """Update a node's failed links. A heartbeat network counts as cut if no peer is reachable on it."""
         others = {node["id"] for name, node in self.scene["nodes"].items() if name != me}
-        buses = {route for route, _ in self._silent[me] if route != "direct"}
-        silent = {bus for bus in buses if {peer for route, peer in self._silent[me] if route == bus} >= others}
-        self.scene["nodes"][me]["cut"] = sorted({f"bus:{bus}" for bus in silent} | self._lost[me])
+        buses = {route for route, _ in self._routes_down[me] if route != "direct"}
+        silent = {bus for bus in buses if {peer for route, peer in self._routes_down[me] if route == bus} >= others}
+        self.scene["nodes"][me]["cut"] = sorted({f"bus:{bus}" for bus in silent} | self._links_down[me])
 
 
-_Play = Callable[[Playback, RecordedFact, str], None]
-_PLAYS: Final[dict[str, _Play]] = {
-    PROCESS: Playback._life,
+_Handler = Callable[[Playback, RecordedFact, str], None]
+_HANDLERS: Final[dict[str, _Handler]] = {
+    PROCESS: Playback._process_state,
     "SERVICE_STARTED": Playback._started,
     "SERVICE_STOPPED": Playback._stopped,
     "QUORUM_LOST": Playback._stopped,
     "QUORUM_YIELDED": Playback._stopped,
     "NODE_REMOVED": Playback._stopped,
-    "LEADER_ELECTED": Playback._leads,
+    "LEADER_ELECTED": Playback._leader_elected,
     "LEADER_RESIGNED": Playback._resigned,
-    "QUORUM_HELD": Playback._held,
+    "QUORUM_HELD": Playback._quorum_held,
     "NODE_UP": Playback._up,
     "NODE_DOWN": Playback._down,
     "NODE_ISOLATED": Playback._isolated,
@@ -274,15 +273,15 @@ _PLAYS: Final[dict[str, _Play]] = {
     "DISK_ONLINE": Playback._disk,
     "ROUTE_UP": Playback._route,
     "ROUTE_DOWN": Playback._route,
-    "PATH_UP": Playback._cable,
-    "PATH_DOWN": Playback._cable,
-    "LINK_UP": Playback._cable,
-    "LINK_DOWN": Playback._cable,
+    "PATH_UP": Playback._link,
+    "PATH_DOWN": Playback._link,
+    "LINK_UP": Playback._link,
+    "LINK_DOWN": Playback._link,
 }
 
 
-class Reel:
-    """The facts of a cluster in order of time, and the scene after any of them.
+class FactLog:
+    """A cluster's facts in chronological order, with the scene after any of them.
 
     With a `limit`, the oldest facts are dropped, KEYFRAME at a time, as long as at least `limit` remain. Positions
     count from the oldest fact that is kept; `dropped` is the number before it.
@@ -297,18 +296,18 @@ class Reel:
         self.facts: list[RecordedFact] = []
         self._last = Playback(definition)
         self._keyframes: list[Playback] = [self._last.copy()]
-        self._numbers: dict[tuple[int, int, int], int] = {}
+        self._positions: dict[tuple[int, int, int], int] = {}
         self.elapsed: list[int] = []
-        """For each fact, the time until then in microseconds; a pause in which nothing happened counts as PAUSE_US."""
+        """The time of each fact on the axis, in microseconds, with gaps capped at MAX_GAP_US."""
         self.extend(facts)
 
     def extend(self, facts: Sequence[RecordedFact]) -> None:
-        """Add facts that are newer than all others."""
+        """Append facts that are newer than all existing ones."""
         for fact in facts:
             self.facts.append(fact)
-            self._numbers[_identity(fact)] = self.total
+            self._positions[_identity(fact)] = self.total
             gap = fact.wall_us - self.facts[-2].wall_us if len(self.facts) > 1 else 0
-            self.elapsed.append((self.elapsed[-1] if self.elapsed else 0) + min(max(gap, 0), PAUSE_US))
+            self.elapsed.append((self.elapsed[-1] if self.elapsed else 0) + min(max(gap, 0), MAX_GAP_US))
             self._last.apply(fact)
             if len(self.facts) % KEYFRAME == 0:
                 self._keyframes.append(self._last.copy())
@@ -317,7 +316,7 @@ class Reel:
 
     def _drop_oldest(self) -> None:
         for fact in self.facts[:KEYFRAME]:
-            self._numbers.pop(_identity(fact), None)
+            self._positions.pop(_identity(fact), None)
         self.dropped += KEYFRAME
         del self.facts[:KEYFRAME], self._keyframes[0]
         start = self.elapsed[KEYFRAME]
@@ -333,7 +332,7 @@ class Reel:
         return self.facts[max(0, total - self.dropped) :]
 
     def after(self, count: int) -> Scene:
-        """The scene when the first `count` facts had been recorded."""
+        """Return the scene after the first `count` facts."""
         count = max(0, min(count, len(self.facts)))
         playback = self._keyframes[count // KEYFRAME].copy()
         for fact in self.facts[count // KEYFRAME * KEYFRAME : count]:
@@ -341,8 +340,8 @@ class Reel:
         return playback.scene
 
     def number(self, fact: RecordedFact) -> int:
-        """How many facts had been recorded with this one; 0 for one that is not here."""
-        return max(0, self._numbers.get(_identity(fact), 0) - self.dropped)
+        """Return the 1-based position of a fact, or 0 if it is not in the log."""
+        return max(0, self._positions.get(_identity(fact), 0) - self.dropped)
 
 
 def _identity(fact: RecordedFact) -> tuple[int, int, int]:

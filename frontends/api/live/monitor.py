@@ -1,0 +1,321 @@
+"""Monitors a running lab on behalf of all API clients and console pages.
+
+`LiveLab` streams each node's facts, merges them in time order and applies them to a scene. When the stream is quiet it
+corrects the scene with a full snapshot. Monitoring never changes the cluster. `LabMonitor` waits for a lab to appear,
+and reconnects after it was restarted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from typing import Final
+
+import aiohttp
+from pydantic import BaseModel
+
+from frontends.api.live.actions import Action
+from frontends.api.live.failover_timer import CLIENT, PROCESS, FailoverTimer
+from frontends.api.live.playback import LIVE_FACTS, FactLog, Playback
+from frontends.api.live.scene import Scene, from_status
+from model.cluster.vocabulary import NO_NODE, NodeId
+from orchestrator.driver.driver import Address, Driver
+from orchestrator.driver.state import Life
+from orchestrator.errors import Exit, Failure
+from orchestrator.observe import json_models, json_views, records
+from orchestrator.observe.observer import NodeFact, Observer
+from orchestrator.observe.records import RecordedFact
+from orchestrator.observe.snapshot import Snapshot
+from orchestrator.operate.done import Done
+
+TIMED_FAULTS: Final = ("kill", "freeze")
+"""Actions that stop a process immediately, so that their time is the exact start of a failover."""
+RETRY_S: Final = 0.5
+"""The delay before reconnecting to a node, and the interval between process checks."""
+REORDER_S: Final = 0.015
+"""Facts are buffered this long, so that those of different nodes can be sorted by time."""
+SNAPSHOT_INTERVAL_S: Final = 10.0
+"""The snapshot interval while no facts arrive."""
+SNAPSHOT_BACKOFF: Final = 4.0
+"""After a snapshot, wait this multiple of its duration, so that monitoring does not overload a large lab."""
+QUIET_S: Final = 0.25
+MAX_QUIET_WAITS: Final = 8
+"""Before a snapshot, wait for QUIET_S without new facts, at most MAX_QUIET_WAITS times."""
+MAX_PROBES: Final = 4
+"""The maximum number of groups that are probed concurrently after coming online."""
+PROBE_TIMEOUT_S: Final = 30.0
+PROBE_INTERVAL_S: Final = 0.01
+
+
+class LiveLab:
+    """A monitored lab. `snapshot` is its latest snapshot, and `status` is the same as a JSON document."""
+
+    virtual = False
+
+    def __init__(self, observer: Observer, retarget: Callable[[str], str] = str) -> None:
+        self.observer = observer
+        self._retarget = retarget
+        self.driver = observer.driver
+        self.definition = observer.driver.definition
+        self.fact_log = FactLog(self.definition, limit=LIVE_FACTS)
+        self.failover_timer = FailoverTimer()
+        self.snapshot: Snapshot | None = None
+        self.status: json_models.Status | None = None
+        self._live = Playback(self.definition)
+        self._process_states: dict[str, Life] = {}
+        self._waiting: list[RecordedFact] = []
+        self._arrived = asyncio.Event()
+        self._stale = asyncio.Event()
+        self._fact_count = 0
+        self._injecting_us = 0
+        self._listeners: set[Callable[[], None]] = set()
+        self._probes: set[asyncio.Task[None]] = set()
+
+    @property
+    def scene(self) -> Scene:
+        """The latest known state."""
+        return self._live.scene
+
+    @contextlib.contextmanager
+    def listening(self, listener: Callable[[], None]) -> Iterator[None]:
+        """Call `listener` after every change while the context is active."""
+        self._listeners.add(listener)
+        try:
+            yield
+        finally:
+            self._listeners.discard(listener)
+
+    async def follow(self) -> None:
+        """Monitor the lab until all its processes have exited."""
+        known = await records.read(self.observer)
+        self._apply(list(known.facts))
+        newest = {fact.node: fact for fact in known.facts}
+        del known  # otherwise all old facts stay in memory while the lab runs
+        self._stale.set()
+        async with asyncio.TaskGroup() as group:
+            tasks = [
+                group.create_task(self._stream_facts(node.id, newest.get(node.id))) for node in self.definition.nodes
+            ]
+            tasks += [group.create_task(self._publish()), group.create_task(self._refresh())]
+            await self._poll_processes()
+            for task in (*tasks, *self._probes):
+                task.cancel()
+
+    async def _stream_facts(self, node: NodeId, newest: RecordedFact | None) -> None:
+        """Stream a node's facts that are newer than `newest`, reconnecting as needed.
+
+        A broken stream is the first sign that the process died. Its successor sends only its own facts, and restarts
+        the
+        sequence numbers if its disk was wiped.
+        """
+        seen, start = ((newest.wall_us, newest.sequence), newest.sequence + 1) if newest is not None else ((0, 0), 0)
+        while True:
+            address = (await self.driver.addresses()).nodes.get(node)
+            if address is not None:
+                async for fact in self.observer.facts(node, address, follow=True, start=start):
+                    when = fact.line.wall_us, fact.line.sequence
+                    if when > seen:
+                        seen = when
+                        self._enqueue(_recorded(fact))
+                start = 0
+                await self._check_processes(_now_us())
+            await asyncio.sleep(RETRY_S)
+
+    def _enqueue(self, fact: RecordedFact) -> None:
+        self._waiting.append(fact)
+        self._arrived.set()
+
+    async def _publish(self) -> None:
+        """Publish the received facts in time order."""
+        while True:
+            await self._arrived.wait()
+            self._arrived.clear()
+            await asyncio.sleep(REORDER_S)
+            facts, self._waiting = sorted(self._waiting, key=lambda fact: (fact.wall_us, fact.node, fact.sequence)), []
+            self._apply(facts)
+            self._stale.set()
+            self._notify()
+
+    def _apply(self, facts: list[RecordedFact]) -> None:
+        self._fact_count += len(facts)
+        self.fact_log.extend(facts)
+        for fact in facts:
+            self._live.apply(fact)
+            self.failover_timer.apply(fact)
+            if fact.kind == "VM_ONLINE" and fact.wall_us > _now_us() - 1_000_000 and len(self._probes) < MAX_PROBES:
+                self._start_probe(fact)
+
+    def _notify(self) -> None:
+        for listener in tuple(self._listeners):
+            listener()
+
+    async def run(self, action: Action, body: BaseModel) -> Done:
+        """Run an action. Suggested commands are adjusted to target this lab. Raises Failure."""
+        try:
+            done = await self._run(action, body)
+        except Failure as failure:
+            raise Failure(failure.status, failure.text, self._retarget(failure.remedy)) from None
+        return replace(done, command=self._retarget(f"`{done.command}`").strip("`"))
+
+    async def _run(self, action: Action, body: BaseModel) -> Done:
+        """Run an action, noting the exact time of a kill or freeze."""
+        if action.name not in TIMED_FAULTS:
+            return await action.run(self.observer, body)
+        self._injecting_us = _now_us()
+        try:
+            done = await action.run(self.observer, body)
+            await self._check_processes()
+        finally:
+            self._injecting_us = 0
+        return done
+
+    async def _poll_processes(self) -> None:
+        """Poll the process states until all processes are dead."""
+        while True:
+            if not await self._check_processes():
+                return
+            await asyncio.sleep(RETRY_S)
+
+    async def _check_processes(self, at_us: int = 0) -> bool:
+        """Record changes of process state. Return True if any process is alive.
+
+        `at_us` is the time of the change, if known. A change seen during a fault injection gets the time of the
+        injection.
+        """
+        members = await self.driver.members()
+        for member in members:
+            before = self._process_states.get(member.name)
+            self._process_states[member.name] = member.life
+            if before is not None and before is not member.life:
+                about = {"process": member.name, "state": member.life.value, "node": str(member.node or 0)}
+                text = f"{member.name} is {member.life.value}"
+                self._enqueue(_observed(PROCESS, text, about, self._injecting_us or at_us))
+        return any(member.life is not Life.DEAD for member in members)
+
+    async def _refresh(self) -> None:
+        """Take a snapshot after new facts, and at least every SNAPSHOT_INTERVAL_S."""
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(SNAPSHOT_INTERVAL_S):
+                    await self._stale.wait()
+            self._stale.clear()
+            await self._wait_for_quiet()
+            seen, began = self._fact_count, time.monotonic()
+            snapshot, addresses = await self.observer.snapshot(), await self.driver.addresses()
+            self.snapshot, self.status = snapshot, json_views.as_json(snapshot, addresses)
+            if seen == self._fact_count:  # otherwise newer facts supersede the snapshot
+                self._live.replace_scene(from_status(self.status, self.definition))
+                self._notify()
+            else:
+                self._stale.set()
+            await asyncio.sleep(max(0.1, SNAPSHOT_BACKOFF * (time.monotonic() - began)))
+
+    async def _wait_for_quiet(self) -> None:
+        """Wait for a pause in the facts, so that nodes are not queried in the middle of a failover."""
+        for _ in range(MAX_QUIET_WAITS):
+            seen = self._fact_count
+            await asyncio.sleep(QUIET_S)
+            if seen == self._fact_count:
+                return
+
+    def _start_probe(self, fact: RecordedFact) -> None:
+        task = asyncio.create_task(self._probe(fact.about.get("group", ""), fact.number("generation")))
+        self._probes.add(task)
+        task.add_done_callback(self._probes.discard)
+
+    async def _probe(self, group: str, generation: int) -> None:
+        """Poll a group at its client address until it replies with this fencing token or a later one."""
+        address = (await self.driver.addresses()).vms.get(group)
+        if address is None:
+            return
+        timeout = aiohttp.ClientTimeout(total=1.0)
+        with contextlib.suppress(TimeoutError):
+            async with (
+                asyncio.timeout(PROBE_TIMEOUT_S),
+                aiohttp.ClientSession(timeout=timeout, trust_env=False) as session,
+            ):
+                while True:
+                    if await _served_generation(session, address) >= generation:
+                        about = {"group": group, "generation": str(generation)}
+                        self._enqueue(_observed(CLIENT, f"{group} is serving clients again", about))
+                        return
+                    await asyncio.sleep(PROBE_INTERVAL_S)
+
+
+async def _served_generation(session: aiohttp.ClientSession, address: Address) -> int:
+    """Return the fencing token in a VM's reply, or 0 if the request fails."""
+    try:
+        async with session.get(f"http://{address}/") as response:
+            return int((await response.json())["generation"]) if response.status == 200 else 0
+    except (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError, TypeError):
+        return 0
+
+
+def _now_us() -> int:
+    return time.time_ns() // 1000
+
+
+def _observed(kind: str, text: str, about: dict[str, str], at_us: int = 0) -> RecordedFact:
+    """Return a fact that the monitor itself observed."""
+    return RecordedFact(NO_NODE, 0, at_us or _now_us(), time.monotonic_ns() // 1000, kind, text, text, about=about)
+
+
+def _recorded(fact: NodeFact) -> RecordedFact:
+    line = fact.line
+    return RecordedFact(
+        fact.node, line.sequence, line.wall_us, line.monotonic_us, line.kind, line.reason, line.line, line.event_id,
+        about=dict(line.about),
+    )  # fmt: skip
+
+
+class LabMonitor:
+    """Tracks the currently running lab. If there is none, `lab` is None and `problem` is the reason.
+
+    `retarget` rewrites the `hvc` commands in a message so that they address this lab.
+    """
+
+    def __init__(self, choose: Callable[[], Driver], retarget: Callable[[str], str] = str) -> None:
+        self._choose = choose
+        self._retarget = retarget
+        self.lab: LiveLab | None = None
+        self._changed = asyncio.Event()
+        self.problem = Failure(Exit.NOT_FOUND, "the console is still connecting to the lab", "try again in a moment")
+
+    def require_lab(self) -> LiveLab:
+        """Return the current lab. Raises Failure if none is running."""
+        if self.lab is None:
+            raise self.problem
+        return self.lab
+
+    async def wait_for_change(self, lab: object) -> None:
+        """Wait until `self.lab` is no longer `lab`."""
+        while self.lab is lab:
+            await self._changed.wait()
+
+    def _set_lab(self, lab: LiveLab | None) -> None:
+        self.lab = lab
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    async def run(self) -> None:
+        """Monitor each lab that appears, until cancelled."""
+        while True:
+            try:
+                await self._follow()
+            except* Failure as failures:  # no lab is running, or the container engine did not reply in time
+                self.problem = next(each for each in failures.exceptions if isinstance(each, Failure))
+            await asyncio.sleep(1.0)
+
+    async def _follow(self) -> None:
+        """Monitor the current lab until it stops. Raises Failure, possibly in an exception group."""
+        async with Observer(self._choose()) as observer:
+            lab = LiveLab(observer, self._retarget)
+            self._set_lab(lab)
+            try:
+                await lab.follow()
+            finally:
+                self._set_lab(None)
+        self.problem = Failure(Exit.NOT_FOUND, "the lab has stopped", "start it again with `hvc up`")

@@ -1,0 +1,135 @@
+"""The common properties of a cluster, in Windows Server's units.
+
+Properties that are not emulated have their documented defaults. A property is omitted if the version lacks it, or if
+its default is not documented.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from model.cluster.definition import ClusterDefinition
+from model.cluster.properties import PROFILES, Properties, supports_sites
+from orchestrator.observe.inventory import (
+    properties_of,
+)
+from orchestrator.observe.snapshot import Snapshot
+
+_SINCE: Final[Mapping[str, str]] = {
+    "admin_access_point": "ws2012r2",
+    "auto_assign_node_site": "ws2016",
+    "auto_balancer_level": "ws2016",
+    "auto_balancer_mode": "ws2016",
+    "block_cache_size": "ws2012r2",
+    "cluster_functional_level": "ws2016",
+    "cluster_group_wait_delay": "ws2012",
+    "cross_site_delay": "ws2016",
+    "cross_site_threshold": "ws2016",
+    "csv_balancer": "ws2012r2",
+    "database_read_write_mode": "ws2012",
+    "drain_on_shutdown": "ws2012r2",
+    "dynamic_quorum_enabled": "ws2012",
+    "group_dependency_timeout": "ws2016",
+    "lower_quorum_priority_node_id": "ws2012r2",
+    "minimum_never_preempt_priority": "ws2012",
+    "minimum_preemptor_priority": "ws2012",
+    "placement_options": "ws2012",
+    "prevent_quorum": "ws2012",
+    "quarantine_duration": "ws2016",
+    "quarantine_threshold": "ws2016",
+    "resiliency_default_period": "ws2016",
+    "resiliency_level": "ws2016",
+    "witness_dynamic_weight": "ws2012r2",
+}
+"""The first version that has each property. Unlisted properties exist in all versions."""
+
+_DEFAULTS: Final[Mapping[str, float]] = {
+    "add_evict_delay": 60,
+    "auto_assign_node_site": 0,
+    "backup_in_progress": 0,
+    "clus_svc_hang_timeout": 60,
+    "clus_svc_regroup_opening_timeout": 5,
+    "clus_svc_regroup_pruning_timeout": 5,
+    "clus_svc_regroup_stage_timeout": 5,
+    "clus_svc_regroup_tick_in_milliseconds": 300,
+    "cluster_log_level": 3,
+    "cluster_log_size": 300,
+    "cross_site_delay": 1000,
+    "cross_site_threshold": 20,
+    "cross_subnet_delay": 1000,
+    "csv_balancer": 1,
+    "database_read_write_mode": 0,
+    "default_network_role": 2,
+    "ignore_persistent_state_on_startup": 0,
+    "minimum_never_preempt_priority": 3000,
+    "minimum_preemptor_priority": 1,
+    "placement_options": 0,
+    "prevent_quorum": 0,
+    "quorum_arbitration_time_max": 20,
+    "quorum_arbitration_time_min": 7,
+    "request_reply_timeout": 60,
+    "route_history_length": 10,
+    "security_level": 1,
+    "witness_database_write_timeout": 300,
+}
+"""Documented defaults, the same in all versions, of properties that are not emulated."""
+
+_FUNCTIONAL_LEVELS: Final = {"ws2016": 9, "ws2019": 10, "ws2022": 11, "ws2025": 12}
+_QUORUM_TYPES: Final = {"NodeMajority": 1, "NodeAndFileShareMajority": 2, "NodeAndDiskMajority": 3, "DiskOnly": 3}
+"""windows_exporter has no value for a cloud witness."""
+_UNKNOWN: Final = -1
+
+
+def property_values(snapshot: Snapshot) -> dict[str, float]:
+    """Return the properties of the cluster's version, keyed by the name after `windows_mscluster_cluster_`."""
+    definition, properties = snapshot.definition, properties_of(snapshot)
+    values = {**_DEFAULTS, **_version_defaults(properties), **_emulated(properties), **_runtime(snapshot, definition)}
+    version = PROFILES.index(properties.profile)
+    return {name: values[name] for name in sorted(values) if PROFILES.index(_SINCE.get(name, PROFILES[0])) <= version}
+
+
+def _version_defaults(properties: Properties) -> dict[str, float]:
+    """Return the defaults that depend on the version."""
+    old = properties.profile in ("ws2008r2", "ws2012")
+    return {
+        "admin_access_point": 2 if properties.workgroup else 1,
+        "block_cache_size": 1024 if PROFILES.index(properties.profile) >= PROFILES.index("ws2019") else 0,
+        "cluster_functional_level": _FUNCTIONAL_LEVELS.get(properties.profile, 0),
+        "cross_subnet_threshold": 5 if old else 20,
+        "hang_recovery_action": 6 if supports_sites(properties.profile) else 3,
+        "max_number_of_nodes": 16 if properties.profile == "ws2008r2" else 64,
+    }
+
+
+def _emulated(properties: Properties) -> dict[str, float]:
+    """Return the emulated properties. Durations are not multiplied by `time_scale`."""
+    return {
+        "auto_balancer_level": properties.auto_balancer_level,
+        "auto_balancer_mode": properties.auto_balancer_mode,
+        "cluster_enforced_anti_affinity": int(properties.cluster_enforced_anti_affinity),
+        "cluster_group_wait_delay": properties.cluster_group_wait_delay_ms / 1000,
+        "drain_on_shutdown": int(properties.drain_on_shutdown),
+        "dynamic_quorum_enabled": int(properties.dynamic_quorum),
+        "group_dependency_timeout": properties.group_dependency_timeout_ms / 1000,
+        "lower_quorum_priority_node_id": properties.lower_quorum_priority_node_id,
+        "quarantine_duration": properties.quarantine_duration_ms / 1000,
+        "quarantine_threshold": properties.quarantine_threshold,
+        "resiliency_default_period": properties.resiliency_default_period_ms / 1000,
+        "resiliency_level": properties.resiliency_level,
+        "same_subnet_delay": properties.same_subnet_delay_ms,
+        "same_subnet_threshold": properties.same_subnet_threshold,
+        "shutdown_timeout_in_minutes": properties.shutdown_timeout_ms / 60_000,
+        "witness_restart_interval": properties.witness_restart_interval_ms / 60_000,
+    }
+
+
+def _runtime(snapshot: Snapshot, definition: ClusterDefinition) -> dict[str, float]:
+    """Return the properties that change at run time. Most are omitted if no node replied."""
+    known: dict[str, float] = {"enable_shared_volumes": int(bool(definition.volumes))}
+    if snapshot.best is not None:
+        row = snapshot.best.quorum_row
+        known["fix_quorum"] = int(row.forced)
+        known["quorum_type_value"] = _QUORUM_TYPES.get(row.mode, _UNKNOWN)
+        known["witness_dynamic_weight"] = row.witness_dynamic_weight
+    return known

@@ -1,0 +1,267 @@
+"""Lessons: the demos of `hvc demo`, each in its own lab, advanced one step at a time by the user.
+
+A lesson's lab stops with this process. It is stored where `hvc` does not search for labs, so that it cannot be confused
+with the user's own. One lesson runs at a time, and all visitors share it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from enum import Enum
+from pathlib import Path
+from typing import Final
+
+from frontends.api.live.monitor import LiveLab
+from frontends.api.live.scene import Scene, nested
+from model.cluster.definition import ClusterDefinition
+from model.history.facts import FactKind
+from orchestrator.demos import catalogue, lab_files
+from orchestrator.demos.outcomes import FaultOutcome
+from orchestrator.demos.stage import Stage, open_stage
+from orchestrator.demos.steps import DemoStep, Plan
+from orchestrator.errors import Exit, Failure, unexpected
+from orchestrator.launch import launcher
+from orchestrator.observe.downtime import DowntimeParts
+from orchestrator.observe.narrator import Narrator
+from orchestrator.observe.observer import NodeFact
+from orchestrator.observe.records import with_node_names
+
+FOLDER: Final = ".lessons"
+"""A subfolder of the labs directory. It is not a valid lab name."""
+POLL_INTERVAL_S: Final = 1.0
+MAX_JOURNAL_ROWS: Final = 3
+"""The number of rows shown from the array's journal."""
+ABANDONED_S: Final = 60.0
+"""A lesson ends when no console page has been open for this long. This leaves time for a reload."""
+
+
+class LessonState(Enum):
+    STARTING = "the lab is starting"
+    PREPARING = "the next step is being prepared"
+    WAITING = "the next step waits for the user"
+    RUNNING = "a step is running"
+    FINISHED = "all steps are done and the lab is still running"
+    ENDED = "the lab has been removed"
+
+
+@dataclass(frozen=True, slots=True)
+class LessonEvent:
+    """An event recorded by `source`, `at_s` seconds after the start of the step."""
+
+    at_s: float
+    source: str
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class ReportLine:
+    """A line of a step's report. `passed` is the result of a check, or None for a plain note."""
+
+    text: str
+    passed: bool | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Downtime:
+    """The phases of an outage, each as (name, milliseconds, description)."""
+
+    parts: tuple[tuple[str, float, str], ...]
+
+
+@dataclass(slots=True)
+class StepReport:
+    """The report of one step. `plan` is None if the step is not prepared yet, or had nothing to do."""
+
+    title: str
+    plan: Plan | None = None
+    played: bool = False
+    lines: list[ReportLine | Downtime] = field(default_factory=list)
+    events: list[LessonEvent] = field(default_factory=list)
+
+    @property
+    def passed(self) -> bool:
+        """True if no check has failed so far."""
+        return not any(isinstance(each, ReportLine) and each.passed is False for each in self.lines)
+
+
+class LessonNarrator(Narrator):
+    """Collects a demo's output into one report per step."""
+
+    def __init__(self, parts: Iterable[StepReport]) -> None:
+        super().__init__()
+        self._parts = {part.title: part for part in parts}
+        self._part = StepReport("")
+
+    def chapter(self, title: str) -> None:
+        """Direct further output to the step with this title."""
+        self._part = self._parts[title]
+        self.reset_clock()
+
+    def announce(self, does: str, expect: str) -> None:
+        """Do nothing: the page already shows the plan."""
+
+    def note(self, text: str) -> None:
+        self._part.lines.append(ReportLine(text))
+
+    def check_result(self, passed: bool, text: str) -> None:
+        self._part.lines.append(ReportLine(text, passed))
+
+    def fact(self, fact: NodeFact, cluster: ClusterDefinition) -> None:
+        kind = FactKind.__members__.get(fact.line.kind)
+        reason = with_node_names(fact.line.reason, cluster)
+        text = reason if kind is None else f"{kind.meaning}: {reason}"
+        group = f"{fact.line.about['group']}: " if "group" in fact.line.about else ""
+        self._part.events.append(
+            LessonEvent(self.elapsed_s(fact.line.monotonic_us), cluster.node_name(fact.node), group + text)
+        )
+
+    def action(self, text: str) -> None:
+        self._part.events.append(LessonEvent(self.elapsed_s(), "hvc", text))
+
+    def downtime(self, parts: DowntimeParts, explained: Mapping[str, str]) -> None:
+        known = ((name, value) for name, value in parts.steps() if value is not None)
+        self._part.lines.append(Downtime(tuple((name, value * 1000, explained.get(name, "")) for name, value in known)))
+
+    def journal(self, lines: Iterable[str]) -> None:
+        self._part.lines += [ReportLine(f"array: {line}") for line in itertools.islice(lines, MAX_JOURNAL_ROWS)]
+
+
+class Lesson:
+    """One run of a demo. `at` is the index of the current or next step."""
+
+    def __init__(self, name: str, home: Path) -> None:
+        self.name = name
+        self.entry = catalogue.DEMOS[name]
+        self.state = LessonState.STARTING
+        self.at = 0
+        self.problem: Failure | None = None
+        self.outcomes: tuple[FaultOutcome, ...] = ()
+        self._home = home / FOLDER
+        self._steps = self.entry.steps()
+        self.parts = tuple(StepReport(step.title) for step in self._steps)
+        self.start = StepReport("")
+        """The output while the lab starts."""
+        self._advance = asyncio.Event()
+        self._levels: tuple[LiveLab, ...] = ()
+
+    @property
+    def scene(self) -> Scene | None:
+        """The scene of the lab, including any guest cluster; None while the lab is not running."""
+        return nested(*(lab.scene for lab in self._levels)) if self._levels else None
+
+    def advance(self) -> None:
+        """Start the next step, if one is waiting."""
+        if self.state is LessonState.WAITING:
+            self._advance.set()
+
+    async def run(self) -> None:
+        """Run the lesson. Its lab stays up until this task is cancelled, and is then removed."""
+        narrator = LessonNarrator((*self.parts, self.start))
+        narrator.chapter(self.start.title)
+        lab = lab_files.read(catalogue.lab_text(self.name))
+        try:
+            async with open_stage(self._home, lab, narrator) as stage, self._monitored(stage):
+                for step, part in zip(self._steps, self.parts, strict=True):
+                    await self._play(stage, step, part)
+                    part.played = True
+                    self.state = LessonState.PREPARING
+                    self.at += 1
+                self.state = LessonState.FINISHED
+                await stage.probe.pause()
+                await asyncio.Event().wait()
+        except Failure as failure:
+            self.problem = failure
+        except OSError as error:
+            self.problem = Failure(
+                Exit.FAILED, f"cannot use {self._home}: {error}", "choose another folder with --state"
+            )
+        except Exception as error:
+            self.problem = Failure(Exit.FAILED, unexpected(error))
+            raise
+        finally:
+            self.state = LessonState.ENDED
+            launcher.remove_abandoned_demos(self._home)  # in case the lab failed to start
+            with contextlib.suppress(OSError):  # it may hold another console's lesson
+                self._home.rmdir()
+
+    async def _play(self, stage: Stage, step: DemoStep, part: StepReport) -> None:
+        """Wait for the user, then run a step. The probe is paused meanwhile, or it would fill the disks."""
+        await stage.probe.pause()
+        part.plan = await step.plan(stage)
+        if part.plan is not None:
+            self.state = LessonState.WAITING
+            await self._advance.wait()
+            self._advance.clear()
+            self.state = LessonState.RUNNING
+            stage.probe.resume()
+            await step.play(stage)
+            self.outcomes = tuple(stage.outcomes)
+
+    @contextlib.asynccontextmanager
+    async def _monitored(self, stage: Stage) -> AsyncIterator[None]:
+        """Monitor the host cluster and any guest cluster, for the diagram."""
+        levels = [stage.hosts] if stage.guests is None else [stage.hosts, stage.guests]
+        self._levels = tuple(LiveLab(level) for level in levels)
+        tasks = [asyncio.create_task(lab.follow(), name=f"follow {lab.definition.name}") for lab in self._levels]
+        try:
+            yield
+        finally:
+            self._levels = ()
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+
+class LessonRunner:
+    """Runs one lesson at a time. `has_visitors` returns True while any console page is open."""
+
+    def __init__(self, home: Path, has_visitors: Callable[[], bool]) -> None:
+        self.lesson: Lesson | None = None
+        self._home = home
+        self._has_visitors = has_visitors
+        self._task: asyncio.Task[None] | None = None
+        self._lock = asyncio.Lock()
+
+    @property
+    def running(self) -> Lesson | None:
+        """The lesson whose lab is running, if any."""
+        return None if self.lesson is None or self.lesson.state is LessonState.ENDED else self.lesson
+
+    async def begin(self, name: str) -> None:
+        """Start a lesson unless it is already running, ending any other lesson first."""
+        async with self._lock:
+            if self.running is not None and self.running.name == name:
+                return
+            await self._end()
+            self.lesson = Lesson(name, self._home)
+            self._task = asyncio.create_task(self.lesson.run(), name=f"lesson {name}")
+
+    async def end(self) -> None:
+        """End the lesson and remove its lab. Its reports remain."""
+        async with self._lock:
+            await self._end()
+
+    async def _end(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait((self._task,))
+            self._task = None
+
+    async def run(self) -> None:
+        """End abandoned lessons until cancelled. Cancelling also ends the current lesson."""
+        launcher.remove_abandoned_demos(self._home / FOLDER)
+        visited_s = time.monotonic()
+        try:
+            while True:
+                await asyncio.sleep(POLL_INTERVAL_S)
+                if self._has_visitors():
+                    visited_s = time.monotonic()
+                elif time.monotonic() - visited_s > ABANDONED_S:
+                    await self.end()
+        finally:
+            await self.end()

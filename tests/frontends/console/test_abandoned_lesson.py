@@ -1,0 +1,37 @@
+"""Abandoned lessons. These tests use no browser, because Playwright runs its own event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from frontends.console.state import lessons
+from frontends.console.state.lessons import LessonRunner, LessonState
+
+START_S = 60.0
+
+
+def test_abandoned_lesson_ends_and_removes_its_lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lessons, "ABANDONED_S", 1.0)
+
+    async def abandon() -> LessonState:
+        visited = True
+        runner = LessonRunner(tmp_path, lambda: visited)
+        running = asyncio.create_task(runner.run())
+        await runner.begin("recovery")
+        lesson = runner.lesson
+        assert lesson is not None
+        async with asyncio.timeout(START_S):
+            while lesson.state is not LessonState.WAITING:  # noqa: ASYNC110  (polls other processes)
+                await asyncio.sleep(0.05)
+            visited = False
+            while runner.running is not None:  # noqa: ASYNC110  (polls other processes)
+                await asyncio.sleep(0.05)
+        running.cancel()
+        await asyncio.wait((running,))
+        return lesson.state
+
+    assert asyncio.run(abandon()) is LessonState.ENDED
+    assert list(tmp_path.iterdir()) == []

@@ -1,0 +1,57 @@
+"""The lab monitor reconnects after failures, and fact streams have no gaps."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+
+import pytest
+from fastapi.routing import APIRoute
+
+from frontends.api.live.monitor import LabMonitor, LiveLab
+from frontends.api.routes import router
+from model.cluster.vocabulary import NodeId
+from orchestrator.driver.compose import Compose
+from orchestrator.driver.driver import Driver
+from orchestrator.driver.local import Local
+from orchestrator.driver.state import LabDir
+from orchestrator.errors import Failure
+from orchestrator.observe.observer import Observer
+from orchestrator.observe.records import RecordedFact
+from tests.frontends.console.conftest import Console
+
+
+async def test_monitor_reports_a_missing_project_and_connects_to_the_next_lab(console: Console) -> None:
+    console.healthy()
+
+    def choices() -> Iterator[Driver]:
+        yield Compose("hvc-no-such-project")
+        retried.set()
+        while True:
+            yield Local(LabDir(console.hvc.folder / "state" / "hvcluster" / "SHOWN"))
+
+    retried = asyncio.Event()
+    monitor = LabMonitor(choices().__next__)
+    with pytest.raises(Failure, match="still connecting"):
+        monitor.require_lab()
+    following = asyncio.create_task(monitor.run())
+    async with asyncio.timeout(20):
+        await retried.wait()
+        assert "docker" in f"{monitor.problem}"
+        await monitor.wait_for_change(None)
+    assert monitor.require_lab().definition.groups[0].name == "D1"
+    following.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await following
+
+
+async def test_stream_includes_facts_recorded_before_its_first_byte(console: Console) -> None:
+    driver = Local(LabDir(console.hvc.folder / "state" / "hvcluster" / "SHOWN"))
+    monitor = LabMonitor(lambda: driver)
+    route = next(each for each in router(monitor).routes if isinstance(each, APIRoute) and each.name == "facts")
+    async with Observer(driver) as observer, asyncio.timeout(20):
+        monitor.lab = LiveLab(observer)
+        response = await route.endpoint(follow=True)
+        monitor.lab.fact_log.extend([RecordedFact(NodeId(1), 1, 1, 1, "SNAPSHOT_TAKEN", "in between", "")])
+        assert "in between" in await anext(response.body_iterator)
+        await response.body_iterator.aclose()
