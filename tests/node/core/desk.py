@@ -1,7 +1,4 @@
-"""Drives the core of one node in a test: events in, effects out, a disk that keeps what was saved, a clock set by hand.
-
-The core is the real one, and `saved_after` applies each Save to the disk, as in the simulator.
-"""
+"""A test harness for one real node core, with a manual clock and an in-memory store."""
 
 from __future__ import annotations
 
@@ -25,12 +22,12 @@ M = TypeVar("M", bound=Message)
 
 
 def cluster(nodes: int = 3, *, witness: bool = False, vms: int = 1) -> ClusterDefinition:
-    """The simulator's lab of so many nodes, as a definition."""
+    """Return the definition of a simulator lab."""
     return Plan(nodes=nodes, vms=vms, witness=witness).definition()
 
 
 class Desk:
-    """Node `node` of a cluster. `saved` is its disk; `effects` are those of the newest event."""
+    """One node of a cluster. `saved` is its store; `effects` are those of the last event."""
 
     def __init__(
         self,
@@ -51,13 +48,13 @@ class Desk:
         self.feed(Started())
 
     def restart(self) -> None:
-        """The process dies and starts again from its disk."""
+        """Crash the node and restart it from its store."""
         self.timers = {}
         self.core = NodeCore(self.definition, self.node, self.saved)
         self.feed(Started())
 
     def feed(self, event: Event) -> list[Effect]:
-        """One event; what was to be saved is on the disk afterwards."""
+        """Handle one event and apply its Save and SetTimer effects."""
         self.effects = list(self.core.handle(self.now, event))
         for effect in self.effects:
             if isinstance(effect, Save):
@@ -67,20 +64,20 @@ class Desk:
         return self.effects
 
     def wait(self, us: int) -> None:
-        """Let time pass without any event."""
+        """Advance the clock without firing timers."""
         self.now = Instant(self.now + us)
 
     def fire(self, name: str) -> list[Effect]:
-        """Let time pass until a timer is due, and fire it."""
+        """Advance the clock to a timer's deadline and fire it."""
         self.now = max(self.now, self.timers.pop(name))
         return self.feed(TimerFired(name))
 
     def store(self, node: int) -> StoreId:
-        """The saved state that cluster creation wrote for a node."""
+        """Return the id of a node's original store."""
         return initial_store_id(self.definition.id, NodeId(node))
 
     def beat(self, node: int, *, leader: int = NO_NODE, term: int = 1, **more: object) -> Heartbeat:
-        """The next heartbeat of a peer."""
+        """Build a peer's next heartbeat."""
         self._beats[node] = self._beats.get(node, 0) + 1
         plain = Heartbeat(
             NodeId(node), self.store(node), Incarnation(1), self._beats[node], True, term, NodeId(leader),
@@ -89,50 +86,50 @@ class Desk:
         return replace(plain, **more)  # type: ignore[arg-type]
 
     def hear(self, *nodes: int, leader: int = NO_NODE, term: int = 1, bus: str = "A", **more: object) -> None:
-        """A heartbeat of each of these peers arrives."""
+        """Deliver a heartbeat from each of these peers."""
         for node in nodes:
             self.feed(HeartbeatReceived(bus, self.beat(node, leader=leader, term=term, **more)))
 
     def echo(self, node: int, *, term: int, leader: int) -> None:
-        """A peer's heartbeat that says it heard our newest one."""
+        """Deliver a peer's heartbeat that acknowledges our latest one."""
         heard = Heard(self.node, self.core.incarnation, self.core.beats.sequence, True)
         self.hear(node, leader=leader, term=term, hears=(heard,))
 
     def receive(self, sender: int, message: Message, store: StoreId | None = None) -> list[Effect]:
-        """A peer says something directly."""
+        """Deliver a direct message from a peer."""
         return self.feed(MessageReceived(NodeId(sender), store or self.store(sender), Incarnation(1), message))
 
     def sent(self, kind: type[M], to: int | None = None) -> list[M]:
-        """Messages of a kind among the newest effects."""
+        """Return the messages of this type that the last event sent."""
         sends = [effect for effect in self.effects if isinstance(effect, Send)]
         return [s.message for s in sends if isinstance(s.message, kind) and to in (None, s.to)]
 
     def facts(self, kind: FactKind) -> list[str]:
-        """Reasons of the facts of a kind among the newest effects."""
+        """Return the reasons of the facts of this kind that the last event recorded."""
         return [e.fact.reason for e in self.effects if isinstance(e, Record) and e.fact.kind is kind]
 
-    # elections
+    # Elections
 
     def awake(self) -> None:
-        """Let so much time pass since the start that the node may vote for anybody; it was not frozen meanwhile."""
+        """Advance past the period after startup in which the node rejects all candidates, without appearing frozen."""
         for _ in range(self.timing.threshold + 1):
             self.wait(self.timing.delay)
             self.feed(TimerFired("nothing"))
 
     def vote(self, sender: int, term: int, last: tuple[int, int] = (1, 1), *, transfer: bool = False) -> VoteReply:
-        """The answer to a RequestVote; `last` is the sender's last (term, index)."""
+        """Deliver a RequestVote and return the reply. `last` is the candidate's last (term, index)."""
         self.receive(sender, RequestVote(term, last[1], last[0], transfer))
         (reply,) = self.sent(VoteReply, sender)
         return reply
 
     def pre_vote(self, sender: int, term: int, last: tuple[int, int] = (1, 1)) -> PreVoteReply:
-        """The answer to a PreVote."""
+        """Deliver a PreVote and return the reply."""
         self.receive(sender, PreVote(term, last[1], last[0]))
         (reply,) = self.sent(PreVoteReply, sender)
         return reply
 
     def stand(self, *supporters: int) -> int:
-        """Become a candidate, with the pre-votes of these peers; returns the term."""
+        """Become a candidate with the pre-votes of these peers, and return the term."""
         self.awake()
         peers = [node.id for node in self.definition.nodes if node.id != self.node]
         self.hear(*peers)
@@ -146,7 +143,7 @@ class Desk:
         return self.core.state.term
 
     def lead(self, *supporters: int) -> int:
-        """Be elected by these peers; returns the term."""
+        """Become leader with the votes of these peers, and return the term."""
         term = self.stand(*supporters)
         for node in supporters:
             if not self.core.state.leads:

@@ -1,8 +1,4 @@
-"""Drives reservation procedures step by step against the array's own core, with answers that get lost and crashes.
-
-For tests of `disk_online`, `disk_witness` and others that reserve LUNs. The array is the real one; only the
-wire to it is simulated.
-"""
+"""Runs reservation procedures step by step against the real array core, with injected losses and crashes."""
 
 from __future__ import annotations
 
@@ -22,30 +18,29 @@ PATH_A, PATH_B = PathName("A"), PathName("B")
 
 
 class Wire(Enum):
-    """What becomes of one question."""
+    """What happens to one batch of commands."""
 
-    WORKS = "asked and answered"
-    LOST = "never arrives at the array"
-    ANSWER_LOST = "executed, but nobody hears of it"
+    WORKS = "executed and acknowledged"
+    LOST = "never reaches the array"
+    ANSWER_LOST = "executed, but the response is lost"
 
 
 class Unfinished(Exception):
-    """The machine crashed before the procedure ended."""
+    """The procedure did not end within its step limit."""
 
 
 def initiator(node: int) -> str:
-    """The bench's initiators are called a, b, c, d; node 1 is a."""
+    """Return the name of a node's initiator: a for node 1, b for node 2, and so on."""
     return chr(ord("a") + node - 1)
 
 
 def key(generation: int, node: int) -> ReservationKey:
-    """A registration key of this cluster."""
     return ReservationKey(Generation(generation), NodeId(node))
 
 
 @dataclass
 class Life(Generic[T]):
-    """One procedure under way on one node. `step` performs one question or pause."""
+    """A procedure running on one node. `wire` decides the fate of each batch by its number."""
 
     bench: Bench
     node: int
@@ -56,75 +51,74 @@ class Life(Generic[T]):
     commands: list[Command] = field(default_factory=list)
     result: T | None = None
     ended: bool = False
-    _answers: tuple[Result, ...] | None = None
+    _results: tuple[Result, ...] | None = None
 
     def step(self) -> bool:
-        """Go on to the next question; False when the procedure has returned."""
+        """Execute one batch or delay. Return False once the procedure has ended."""
         assert not self.ended
         steps: Generator[ScsiBatch | Wait, tuple[Result, ...], T] = self.steps
         try:
-            what = next(steps) if self._answers is None else steps.send(self._answers)
+            request = next(steps) if self._results is None else steps.send(self._results)
         except StopIteration as stop:
             self.result = stop.value
             self.ended = True
             return False
-        if isinstance(what, Wait):
-            self.waited.append(what.us)
-            self._answers = ()
+        if isinstance(request, Wait):
+            self.waited.append(request.us)
+            self._results = ()
         else:
-            self._answers = self._perform(what)
+            self._results = self._perform(request)
         return True
 
-    def _perform(self, ask: ScsiBatch) -> tuple[Result, ...]:
+    def _perform(self, batch: ScsiBatch) -> tuple[Result, ...]:
         fate = self.wire(self.asked)
         self.asked += 1
-        self.commands += ask.commands
+        self.commands += batch.commands
         if fate is Wire.LOST:
-            return tuple(UNKNOWN for _ in ask.commands)
-        who = nexus(initiator(self.node), ask.path)
-        answers = tuple(self.bench.execute(who, command, ask.lun) for command in ask.commands)
-        return answers if fate is Wire.WORKS else tuple(UNKNOWN for _ in ask.commands)
+            return tuple(UNKNOWN for _ in batch.commands)
+        source = nexus(initiator(self.node), batch.path)
+        results = tuple(self.bench.execute(source, command, batch.lun) for command in batch.commands)
+        return results if fate is Wire.WORKS else tuple(UNKNOWN for _ in batch.commands)
 
     def run(self, limit: int = 500) -> T:
-        """To the end. Raises Unfinished after `limit` steps."""
+        """Run to the end and return the result. Raises Unfinished after `limit` steps."""
         for _ in range(limit):
             if not self.step():
                 assert self.result is not None
                 return self.result
-        raise Unfinished(f"no end after {limit} steps")
+        raise Unfinished(f"still running after {limit} steps")
 
 
 def once(lost: int, fate: Wire, width: int = 1) -> Callable[[int], Wire]:
-    """A wire that fails at one question, or so many in a row, and works at all others."""
+    """Return a link that fails for `width` batches, starting at number `lost`."""
     return lambda at: fate if lost <= at < lost + width else Wire.WORKS
 
 
 def outbox(node: int) -> Outbox:
-    """An outbox for a procedure's facts."""
     return Outbox(NodeId(node))
 
 
 def these(*paths: str) -> Paths:
-    """Paths that are up."""
+    """Return a `Paths` callback for which these paths are up."""
     return lambda: tuple(PathName(path) for path in paths)
 
 
 def registrations(bench: Bench, lun: LunId = LUN) -> set[tuple[str, str, int]]:
-    """Who is registered: (initiator, port, key), as the array answers initiator d."""
+    """Return the LUN's registrations as (initiator, port, key)."""
     payload = bench.execute(nexus("d"), PersistentReserveIn(ReserveIn.READ_FULL_STATUS), lun).payload
     assert isinstance(payload, FullStatus)
     return {(row.nexus.initiator, row.nexus.port, row.key) for row in payload.registrations}
 
 
 def holder(bench: Bench, lun: LunId = LUN) -> set[int]:
-    """The keys that hold the reservation."""
+    """Return the keys that hold the reservation."""
     payload = bench.execute(nexus("d"), PersistentReserveIn(ReserveIn.READ_FULL_STATUS), lun).payload
     assert isinstance(payload, FullStatus)
     return {row.key for row in payload.registrations if row.holder}
 
 
 def may_write(bench: Bench, node: int, ports: Sequence[str] = ("A",)) -> bool:
-    """Whether a write of the node would be accepted on any of these ports."""
+    """Return True if the array accepts a write from the node on any of these ports."""
     data = bytes(BLOCK_BYTES)
-    answers = [bench.execute(nexus(initiator(node), port), Write(0, data)) for port in ports]
-    return any(answer.status is Status.GOOD for answer in answers)
+    results = [bench.execute(nexus(initiator(node), port), Write(0, data)) for port in ports]
+    return any(result.status is Status.GOOD for result in results)

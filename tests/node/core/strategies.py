@@ -1,6 +1,6 @@
-"""Strategies for property tests: every command, message and event that peers, the array and operators can send.
+"""Hypothesis strategies for the commands, messages, SCSI results and requests that a node core can receive.
 
-Most numbers are drawn from small ranges, so that values often speak of the same node, group or generation.
+Most numbers come from small ranges, so that values often refer to the same node, group or fencing token.
 """
 
 from __future__ import annotations
@@ -157,7 +157,7 @@ saved_states = st.builds(SavedState, stores, incarnations, numbers, nodes, st.no
 
 @st.composite
 def runs_of_entries(draw: st.DrawFn) -> tuple[msg.Entry, ...]:
-    """Entries one after the other, terms never falling: all that a wire adapter lets through."""
+    """Draw consecutive entries with non-decreasing terms. The codec rejects any others."""
     first, term = draw(st.integers(1, 12)), draw(st.integers(0, 9))
     made: list[msg.Entry] = []
     for n, command in enumerate(draw(st.lists(commands, max_size=4))):

@@ -1,6 +1,4 @@
-"""Whatever peers, the array and operators say, in any order, a node's core never raises (contract
-1).
-"""
+"""A node core never raises, whatever input it gets from peers, the array and operators, in any order."""
 
 from __future__ import annotations
 
@@ -26,12 +24,12 @@ MANY = settings(max_examples=amount(60, 500), deadline=None, suppress_health_che
 
 
 def follower(definition: ClusterDefinition) -> Desk:
-    """A node that just started."""
+    """Return a node that has just started."""
     return Desk(definition)
 
 
 def member(definition: ClusterDefinition) -> Desk:
-    """A node that follows a leader."""
+    """Return a node that follows a leader."""
     desk = Desk(definition)
     desk.awake()
     desk.hear(2, 3, leader=2)
@@ -39,14 +37,13 @@ def member(definition: ClusterDefinition) -> Desk:
 
 
 def candidate(definition: ClusterDefinition) -> Desk:
-    """A node that stands."""
     desk = Desk(definition)
     desk.stand(2)
     return desk
 
 
 def leader(definition: ClusterDefinition) -> Desk:
-    """A node that leads, with its array in sight."""
+    """Return a leader with a path to the array."""
     desk = Desk(definition)
     desk.feed(ev.PathChanged(PathName("A"), True))
     desk.lead(2)
@@ -61,12 +58,12 @@ STARTS: dict[str, Callable[[ClusterDefinition], Desk]] = {
 }
 starts = pytest.mark.parametrize("start", STARTS.values(), ids=STARTS)
 
-# A node that claims to lead the term another leads, or to rewrite what is committed, breaks Raft itself: the core may
-# then end its process rather than go on (contract 1 calls that our bug). Honest peers, however late, never do it.
+# A peer that claims our term's leadership or rewrites committed entries violates Raft, and the core may then abort.
+# Correct peers never do this, however late their messages are.
 
 
 def honest(desk: Desk, message: Message) -> Message | None:
-    """The message, unless only a node that breaks Raft could send it now."""
+    """Return the message, or None if only a node that violates Raft could send it now."""
     state = desk.core.state
     if isinstance(message, AppendEntries | InstallSnapshot) and state.leads and message.term == state.term:
         return None
@@ -89,13 +86,12 @@ senders = st.integers(0, 6).map(NodeId)
 @starts
 @MANY
 @given(st.lists(st.tuples(times, senders, some.stores, some.incarnations, some.messages), max_size=12))
-def test_peers_may_say_anything_at_any_time(
+def test_core_survives_arbitrary_messages(
     start: Callable[[ClusterDefinition], Desk],
-    said: list[tuple[int, NodeId, StoreId, Incarnation, Message]],
+    received: list[tuple[int, NodeId, StoreId, Incarnation, Message]],
 ) -> None:
-    """Messages may be lost, doubled, late, out of order, from nodes that are not of this cluster, or nonsense."""
     desk = start(cluster(3, witness=True))
-    for pause, sender, store, incarnation, message in said:
+    for pause, sender, store, incarnation, message in received:
         desk.wait(pause)
         sent = honest(desk, message)
         if sent is not None:
@@ -107,16 +103,15 @@ def test_peers_may_say_anything_at_any_time(
 @starts
 @MANY
 @given(st.data(), st.lists(st.tuples(times, some.results), max_size=20))
-def test_the_array_may_answer_anything(
-    start: Callable[[ClusterDefinition], Desk], data: st.DataObject, answers: list[tuple[int, object]]
+def test_core_survives_arbitrary_scsi_results(
+    start: Callable[[ClusterDefinition], Desk], data: st.DataObject, results: list[tuple[int, object]]
 ) -> None:
-    """Any status with any payload, for questions that are open, were cancelled, or never were asked."""
     desk = start(cluster(3, witness=True, vms=2))
     open_tokens = [1]
     timers = ["tick", "witness", "election", "alive", "disk-retry", "step:witness-hold", "quorum"]
     for path in ("A", "B", "A"):
         open_tokens += [e.token for e in desk.feed(ev.PathChanged(PathName(path), True)) if isinstance(e, SubmitScsi)]
-    for pause, result in answers:
+    for pause, result in results:
         desk.wait(pause)
         token = data.draw(st.sampled_from(open_tokens) | st.integers(0, 99))
         effects = desk.feed(ev.ScsiCompleted(token, result))  # type: ignore[arg-type]
@@ -127,20 +122,19 @@ def test_the_array_may_answer_anything(
 @starts
 @MANY
 @given(st.lists(some.requests, max_size=12))
-def test_operators_may_ask_anything_and_nobody_is_answered_twice(
-    start: Callable[[ClusterDefinition], Desk], asked: list[ev.Request]
+def test_arbitrary_requests_get_at_most_one_reply_each(
+    start: Callable[[ClusterDefinition], Desk], requests: list[ev.Request]
 ) -> None:
-    """Each ticket gets one Reply at most; unknown names and numbers are refused in words."""
     desk = start(cluster(3, witness=True))
-    answered: list[int] = []
-    for ticket, request in enumerate(asked):
+    replied: list[int] = []
+    for ticket, request in enumerate(requests):
         effects = desk.feed(ev.Requested(ticket, request))
         desk.wait(desk.timing.delay)
         effects += desk.feed(ev.TimerFired("requests"))
         replies = [effect for effect in effects if isinstance(effect, Reply)]
         assert all(reply.text and reply.code for reply in replies)
-        answered += [reply.ticket for reply in replies]
-    assert len(answered) == len(set(answered))
+        replied += [reply.ticket for reply in replies]
+    assert len(replied) == len(set(replied))
 
 
 @starts
@@ -169,10 +163,9 @@ def test_operators_may_ask_anything_and_nobody_is_answered_twice(
         max_size=20,
     )
 )
-def test_anything_else_may_happen_in_any_order(
+def test_core_survives_other_events_in_any_order(
     start: Callable[[ClusterDefinition], Desk], events: list[ev.Event]
 ) -> None:
-    """Wills, probes, VMs, paths and timers, of things that exist and of things that do not."""
     desk = start(cluster(3, witness=True))
     for event in events:
         desk.wait(100_000)
@@ -180,8 +173,7 @@ def test_anything_else_may_happen_in_any_order(
 
 
 @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.LEADER], ids=lambda role: role.name)
-def test_a_far_away_term_is_followed_and_no_more(role: Role) -> None:
-    """A term is only a number: one that jumps ahead does not stop the node from voting in the next."""
+def test_node_adopts_very_large_term_and_still_votes(role: Role) -> None:
     desk = leader(cluster(3)) if role is Role.LEADER else follower(cluster(3))
     desk.awake()
     desk.receive(2, AppendEntries(10**9, 99, 10**9, 0, (Entry(100, 10**9, Noop()),), 1))

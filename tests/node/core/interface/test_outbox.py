@@ -1,4 +1,4 @@
-"""The outbox: everything to be saved for one event becomes one Save, and it comes first."""
+"""The outbox merges all changes to saved state from one event into a single Save, which comes first."""
 
 from __future__ import annotations
 
@@ -16,8 +16,7 @@ from node.core.interface.outbox import Outbox
 from node.core.interface.saved_state import SavedState, Snapshot
 
 
-def test_the_save_comes_first_whenever_it_was_asked_for() -> None:
-    """Cores and shells: Save is a barrier, durable before the next effect leaves the process."""
+def test_save_precedes_all_other_effects() -> None:
     out = Outbox(NodeId(1))
     out.send(NodeId(2), TimeoutNow(1))
     out.save_vote(2, NodeId(1))
@@ -28,16 +27,14 @@ def test_the_save_comes_first_whenever_it_was_asked_for() -> None:
     assert effects[0] == Save(vote=(2, NodeId(1)), append=(Entry(2, 2, Noop()),))
 
 
-def test_nothing_to_save_is_no_save() -> None:
-    """An event that changes nothing durable waits for no disk."""
+def test_no_save_without_changes() -> None:
     out = Outbox(NodeId(1))
     out.save_append(())
     out.cancel("tick")
     assert out.take() == [CancelTimer("tick")]
 
 
-def test_an_event_starts_with_an_empty_outbox() -> None:
-    """What one event saved is not saved again for the next."""
+def test_take_empties_outbox() -> None:
     out = Outbox(NodeId(1))
     out.save_identity(StoreId(7), Incarnation(2))
     assert out.take() == [Save(identity=(StoreId(7), Incarnation(2)))]
@@ -45,8 +42,7 @@ def test_an_event_starts_with_an_empty_outbox() -> None:
 
 
 @pytest.mark.conforms("event-log")
-def test_a_fact_carries_node_instant_and_reason() -> None:
-    """Cores and shells: every state change is recorded once, with a reason an administrator understands."""
+def test_fact_has_node_time_and_reason() -> None:
     out = Outbox(NodeId(3))
     out.now = Instant(42)
     out.fact(FactKind.LEADER_ELECTED, "two of three votes", term=9)
@@ -74,34 +70,33 @@ steps = st.lists(
 
 @settings(max_examples=300, deadline=None)
 @given(steps)
-def test_one_merged_save_says_what_many_small_ones_would(script: list[tuple[str, int]]) -> None:
-    """Merging changes of one event into one Save loses none of them and keeps their order."""
+def test_merged_save_equals_sequence_of_single_saves(script: list[tuple[str, int]]) -> None:
     first = Snapshot(1, 1, Configuration((), False), b"{}")
     start = SavedState(StoreId(1), Incarnation(1), 1, NO_NODE, first, (Entry(2, 1, Noop()), Entry(3, 1, Noop())))
     merged, single = Outbox(NodeId(1)), Outbox(NodeId(1))
     step_by_step, term = start, 1
-    for what, number in script:
+    for operation, number in script:
         base = step_by_step.snapshot.index if step_by_step.snapshot else 0
         last = step_by_step.entries[-1].index if step_by_step.entries else base
         term += 1
         for out in (merged, single):
-            if what == "append":
+            if operation == "append":
                 out.save_append([Entry(last + n, term, Noop()) for n in range(1, number + 1)])
-            elif what == "truncate" and number > base:
+            elif operation == "truncate" and number > base:
                 out.save_truncate(number)
-            elif what == "compact" and base < number <= last:
+            elif operation == "compact" and base < number <= last:
                 out.save_snapshot(Snapshot(number, 1, Configuration((), False), b"{}"), reset_log=False)
-            elif what == "replace":
+            elif operation == "replace":
                 out.save_snapshot(Snapshot(number, term, Configuration((), False), b"{}"), reset_log=True)
-            elif what == "vote":
+            elif operation == "vote":
                 out.save_vote(number, NodeId(number))
         for effect in single.take():
             assert isinstance(effect, Save)
             step_by_step = saved_after(step_by_step, effect)
     effects = merged.take()
     assert len(effects) <= 1
-    at_once = start
+    combined = start
     for effect in effects:
         assert isinstance(effect, Save)
-        at_once = saved_after(start, effect)
-    assert at_once == step_by_step
+        combined = saved_after(start, effect)
+    assert combined == step_by_step

@@ -1,4 +1,4 @@
-"""Procedures as generators: questions and pauses out, answers in, and what happens when one is cancelled."""
+"""The procedure runner: delivery of results, retries, delays and cancellation."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ BUSY = Result(Status.BUSY)
 
 
 class Runner:
-    """Procedures with their outbox, and what came of them."""
+    """A procedure runner that collects return values."""
 
     def __init__(self) -> None:
         self.out = Outbox(NodeId(1))
@@ -36,107 +36,100 @@ class Runner:
         self.results: list[object] = []
 
     def start(self, steps: Steps[ScsiResults], name: str = "one") -> list[SubmitScsi]:
-        """Begin; the questions it asks."""
+        """Start a procedure and return the commands that it submits."""
         self.procedures.start(self.now, name, steps, lambda _, result: self.results.append(result))
-        return self.questions()
+        return self.submitted()
 
     def effects(self) -> list[Effect]:
         return self.out.take()
 
-    def questions(self) -> list[SubmitScsi]:
+    def submitted(self) -> list[SubmitScsi]:
         return [effect for effect in self.effects() if isinstance(effect, SubmitScsi)]
 
-    def answer(self, question: SubmitScsi, result: Result) -> None:
-        self.procedures.scsi_completed(self.now, question.token, result)
+    def complete(self, command: SubmitScsi, result: Result) -> None:
+        self.procedures.scsi_completed(self.now, command.token, result)
 
 
-def test_answers_come_back_in_the_order_of_the_questions() -> None:
-    """Commands of one step are answered together, whatever order the answers arrive in."""
+def test_results_are_delivered_in_command_order() -> None:
     runner = Runner()
     first, second = runner.start(send_scsi(A, LUN, UnitReady(), Read(0, 1)))
-    runner.answer(second, Result(Status.GOOD, payload=b"x"))
+    runner.complete(second, Result(Status.GOOD, payload=b"x"))
     assert runner.results == []
-    runner.answer(first, GOOD)
+    runner.complete(first, GOOD)
     assert runner.results == [(GOOD, Result(Status.GOOD, payload=b"x"))]
     assert not runner.procedures.active("one")
 
 
-def test_an_answer_counts_once() -> None:
-    """A doubled answer, or one to a question never asked, is ignored."""
+def test_duplicate_and_unknown_completions_are_ignored() -> None:
     runner = Runner()
     first, second = runner.start(send_scsi(A, LUN, UnitReady(), Read(0, 1)))
-    runner.answer(first, GOOD)
-    runner.answer(first, GOOD)
+    runner.complete(first, GOOD)
+    runner.complete(first, GOOD)
     runner.procedures.scsi_completed(runner.now, 4711, GOOD)
     assert runner.results == []
-    runner.answer(second, UNKNOWN)
+    runner.complete(second, UNKNOWN)
     assert runner.results == [(GOOD, UNKNOWN)]
 
 
-def test_a_unit_attention_is_asked_past_at_once() -> None:
-    """SAM: the command was not executed; it is simply sent again, but not for ever."""
+def test_unit_attention_is_retried_up_to_limit() -> None:
     runner = Runner()
-    (question,) = runner.start(send_scsi(A, LUN, UnitReady()))
+    (command,) = runner.start(send_scsi(A, LUN, UnitReady()))
     for _ in range(ATTEMPTS - 1):
-        runner.answer(question, ATTENTION)
-        (question,) = runner.questions()
-    runner.answer(question, ATTENTION)
+        runner.complete(command, ATTENTION)
+        (command,) = runner.submitted()
+    runner.complete(command, ATTENTION)
     assert runner.results == [(ATTENTION,)]
 
 
-def test_a_busy_array_is_given_a_pause() -> None:
-    """BUSY: ask again, a little later."""
+def test_busy_is_retried_after_delay() -> None:
     runner = Runner()
-    (question,) = runner.start(send_scsi(A, LUN, UnitReady()))
-    runner.answer(question, BUSY)
+    (command,) = runner.start(send_scsi(A, LUN, UnitReady()))
+    runner.complete(command, BUSY)
     assert runner.effects() == [SetTimer("step:one", Instant(runner.now + BUSY_PAUSE_US))]
     runner.procedures.timer(runner.now, "one")
-    (question,) = runner.questions()
-    runner.answer(question, GOOD)
+    (command,) = runner.submitted()
+    runner.complete(command, GOOD)
     assert runner.results == [(GOOD,)]
 
 
 @pytest.mark.parametrize("result", [UNKNOWN, Result(Status.RESERVATION_CONFLICT)], ids=lambda r: r.status.name)
-def test_unknown_and_conflict_are_answers_not_reasons_to_repeat(result: Result) -> None:
-    """UNKNOWN may have been executed: whoever asked must read again, not send again."""
+def test_unknown_and_conflict_are_not_retried(result: Result) -> None:
+    """After UNKNOWN the command may have executed, so the caller must read the state instead."""
     runner = Runner()
-    (question,) = runner.start(send_scsi(A, LUN, UnitReady()))
-    runner.answer(question, result)
+    (command,) = runner.start(send_scsi(A, LUN, UnitReady()))
+    runner.complete(command, result)
     assert runner.results == [(result,)]
-    assert runner.questions() == []
+    assert runner.submitted() == []
 
 
-def test_any_path_will_do_for_looking() -> None:
-    """send_on_any_path: on the first path that answers; all UNKNOWN when none does."""
-    for answers, expected in (((UNKNOWN, GOOD), GOOD), ((UNKNOWN, UNKNOWN), UNKNOWN)):
+def test_send_on_any_path_tries_paths_in_order() -> None:
+    for results, expected in (((UNKNOWN, GOOD), GOOD), ((UNKNOWN, UNKNOWN), UNKNOWN)):
         runner = Runner()
-        (question,) = runner.start(send_on_any_path(lambda: (A, B), LUN, UnitReady()))
-        assert question.path == A
-        runner.answer(question, answers[0])
-        (question,) = runner.questions()
-        assert question.path == B
-        runner.answer(question, answers[1])
+        (command,) = runner.start(send_on_any_path(lambda: (A, B), LUN, UnitReady()))
+        assert command.path == A
+        runner.complete(command, results[0])
+        (command,) = runner.submitted()
+        assert command.path == B
+        runner.complete(command, results[1])
         assert runner.results == [(expected,)]
     nowhere = Runner()
     assert nowhere.start(send_on_any_path(lambda: (), LUN, UnitReady())) == []
     assert nowhere.results == [(UNKNOWN,)]
 
 
-def test_what_was_cancelled_never_goes_on() -> None:
-    """Answers to a cancelled procedure are ignored, also when another of its name is under way."""
+def test_result_for_cancelled_procedure_does_not_reach_its_successor() -> None:
     runner = Runner()
     (old,) = runner.start(send_scsi(A, LUN, UnitReady()))
     runner.procedures.cancel("one")
     assert runner.effects() == [CancelTimer("step:one")]
     (new,) = runner.start(send_scsi(B, LUN, UnitReady()))
-    runner.answer(old, GOOD)
+    runner.complete(old, GOOD)
     assert runner.results == []
-    runner.answer(new, UNKNOWN)
+    runner.complete(new, UNKNOWN)
     assert runner.results == [(UNKNOWN,)]
 
 
-def test_a_timer_does_not_stand_in_for_an_answer() -> None:
-    """A pause that is over says nothing while a question is open."""
+def test_timer_does_not_resume_procedure_with_outstanding_command() -> None:
     runner = Runner()
     runner.start(send_scsi(A, LUN, UnitReady()))
     runner.procedures.timer(runner.now, "one")
@@ -145,8 +138,7 @@ def test_a_timer_does_not_stand_in_for_an_answer() -> None:
     assert runner.procedures.active("one")
 
 
-def test_a_procedure_may_start_the_next_when_it_ends() -> None:
-    """`done` runs after the procedure is over: one of its name may begin."""
+def test_done_callback_can_reuse_procedure_name() -> None:
     runner = Runner()
 
     def pauses(us: int) -> Steps[int]:
@@ -165,8 +157,7 @@ def test_a_procedure_may_start_the_next_when_it_ends() -> None:
     assert not runner.procedures.active("one")
 
 
-def test_one_of_a_name_at_a_time() -> None:
-    """Two hands on one disk is our own bug."""
+def test_starting_duplicate_name_raises() -> None:
     runner = Runner()
     runner.start(send_scsi(A, LUN, UnitReady()))
     with pytest.raises(AssertionError):

@@ -1,4 +1,4 @@
-"""Liveness: routes, silence, last wills, incarnations and echoes, as one node's ear takes them in."""
+"""Failure detection at one node: routes, missed heartbeats, connection loss, incarnations and echoes."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ TIMING = Timing.of(defaults("ws2012r2"))
 PLAIN = Heartbeat(PEER, StoreId(2), Incarnation(5), 1, True, 1, NO_NODE, False, 1, 1, True, False, ())
 
 
-class Ear:
-    """Heartbeats of node 1 in a cluster of three."""
+class Monitor:
+    """Node 1's heartbeat tracking in a cluster of three."""
 
     def __init__(self, *, connection_loss: bool = False) -> None:
         self.out = Outbox(ME)
@@ -30,7 +30,7 @@ class Ear:
         self._sequence = 0
 
     def hear(self, route: str = "A", **more: object) -> Peer | None:
-        """The next heartbeat of node 2."""
+        """Deliver the next heartbeat from node 2."""
         self._sequence += 1
         beat = replace(PLAIN, **{"sequence": self._sequence, **more})  # type: ignore[arg-type]
         return self.beats.receive(self.now, route, beat)
@@ -42,13 +42,12 @@ class Ear:
         return [effect.fact.kind for effect in self.out.take() if isinstance(effect, Record)]
 
     def due(self) -> None:
-        """The detection timer of node 2 fires."""
+        """Fire the detection timer for node 2."""
         self.beats.detection_due(self.now, PEER)
 
 
-def test_a_peer_is_unreachable_only_when_every_route_is_silent() -> None:
-    """Consensus: a node is unreachable only when all its routes are down."""
-    ear = Ear()
+def test_peer_is_unreachable_only_when_all_routes_are_silent() -> None:
+    ear = Monitor()
     ear.hear("A")
     ear.hear("B")
     ear.wait(TIMING.detection - 1)
@@ -65,9 +64,9 @@ def test_a_peer_is_unreachable_only_when_every_route_is_silent() -> None:
     assert FactKind.NODE_UNREACHABLE in ear.facts()
 
 
-def test_direct_heartbeats_alone_keep_a_peer_reachable() -> None:
-    """Consensus: killing one broker or both moves no VM."""
-    ear = Ear()
+def test_direct_heartbeats_keep_peer_reachable() -> None:
+    """Losing both brokers must not move any VM."""
+    ear = Monitor()
     ear.hear("A")
     for _ in range(30):
         ear.wait(TIMING.delay)
@@ -77,9 +76,8 @@ def test_direct_heartbeats_alone_keep_a_peer_reachable() -> None:
     assert ear.beats.take_lost() == []
 
 
-def test_silence_is_counted_from_the_last_heartbeat() -> None:
-    """The detection timer moves on with every heartbeat, and is never forgotten."""
-    ear = Ear()
+def test_detection_time_counts_from_last_heartbeat() -> None:
+    ear = Monitor()
     ear.hear()
     assert SetTimer(f"peer:{PEER}", Instant(ear.now + TIMING.detection)) in ear.out.take()
     ear.wait(TIMING.detection - 10)
@@ -90,9 +88,8 @@ def test_silence_is_counted_from_the_last_heartbeat() -> None:
     assert SetTimer(f"peer:{PEER}", Instant(ear.now + TIMING.detection - 10)) in ear.out.take()
 
 
-def test_a_quiet_bus_makes_both_sides_speak_directly() -> None:
-    """Consensus: when every bus is silent, nodes fall back to direct heartbeats."""
-    ear = Ear()
+def test_bus_silence_in_either_direction_enables_direct_heartbeats() -> None:
+    ear = Monitor()
     echo = (Heard(ME, Incarnation(7), 1, True),)
     ear.hear(hears=echo)
     assert ear.beats.wants_direct(ear.now) == [OTHER]
@@ -101,12 +98,12 @@ def test_a_quiet_bus_makes_both_sides_speak_directly() -> None:
     ear.hear(hears=echo)
     assert ear.beats.wants_direct(ear.now) == [OTHER]
     ear.hear(hears=(Heard(ME, Incarnation(7), 1, False),))
-    assert ear.beats.wants_direct(ear.now) == [PEER, OTHER], "it does not hear us on a bus"
+    assert ear.beats.wants_direct(ear.now) == [PEER, OTHER], "the peer gets none of our heartbeats on a bus"
 
 
-def test_two_nodes_that_hear_each_other_on_a_bus_again_stop_speaking_directly() -> None:
-    """A direct heartbeat alone asks for none in return: two nodes would never stop answering each other."""
-    ear = Ear()
+def test_direct_heartbeats_stop_when_bus_recovers() -> None:
+    """If a direct heartbeat triggered a direct one in return, the exchange would never end."""
+    ear = Monitor()
     ear.hear("A")
     ear.wait(TIMING.detection - 1)
     ear.hear(DIRECT)
@@ -119,17 +116,16 @@ def test_two_nodes_that_hear_each_other_on_a_bus_again_stop_speaking_directly() 
     assert PEER not in ear.beats.wants_direct(ear.now)
 
 
-def test_an_older_life_is_not_listened_to() -> None:
-    """A late heartbeat of a killed process says nothing of the one that runs."""
-    ear = Ear()
+def test_heartbeat_from_older_incarnation_is_ignored() -> None:
+    ear = Monitor()
     ear.hear(incarnation=Incarnation(5))
     assert ear.hear(incarnation=Incarnation(4)) is None
     assert ear.beats.peers[PEER].incarnation == 5
 
 
-def test_a_new_life_is_a_loss_of_the_old_one() -> None:
-    """A node that restarted within the detection time has lost its VMs all the same."""
-    ear = Ear()
+def test_new_incarnation_reports_old_one_as_lost() -> None:
+    """A node that restarts within the detection time has still lost its VMs."""
+    ear = Monitor()
     ear.hear(incarnation=Incarnation(5))
     peer = ear.hear(incarnation=Incarnation(6), sequence=1)
     assert peer is not None
@@ -137,9 +133,8 @@ def test_a_new_life_is_a_loss_of_the_old_one() -> None:
     assert ear.beats.reachable(PEER)
 
 
-def test_late_and_doubled_heartbeats_say_nothing_new() -> None:
-    """The newest sequence counts; an older one only shows that the route works."""
-    ear = Ear()
+def test_late_or_duplicate_heartbeat_only_refreshes_route() -> None:
+    ear = Monitor()
     ear.hear(sequence=10, term=4)
     assert ear.hear(sequence=10, term=9) is None
     assert ear.hear("B", sequence=9, term=9) is None
@@ -149,17 +144,15 @@ def test_late_and_doubled_heartbeats_say_nothing_new() -> None:
     assert set(peer.routes) == {"A", "B"}
 
 
-def test_strangers_are_not_peers() -> None:
-    """A heartbeat of a node that is not of this cluster, or of ourselves, changes nothing."""
-    ear = Ear()
+def test_own_and_foreign_heartbeats_are_ignored() -> None:
+    ear = Monitor()
     for node in (ME, NodeId(9)):
         assert ear.hear(node=node) is None
     assert ear.out.take() == []
 
 
-def test_a_will_and_a_refused_probe_together_are_a_loss_at_once() -> None:
-    """Consensus: optional connection-loss detection; either alone means nothing."""
-    ear = Ear(connection_loss=True)
+def test_last_will_and_refused_probe_mark_peer_lost_immediately() -> None:
+    ear = Monitor(connection_loss=True)
     ear.hear()
     ear.out.take()
     ear.beats.on_last_will(PEER, Incarnation(5))
@@ -170,9 +163,9 @@ def test_a_will_and_a_refused_probe_together_are_a_loss_at_once() -> None:
     assert ear.beats.take_lost() == [PEER]
 
 
-def test_the_will_of_an_older_life_is_not_acted_on() -> None:
-    """A broker may publish a will late; the new process must not suffer for it."""
-    ear = Ear(connection_loss=True)
+def test_last_will_of_older_incarnation_is_ignored() -> None:
+    """A broker may publish a last will after the node has restarted."""
+    ear = Monitor(connection_loss=True)
     ear.hear()
     ear.out.take()
     ear.beats.on_last_will(PEER, Incarnation(4))
@@ -181,18 +174,16 @@ def test_the_will_of_an_older_life_is_not_acted_on() -> None:
     assert ear.beats.reachable(PEER)
 
 
-def test_without_connection_loss_detection_a_will_means_nothing() -> None:
-    """Off in the Windows profiles."""
-    ear = Ear()
+def test_last_will_is_ignored_without_connection_loss_detection() -> None:
+    ear = Monitor()
     ear.hear()
     ear.out.take()
     ear.beats.on_last_will(PEER, Incarnation(5))
     assert ear.out.take() == []
 
 
-def test_only_an_echo_of_this_very_life_counts() -> None:
-    """What a peer heard of our process before the restart is no evidence for the leases of this one."""
-    ear = Ear()
+def test_echo_of_previous_incarnation_is_ignored() -> None:
+    ear = Monitor()
     sequence = ear.beats.next_sequence(ear.now)
     ear.hear(hears=(Heard(ME, Incarnation(6), 99, True),))
     assert ear.beats.peers[PEER].echo == 0
@@ -202,9 +193,8 @@ def test_only_an_echo_of_this_very_life_counts() -> None:
 
 
 @pytest.mark.parametrize("count", [1, 100, 5000])
-def test_what_is_remembered_of_our_own_heartbeats_is_bounded(count: int) -> None:
-    """House style: limits on everything; older ones than any lease are forgotten."""
-    ear = Ear()
+def test_send_time_history_is_bounded(count: int) -> None:
+    ear = Monitor()
     first = ear.beats.next_sequence(ear.now)
     for _ in range(count):
         ear.beats.next_sequence(ear.now)
@@ -212,18 +202,17 @@ def test_what_is_remembered_of_our_own_heartbeats_is_bounded(count: int) -> None
     assert ear.beats.sent_at(ear.beats.sequence) == ear.now
 
 
-def test_a_peer_that_left_politely_is_not_waited_for() -> None:
-    """Failure table: cluster service stopped politely, no detection delay."""
-    ear = Ear()
+def test_graceful_exit_skips_detection_time() -> None:
+    ear = Monitor()
     ear.hear()
     ear.beats.left(PEER)
     assert not ear.beats.reachable(PEER)
     ear.hear()
-    assert ear.beats.reachable(PEER), "when it speaks again it is there again"
+    assert ear.beats.reachable(PEER), "a new heartbeat makes it reachable again"
 
 
-def test_a_leaders_word_keeps_a_peer_reachable_while_it_is_news() -> None:
-    """It makes nobody reachable whom we have not heard, and a heartbeat that is told of twice counts once."""
+def test_only_new_relayed_heartbeats_keep_known_peer_reachable() -> None:
+    """Relaying never makes an unknown peer reachable, and a repeated sequence number does not count."""
     large = heartbeats_for(ME, Incarnation(7), tuple(map(NodeId, range(1, 65))), TIMING, False, Outbox(ME))
     large.receive(Instant(0), "A", replace(PLAIN, node=OTHER))
     last = 30
@@ -237,8 +226,7 @@ def test_a_leaders_word_keeps_a_peer_reachable_while_it_is_news() -> None:
     assert large.peers[OTHER].echo == 0
 
 
-def test_in_a_small_cluster_everybody_hears_every_heartbeat() -> None:
-    """The cost is low there, and all is known one heartbeat sooner."""
-    ear = Ear()
+def test_small_cluster_broadcasts_every_heartbeat() -> None:
+    ear = Monitor()
     ear.hear()
     assert {ear.beats.audience(Instant(beat * TIMING.delay), PEER) for beat in range(6)} == {NO_NODE}

@@ -1,4 +1,4 @@
-"""Challenge and defence of the disk witness against the real array: holders, challengers, lost answers, crashes."""
+"""Disk witness arbitration against the real array core, including lost responses and crashes."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ ENOUGH = 40
 def taker(
     bench: Bench, node: int, generation: int, *paths: str, needed: Sequence[bool] = (True,)
 ) -> Life[ArbitrationResult]:
-    """A node that wants to hold the witness. `needed`: what it answers when asked so, in turn; the last one stays."""
+    """Start acquiring the witness. `needed` gives successive results of that callback; the last one repeats."""
     up = these(*(paths or ("A",)))
-    answers = list(needed)
+    results = list(needed)
 
     def still() -> bool:
-        return answers.pop(0) if len(answers) > 1 else answers[0]
+        return results.pop(0) if len(results) > 1 else results[0]
 
     def outcome() -> Steps[ArbitrationResult]:
         held, registered = yield from hold(outbox(node), up, LUN, key(generation, node), CHALLENGE_US, still)
@@ -42,24 +42,23 @@ def taker(
 
 
 def defender(bench: Bench, node: int, generation: int) -> Life[tuple[ArbitrationResult, Instant]]:
-    """A holder that looks after its reservation."""
+    """Start one defence of the witness."""
     return Life(bench, node, defend(outbox(node), these("A"), these("A"), LUN, key(generation, node)))
 
 
 def held(bench: Bench, node: int, generation: int) -> None:
-    """The node holds the witness."""
+    """Make the node the owner of the witness."""
     assert taker(bench, node, generation).run() is ArbitrationResult.YES
 
 
 def until_challenge(challenger: Life[ArbitrationResult]) -> None:
-    """Go on until the challenger has to wait for the owner's defence."""
+    """Run the challenger until it waits for the owner's defence."""
     while not challenger.waited:
         assert challenger.step()
 
 
 @pytest.mark.conforms("disk-arbitration")
-def test_a_witness_nobody_holds_is_taken_at_once() -> None:
-    """Arbitration without a rival needs no wait."""
+def test_unused_witness_is_acquired_without_waiting() -> None:
     bench = Bench()
     first = taker(bench, 1, 1)
     assert first.run() is ArbitrationResult.YES
@@ -68,8 +67,7 @@ def test_a_witness_nobody_holds_is_taken_at_once() -> None:
 
 
 @pytest.mark.conforms("disk-arbitration")
-def test_a_living_owner_defends_and_the_challenger_is_refused() -> None:
-    """Consensus: the owner renews; losing is status 170."""
+def test_live_owner_defends_against_challenger() -> None:
     bench = Bench()
     held(bench, 1, 1)
     challenger = taker(bench, 2, 2)
@@ -82,8 +80,7 @@ def test_a_living_owner_defends_and_the_challenger_is_refused() -> None:
 
 
 @pytest.mark.conforms("disk-arbitration")
-def test_an_owner_that_does_not_defend_is_preempted_after_the_wait() -> None:
-    """Consensus: a challenger preempts only if the owner did not renew meanwhile."""
+def test_owner_that_does_not_defend_is_preempted_after_delay() -> None:
     bench = Bench()
     held(bench, 1, 1)
     challenger = taker(bench, 2, 2)
@@ -94,9 +91,9 @@ def test_an_owner_that_does_not_defend_is_preempted_after_the_wait() -> None:
     assert defender(bench, 1, 1).run()[0] is ArbitrationResult.NO
 
 
-@pytest.mark.parametrize("needed", [[False], [True, False]], ids=["before the challenge", "in its wait"])
-def test_a_candidate_that_hears_a_leader_challenges_nobody(needed: list[bool]) -> None:
-    """Consensus: the vote of the witness is for candidates; its owner keeps it although it did not defend."""
+@pytest.mark.parametrize("needed", [[False], [True, False]], ids=["before the challenge", "during the wait"])
+def test_challenge_is_abandoned_when_witness_is_no_longer_needed(needed: list[bool]) -> None:
+    """The owner keeps the witness even though it did not defend it."""
     bench = Bench()
     held(bench, 1, 1)
     challenger = taker(bench, 2, 2, needed=needed)
@@ -108,8 +105,8 @@ def test_a_candidate_that_hears_a_leader_challenges_nobody(needed: list[bool]) -
 
 
 @pytest.mark.conforms("disk-arbitration")
-def test_of_two_challengers_one_wins() -> None:
-    """PREEMPT names the key it was challenging: for the second challenger that key is gone."""
+def test_only_one_of_two_challengers_wins() -> None:
+    """PREEMPT names the challenged key, which no longer exists when the second challenger sends it."""
     bench = Bench()
     held(bench, 1, 1)
     first, second = taker(bench, 2, 2), taker(bench, 3, 2)
@@ -120,8 +117,8 @@ def test_of_two_challengers_one_wins() -> None:
     assert registrations(bench) == {("b", "A", key(2, 2).encode())}
 
 
-def test_an_own_older_key_is_replaced_without_a_challenge() -> None:
-    """A node need not wait for itself: its older hold was on a path that no longer answers."""
+def test_own_old_key_is_preempted_without_challenge() -> None:
+    """The old key is registered on a path that has failed."""
     bench = Bench()
     assert taker(bench, 1, 1, "A").run() is ArbitrationResult.YES
     again = taker(bench, 1, 2, "B")
@@ -132,8 +129,7 @@ def test_an_own_older_key_is_replaced_without_a_challenge() -> None:
 
 @pytest.mark.parametrize("owned", [False, True])
 @pytest.mark.parametrize("fate", [Wire.LOST, Wire.ANSWER_LOST])
-def test_one_answer_lost_at_any_step_never_makes_a_false_holder(owned: bool, fate: Wire) -> None:
-    """UNKNOWN is resolved by reading again: YES is said only by the one whom the array calls the holder."""
+def test_lost_response_at_any_step_never_gives_false_ownership(owned: bool, fate: Wire) -> None:
     for lost in range(ENOUGH):
         bench = Bench()
         if owned:
@@ -148,11 +144,10 @@ def test_one_answer_lost_at_any_step_never_makes_a_false_holder(owned: bool, fat
         if challenger.asked <= lost:
             assert outcome is ArbitrationResult.YES
             return
-    pytest.fail("arbitration asks more questions than this test looks at")
+    pytest.fail("arbitration has more steps than this test covers")
 
 
-def test_a_challenger_that_crashes_at_any_step_takes_nothing_from_a_living_owner() -> None:
-    """What a crashed challenger left registered is removed by the next defence."""
+def test_defence_cleans_up_after_challenger_crash_at_any_step() -> None:
     for crash in range(ENOUGH):
         bench = Bench()
         held(bench, 1, 1)
@@ -164,11 +159,10 @@ def test_a_challenger_that_crashes_at_any_step_takes_nothing_from_a_living_owner
         assert registrations(bench) == {("a", "A", key(1, 1).encode())}
         if crashed.waited:
             return
-    pytest.fail("arbitration has more steps than this test looks at")
+    pytest.fail("arbitration has more steps than this test covers")
 
 
-def test_a_defence_without_an_answer_proves_nothing() -> None:
-    """UNKNOWN is neither a lost witness nor a renewed lease."""
+def test_defence_without_response_neither_loses_nor_renews_witness() -> None:
     bench = Bench()
     held(bench, 1, 1)
     deaf = defender(bench, 1, 1)
@@ -176,8 +170,8 @@ def test_a_defence_without_an_answer_proves_nothing() -> None:
     assert deaf.run()[0] is ArbitrationResult.NO_PATH
 
 
-def test_a_defence_that_could_not_remove_a_challenger_proves_nothing() -> None:
-    """A challenger that stays registered may preempt at the end of its wait: the lease must not be renewed."""
+def test_defence_fails_if_challenger_cannot_be_removed() -> None:
+    """A challenger that stays registered can preempt after its wait, so the lease must not be renewed."""
     bench = Bench()
     held(bench, 1, 1)
     until_challenge(taker(bench, 2, 2))
@@ -186,8 +180,7 @@ def test_a_defence_that_could_not_remove_a_challenger_proves_nothing() -> None:
     assert weak.run()[0] is ArbitrationResult.NO_PATH
 
 
-def test_a_blank_witness_reads_as_one_that_was_never_used() -> None:
-    """A new witness LUN is all zeroes: no term, no vote, no image."""
+def test_blank_lun_reads_as_unused_witness() -> None:
     bench = Bench()
     held(bench, 1, 1)
     reader: Life[Content | None] = Life(bench, 1, read(these("A"), LUN))
@@ -197,8 +190,7 @@ def test_a_blank_witness_reads_as_one_that_was_never_used() -> None:
     assert (content.header.epoch, content.header.term) == (0, 0)
 
 
-def test_what_is_not_a_witness_is_not_read_as_one() -> None:
-    """A header that does not carry its checksum is nobody's vote."""
+def test_corrupt_header_is_rejected() -> None:
     bench = Bench()
     held(bench, 1, 1)
     bench.media[LUN][0:4] = b"junk"
@@ -208,8 +200,8 @@ def test_what_is_not_a_witness_is_not_read_as_one() -> None:
     assert reader.result is None
 
 
-def test_a_write_without_an_answer_is_not_repeated() -> None:
-    """It may be stuck on its path and arrive later: the caller holds the witness anew, under another key."""
+def test_write_without_response_is_not_retried() -> None:
+    """The write could still arrive later, so the caller must reacquire the witness with a new key."""
     bench = Bench()
     held(bench, 1, 1)
     writer: Life[Status] = Life(bench, 1, write(these("A", "B"), LUN, 0, bytes(BLOCK_BYTES)))
@@ -218,8 +210,7 @@ def test_a_write_without_an_answer_is_not_repeated() -> None:
     assert len(writer.commands) == 1
 
 
-def test_a_former_holder_cannot_write_the_witness() -> None:
-    """The vote of a frozen holder, written late, meets RESERVATION CONFLICT."""
+def test_former_owner_gets_reservation_conflict_on_write() -> None:
     bench = Bench()
     held(bench, 1, 1)
     assert taker(bench, 2, 2).run() is ArbitrationResult.YES
@@ -227,8 +218,8 @@ def test_a_former_holder_cannot_write_the_witness() -> None:
     assert writer.run() is Status.RESERVATION_CONFLICT
 
 
-def test_no_two_holds_have_the_same_key_whatever_life_and_term_they_are_of() -> None:
-    """Decision 0006: a write that an older hold left stuck on a path meets a registration that is gone."""
+def test_every_acquisition_uses_unique_key_across_incarnations() -> None:
+    """The array must reject delayed writes from an earlier acquisition (decision 0006)."""
     definition = Plan(nodes=2, vms=1).definition()
     saved = founded(definition, NodeId(1))
     keys = []

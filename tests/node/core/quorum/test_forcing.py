@@ -1,4 +1,4 @@
-"""Forced and prevented quorum at one node's core: epochs, who leads, who yields, what is thrown away."""
+"""Forced and prevented quorum in one node core: force epochs, yielding, and discarding a diverged log."""
 
 from __future__ import annotations
 
@@ -37,16 +37,15 @@ from tests.node.core.raft.test_replication import Side, talk, voters
 
 NODES = st.integers(1, MAX_NODES).map(NodeId)
 EPOCH = next_epoch(0, NodeId(3))
-"""Node 3 was forced."""
+"""The epoch in which node 3 was forced."""
 TERM = first_term(EPOCH)
 
 
-# epochs
+# Force epochs
 
 
 @given(st.lists(NODES, min_size=1, max_size=20), NODES)
-def test_whoever_is_forced_next_outranks_all_it_knows_of(history: list[NodeId], last: NodeId) -> None:
-    """An epoch is above the one it was forced under, in terms and in generations, however many came before."""
+def test_new_epoch_exceeds_earlier_terms_and_fencing_tokens(history: list[NodeId], last: NodeId) -> None:
     epoch = 0
     for node in history:
         epoch = next_epoch(epoch, node)
@@ -58,23 +57,21 @@ def test_whoever_is_forced_next_outranks_all_it_knows_of(history: list[NodeId], 
 
 
 @given(st.integers(0, MAX_ROUND - 1), NODES, NODES, NODES)
-def test_two_nodes_that_are_forced_apart_never_begin_the_same_epoch(round_: int, by: int, one: int, two: int) -> None:
-    """Epochs of two nodes differ, and one outranks the other, although neither knew of it."""
+def test_independently_forced_nodes_get_distinct_ordered_epochs(round_: int, by: int, one: int, two: int) -> None:
     known = round_ << 6 | by - 1
     first, second = next_epoch(known, NodeId(one)), next_epoch(known, NodeId(two))
     assert (first == second) == (one == two)
     assert (first < second) == (one < two)
 
 
-def test_generations_of_every_epoch_fit_into_a_reservation_key() -> None:
-    """A key has 32 bits for the generation: the last epoch there can be leaves room for its assignments."""
+def test_fencing_tokens_of_last_epoch_fit_in_32_bits() -> None:
+    """A reservation key has 32 bits for the token."""
     last = next_epoch(MAX_ROUND - 1 << 6, NodeId(MAX_NODES))
     assert round_of(last) == MAX_ROUND
     assert first_generation(last) + 2**GENERATION_BITS - 1 == 2**32 - 1
 
 
-def test_a_tag_is_shown_as_epoch_term_and_index() -> None:
-    """What people see in place of a Paxos tag, and of a term."""
+def test_tag_is_formatted_as_epoch_term_index() -> None:
     assert format_tag(7, 276) == "0:7:276"
     assert format_tag(TERM + 1, 9) == "1.3:2:9"
     assert (format_term(7), format_term(TERM), format_epoch(EPOCH)) == ("7", "1 of epoch 1.3", "1.3")
@@ -82,11 +79,10 @@ def test_a_tag_is_shown_as_epoch_term_and_index() -> None:
     assert line.endswith("(term=1.3:1)")
 
 
-# a forced start
+# Forced start
 
 
-def test_a_forced_node_leads_by_itself_with_its_epoch_on_the_disk_first() -> None:
-    """Votes are ignored: it leads at once and commits alone; nothing leaves before the epoch is durable."""
+def test_forced_node_saves_epoch_then_leads_and_commits_alone() -> None:
     desk = Desk(cluster(5), 2, start=Start.FORCED)
     state = desk.core.state
     assert state.leads
@@ -96,15 +92,14 @@ def test_a_forced_node_leads_by_itself_with_its_epoch_on_the_disk_first() -> Non
     assert isinstance(desk.saved.entries[1].command, ForceQuorum)
     assert [voter.node for voter in state.log.configuration.voters] == [2]
     assert state.commit == state.log.last_index
-    assert desk.facts(FactKind.QUORUM_FORCED) == ["an administrator started node 2 with forced quorum"]
+    assert desk.facts(FactKind.QUORUM_FORCED) == ["an operator started HyperV-2 with forced quorum"]
     view = desk.core.view(desk.now)
     assert view.forced
     assert [row.id for row in view.nodes if row.needs_prevent_quorum] == [1, 3, 4, 5]
     assert all(group.generation > first_generation(epoch) or group.owner != 2 for group in view.groups)
 
 
-def test_what_the_forced_node_had_not_known_to_be_committed_is_the_clusters_now() -> None:
-    """The database of the forced node is authoritative, with the tail of its log."""
+def test_forced_node_commits_its_uncommitted_entries() -> None:
     definition = cluster()
     tail = (Entry(2, 4, Noop()), Entry(3, 4, Noop()))
     saved = replace(founded(definition, NodeId(3)), term=4, entries=tail)
@@ -113,8 +108,8 @@ def test_what_the_forced_node_had_not_known_to_be_committed_is_the_clusters_now(
     assert desk.saved.entries[:2] == tail
 
 
-def test_a_forced_node_that_starts_again_is_not_forced_again() -> None:
-    """One administrator's word, one epoch: the next life leads its next term, for the one vote there is is its own."""
+def test_forced_node_restarts_normally_in_same_epoch() -> None:
+    """As the only voter, it then wins a regular election."""
     lasting = [Start.NORMAL, Start.NORMAL, Start.PREVENTED, Start.IGNORING]
     assert [how.after(joined=False) for how in Start] == lasting
     assert [how.after(joined=True) for how in Start] == [Start.NORMAL] * 4
@@ -127,23 +122,21 @@ def test_a_forced_node_that_starts_again_is_not_forced_again() -> None:
     assert desk.core.state.term == TERM + 1
 
 
-def test_a_node_without_a_database_cannot_be_forced() -> None:
-    """Bad input: the reason and the way out are told, and the core starts as if nobody had asked."""
+def test_forcing_is_refused_without_database_or_after_last_epoch() -> None:
     empty = wiped(StoreId(9), Incarnation(5))
     why = refusal(NodeId(1), empty)
     assert why is not None
-    assert "its disk is empty" in why
+    assert "its store is empty" in why
     assert "without --force-quorum" in why
     desk = Desk(cluster(), 1, empty, start=Start.FORCED)
     assert not desk.core.state.leads
     assert desk.core.state.term == 0
     last = replace(founded(cluster(), NodeId(1)), term=first_term(next_epoch(MAX_ROUND - 1 << 6, NodeId(1))))
     assert refusal(NodeId(1), founded(cluster(), NodeId(1))) is None
-    assert f"was forced {MAX_ROUND} times" in (refusal(NodeId(1), last) or "")
+    assert f"maximum of {MAX_ROUND} times" in (refusal(NodeId(1), last) or "")
 
 
-def test_the_database_of_a_forced_cluster_has_nobody_up_and_generations_above_all_others() -> None:
-    """Members join anew; a group that is assigned next outranks what another side may still hand out."""
+def test_force_quorum_marks_nodes_down_and_raises_fencing_tokens() -> None:
     definition = cluster(2, vms=1)
     database = Database.created(definition)
     group = database.groups["D1"]
@@ -152,7 +145,7 @@ def test_the_database_of_a_forced_cluster_has_nobody_up_and_generations_above_al
     assert raised.generation == first_generation(EPOCH) > group.generation
     assert (raised.state, raised.waiting) == (GroupState.OFFLINE, True)
     assert not any(member.up for member in database.members.values())
-    assert not database.apply(AssignGroup("D1", Generation(0), NodeId(1), "", (), "", 0, 0)), "it saw an older one"
+    assert not database.apply(AssignGroup("D1", Generation(0), NodeId(1), "", (), "", 0, 0)), "stale token"
     again = Database.decode(database.encode())
     assert (again.epoch, again.forced) == (EPOCH, True)
     assert again.apply(EndForced("enough"))
@@ -160,11 +153,11 @@ def test_the_database_of_a_forced_cluster_has_nobody_up_and_generations_above_al
     assert (again.epoch, again.forced) == (EPOCH, False)
 
 
-# who yields
+# Yielding to a forced partition
 
 
 def member(profile: str, start: Start = Start.NORMAL) -> Desk:
-    """A leader of three nodes that is a member, in a version of the product."""
+    """Return the leader of three nodes, already a member, with the given Windows Server profile."""
     definition = replace(cluster(), properties=defaults(profile))
     desk = Desk(definition, 1, start=start)
     term = desk.lead(2, 3)
@@ -179,8 +172,8 @@ def member(profile: str, start: Start = Start.NORMAL) -> Desk:
 
 @pytest.mark.parametrize("profile", PROFILES)
 @pytest.mark.conforms("force-quorum", "oracle-15")
-def test_a_side_with_quorum_yields_to_a_forced_one_from_2012_r2_on(profile: str) -> None:
-    """Oracle 15: event 5396, the service stops and starts again, and the epoch is on its disk; before, it goes on."""
+def test_majority_yields_to_forced_partition_since_2012_r2(profile: str) -> None:
+    """The service logs event 5396, saves the epoch and restarts. Earlier versions keep running."""
     desk = member(profile)
     steps_down = profile not in ("ws2008r2", "ws2012")
     desk.hear(3, leader=3, term=TERM)
@@ -193,32 +186,29 @@ def test_a_side_with_quorum_yields_to_a_forced_one_from_2012_r2_on(profile: str)
         assert epoch_of(desk.saved.term) == EPOCH
 
 
-def test_a_call_of_a_forced_side_is_not_answered_by_the_life_that_yields() -> None:
-    """What a service believes under its older epoch is worth nothing: it ends before it says another word."""
+def test_yielding_node_restarts_without_replying() -> None:
     desk = member("ws2012r2")
     desk.receive(3, AppendEntries(TERM, 1, 1, 1, (), 7))
     assert desk.sent(AppendReply) == []
     assert isinstance(desk.effects[-1], RestartService)
 
 
-def test_a_life_of_another_side_is_not_taken_in_for_what_its_next_life_has() -> None:
-    """A forced leader hears the old life of a node last, and then that the new one has all of the log."""
+def test_forced_leader_does_not_admit_old_incarnation_on_reply_from_new_one() -> None:
     desk = Desk(cluster(), 1, start=Start.FORCED)
     epoch = epoch_of(desk.core.state.term)
 
-    def hears_all(life: int, term: int) -> bool:
+    def is_admitted(incarnation: int, term: int) -> bool:
         heard = (Heard(desk.node, desk.core.incarnation, desk.core.beats.sequence, True),)
-        desk.hear(2, leader=1, term=term, hears=heard, incarnation=Incarnation(life))
+        desk.hear(2, leader=1, term=term, hears=heard, incarnation=Incarnation(incarnation))
         desk.receive(2, AppendReply(desk.core.state.term, True, desk.core.state.log.last_index, 1))
         member = desk.core.replica.database.members[NodeId(2)]
-        return member.up and member.incarnation == life
+        return member.up and member.incarnation == incarnation
 
-    assert not hears_all(life=3, term=1)
-    assert hears_all(life=4, term=first_term(epoch))
+    assert not is_admitted(incarnation=3, term=1)
+    assert is_admitted(incarnation=4, term=first_term(epoch))
 
 
-def test_before_2012_r2_a_node_without_quorum_joins_the_forced_side() -> None:
-    """Only a side with quorum goes on; a node that looks for a cluster takes the side that was forced."""
+def test_node_without_quorum_joins_forced_partition_before_2012_r2() -> None:
     desk = Desk(replace(cluster(), properties=defaults("ws2008r2")))
     desk.hear(3, leader=3, term=TERM)
     assert isinstance(desk.effects[-1], RestartService)
@@ -226,8 +216,8 @@ def test_before_2012_r2_a_node_without_quorum_joins_the_forced_side() -> None:
     assert desk.facts(FactKind.QUORUM_YIELDED) == [], "it had no quorum to yield"
 
 
-def test_nobody_stands_in_an_epoch_of_which_it_has_nothing() -> None:
-    """Nodes that yielded must not elect each other by the votes of their old side: those are not the epoch's."""
+def test_node_does_not_campaign_in_epoch_without_its_entries() -> None:
+    """Nodes that yielded must not elect each other using their old configuration."""
     desk = Desk(cluster(), 1)
     desk.hear(3, leader=3, term=TERM)
     desk.restart()
@@ -238,11 +228,11 @@ def test_nobody_stands_in_an_epoch_of_which_it_has_nothing() -> None:
     assert not desk.core.state.may_campaign
 
 
-# what is thrown away
+# Discarding a diverged log
 
 
 def stale(entries: list[int], snapshot: tuple[int, int], term: int) -> Side:
-    """A follower that yielded to `term`: a snapshot at (index, term), and entries of these terms behind it."""
+    """Return a follower in `term` with a snapshot at (index, term), followed by entries of the given terms."""
     side = Side(1, [], voters(1, 2, 3), term)
     log = tuple(Entry(snapshot[0] + n, t, Noop()) for n, t in enumerate(entries, 1))
     saved = SavedState(
@@ -254,7 +244,7 @@ def stale(entries: list[int], snapshot: tuple[int, int], term: int) -> Side:
 
 
 def forced(terms: list[int]) -> Side:
-    """Node 3, forced with entries of these terms from index 2 on; it has an entry of its epoch."""
+    """Return node 3 as forced leader, with entries of `terms` from index 2 on and one entry in its epoch."""
     leader = Side(3, terms, voters(3), 1)
     leader.state.force(TERM)
     leader.replication.start()
@@ -266,18 +256,18 @@ def forced(terms: list[int]) -> Side:
 @pytest.mark.parametrize(
     ("entries", "snapshot", "whole"),
     [
-        ([1, 1], (1, 1), False),  # the same beginning, and less of it
-        ([2, 2, 2, 2], (1, 1), False),  # another log after the same beginning
-        ([], (3, 1), False),  # a snapshot that is part of the forced side's log
-        ([], (3, 2), True),  # one that is not, at an index that the forced side has as well
-        ([2, 2], (40, 2), True),  # one that lies far beyond the forced side's log
-        ([3, 3, 3], (2, 2), True),  # one that is not, with entries behind it that reach further than the forced side's
+        ([1, 1], (1, 1), False),  # a prefix of the leader's log
+        ([2, 2, 2, 2], (1, 1), False),  # diverges after a common snapshot
+        ([], (3, 1), False),  # a snapshot that matches the leader's log
+        ([], (3, 2), True),  # a diverged snapshot within the leader's log
+        ([2, 2], (40, 2), True),  # a snapshot far beyond the leader's log
+        ([3, 3, 3], (2, 2), True),  # a diverged snapshot, with entries beyond the leader's log
     ],
 )
-def test_a_follower_of_an_older_epoch_takes_over_the_forced_database(
+def test_follower_from_older_epoch_adopts_forced_database(
     entries: list[int], snapshot: tuple[int, int], whole: bool
 ) -> None:
-    """Its own log stays as far as it is proven to be the same; otherwise it is replaced, even where it is longer."""
+    """The follower keeps the part of its log that provably matches. The rest is replaced, even if longer."""
     leader, follower = forced([1, 1, 1]), stale(entries, snapshot, TERM)
     talk(leader, follower)
     assert bool(follower.installed) is whole
@@ -287,8 +277,7 @@ def test_a_follower_of_an_older_epoch_takes_over_the_forced_database(
     assert follower.state.commit <= 5
 
 
-def test_what_was_acknowledged_within_an_epoch_is_never_thrown_away() -> None:
-    """A late call of the forced leader reaches nothing that the follower already has of the epoch."""
+def test_late_messages_do_not_discard_entries_of_current_epoch() -> None:
     leader, follower = forced([1]), stale([], (3, 1), TERM)
     talk(leader, follower)
     last = follower.state.log.last_index
@@ -299,11 +288,10 @@ def test_what_was_acknowledged_within_an_epoch_is_never_thrown_away() -> None:
     assert follower.state.log.last_term == TERM
 
 
-# prevented quorum
+# Prevented quorum
 
 
-def test_a_node_with_prevented_quorum_helps_nobody_to_form_a_cluster() -> None:
-    """It neither stands nor votes before it has joined."""
+def test_prevented_node_neither_campaigns_nor_votes_before_joining() -> None:
     desk = Desk(cluster(), start=Start.PREVENTED)
     desk.awake()
     desk.hear(2, 3)
@@ -317,8 +305,7 @@ def test_a_node_with_prevented_quorum_helps_nobody_to_form_a_cluster() -> None:
     assert desk.core.next_start is Start.PREVENTED
 
 
-def test_a_node_with_prevented_quorum_that_has_joined_is_like_any_other() -> None:
-    """Once a leader has taken it in, its vote counts, and its next life starts normally."""
+def test_prevented_node_votes_and_restarts_normally_after_joining() -> None:
     desk = Desk(cluster(), start=Start.PREVENTED)
     definition = desk.definition
     database = Database.created(definition)

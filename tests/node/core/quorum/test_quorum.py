@@ -1,4 +1,4 @@
-"""Evidence of quorum at one node: the leader's lease, what followers rest on, and when VMs must stop."""
+"""The leader's lease and the quorum deadline in one node core."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from tests.node.core.desk import Desk, cluster
 
 
 def leader(nodes: int = 3) -> tuple[Desk, int]:
-    """Node 1 leads, elected by just enough others."""
+    """Return node 1, elected by a bare majority, and its term."""
     desk = Desk(cluster(nodes))
     return desk, desk.lead(*range(2, nodes // 2 + 2))
 
 
 def restarted(desk: Desk) -> bool:
-    """Whether the newest event ended this life of the service."""
+    """Return True if the last event restarted the service."""
     return any(isinstance(effect, RestartService) for effect in desk.effects)
 
 
-def test_a_lease_rests_on_echoes_of_a_majority() -> None:
-    """Dissertation 6.4.1: a leader may count on a voter only from the moment it sent what the voter answered."""
+def test_lease_requires_echoes_from_majority() -> None:
+    """Ongaro's dissertation, 6.4.1."""
     desk, term = leader(5)
     desk.fire("tick")
     desk.echo(2, term=term, leader=1)
@@ -32,8 +32,8 @@ def test_a_lease_rests_on_echoes_of_a_majority() -> None:
     assert desk.core.quorum.has_lease(desk.now)
 
 
-def test_a_leader_with_a_new_disk_is_no_part_of_the_majority_of_its_lease() -> None:
-    """A wiped node may be nominated and lead, but its vote went with its disk: two others must echo."""
+def test_wiped_leader_does_not_count_itself_towards_lease() -> None:
+    """A wiped node can be nominated and lead, but it lost its vote with its store."""
     desk, term = leader()
     desk.core.state.store = StoreId(4711)
     desk.fire("tick")
@@ -43,8 +43,7 @@ def test_a_leader_with_a_new_disk_is_no_part_of_the_majority_of_its_lease() -> N
     assert desk.core.quorum.has_lease(desk.now)
 
 
-def test_a_lease_ends_by_the_clock_alone() -> None:
-    """Counted from when the heartbeat was sent, not from when its echo came."""
+def test_lease_is_measured_from_heartbeat_send_time() -> None:
     desk, term = leader()
     desk.fire("tick")
     sent = desk.now
@@ -56,8 +55,7 @@ def test_a_lease_ends_by_the_clock_alone() -> None:
     assert not desk.core.quorum.has_lease(desk.now)
 
 
-def test_who_follows_another_or_is_in_another_term_is_no_evidence() -> None:
-    """An echo counts when its heartbeat names our term and us as leader."""
+def test_echo_with_other_term_or_leader_does_not_count() -> None:
     desk, term = leader()
     desk.fire("tick")
     desk.echo(2, term=term - 1, leader=1)
@@ -65,8 +63,7 @@ def test_who_follows_another_or_is_in_another_term_is_no_evidence() -> None:
     assert not desk.core.quorum.has_lease(desk.now)
 
 
-def test_the_echo_of_another_disk_is_no_evidence() -> None:
-    """A wiped voter has no vote: it promises nothing (Failure table)."""
+def test_echo_from_wiped_voter_does_not_count() -> None:
     desk, term = leader()
     desk.fire("tick")
     heard = Heard(desk.node, desk.core.incarnation, desk.core.beats.sequence, True)
@@ -74,8 +71,8 @@ def test_the_echo_of_another_disk_is_no_evidence() -> None:
     assert not desk.core.quorum.has_lease(desk.now)
 
 
-def test_a_leader_that_hands_over_has_no_lease_any_more() -> None:
-    """Whom it asked to stand overrides the promises its lease rests on."""
+def test_leadership_transfer_voids_lease() -> None:
+    """Voters do not reject the successor, so they no longer protect the lease."""
     desk, term = leader()
     desk.fire("tick")
     desk.echo(2, term=term, leader=1)
@@ -83,22 +80,20 @@ def test_a_leader_that_hands_over_has_no_lease_any_more() -> None:
     assert not desk.core.quorum.has_lease(desk.now)
 
 
-def test_a_leader_without_echoes_stops_saying_that_it_has_quorum() -> None:
-    """Consensus: leader heartbeats renew followers only while the leader's own evidence stands."""
+def test_leader_without_echoes_clears_quorum_flag() -> None:
     desk, _ = leader()
-    said: list[bool] = []
+    flags: list[bool] = []
     for _ in range(desk.timing.threshold + 2):
         effects = desk.fire("tick")
         if desk.core.leaving.ended:
             break
-        said += [effect.heartbeat.quorum for effect in effects if isinstance(effect, Publish)]
-    assert said[0]
-    assert not said[-1]
-    assert said == sorted(said, reverse=True)
+        flags += [effect.heartbeat.quorum for effect in effects if isinstance(effect, Publish)]
+    assert flags[0]
+    assert not flags[-1]
+    assert flags == sorted(flags, reverse=True)
 
 
-def test_a_leader_alone_ends_its_service_in_time() -> None:
-    """Consensus, losing quorum: event 1177, all VMs are turned off, the service restarts."""
+def test_isolated_leader_restarts_service_by_deadline() -> None:
     desk, _ = leader()
     elected = desk.now
     while not restarted(desk):
@@ -106,11 +101,10 @@ def test_a_leader_alone_ends_its_service_in_time() -> None:
         assert desk.now - elected <= desk.timing.detection + (GRACE_DELAYS + 1) * desk.timing.delay
     assert desk.core.view(desk.now).service is ServiceState.STOPPED
     assert desk.effects[-1] == next(effect for effect in desk.effects if isinstance(effect, RestartService))
-    assert desk.core.handle(desk.now, Started()) == (), "what has ended handles nothing more"
+    assert desk.core.handle(desk.now, Started()) == (), "an ended core must ignore events"
 
 
-def test_a_follower_rests_on_a_leader_that_says_so() -> None:
-    """A heartbeat of a leader without evidence of its own renews nothing."""
+def test_follower_loses_quorum_if_leader_clears_quorum_flag() -> None:
     desk = Desk(cluster())
     desk.awake()
     desk.hear(2, leader=2)
@@ -125,8 +119,7 @@ def test_a_follower_rests_on_a_leader_that_says_so() -> None:
     assert desk.facts(FactKind.QUORUM_LOST)
 
 
-def test_a_follower_that_hears_its_leader_stays() -> None:
-    """No quorum is lost while the leader speaks, however long."""
+def test_follower_keeps_quorum_while_leader_sends_heartbeats() -> None:
     desk = Desk(cluster())
     desk.awake()
     for _ in range(60):
@@ -135,8 +128,7 @@ def test_a_follower_that_hears_its_leader_stays() -> None:
         assert not restarted(desk)
 
 
-def test_a_joining_node_has_no_quorum_to_lose() -> None:
-    """A node that never heard a leader waits; it does not restart again and again."""
+def test_joining_node_waits_without_restarting() -> None:
     desk = Desk(cluster())
     for _ in range(60):
         desk.fire("tick")

@@ -1,4 +1,4 @@
-"""The bytes of a disk witness: torn writes, rotten blocks, records of an older image, read through a real array."""
+"""The disk witness format under torn writes, corruption and stale records, accessed through the real array core."""
 
 from __future__ import annotations
 
@@ -32,12 +32,11 @@ FIRST = Snapshot(1, 1, Configuration((Voter(NodeId(1), StoreId(1)),), True), b"{
 
 
 def entries(count: int, term: int = 1, first: int = 2, command: Command | None = None) -> tuple[Entry, ...]:
-    """So many entries."""
     return tuple(Entry(first + n, term, command or Noop()) for n in range(count))
 
 
 class Witness:
-    """A witness LUN behind a real array, as node 1 writes and reads it."""
+    """A witness LUN as node 1 reads and writes it."""
 
     def __init__(self) -> None:
         self.bench = Bench("a")
@@ -50,14 +49,12 @@ class Witness:
         return self.bench.media[LUN]
 
     def read(self) -> Content | None:
-        """What a node that holds the witness finds."""
         reader = Life(self.bench, 1, read(these("A"), LUN))
         while reader.step():
             pass
         return reader.result
 
     def put(self, lba: int, data: bytes) -> None:
-        """Write blocks as the cluster does."""
         writer = Life(self.bench, 1, write(these("A"), LUN, lba, data))
         while writer.step():
             pass
@@ -68,7 +65,7 @@ class Witness:
         return content.header
 
     def install(self, snapshot: Snapshot, log: tuple[Entry, ...], term: int = 1) -> NewImage:
-        """Write a whole image and let the header point to it."""
+        """Write an image and switch the header to it."""
         image = new_image(self.header(), term, snapshot, log)
         assert image is not None
         self.put(image.lba, image.data)
@@ -76,8 +73,7 @@ class Witness:
         return image
 
 
-def test_what_is_written_is_read() -> None:
-    """Consensus: a disk witness stores term, vote, and the whole log and snapshot."""
+def test_term_vote_snapshot_and_log_round_trip() -> None:
     witness = Witness()
     witness.install(FIRST, entries(40))
     witness.put(0, witness.header().voted(7, NodeId(3)).encode())
@@ -87,8 +83,7 @@ def test_what_is_written_is_read() -> None:
     assert (content.header.term, content.header.vote) == (7, 3)
 
 
-def test_records_are_appended_behind_the_image() -> None:
-    """The log grows by whole blocks; what is read ends where the last whole record does."""
+def test_records_are_appended_after_image() -> None:
     witness = Witness()
     witness.install(FIRST, entries(3))
     content = witness.read()
@@ -103,8 +98,7 @@ def test_records_are_appended_behind_the_image() -> None:
     assert content.entries == (*entries(3), *more)
 
 
-def test_a_torn_record_and_all_behind_it_do_not_count() -> None:
-    """A write that ended in the middle leaves a record that is not one, whatever block it ended at."""
+def test_torn_record_ends_log() -> None:
     witness = Witness()
     witness.install(FIRST, entries(2))
     before = witness.read()
@@ -122,8 +116,8 @@ def test_a_torn_record_and_all_behind_it_do_not_count() -> None:
         assert content.next_lba == before.next_lba
 
 
-def test_an_image_counts_only_when_the_header_says_so() -> None:
-    """The new image is written beside the old one; a crash before the header leaves the old one whole."""
+def test_new_image_takes_effect_only_with_header() -> None:
+    """A crash before the header is written leaves the old image intact."""
     witness = Witness()
     witness.install(FIRST, entries(3))
     newer = Snapshot(9, 4, FIRST.configuration, b'{"newer":1}')
@@ -141,8 +135,7 @@ def test_an_image_counts_only_when_the_header_says_so() -> None:
     assert (content.snapshot, content.entries) == (newer, entries(2, 4, 10))
 
 
-def test_records_of_an_older_image_in_the_same_area_do_not_count() -> None:
-    """Areas take turns: behind a short new image lie records of an old one, whose epoch is another."""
+def test_records_of_older_image_in_same_area_are_ignored() -> None:
     witness = Witness()
     witness.install(FIRST, entries(30))
     witness.install(FIRST, entries(1))
@@ -153,8 +146,7 @@ def test_records_of_an_older_image_in_the_same_area_do_not_count() -> None:
     assert content.entries == entries(2)
 
 
-def test_an_image_that_was_begun_by_another_leader_leaves_nothing_behind() -> None:
-    """It never came to count; what it wrote of its log does not go on where the next leader's shorter log ends."""
+def test_unfinished_image_of_previous_leader_does_not_extend_log() -> None:
     witness = Witness()
     witness.install(FIRST, entries(3), 2)
     begun = new_image(witness.header(), 4, FIRST, entries(40))
@@ -166,16 +158,14 @@ def test_an_image_that_was_begun_by_another_leader_leaves_nothing_behind() -> No
     assert content.entries == entries(20)
 
 
-def test_an_image_that_does_not_fit_is_not_written() -> None:
-    """A witness that is too small is not half a witness."""
+def test_oversized_image_is_refused() -> None:
     header = Header.blank(65)
     assert header.area_blocks == 32
     assert new_image(header, 1, FIRST, entries(20)) is not None
     assert new_image(header, 1, FIRST, entries(32)) is None
 
 
-def test_two_areas_never_touch_each_other_or_the_header() -> None:
-    """Wherever an image lies, it leaves the other one and block 0 alone."""
+def test_areas_and_header_do_not_overlap() -> None:
     for blocks in (3, 64, 65, 1000):
         header = Header.blank(blocks)
         one = Header(1, 0, NO_NODE, 0, 0, header.area_blocks, 0)
@@ -184,8 +174,7 @@ def test_two_areas_never_touch_each_other_or_the_header() -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(st.integers(0, 40 * BLOCK_BYTES - 1), st.integers(1, 255))
-def test_one_rotten_byte_never_invents_anything(at: int, flip: int) -> None:
-    """What is read is what was written, an earlier end of it, or nothing at all."""
+def test_corrupt_byte_yields_log_prefix_or_nothing(at: int, flip: int) -> None:
     witness = Witness()
     image = witness.install(FIRST, entries(10, 1, 2, FormCluster("because")))
     place = at if at < BLOCK_BYTES else image.lba * BLOCK_BYTES + (at - BLOCK_BYTES) % len(image.data)
@@ -200,8 +189,7 @@ def test_one_rotten_byte_never_invents_anything(at: int, flip: int) -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=700), st.integers(0, 600), st.integers(0, 9))
-def test_garbage_is_no_header_no_snapshot_and_no_record(data: bytes, offset: int, index: int) -> None:
-    """Bytes from a LUN are never trusted, and never raise."""
+def test_decoders_reject_garbage_without_raising(data: bytes, offset: int, index: int) -> None:
     header = Header(1, 1, NO_NODE, 0, len(data), 16, 0)
     assert Header.decode(data.ljust(BLOCK_BYTES, b"\0")[:BLOCK_BYTES]) is None
     assert Header.decode(data[:100]) is None
@@ -211,8 +199,8 @@ def test_garbage_is_no_header_no_snapshot_and_no_record(data: bytes, offset: int
     assert size is None or size <= MAX_RECORD_BYTES + BLOCK_BYTES
 
 
-def test_a_header_is_one_block() -> None:
-    """It changes at once or not at all."""
+def test_header_fits_in_one_block() -> None:
+    """This makes header updates atomic."""
     header = Header(2**63, 2**63, NodeId(64), 1, 2**30, 2**40, 2**32 - 1)
     assert len(header.encode()) == BLOCK_BYTES
     assert Header.decode(header.encode()) == header

@@ -1,4 +1,4 @@
-"""Elections at one node's core, rule by rule (Raft 5.2 and 5.4.1; Ongaro's dissertation 4.2.3, 6.4.1 and 9.6)."""
+"""Election rules in one node core. Section numbers refer to the Raft paper or to Ongaro's dissertation."""
 
 from __future__ import annotations
 
@@ -24,26 +24,26 @@ from node.core.raft.state import Role
 from tests.node.core.desk import Desk, cluster
 
 
-def test_a_node_that_starts_listens_before_it_stands() -> None:
-    """A follower starts an election only after an election timeout without a leader (5.2)."""
+def test_new_node_waits_for_election_timeout() -> None:
+    """Raft 5.2."""
     desk = Desk(cluster())
     assert desk.core.state.role is Role.FOLLOWER
     assert desk.timers["election"] >= desk.timing.detection
     assert desk.sent(PreVote) == []
 
 
-def test_one_vote_in_a_term_to_the_first_who_asks() -> None:
-    """Each server votes for at most one candidate in a term, first come first served (5.2)."""
+def test_voter_grants_one_vote_per_term() -> None:
+    """Raft 5.2."""
     desk = Desk(cluster())
     desk.awake()
     assert desk.vote(2, 2).granted
     assert not desk.vote(3, 2).granted
-    assert desk.vote(2, 2).granted, "a doubled message is answered alike"
-    assert desk.vote(3, 3).granted, "a new term is a new vote"
+    assert desk.vote(2, 2).granted, "a duplicate request gets the same reply"
+    assert desk.vote(3, 3).granted, "a new term allows a new vote"
 
 
-def test_a_vote_is_on_the_disk_before_it_leaves() -> None:
-    """Term and vote are persistent state, updated before answering (figure 2)."""
+def test_vote_is_saved_before_reply() -> None:
+    """Raft figure 2."""
     desk = Desk(cluster())
     desk.awake()
     assert desk.vote(2, 2).granted
@@ -54,8 +54,8 @@ def test_a_vote_is_on_the_disk_before_it_leaves() -> None:
     assert (desk.saved.term, desk.saved.voted_for) == (2, 2)
 
 
-def test_a_vote_is_remembered_through_a_crash() -> None:
-    """A restarted server votes for nobody else in a term it has voted in (figure 2)."""
+def test_vote_survives_restart() -> None:
+    """Raft figure 2."""
     desk = Desk(cluster())
     desk.awake()
     assert desk.vote(2, 2).granted
@@ -65,8 +65,8 @@ def test_a_vote_is_remembered_through_a_crash() -> None:
     assert desk.vote(2, 2).granted
 
 
-def test_a_candidate_with_an_older_log_gets_no_vote() -> None:
-    """A voter denies its vote if its own log is more up to date: last term first, then length (5.4.1)."""
+def test_candidate_with_outdated_log_is_rejected() -> None:
+    """Raft 5.4.1."""
     desk = Desk(cluster())
     desk.awake()
     desk.receive(2, AppendEntries(3, 1, 1, 1, (Entry(2, 3, Noop()), Entry(3, 3, Noop())), 1))
@@ -77,8 +77,8 @@ def test_a_candidate_with_an_older_log_gets_no_vote() -> None:
     assert desk.vote(3, 9, (3, 3)).granted, "as new as ours"
 
 
-def test_who_hears_a_leader_refuses_everybody_else() -> None:
-    """A server that heard a leader within the minimum election timeout does not vote, nor move to the term (4.2.3)."""
+def test_follower_with_active_leader_rejects_candidate_and_keeps_term() -> None:
+    """Dissertation 4.2.3."""
     desk = Desk(cluster())
     desk.awake()
     desk.hear(2, leader=2)
@@ -89,8 +89,8 @@ def test_who_hears_a_leader_refuses_everybody_else() -> None:
     assert desk.vote(3, 5).granted
 
 
-def test_a_newer_term_does_not_end_what_a_leader_counts_on() -> None:
-    """Its lease rests on this node's refusal for as long as it was heard lately, whatever else is heard (6.4.1)."""
+def test_newer_term_does_not_end_obligation_to_leader() -> None:
+    """The leader's lease depends on this node rejecting candidates for the whole sticky time (6.4.1)."""
     desk = Desk(cluster())
     desk.awake()
     desk.hear(2, leader=2)
@@ -98,13 +98,12 @@ def test_a_newer_term_does_not_end_what_a_leader_counts_on() -> None:
     assert (desk.core.state.term, desk.core.state.leader) == (2, NO_NODE)
     assert not desk.vote(3, 3).granted
     desk.fire("election")
-    assert desk.sent(PreVote) == [], "its own vote is promised as well"
+    assert desk.sent(PreVote) == [], "it must not campaign either"
     desk.wait(desk.timing.sticky)
     assert desk.vote(3, 3).granted
 
 
-def test_a_leader_that_has_heard_of_the_newer_term_counts_on_nobody() -> None:
-    """It has stepped down: nobody waits for the end of a lease that is over."""
+def test_obligation_ends_when_leader_steps_down() -> None:
     desk = Desk(cluster())
     desk.awake()
     desk.hear(2, leader=2)
@@ -113,8 +112,8 @@ def test_a_leader_that_has_heard_of_the_newer_term_counts_on_nobody() -> None:
     assert desk.vote(3, 3).granted
 
 
-def test_what_a_leader_said_as_a_candidate_is_no_resignation() -> None:
-    """A bus may be slower than direct calls: that it leads nobody arrives after its first entries."""
+def test_delayed_candidate_heartbeat_is_not_taken_as_resignation() -> None:
+    """A bus can be slower than direct calls, so a candidate's heartbeat can arrive after its first AppendEntries."""
     desk = Desk(cluster())
     desk.awake()
     desk.hear(2)
@@ -123,19 +122,19 @@ def test_what_a_leader_said_as_a_candidate_is_no_resignation() -> None:
     assert not desk.vote(3, 3).granted
     desk.hear(2, leader=2, term=2)
     desk.hear(2, term=2)
-    assert desk.vote(3, 3).granted, "now it does say that it leads no more"
+    assert desk.vote(3, 3).granted, "this time the leader has resigned"
 
 
-def test_a_leader_that_hands_over_overrides_the_refusal() -> None:
-    """A transfer's RequestVote says that the leader itself asked for it (4.2.3, 3.10)."""
+def test_leadership_transfer_overrides_sticky_leader() -> None:
+    """Dissertation 3.10 and 4.2.3."""
     desk = Desk(cluster())
     desk.awake()
     desk.hear(2, leader=2)
     assert desk.vote(3, 2, transfer=True).granted
 
 
-def test_a_restarted_voter_keeps_the_promise_it_forgot() -> None:
-    """Leases rest on refusing others; a restarted voter forgot whom it heard, and refuses that long (6.4.1)."""
+def test_restarted_voter_rejects_candidates_for_sticky_time() -> None:
+    """It may have forgotten a leader whose lease depends on it (6.4.1)."""
     desk = Desk(cluster())
     desk.wait(desk.timing.sticky - 1)
     assert not desk.vote(2, 2).granted
@@ -143,8 +142,8 @@ def test_a_restarted_voter_keeps_the_promise_it_forgot() -> None:
     assert desk.vote(2, 2).granted
 
 
-def test_a_pre_vote_changes_nothing() -> None:
-    """A server asked for a pre-vote neither moves to the term nor gives its vote away (9.6)."""
+def test_pre_vote_changes_neither_term_nor_vote() -> None:
+    """Dissertation 9.6."""
     desk = Desk(cluster())
     desk.awake()
     assert desk.pre_vote(2, 7).granted
@@ -153,8 +152,8 @@ def test_a_pre_vote_changes_nothing() -> None:
     assert (desk.core.state.term, desk.core.state.voted_for) == (1, 0)
 
 
-def test_a_pre_vote_is_refused_for_the_reasons_a_vote_would_be() -> None:
-    """Pre-vote asks whether an election could be won: by term, log and leader (9.6)."""
+def test_pre_vote_is_rejected_for_old_term_old_log_or_active_leader() -> None:
+    """Dissertation 9.6."""
     desk = Desk(cluster())
     desk.awake()
     assert not desk.pre_vote(2, 1).granted
@@ -163,8 +162,8 @@ def test_a_pre_vote_is_refused_for_the_reasons_a_vote_would_be() -> None:
     assert not desk.pre_vote(2, 2).granted
 
 
-def test_nobody_becomes_a_candidate_without_a_majority_of_pre_votes() -> None:
-    """A server raises its term only when a majority would vote for it, so a cut-off one disturbs nobody (9.6)."""
+def test_term_is_not_incremented_without_pre_vote_majority() -> None:
+    """This keeps a partitioned node from disrupting the cluster (9.6)."""
     desk = Desk(cluster(5))
     desk.awake()
     desk.hear(2, 3, 4, 5)
@@ -176,8 +175,8 @@ def test_nobody_becomes_a_candidate_without_a_majority_of_pre_votes() -> None:
         assert (desk.core.state.role, desk.core.state.term) == (Role.PRE_CANDIDATE, 1)
 
 
-def test_a_candidate_votes_for_itself_and_asks_all_voters() -> None:
-    """To begin an election a server increments its term, votes for itself and asks the others (5.2)."""
+def test_candidate_votes_for_itself_and_requests_all_votes() -> None:
+    """Raft 5.2."""
     desk = Desk(cluster(5))
     term = desk.stand(2, 3)
     assert (desk.saved.term, desk.saved.voted_for) == (term, 1)
@@ -185,12 +184,12 @@ def test_a_candidate_votes_for_itself_and_asks_all_voters() -> None:
     assert len(desk.sent(RequestVote)) == 4
 
 
-def test_a_candidate_waits_longer_each_time_and_asks_again_meanwhile() -> None:
-    """Where an answer takes longer than a candidacy lasts, nobody would ever win (5.6)."""
+def test_candidate_backs_off_and_resends_requests() -> None:
+    """If a round trip outlasted every campaign, no candidate could win (5.6)."""
     desk = Desk(cluster())
     term = desk.stand(2)
     desk.fire("election")
-    assert len(desk.sent(PreVote)) == 2, "it gives up, and asks whether it could win the next term"
+    assert len(desk.sent(PreVote)) == 2, "the first campaign times out and a new pre-vote starts"
     desk.receive(2, PreVoteReply(term + 1, True, term, ""))
     assert desk.core.state.term == term + 1
     desk.fire("election")
@@ -200,8 +199,7 @@ def test_a_candidate_waits_longer_each_time_and_asks_again_meanwhile() -> None:
     assert desk.core.state.leads
 
 
-def test_a_doubled_vote_is_one_vote() -> None:
-    """A candidate wins with votes from a majority of servers, not of messages (5.2)."""
+def test_duplicate_vote_counts_once() -> None:
     desk = Desk(cluster(5))
     term = desk.stand(2, 3)
     for _ in range(3):
@@ -211,16 +209,15 @@ def test_a_doubled_vote_is_one_vote() -> None:
     assert desk.core.state.leads
 
 
-def test_a_vote_of_an_older_term_does_not_count() -> None:
-    """Votes belong to one term (5.2)."""
+def test_vote_from_older_term_is_ignored() -> None:
     desk = Desk(cluster(3))
     term = desk.stand(2)
     desk.receive(2, VoteReply(term - 1, True, term, ""))
     assert desk.core.state.role is Role.CANDIDATE
 
 
-def test_the_vote_of_a_wiped_disk_does_not_count() -> None:
-    """Failure table: a wiped voter comes back without a vote; it could have voted otherwise on its old disk."""
+def test_vote_from_wiped_store_is_ignored() -> None:
+    """The node may have voted for another candidate with its old store."""
     desk = Desk(cluster(3))
     term = desk.stand(2)
     desk.receive(2, VoteReply(term, True, term, ""), StoreId(4711))
@@ -229,8 +226,7 @@ def test_the_vote_of_a_wiped_disk_does_not_count() -> None:
     assert desk.core.state.leads
 
 
-def test_a_wiped_node_does_not_stand() -> None:
-    """An empty disk is in no configuration: it waits to be taken in."""
+def test_wiped_node_does_not_campaign() -> None:
     definition = cluster(3)
     saved = replace(Desk(definition).saved, store=StoreId(4711), snapshot=None, entries=(), term=0)
     desk = Desk(definition, 1, saved)
@@ -241,8 +237,8 @@ def test_a_wiped_node_does_not_stand() -> None:
         assert desk.sent(PreVote) == []
 
 
-def test_a_refusal_with_a_newer_term_ends_the_candidacy() -> None:
-    """A candidate that sees a newer term becomes a follower of it (5.1)."""
+def test_rejection_with_newer_term_ends_campaign() -> None:
+    """Raft 5.1."""
     desk = Desk(cluster(5))
     term = desk.stand(2, 3)
     desk.receive(4, VoteReply(term, False, term + 5, "a newer term has begun"))
@@ -250,16 +246,16 @@ def test_a_refusal_with_a_newer_term_ends_the_candidacy() -> None:
     assert desk.saved.term == term + 5
 
 
-def test_a_candidate_follows_the_leader_of_its_term() -> None:
-    """AppendEntries of the same term means that another has won (5.2)."""
+def test_candidate_follows_leader_of_same_term() -> None:
+    """Raft 5.2."""
     desk = Desk(cluster(5))
     term = desk.stand(2, 3)
     desk.receive(4, AppendEntries(term, 1, 1, 1, (), 1))
     assert (desk.core.state.role, desk.core.state.leader) == (Role.FOLLOWER, 4)
 
 
-def test_a_leader_resigns_when_it_sees_a_newer_term() -> None:
-    """If a leader discovers that its term is out of date it reverts to follower at once (5.1)."""
+def test_leader_steps_down_on_newer_term() -> None:
+    """Raft 5.1."""
     desk = Desk(cluster(3))
     term = desk.lead(2)
     desk.receive(3, AppendEntries(term + 1, 1, 1, 1, (), 1))
@@ -267,8 +263,8 @@ def test_a_leader_resigns_when_it_sees_a_newer_term() -> None:
     assert desk.facts(FactKind.LEADER_RESIGNED)
 
 
-def test_a_leader_whose_lease_stands_gives_its_vote_to_nobody() -> None:
-    """The lease promises that no other leader was elected: its holder refuses as its followers do (6.4.1)."""
+def test_leader_with_lease_rejects_candidates() -> None:
+    """Dissertation 6.4.1."""
     desk = Desk(cluster(3))
     term = desk.lead(2)
     desk.echo(2, term=term, leader=1)
@@ -277,16 +273,16 @@ def test_a_leader_whose_lease_stands_gives_its_vote_to_nobody() -> None:
     assert desk.core.state.leads
 
 
-def test_the_first_entry_of_a_term_is_the_leaders_own() -> None:
-    """A leader commits older entries only by an entry of its own term: it appends one when elected (5.4.2, 8)."""
+def test_new_leader_appends_noop() -> None:
+    """Older entries commit only through an entry of the leader's own term (Raft 5.4.2 and 8)."""
     desk = Desk(cluster(3))
     term = desk.lead(2)
     first = next(entry for entry in desk.saved.entries if entry.term == term)
     assert isinstance(first.command, Noop)
 
 
-def test_only_the_leader_of_the_term_can_hand_over() -> None:
-    """TimeoutNow of anybody else, or of an older term, starts no election (3.10)."""
+def test_timeout_now_is_accepted_only_from_current_leader() -> None:
+    """Dissertation 3.10."""
     desk = Desk(cluster(3))
     desk.awake()
     desk.hear(2, leader=2)
@@ -298,8 +294,7 @@ def test_only_the_leader_of_the_term_can_hand_over() -> None:
     assert all(message.transfer for message in desk.sent(RequestVote))
 
 
-def test_the_election_timer_is_never_forgotten() -> None:
-    """Whatever happened, a node without a leader will stand again (liveness, 5.2)."""
+def test_election_timer_is_always_set_without_leader() -> None:
     desk = Desk(cluster(3))
     desk.awake()
     desk.hear(2, 3)
@@ -314,19 +309,18 @@ def test_the_election_timer_is_never_forgotten() -> None:
     assert "election" in desk.timers
 
 
-def test_a_leader_that_lost_its_term_stands_again_when_nobody_leads() -> None:
-    """Whoever heard of the newer term, by a vote asked for or an answer, is a follower with a timer (liveness, 5.2)."""
-    for says in (AppendReply(9, False, 1, 1), RequestVote(9, 99, 9, True), RequestVote(9, 1, 1, True)):
+def test_deposed_leader_sets_election_timer() -> None:
+    for message in (AppendReply(9, False, 1, 1), RequestVote(9, 99, 9, True), RequestVote(9, 1, 1, True)):
         desk = Desk(cluster(3))
         desk.lead(2)
         desk.timers.clear()
-        desk.receive(3, says)
+        desk.receive(3, message)
         assert desk.core.state.role is Role.FOLLOWER
-        assert "election" in desk.timers, says
+        assert "election" in desk.timers, message
 
 
-def test_a_leader_whose_heir_lacks_an_entry_stands_again_at_once() -> None:
-    """It took in one more after it had asked the other to stand: the heir cannot win, and it need not wait (5.4.1)."""
+def test_old_leader_campaigns_immediately_if_successor_log_is_outdated() -> None:
+    """The leader appended an entry after TimeoutNow, so the successor cannot win (5.4.1)."""
     desk = Desk(cluster(3))
     term = desk.lead(2)
     assert not desk.vote(2, term + 1, (1, 1), transfer=True).granted
@@ -335,8 +329,8 @@ def test_a_leader_whose_heir_lacks_an_entry_stands_again_at_once() -> None:
     assert desk.core.state.role is Role.PRE_CANDIDATE
 
 
-def test_who_gives_its_word_to_a_voter_before_it_lets_that_one_stand_first() -> None:
-    """Two that stand at once both lose, and answers may take longer than the gap between candidacies (5.2)."""
+def test_pre_candidate_defers_to_lower_id_once_per_term() -> None:
+    """This avoids a split vote when a round trip takes longer than the stagger (5.2)."""
     desk = Desk(cluster(), node=2)
     desk.awake()
     desk.hear(1, 3)
@@ -349,33 +343,33 @@ def test_who_gives_its_word_to_a_voter_before_it_lets_that_one_stand_first() -> 
     assert not desk.sent(RequestVote)
     desk.fire("election")
     assert desk.pre_vote(1, term).granted
-    assert desk.core.state.role is Role.PRE_CANDIDATE, "once a term: the other's requests may never arrive"
+    assert desk.core.state.role is Role.PRE_CANDIDATE, "it defers only once, as the other's RequestVote may be lost"
 
 
-def test_a_candidate_that_cannot_win_any_more_does_not_wait_for_its_time_to_run_out() -> None:
-    """Who was refused by too many stands again at once, in its turn: quorum would be lost meanwhile (5.2)."""
+def test_candidate_rejected_by_majority_retries_immediately() -> None:
+    """Waiting for the campaign to time out could cost the cluster its quorum."""
     desk = Desk(cluster())
     term = desk.stand(2)
-    desk.receive(2, VoteReply(term, False, term, "this node stands itself"))
+    desk.receive(2, VoteReply(term, False, term, "this node is a candidate itself"))
     assert desk.timers["election"] - desk.now >= desk.timing.delay, "node 3 may still vote for it"
-    desk.receive(3, VoteReply(term, False, term, "this node voted for node 2"))
+    desk.receive(3, VoteReply(term, False, term, "this node voted for HyperV-2"))
     assert desk.timers["election"] == desk.now
 
 
-def test_who_is_asked_to_take_over_says_so_also_when_it_needs_the_witness() -> None:
-    """Others still hear the leader, and would refuse whoever asks of its own accord (4.2.3)."""
+def test_successor_that_needs_witness_sets_transfer_flag_in_pre_vote() -> None:
+    """The other voters still hear from the leader and would otherwise reject it (4.2.3)."""
     desk = Desk(cluster(4, witness=True))
     desk.awake()
     desk.hear(2, leader=2)
     desk.receive(2, TimeoutNow(1))
-    (asked,) = desk.sent(PreVote)
-    assert asked.transfer
+    (request,) = desk.sent(PreVote)
+    assert request.transfer
 
 
-def test_who_arbitrates_for_the_witness_votes_for_one_that_stands(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever stands and needs the witness has won it: our own arbitration is in vain."""
+def test_arbitrating_node_rejects_pre_vote_but_grants_vote(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A candidate that needs the witness has already won it, so our own arbitration is moot."""
     desk = Desk(cluster(4, witness=True))
     desk.awake()
     monkeypatch.setattr(type(desk.core.election.witness), "arbitrating", property(lambda _: True))
-    assert not desk.pre_vote(2, 2).granted, "it would want to win the witness as well"
+    assert not desk.pre_vote(2, 2).granted, "the sender would compete for the witness"
     assert desk.vote(2, 2).granted

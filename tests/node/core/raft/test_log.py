@@ -1,4 +1,4 @@
-"""The log of one node, beside a plain list that does the same, and its disk beside both."""
+"""The Raft log, compared with a plain list and with its saved state."""
 
 from __future__ import annotations
 
@@ -19,7 +19,6 @@ from node.core.raft.log import Log
 
 
 def voters(*nodes: int) -> Configuration:
-    """A configuration of these nodes."""
     return Configuration(tuple(Voter(NodeId(n), StoreId(n)) for n in nodes), False)
 
 
@@ -43,34 +42,33 @@ steps = st.lists(
 
 @settings(max_examples=200, deadline=None)
 @given(steps)
-def test_log_list_and_disk_tell_the_same_story(script: list[tuple[str, object]]) -> None:
-    """Memory and disk change together (figure 2), and the newest configuration is in force (6)."""
+def test_log_matches_list_model_and_saved_state(script: list[tuple[str, object]]) -> None:
     out = Outbox(NodeId(1))
     log = Log(START, out)
     disk = START
     plain: list[Entry] = []  # everything after index 1, compacted or not
     base, term = 1, 1
-    for what, argument in script:
+    for operation, argument in script:
         last = 1 + len(plain)
-        if what == "append":
+        if operation == "append":
             assert isinstance(argument, list)
             term += 1
             entries = tuple(Entry(last + n, term, command) for n, command in enumerate(argument, 1))
             log.append(entries)
             plain += entries
-        elif what == "truncate":
+        elif operation == "truncate":
             assert isinstance(argument, int)
             at = base + 1 + argument
             if at <= last:
                 log.truncate_from(at)
                 del plain[at - 2 :]
-        elif what == "compact":
+        elif operation == "compact":
             assert isinstance(argument, int)
             at = base + argument
             if base < at <= last:
                 log.compact(Snapshot(at, plain[at - 2].term, log.configuration_at(at), b"{}"))
                 base = at
-        for effect in out.take() if what == "save" else ():
+        for effect in out.take() if operation == "save" else ():
             assert isinstance(effect, Save)
             disk = saved_after(disk, effect)
     for effect in out.take():
@@ -92,15 +90,13 @@ def test_log_list_and_disk_tell_the_same_story(script: list[tuple[str, object]])
         assert one.configuration == one.configuration_at(last)
 
 
-def test_an_empty_disk_has_an_empty_log_that_nobody_votes_by() -> None:
-    """A wiped node starts at index 0, term 0, with a configuration of nobody."""
+def test_wiped_store_has_empty_log_and_no_voters() -> None:
     log = Log(replace(START, snapshot=None), Outbox(NodeId(1)))
     assert (log.last_index, log.last_term, log.snapshot_index) == (0, 0, 0)
     assert log.configuration.votes == 0
 
 
-def test_taking_over_a_log_forgets_ours_whole() -> None:
-    """A snapshot from a leader, or the witness's database, replaces what was there, on the disk too."""
+def test_replace_discards_old_log_in_memory_and_store() -> None:
     out = Outbox(NodeId(1))
     log = Log(START, out)
     log.append((Entry(2, 1, Noop()), Entry(3, 1, Configure(voters(1), "ours"))))
@@ -115,8 +111,8 @@ def test_taking_over_a_log_forgets_ours_whole() -> None:
 
 @given(st.tuples(st.integers(0, 5), st.integers(0, 5)), st.lists(st.integers(1, 3), max_size=5))
 @pytest.mark.conforms("database")
-def test_up_to_date_means_last_term_first_then_length(other: tuple[int, int], terms: list[int]) -> None:
-    """Raft 5.4.1: the log with the later last term is newer; with equal terms, the longer one."""
+def test_up_to_date_compares_last_term_then_length(other: tuple[int, int], terms: list[int]) -> None:
+    """Raft 5.4.1."""
     log = Log(START, Outbox(NodeId(1)))
     log.append(tuple(Entry(2 + n, term, Noop()) for n, term in enumerate(sorted(terms))))
     term, index = other

@@ -1,4 +1,4 @@
-"""Replication between a real leader and a real follower: log matching, what commits, what a follower may apply."""
+"""Log replication between a real leader and follower. Section numbers refer to the Raft paper."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ NOW = Instant(10**9)
 
 
 def voters(*nodes: int, witness: bool = False) -> Configuration:
-    """A configuration of these nodes, each on its first disk."""
+    """Return a configuration of these nodes, each with its original store."""
     return Configuration(tuple(Voter(NodeId(n), StoreId(n)) for n in nodes), witness)
 
 
 class Side:
-    """One node's replication, and what it wants to send."""
+    """One node's Raft state, replication and outbox."""
 
     def __init__(self, node: int, terms: Sequence[int], configuration: Configuration, term: int) -> None:
         entries = tuple(Entry(2 + n, t, Noop()) for n, t in enumerate(terms))
@@ -46,41 +46,40 @@ class Side:
         return True
 
     def lead(self) -> Side:
-        """Win an election (5.2)."""
         self.state.become_candidate()
         self.state.become_leader()
         self.replication.start()
         return self
 
-    def said(self) -> list[AppendEntries | InstallSnapshot | AppendReply]:
-        """Messages since the last look."""
+    def take_messages(self) -> list[AppendEntries | InstallSnapshot | AppendReply]:
+        """Remove and return the pending messages."""
         sends = [effect.message for effect in self.out.take() if isinstance(effect, Send)]
         return [m for m in sends if isinstance(m, AppendEntries | InstallSnapshot | AppendReply)]
 
     def terms(self) -> list[int]:
-        """The terms of all entries after index 1."""
+        """Return the terms of the entries after the snapshot."""
         return [entry.term for entry in self.state.log.entries_from(self.state.log.snapshot_index + 1, 10_000)]
 
 
 def talk(leader: Side, follower: Side, rounds: int = 60) -> None:
-    """Let the two exchange messages until the leader has nothing more to say."""
+    """Exchange messages until the leader has nothing more to send."""
     me, them = leader.state.me, follower.state.me
     leader.replication.send(NOW, them, follower.state.store)
     for _ in range(rounds):
-        questions = leader.said()
-        if not questions:
+        requests = leader.take_messages()
+        if not requests:
             return
-        for message in questions:
+        for message in requests:
             if isinstance(message, AppendEntries):
                 follower.replication.append(NOW, me, message)
             elif isinstance(message, InstallSnapshot):
                 follower.replication.install(NOW, me, message)
-        for reply in follower.said():
+        for reply in follower.take_messages():
             assert isinstance(reply, AppendReply)
             leader.replication.replied(NOW, them, follower.state.store, reply)
         leader.replication.advance()
         leader.replication.follow_up(NOW, them, follower.state.store)
-    raise AssertionError("the exchange does not end")
+    raise AssertionError("the exchange did not end")
 
 
 FIGURE_7 = {
@@ -94,8 +93,8 @@ FIGURE_7 = {
 
 
 @pytest.mark.parametrize("name", sorted(FIGURE_7))
-def test_any_follower_of_figure_7_is_brought_in_line(name: str) -> None:
-    """The leader forces followers' logs to duplicate its own: missing and extra entries both go (5.3, figure 7)."""
+def test_every_follower_in_figure_7_converges(name: str) -> None:
+    """Missing entries are added and extra entries removed (5.3)."""
     leader = Side(1, [1, 1, 1, 4, 4, 5, 5, 6, 6, 6], voters(1, 2), 7).lead()
     follower = Side(2, FIGURE_7[name], voters(1, 2), 7)
     leader.replication.propose((Noop(),))
@@ -107,8 +106,8 @@ def test_any_follower_of_figure_7_is_brought_in_line(name: str) -> None:
 @settings(max_examples=150, deadline=None)
 @given(st.lists(st.integers(1, 4), max_size=14), st.lists(st.integers(1, 4), max_size=14), st.integers(0, 14))
 @pytest.mark.conforms("database")
-def test_any_two_logs_become_one(ours: list[int], theirs: list[int], common: int) -> None:
-    """Log matching (5.3): whatever two logs with a common beginning differ in, the follower ends with the leader's."""
+def test_any_follower_log_converges_to_leader_log(ours: list[int], theirs: list[int], common: int) -> None:
+    """Log matching (5.3)."""
     mine = sorted(ours)
     other = [*mine[:common], *(t for t in sorted(theirs) if not mine[:common] or t >= mine[:common][-1])]
     split = next((n for n, (a, b) in enumerate(zip(mine, other, strict=False)) if a != b), None)
@@ -122,8 +121,8 @@ def test_any_two_logs_become_one(ours: list[int], theirs: list[int], common: int
     assert leader.state.commit == leader.state.log.last_index
 
 
-def test_a_leader_with_a_new_disk_has_no_copy_for_the_vote_of_its_lost_one() -> None:
-    """A wiped node may be nominated and lead, but its vote went with its disk: two others must hold an entry."""
+def test_wiped_leader_does_not_count_its_own_replica() -> None:
+    """A wiped node can be nominated and lead, but it lost its vote with its store."""
     votes = voters(1, 2, 3)
     leader = Side(1, [], votes, 1).lead()
     leader.state.store = StoreId(4711)
@@ -136,8 +135,8 @@ def test_a_leader_with_a_new_disk_has_no_copy_for_the_vote_of_its_lost_one() -> 
     assert leader.replication.quorum_replied_within(NOW, TIMING.delay)
 
 
-def test_an_entry_of_an_older_term_commits_only_through_one_of_the_leaders_own() -> None:
-    """Figure 8: counting copies of older entries could commit what another leader overwrites (5.4.2)."""
+def test_older_term_entry_commits_only_with_current_term_entry() -> None:
+    """Figure 8 and section 5.4.2."""
     leader = Side(1, [2], voters(1, 2, 3), 3).lead()
     follower = Side(2, [], voters(1, 2, 3), 3)
     talk(leader, follower)
@@ -154,10 +153,9 @@ def test_an_entry_of_an_older_term_commits_only_through_one_of_the_leaders_own()
     st.lists(st.booleans(), min_size=5, max_size=5),
     st.one_of(st.none(), st.integers(1, 8)),
 )
-def test_what_commits_is_what_a_dumb_count_of_copies_says(
+def test_commit_index_matches_naive_replica_count(
     matches: list[int], right_disk: list[bool], witness: int | None
 ) -> None:
-    """An index is committed when a quorum of the newest configuration holds it on the disks that vote (5.3)."""
     nodes = range(2, 2 + len(matches))
     configuration = voters(1, *nodes, witness=witness is not None)
     leader = Side(1, [], configuration, 1).lead()
@@ -178,8 +176,8 @@ def test_what_commits_is_what_a_dumb_count_of_copies_says(
     assert leader.state.commit == expected
 
 
-def test_a_change_of_votes_counts_from_the_moment_it_is_in_the_log() -> None:
-    """A server uses the latest configuration in its log, whether committed or not (6)."""
+def test_configuration_takes_effect_when_appended() -> None:
+    """Section 6."""
     leader = Side(1, [], voters(1, 2), 1).lead()
     leader.replication.propose((Configure(voters(1), "node 2 left"),))
     assert leader.replication.advance()
@@ -188,8 +186,7 @@ def test_a_change_of_votes_counts_from_the_moment_it_is_in_the_log() -> None:
     assert not leader.replication.advance()
 
 
-def test_a_follower_applies_nothing_beyond_what_it_knows_to_match() -> None:
-    """A follower commits min(leaderCommit, last entry that is the leader's), never its own unverified tail (5.3)."""
+def test_follower_commits_only_verified_entries() -> None:
     follower = Side(2, [1, 1, 1], voters(1, 2, 3), 2)
     follower.replication.append(NOW, NodeId(1), AppendEntries(2, 2, 1, 4, (), 1))
     assert follower.state.commit == 2
@@ -198,19 +195,19 @@ def test_a_follower_applies_nothing_beyond_what_it_knows_to_match() -> None:
     assert follower.state.commit == 4
 
 
-def test_what_was_verified_under_one_leader_is_not_under_the_next() -> None:
-    """A heartbeat's commit index of a new term says nothing about entries the new leader may overwrite."""
+def test_new_term_resets_verified_index() -> None:
+    """The new leader may overwrite entries that matched the old leader's log."""
     follower = Side(2, [1, 1, 1], voters(1, 2, 3), 2)
     follower.replication.append(NOW, NodeId(1), AppendEntries(2, 4, 1, 1, (), 1))
     follower.state.see_term(3, "an election")
     assert not follower.replication.commit_to(4)
 
 
-def test_entries_of_an_older_term_are_refused_with_our_term() -> None:
-    """A deposed leader learns from the answer that it is one (5.1)."""
+def test_append_from_older_term_is_rejected_with_current_term() -> None:
+    """Section 5.1."""
     follower = Side(2, [1], voters(1, 2, 3), 5)
     follower.replication.append(NOW, NodeId(1), AppendEntries(4, 1, 1, 2, (Entry(2, 4, Noop()),), 1))
-    (reply,) = follower.said()
+    (reply,) = follower.take_messages()
     assert isinstance(reply, AppendReply)
     assert (reply.success, reply.term) == (False, 5)
     assert follower.terms() == [1]
@@ -218,8 +215,7 @@ def test_entries_of_an_older_term_are_refused_with_our_term() -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.lists(st.integers(0, 20), min_size=1, max_size=12))
-def test_messages_late_doubled_and_out_of_order_do_no_harm(order: list[int]) -> None:
-    """AppendEntries is idempotent, and an older one never removes what a newer one brought (5.3)."""
+def test_duplicate_and_reordered_appends_are_harmless(order: list[int]) -> None:
     leader = Side(1, [], voters(1, 2), 1).lead()
     leader.replication.propose(tuple(Noop() for _ in range(8)))
     log, term = leader.state.log, leader.state.term
@@ -240,13 +236,13 @@ def test_messages_late_doubled_and_out_of_order_do_no_harm(order: list[int]) -> 
     assert follower.terms() == leader.terms()[: longest - 1]
 
 
-def test_a_follower_that_lacks_what_was_compacted_gets_the_snapshot() -> None:
-    """InstallSnapshot, when the leader has discarded the next entry it needs to send (7)."""
+def test_follower_behind_compacted_log_gets_snapshot() -> None:
+    """Section 7."""
     leader = Side(1, [], voters(1, 2), 1).lead()
     leader.replication.propose(tuple(Noop() for _ in range(9)))
     leader.state.commit = leader.state.log.last_index
     leader.replication.compact(lambda: b"too early", 3)
-    assert leader.state.log.snapshot_index == 1, "not in the event that appended these entries"
+    assert leader.state.log.snapshot_index == 1, "unsaved entries must not be compacted"
     leader.out.take()
     leader.replication.compact(lambda: b'{"of":10}', 3)
     leader.replication.propose((Noop(),))
@@ -258,8 +254,7 @@ def test_a_follower_that_lacks_what_was_compacted_gets_the_snapshot() -> None:
     assert leader.state.commit == 11
 
 
-def test_a_follower_that_returns_on_an_empty_disk_starts_from_nothing() -> None:
-    """What the old disk held says nothing of the new one (Failure table, disk of a node lost)."""
+def test_match_index_does_not_carry_over_to_new_store() -> None:
     leader = Side(1, [], voters(1, 2), 1).lead()
     leader.replication.propose((Noop(),))
     talk(leader, Side(2, [], voters(1, 2), 1))
@@ -270,31 +265,30 @@ def test_a_follower_that_returns_on_an_empty_disk_starts_from_nothing() -> None:
     assert leader.replication.match(NodeId(2), StoreId(99)) == 0
 
 
-def test_one_exchange_at_a_time_and_again_when_no_answer_comes() -> None:
-    """A lost message is sent again after two heartbeats, and not before: a slow follower is not flooded."""
+def test_unanswered_request_is_resent_after_two_heartbeats() -> None:
     leader = Side(1, [], voters(1, 2), 1).lead()
     leader.replication.propose((Noop(),))
     for at, count in ((0, 1), (TIMING.delay, 0), (2 * TIMING.delay, 1)):
         leader.replication.send(Instant(NOW + at), NodeId(2), StoreId(2))
-        assert len(leader.said()) == count
+        assert len(leader.take_messages()) == count
 
 
-def test_a_disk_that_is_gone_is_never_talked_to_again() -> None:
-    """Two disks of one node in one exchange would reset each other, and every answer would begin two more."""
+def test_reply_from_previous_store_triggers_no_request() -> None:
+    """Two stores would keep resetting one Progress, and each reply would trigger two more requests."""
     leader = Side(1, [], voters(1, 2), 1).lead()
     leader.replication.propose((Noop(),))
     leader.replication.send(NOW, NodeId(2), StoreId(99))
-    assert len(leader.said()) == 1
+    assert len(leader.take_messages()) == 1
     late = AppendReply(leader.state.term, True, 2, 0)
     leader.replication.replied(NOW, NodeId(2), StoreId(2), late)
     leader.replication.follow_up(NOW, NodeId(2), StoreId(2))
-    assert leader.said() == []
+    assert leader.take_messages() == []
     leader.replication.send(NOW, NodeId(2), StoreId(99))
-    assert leader.said() == [], "the exchange with the new disk is still under way"
+    assert leader.take_messages() == [], "the request to the new store is still in flight"
 
 
 def nominated(side: Side, by: Side) -> None:
-    """Side is asked to stand, and is given what it lacks of the other log."""
+    """Deliver a nomination from `by` to `side`."""
     log = side.state.log
     message = by.replication.nomination(log.last_index, log.last_term)
     side.replication.adopt_nomination(by.state.me, message)
@@ -302,8 +296,8 @@ def nominated(side: Side, by: Side) -> None:
 
 @pytest.mark.parametrize("theirs", sorted(FIGURE_7))
 @pytest.mark.parametrize("ours", sorted(FIGURE_7))
-def test_who_is_nominated_has_the_newer_log_afterwards(ours: str, theirs: str) -> None:
-    """Newer is what a voter may vote for (5.4.1), not what is longer; what a leader is known to share is forgotten."""
+def test_nominee_ends_up_with_newer_log(ours: str, theirs: str) -> None:
+    """ "Newer" is defined in 5.4.1. Adopting a log also resets the verified index."""
     one, other = Side(1, FIGURE_7[ours], voters(1, 2), 7), Side(2, FIGURE_7[theirs], voters(1, 2), 7)
     one.state.verified = 4
     nominated(one, other)
@@ -312,8 +306,7 @@ def test_who_is_nominated_has_the_newer_log_afterwards(ours: str, theirs: str) -
     assert one.state.verified == (4 if newest == FIGURE_7[ours] else 0)
 
 
-def test_who_is_nominated_gets_the_database_first_if_it_lacks_the_beginning() -> None:
-    """The voter has compacted its log since the other one was last there."""
+def test_nominee_behind_compacted_log_gets_snapshot() -> None:
     old, new = Side(1, [1], voters(1, 2), 1), Side(2, [1] * 9 + [2], voters(1, 2), 2)
     new.state.commit = 8
     new.replication.compact(lambda: b'{"of":8}', 2)
@@ -322,13 +315,12 @@ def test_who_is_nominated_gets_the_database_first_if_it_lacks_the_beginning() ->
     assert (old.state.log.last_term, old.state.log.last_index, old.state.commit) == (2, 11, 8)
 
 
-def test_a_nomination_never_changes_what_is_committed() -> None:
-    """Whoever says that a committed entry is another one breaks the rules."""
+def test_nomination_never_changes_committed_entries() -> None:
     one, other = Side(1, [1, 1, 1], voters(1, 2), 1), Side(2, [1, 2, 2, 2], voters(1, 2), 2)
     one.state.commit = 2
     nominated(one, other)
     assert one.terms() == [1, 2, 2, 2]
     one.state.commit = 5
-    liar = Side(2, [1, 3, 3, 3, 3], voters(1, 2), 3)
-    nominated(one, liar)
+    faulty = Side(2, [1, 3, 3, 3, 3], voters(1, 2), 3)
+    nominated(one, faulty)
     assert one.terms() == [1, 2, 2, 2]
