@@ -41,7 +41,7 @@ def test_playbook_patches_every_host_without_rebooting_vms(tmp_path: Path) -> No
             f"HyperV-{n}" for n in (1, 2, 3)
         }
         boots = [fact for fact in lab.facts(kind=["VM_ONLINE"]) if "booted" in fact.reason]
-        silent = [fact for fact in lab.facts(kind=["NODE_UNREACHABLE"]) if "nothing heard" in fact.reason]
+        silent = [fact for fact in lab.facts(kind=["NODE_UNREACHABLE"]) if "none on any route" in fact.reason]
         assert len(boots) == 2 or silent, "each VM boots only once, unless a host stalled"
 
 

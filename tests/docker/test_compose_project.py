@@ -84,7 +84,7 @@ class Lab:
         for each in range(generation + 1, newest + 1):
             account = (await explanation.why(self.observer, "D1", each)).account
             reasons = [step.fact.reason for step in account.steps]
-            assert any(reason.startswith("nothing heard on any route") for reason in reasons), reasons
+            assert any("none on any route" in reason for reason in reasons), reasons
 
     async def served(self) -> None:
         """The client is answered again."""

@@ -46,5 +46,5 @@ def test_a_node_with_an_empty_disk_cannot_be_forced(tmp_path: Path) -> None:
     (tmp_path / "marker").write_text("it was part of the cluster before its disk was lost")
     done = node(tmp_path, "--force-quorum")
     assert done.returncode == 2
-    assert "HyperV-1 cannot be forced: its disk is empty" in done.stderr
+    assert "HyperV-1 cannot be forced: its store is empty" in done.stderr
     assert "start this one without --force-quorum to let it join" in done.stderr

@@ -49,7 +49,7 @@ from sim.world.interface import InvariantViolation
 from sim.world.machine import Machine
 from tests.model.test_votes import electorate, voter
 from tests.mutants.patching import Patch
-from tests.node.core.desk import Desk, cluster
+from tests.node.core.harness import NodeHarness, cluster
 from tests.sim.groups import test_host_shutdown as host_shutdown
 from tests.sim.lab import asked, leader, owners, running, since, wait
 from tests.sim.storage import test_array_without_aptpl as without_aptpl
@@ -141,23 +141,23 @@ def test_voters_that_all_shut_down_still_campaign() -> None:
 @fails_with(Election, "_refusal", " and not stands", "")
 def test_arbitrating_node_votes_for_a_candidate() -> None:
     """The candidate has already won the witness, so this node's arbitration is no reason to refuse."""
-    desk = Desk(cluster(2, witness=True))
-    desk.feed(ev.PathChanged(PathName("A"), True, 1))
-    desk.awake()
-    desk.fire("election")
-    assert desk.core.witness is not None
-    assert desk.core.witness.arbitrating
-    assert desk.vote(2, 2).granted
+    harness = NodeHarness(cluster(2, witness=True))
+    harness.feed(ev.PathChanged(PathName("A"), True, 1))
+    harness.wait_out_sticky_time()
+    harness.fire("election")
+    assert harness.core.witness is not None
+    assert harness.core.witness.arbitrating
+    assert harness.vote(2, 2).granted
 
 
 @fails_with(Election, "_lease_holder", "self.state.followed[0]", "self.state.leader")
 def test_newer_term_does_not_release_a_voter_from_the_leaders_lease() -> None:
     """The voter forgot its leader when it saw a newer term, and helped to elect another under that leader's lease."""
-    desk = Desk(cluster(3))
-    desk.awake()
-    desk.hear(2, leader=2)
-    desk.hear(3, term=2)
-    assert not desk.pre_vote(3, 3).granted
+    harness = NodeHarness(cluster(3))
+    harness.wait_out_sticky_time()
+    harness.receive_heartbeat(2, leader=2)
+    harness.receive_heartbeat(3, term=2)
+    assert not harness.pre_vote(3, 3).granted
 
 
 @fails_with(Election, "_withdraw", "self.witness.release(now)", "pass")
@@ -216,61 +216,61 @@ def test_node_that_never_received_a_leaders_heartbeat_loses_quorum() -> None:
     """It got its VM by log replication alone, was cut off, and ran the VM forever."""
     world = running(Plan(nodes=3, vms=1, witness=False), 2)
     state = leader(world).core.state
-    log, desk = state.log, Desk(world.definition, node=2)
+    log, harness = state.log, NodeHarness(world.definition, node=2)
     entries = log.entries_from(log.snapshot_index + 1, log.length)
     assigned = next(at for at, entry in enumerate(entries, 1) if isinstance(entry.command, ReportGroup))
     entries = entries[: assigned - 1]
-    desk.receive(1, AppendEntries(state.term, log.snapshot_index, log.snapshot_term, entries[-1].index, entries, 1))
-    assert desk.core.groups.runs
+    harness.receive(1, AppendEntries(state.term, log.snapshot_index, log.snapshot_term, entries[-1].index, entries, 1))
+    assert harness.core.groups.runs
     for _ in range(30):
-        if not desk.core.leaving.ended:
-            desk.fire("tick")
-    assert desk.core.leaving.ended
+        if not harness.core.leaving.ended:
+            harness.fire("tick")
+    assert harness.core.leaving.ended
 
 
 @fails_with(NodeCore, "handle", "stood_still and", "False and")
 def test_thawed_node_checks_quorum_before_its_first_event() -> None:
     """It resumed a paused VM before its quorum timer fired."""
-    desk = Desk(cluster(3))
-    desk.hear(2, leader=2)
-    assert desk.core.quorum.held
-    desk.wait(10 * desk.timing.detection)
-    desk.feed(ev.TimerFired("nothing"))
-    assert desk.facts(FactKind.QUORUM_LOST)
+    harness = NodeHarness(cluster(3))
+    harness.receive_heartbeat(2, leader=2)
+    assert harness.core.quorum.held
+    harness.wait(10 * harness.timing.detection)
+    harness.feed(ev.TimerFired("nothing"))
+    assert harness.facts(FactKind.QUORUM_LOST)
 
 
 @fails_with(Election, "peer_lost", "backed, life, now", "backed, life, since")
 def test_voter_waits_for_arbitration_from_the_last_failure() -> None:
     """The candidate may learn only from a later failure that it needs the witness."""
-    desk = Desk(cluster(4, witness=True))
-    desk.awake()
-    desk.hear(2)
-    assert desk.pre_vote(2, 2).granted
-    election = desk.core.election
-    failed_at = Instant(desk.now + desk.timing.challenge)
+    harness = NodeHarness(cluster(4, witness=True))
+    harness.wait_out_sticky_time()
+    harness.receive_heartbeat(2)
+    assert harness.pre_vote(2, 2).granted
+    election = harness.core.election
+    failed_at = Instant(harness.now + harness.timing.challenge)
     election.peer_lost(failed_at, NodeId(3))
-    assert election.backs_a_challenger(Instant(failed_at + desk.timing.challenge))
+    assert election.backs_a_challenger(Instant(failed_at + harness.timing.challenge))
 
 
-def lost_store_of(desk: Desk) -> Configuration:
+def lost_store_of(harness: NodeHarness) -> Configuration:
     """Return a configuration whose only voter is a store that this leader no longer has."""
-    desk.lead(2)
-    return Configuration((Voter(desk.node, StoreId(desk.core.state.store + 1)),), witness=False)
+    harness.lead(2)
+    return Configuration((Voter(harness.node, StoreId(harness.core.state.store + 1)),), witness=False)
 
 
 @fails_with(Replication, "match", "store == self.state.store", "True")
 def test_leader_does_not_commit_with_the_vote_of_its_lost_store() -> None:
     """Its new store has the log, but the old store has the vote."""
-    desk = Desk(cluster(3))
-    assert desk.core.replication.held_by_quorum(lost_store_of(desk)) == 0
+    harness = NodeHarness(cluster(3))
+    assert harness.core.replication.held_by_quorum(lost_store_of(harness)) == 0
 
 
 @fails_with(Quorum, "_echoed_at", "voter.store == state.store", "True")
 def test_leader_has_no_evidence_of_quorum_from_its_lost_store() -> None:
     """The same for the lease."""
-    desk = Desk(cluster(3))
-    configuration = lost_store_of(desk)
-    assert not desk.core.quorum.would_keep_quorum(desk.now, configuration)
+    harness = NodeHarness(cluster(3))
+    configuration = lost_store_of(harness)
+    assert not harness.core.quorum.would_keep_quorum(harness.now, configuration)
 
 
 @fails_with(Electorate, "was_wiped", "return ", "return voter.node != self.leader and ")
@@ -287,9 +287,9 @@ def test_leader_removes_the_vote_of_its_lost_store() -> None:
 @fails_with(Replication, "compact", "self._out.is_unsaved(index)", "False")
 def test_snapshot_excludes_entries_that_were_never_saved() -> None:
     """The only voter commits an entry in the event that appends it."""
-    desk = Desk(cluster(1))
-    desk.fire("election")
-    core = desk.core
+    harness = NodeHarness(cluster(1))
+    harness.fire("election")
+    core = harness.core
     index = core.replication.propose((Noop(),))
     assert core.replication.advance()
     core.replication.compact(core.replica.database.encode, limit=0)

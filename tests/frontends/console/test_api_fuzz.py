@@ -42,7 +42,7 @@ def test_invalid_requests_are_refused_and_the_lab_stays_healthy(console: Console
     for group, generation in _generations(after.stdout).items():
         for each in range(before[group] + 1, generation + 1):
             reasons = [step["reason"] for step in call_api(console, f"why/{group}?generation={each}")[1]["steps"]]
-            silent = any(reason.startswith("nothing heard on any route") for reason in reasons)
+            silent = any("none on any route" in reason for reason in reasons)
             assert silent, "a VM may fail over only because its host stalled under load"
     console.hvc.probe("D1", "SHOWN", 1)
 

@@ -17,12 +17,12 @@ T = TypeVar("T")
 PATH_A, PATH_B = PathName("A"), PathName("B")
 
 
-class Wire(Enum):
+class Delivery(Enum):
     """What happens to one batch of commands."""
 
     WORKS = "executed and acknowledged"
     LOST = "never reaches the array"
-    ANSWER_LOST = "executed, but the response is lost"
+    RESPONSE_LOST = "executed, but the response is lost"
 
 
 class Unfinished(Exception):
@@ -39,14 +39,14 @@ def key(generation: int, node: int) -> ReservationKey:
 
 
 @dataclass
-class Life(Generic[T]):
+class ProcedureRun(Generic[T]):
     """A procedure running on one node. `wire` decides the fate of each batch by its number."""
 
     bench: Bench
     node: int
     steps: Steps[T]
-    wire: Callable[[int], Wire] = lambda _: Wire.WORKS
-    asked: int = 0
+    wire: Callable[[int], Delivery] = lambda _: Delivery.WORKS
+    batches: int = 0
     waited: list[int] = field(default_factory=list)
     commands: list[Command] = field(default_factory=list)
     result: T | None = None
@@ -71,14 +71,14 @@ class Life(Generic[T]):
         return True
 
     def _perform(self, batch: ScsiBatch) -> tuple[Result, ...]:
-        fate = self.wire(self.asked)
-        self.asked += 1
+        fate = self.wire(self.batches)
+        self.batches += 1
         self.commands += batch.commands
-        if fate is Wire.LOST:
+        if fate is Delivery.LOST:
             return tuple(UNKNOWN for _ in batch.commands)
         source = nexus(initiator(self.node), batch.path)
         results = tuple(self.bench.execute(source, command, batch.lun) for command in batch.commands)
-        return results if fate is Wire.WORKS else tuple(UNKNOWN for _ in batch.commands)
+        return results if fate is Delivery.WORKS else tuple(UNKNOWN for _ in batch.commands)
 
     def run(self, limit: int = 500) -> T:
         """Run to the end and return the result. Raises Unfinished after `limit` steps."""
@@ -89,16 +89,16 @@ class Life(Generic[T]):
         raise Unfinished(f"still running after {limit} steps")
 
 
-def once(lost: int, fate: Wire, width: int = 1) -> Callable[[int], Wire]:
+def once(lost: int, fate: Delivery, width: int = 1) -> Callable[[int], Delivery]:
     """Return a link that fails for `width` batches, starting at number `lost`."""
-    return lambda at: fate if lost <= at < lost + width else Wire.WORKS
+    return lambda at: fate if lost <= at < lost + width else Delivery.WORKS
 
 
 def outbox(node: int) -> Outbox:
     return Outbox(NodeId(node))
 
 
-def these(*paths: str) -> Paths:
+def paths_up(*paths: str) -> Paths:
     """Return a `Paths` callback for which these paths are up."""
     return lambda: tuple(PathName(path) for path in paths)
 

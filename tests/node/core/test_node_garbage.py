@@ -18,39 +18,39 @@ from node.core.interface.messages import AppendEntries, Entry, Heartbeat, Instal
 from node.core.raft.state import Role
 from tests.conftest import amount
 from tests.node.core import strategies as some
-from tests.node.core.desk import Desk, cluster
+from tests.node.core.harness import NodeHarness, cluster
 
 MANY = settings(max_examples=amount(60, 500), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 
 
-def follower(definition: ClusterDefinition) -> Desk:
+def follower(definition: ClusterDefinition) -> NodeHarness:
     """Return a node that has just started."""
-    return Desk(definition)
+    return NodeHarness(definition)
 
 
-def member(definition: ClusterDefinition) -> Desk:
+def member(definition: ClusterDefinition) -> NodeHarness:
     """Return a node that follows a leader."""
-    desk = Desk(definition)
-    desk.awake()
-    desk.hear(2, 3, leader=2)
-    return desk
+    harness = NodeHarness(definition)
+    harness.wait_out_sticky_time()
+    harness.receive_heartbeat(2, 3, leader=2)
+    return harness
 
 
-def candidate(definition: ClusterDefinition) -> Desk:
-    desk = Desk(definition)
-    desk.stand(2)
-    return desk
+def candidate(definition: ClusterDefinition) -> NodeHarness:
+    harness = NodeHarness(definition)
+    harness.campaign(2)
+    return harness
 
 
-def leader(definition: ClusterDefinition) -> Desk:
+def leader(definition: ClusterDefinition) -> NodeHarness:
     """Return a leader with a path to the array."""
-    desk = Desk(definition)
-    desk.feed(ev.PathChanged(PathName("A"), True))
-    desk.lead(2)
-    return desk
+    harness = NodeHarness(definition)
+    harness.feed(ev.PathChanged(PathName("A"), True))
+    harness.lead(2)
+    return harness
 
 
-STARTS: dict[str, Callable[[ClusterDefinition], Desk]] = {
+STARTS: dict[str, Callable[[ClusterDefinition], NodeHarness]] = {
     "follower": follower,
     "member": member,
     "candidate": candidate,
@@ -62,9 +62,9 @@ starts = pytest.mark.parametrize("start", STARTS.values(), ids=STARTS)
 # Correct peers never do this, however late their messages are.
 
 
-def honest(desk: Desk, message: Message) -> Message | None:
+def honest(harness: NodeHarness, message: Message) -> Message | None:
     """Return the message, or None if only a node that violates Raft could send it now."""
-    state = desk.core.state
+    state = harness.core.state
     if isinstance(message, AppendEntries | InstallSnapshot) and state.leads and message.term == state.term:
         return None
     if isinstance(message, Heartbeat) and state.leads and message.term == state.term and message.leader == message.node:
@@ -87,35 +87,37 @@ senders = st.integers(0, 6).map(NodeId)
 @MANY
 @given(st.lists(st.tuples(times, senders, some.stores, some.incarnations, some.messages), max_size=12))
 def test_core_survives_arbitrary_messages(
-    start: Callable[[ClusterDefinition], Desk],
+    start: Callable[[ClusterDefinition], NodeHarness],
     received: list[tuple[int, NodeId, StoreId, Incarnation, Message]],
 ) -> None:
-    desk = start(cluster(3, witness=True))
+    harness = start(cluster(3, witness=True))
     for pause, sender, store, incarnation, message in received:
-        desk.wait(pause)
-        sent = honest(desk, message)
+        harness.wait(pause)
+        sent = honest(harness, message)
         if sent is not None:
-            desk.feed(ev.MessageReceived(sender, store, incarnation, sent))
-            if isinstance(sent, Heartbeat) and honest(desk, sent) is not None:
-                desk.feed(ev.HeartbeatReceived("A", sent))
+            harness.feed(ev.MessageReceived(sender, store, incarnation, sent))
+            if isinstance(sent, Heartbeat) and honest(harness, sent) is not None:
+                harness.feed(ev.HeartbeatReceived("A", sent))
 
 
 @starts
 @MANY
 @given(st.data(), st.lists(st.tuples(times, some.results), max_size=20))
 def test_core_survives_arbitrary_scsi_results(
-    start: Callable[[ClusterDefinition], Desk], data: st.DataObject, results: list[tuple[int, object]]
+    start: Callable[[ClusterDefinition], NodeHarness], data: st.DataObject, results: list[tuple[int, object]]
 ) -> None:
-    desk = start(cluster(3, witness=True, vms=2))
+    harness = start(cluster(3, witness=True, vms=2))
     open_tokens = [1]
     timers = ["tick", "witness", "election", "alive", "disk-retry", "step:witness-hold", "quorum"]
     for path in ("A", "B", "A"):
-        open_tokens += [e.token for e in desk.feed(ev.PathChanged(PathName(path), True)) if isinstance(e, SubmitScsi)]
+        open_tokens += [
+            e.token for e in harness.feed(ev.PathChanged(PathName(path), True)) if isinstance(e, SubmitScsi)
+        ]
     for pause, result in results:
-        desk.wait(pause)
+        harness.wait(pause)
         token = data.draw(st.sampled_from(open_tokens) | st.integers(0, 99))
-        effects = desk.feed(ev.ScsiCompleted(token, result))  # type: ignore[arg-type]
-        effects += desk.feed(ev.TimerFired(data.draw(st.sampled_from(timers))))
+        effects = harness.feed(ev.ScsiCompleted(token, result))  # type: ignore[arg-type]
+        effects += harness.feed(ev.TimerFired(data.draw(st.sampled_from(timers))))
         open_tokens += [effect.token for effect in effects if isinstance(effect, SubmitScsi)]
 
 
@@ -123,14 +125,14 @@ def test_core_survives_arbitrary_scsi_results(
 @MANY
 @given(st.lists(some.requests, max_size=12))
 def test_arbitrary_requests_get_at_most_one_reply_each(
-    start: Callable[[ClusterDefinition], Desk], requests: list[ev.Request]
+    start: Callable[[ClusterDefinition], NodeHarness], requests: list[ev.Request]
 ) -> None:
-    desk = start(cluster(3, witness=True))
+    harness = start(cluster(3, witness=True))
     replied: list[int] = []
     for ticket, request in enumerate(requests):
-        effects = desk.feed(ev.Requested(ticket, request))
-        desk.wait(desk.timing.delay)
-        effects += desk.feed(ev.TimerFired("requests"))
+        effects = harness.feed(ev.Requested(ticket, request))
+        harness.wait(harness.timing.delay)
+        effects += harness.feed(ev.TimerFired("requests"))
         replies = [effect for effect in effects if isinstance(effect, Reply)]
         assert all(reply.text and reply.code for reply in replies)
         replied += [reply.ticket for reply in replies]
@@ -164,21 +166,21 @@ def test_arbitrary_requests_get_at_most_one_reply_each(
     )
 )
 def test_core_survives_other_events_in_any_order(
-    start: Callable[[ClusterDefinition], Desk], events: list[ev.Event]
+    start: Callable[[ClusterDefinition], NodeHarness], events: list[ev.Event]
 ) -> None:
-    desk = start(cluster(3, witness=True))
+    harness = start(cluster(3, witness=True))
     for event in events:
-        desk.wait(100_000)
-        desk.feed(event)
+        harness.wait(100_000)
+        harness.feed(event)
 
 
 @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.LEADER], ids=lambda role: role.name)
 def test_node_adopts_very_large_term_and_still_votes(role: Role) -> None:
-    desk = leader(cluster(3)) if role is Role.LEADER else follower(cluster(3))
-    desk.awake()
-    desk.receive(2, AppendEntries(10**9, 99, 10**9, 0, (Entry(100, 10**9, Noop()),), 1))
-    assert desk.core.state.term == 10**9
-    assert desk.core.state.role is Role.FOLLOWER
-    desk.awake()
-    desk.awake()
-    assert desk.vote(3, 10**9 + 1, (10**9, 100)).granted
+    harness = leader(cluster(3)) if role is Role.LEADER else follower(cluster(3))
+    harness.wait_out_sticky_time()
+    harness.receive(2, AppendEntries(10**9, 99, 10**9, 0, (Entry(100, 10**9, Noop()),), 1))
+    assert harness.core.state.term == 10**9
+    assert harness.core.state.role is Role.FOLLOWER
+    harness.wait_out_sticky_time()
+    harness.wait_out_sticky_time()
+    assert harness.vote(3, 10**9 + 1, (10**9, 100)).granted

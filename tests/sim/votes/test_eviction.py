@@ -158,7 +158,7 @@ def test_quorum_is_not_forced_on_a_node_that_was_evicted() -> None:
     world = lab(3, witness=True)
     assert asked(world, ev.EvictNode(THREE, force=True)).ok
     wait(world, 10)
-    assert "add this one afterwards" in (refusal(THREE, world.machines[THREE].saved) or "")
+    assert "then add this node" in (refusal(THREE, world.machines[THREE].saved) or "")
     assert refusal(ONE, world.machines[ONE].saved) is None
 
 

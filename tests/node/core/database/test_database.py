@@ -44,7 +44,7 @@ from node.core.interface.commands import (
     SetDesired,
     SetResource,
 )
-from tests.node.core.desk import cluster
+from tests.node.core.harness import cluster
 
 ONE, TWO = NodeId(1), NodeId(2)
 

@@ -21,20 +21,31 @@ from model.storage.scsi import (
 from node.core.fencing.disk_online import DiskOutcome, bring_online, join_path
 from node.core.fencing.reservation import READ_FULL_STATUS
 from node.core.interface.procedure import Steps
-from tests.node.core.scsi_steps import Life, Wire, holder, initiator, key, may_write, once, outbox, registrations, these
+from tests.node.core.scsi_steps import (
+    Delivery,
+    ProcedureRun,
+    holder,
+    initiator,
+    key,
+    may_write,
+    once,
+    outbox,
+    paths_up,
+    registrations,
+)
 from tests.san.core.array_driver import LUN, Bench, nexus
 
 ENOUGH = 40  # more questions than the longest way through the procedure has
 
 
-def life(bench: Bench, node: int, generation: int, *paths: str) -> Life[DiskOutcome]:
+def life(bench: Bench, node: int, generation: int, *paths: str) -> ProcedureRun[DiskOutcome]:
     """A node on its way to have the LUN under a generation."""
 
     def outcome() -> Steps[DiskOutcome]:
         return (yield from bring_online(outbox(node), usable, initiator(node), "D1", LUN, mine, lambda _: True))[0]
 
-    usable, mine = these(*(paths or ("A",))), key(generation, node)
-    return Life(bench, node, outcome())
+    usable, mine = paths_up(*(paths or ("A",))), key(generation, node)
+    return ProcedureRun(bench, node, outcome())
 
 
 def online(bench: Bench, node: int, generation: int, *paths: str) -> None:
@@ -126,7 +137,7 @@ def test_without_an_answer_there_is_no_path() -> None:
     """UNKNOWN everywhere is not ownership."""
     bench = Bench()
     dead = life(bench, 1, 1, "A", "B")
-    dead.wire = lambda _: Wire.LOST
+    dead.wire = lambda _: Delivery.LOST
     assert dead.run() is DiskOutcome.NO_PATH
     assert registrations(bench) == set()
 
@@ -140,9 +151,9 @@ def test_an_own_key_on_a_dead_path_does_not_stand_in_the_way() -> None:
 
 
 @pytest.mark.parametrize("before", ["free", "held", "held on two paths"])
-@pytest.mark.parametrize("fate", [Wire.LOST, Wire.ANSWER_LOST])
+@pytest.mark.parametrize("fate", [Delivery.LOST, Delivery.RESPONSE_LOST])
 @pytest.mark.parametrize("width", [1, 2, 3])
-def test_answers_lost_at_any_step_never_make_a_false_owner(before: str, fate: Wire, width: int) -> None:
+def test_answers_lost_at_any_step_never_make_a_false_owner(before: str, fate: Delivery, width: int) -> None:
     """Owner of a VM: an UNKNOWN answer is resolved by reading again, never by assuming."""
     for lost in range(ENOUGH):
         bench = Bench()
@@ -158,7 +169,7 @@ def test_answers_lost_at_any_step_never_make_a_false_owner(before: str, fate: Wi
         else:
             assert outcome is DiskOutcome.NO_PATH, lost
             assert lost <= 1 or width > 1, f"question {lost} was lost once, and the procedure gave up"
-        if taker.asked <= lost:
+        if taker.batches <= lost:
             return
     pytest.fail("the procedure asks more questions than this test looks at")
 
@@ -222,11 +233,11 @@ def test_of_rivals_under_way_at_once_no_older_one_can_write_once_a_newer_is_onli
 ) -> None:
     """Invariants, one writer: once a generation completed step 5, no VM of an older one can write."""
     bench = Bench()
-    fate = Wire.ANSWER_LOST if executed else Wire.LOST
+    fate = Delivery.RESPONSE_LOST if executed else Delivery.LOST
     lives = [life(bench, n + 1, n + 1) for n in range(3)]
 
-    def rotten(n: int, at: int) -> Wire:
-        return fate if (n, at) in lost else Wire.WORKS
+    def rotten(n: int, at: int) -> Delivery:
+        return fate if (n, at) in lost else Delivery.WORKS
 
     for n, one in enumerate(lives):
         one.wire = partial(rotten, n)
@@ -250,8 +261,8 @@ def test_a_path_that_returns_is_used_once_the_key_is_found_there() -> None:
     bench = Bench()
     online(bench, 1, 1, "A")
     assert not may_write(bench, 1, ("B",))
-    assert Life(bench, 1, join_path(PathName("B"), LUN, key(1, 1))).run() is True
+    assert ProcedureRun(bench, 1, join_path(PathName("B"), LUN, key(1, 1))).run() is True
     assert may_write(bench, 1, ("A", "B"))
     online(bench, 2, 2, "A")
-    assert Life(bench, 1, join_path(PathName("B"), LUN, key(1, 1))).run() is False
+    assert ProcedureRun(bench, 1, join_path(PathName("B"), LUN, key(1, 1))).run() is False
     assert registrations(bench) == {("b", "A", key(2, 2).encode())}

@@ -30,7 +30,18 @@ from node.core.interface.commands import AssignGroup, AssignVolume, ForceQuorum,
 from node.core.interface.procedure import ScsiBatch, Steps
 from node.core.placement.balancer import coordinators
 from sim.faults.labs import Plan
-from tests.node.core.scsi_steps import Life, Wire, holder, initiator, key, may_write, once, outbox, registrations, these
+from tests.node.core.scsi_steps import (
+    Delivery,
+    ProcedureRun,
+    holder,
+    initiator,
+    key,
+    may_write,
+    once,
+    outbox,
+    paths_up,
+    registrations,
+)
 from tests.san.core.array_driver import LUN, Bench, nexus
 
 EXTENT = Extent(8, 16)
@@ -51,11 +62,11 @@ def join(
     """A node brings its key to the volume."""
     mine = key(number, node).encode()
     known = {} if known is None else known
-    steps = adopt(known, these(*(paths or ("A",))), initiator(node), LUN, mine, lambda: idle)
-    return Life(bench, node, steps).run()[0], known
+    steps = adopt(known, paths_up(*(paths or ("A",))), initiator(node), LUN, mine, lambda: idle)
+    return ProcedureRun(bench, node, steps).run()[0], known
 
 
-def start(bench: Bench, node: int, generation: int, says: Database, *paths: str) -> Life[DiskOutcome]:
+def start(bench: Bench, node: int, generation: int, says: Database, *paths: str) -> ProcedureRun[DiskOutcome]:
     """A node on its way to have D1's extent, as its database has it."""
     ports = tuple(PathName(path) for path in paths or ("A",))
     at = VolumeKey(key(says.members[NodeId(node)].admission, node).encode(), ports)
@@ -68,7 +79,7 @@ def start(bench: Bench, node: int, generation: int, says: Database, *paths: str)
     def outcome() -> Steps[DiskOutcome]:
         return (yield from bring_extent_online(outbox(node), wanted, initiator(node), lambda: at, judge))[0]
 
-    return Life(bench, node, outcome())
+    return ProcedureRun(bench, node, outcome())
 
 
 def test_every_member_is_registered_and_one_holds_the_volume() -> None:
@@ -151,12 +162,12 @@ def test_a_path_is_added_only_beside_one_that_never_lost_the_key() -> None:
 
 def test_a_swap_without_an_answer_is_resolved_by_reading() -> None:
     """UNKNOWN is never assumed: the key is the old or the new one, and reading tells which."""
-    for fate in (Wire.LOST, Wire.ANSWER_LOST):
+    for fate in (Delivery.LOST, Delivery.RESPONSE_LOST):
         bench = Bench()
         _, known = join(bench, 1, 1)
         mine = key(2, 1).encode()
-        steps = adopt(known, these("A"), initiator(1), LUN, mine, lambda: False)
-        assert Life(bench, 1, steps, once(1, fate)).run()[0] is Adopted.PARTLY
+        steps = adopt(known, paths_up("A"), initiator(1), LUN, mine, lambda: False)
+        assert ProcedureRun(bench, 1, steps, once(1, fate)).run()[0] is Adopted.PARTLY
         assert join(bench, 1, 2, known=known, idle=False)[0] is Adopted.DONE
         assert registrations(bench) == {("a", "A", mine)}
 
@@ -164,12 +175,12 @@ def test_a_swap_without_an_answer_is_resolved_by_reading() -> None:
 def test_no_path_is_given_to_vms_before_the_volume_is_held() -> None:
     """SPC-4 5.13: without a holder a write is accepted from anybody, whatever answer is lost on the way there."""
     given = 0
-    for fate in (Wire.LOST, Wire.ANSWER_LOST):
+    for fate in (Delivery.LOST, Delivery.RESPONSE_LOST):
         for lost in range(10):
             for width in (1, 2, 3):
                 bench = Bench()
-                steps = adopt({}, these("A", "B"), initiator(1), LUN, key(1, 1).encode(), lambda: True)
-                _, paths = Life(bench, 1, steps, once(lost, fate, width)).run()
+                steps = adopt({}, paths_up("A", "B"), initiator(1), LUN, key(1, 1).encode(), lambda: True)
+                _, paths = ProcedureRun(bench, 1, steps, once(lost, fate, width)).run()
                 assert holder(bench) or not paths, f"{paths} with question {lost} lost ({width}, {fate})"
                 given += bool(paths)
     assert given, "some of them do get a path"
@@ -189,11 +200,11 @@ def test_a_claim_is_written_once_and_found_again() -> None:
     bench = Bench()
     join(bench, 1, 1)
     claim = claim_for("D1", Generation(1), NodeId(1))
-    unanswered = Life(bench, 1, stake(PathName("A"), LUN, EXTENT.first, claim), once(1, Wire.ANSWER_LOST))
+    unanswered = ProcedureRun(bench, 1, stake(PathName("A"), LUN, EXTENT.first, claim), once(1, Delivery.RESPONSE_LOST))
     while unanswered.step():
         pass
     assert unanswered.result is None
-    assert Life(bench, 1, stake(PathName("A"), LUN, EXTENT.first, claim)).run() == "ours"
+    assert ProcedureRun(bench, 1, stake(PathName("A"), LUN, EXTENT.first, claim)).run() == "ours"
     block = bench.execute(nexus("a"), Read(EXTENT.first, 1)).payload
     assert isinstance(block, bytes)
     assert Claim.decode(block) == claim
@@ -206,7 +217,7 @@ def test_blocks_of_another_vm_are_not_claimed() -> None:
     join(bench, 1, 1)
     assert start(bench, 1, 1, database(1)).run() is DiskOutcome.ONLINE
     other = stake(PathName("A"), LUN, EXTENT.first, claim_for("D2", Generation(7), NodeId(1)))
-    assert Life(bench, 1, other).run() == "foreign"
+    assert ProcedureRun(bench, 1, other).run() == "foreign"
 
 
 def test_a_node_without_a_key_brings_nothing_online() -> None:
@@ -320,11 +331,11 @@ def test_owners_that_remove_the_same_keys_do_not_wear_each_other_out() -> None:
         while True:
             command = step.commands[0] if isinstance(step, ScsiBatch) else None
             if isinstance(command, PersistentReserveOut):
-                Life(bench, 1, preempt(PathName("A"), LUN, key(1, 1).encode(), command.service_key)).run()
+                ProcedureRun(bench, 1, preempt(PathName("A"), LUN, key(1, 1).encode(), command.service_key)).run()
             try:
                 step = steps.send((yield step))
             except StopIteration as end:
                 return DiskOutcome(end.value)
 
-    assert Life(bench, 2, outrun()).run() is DiskOutcome.ONLINE
+    assert ProcedureRun(bench, 2, outrun()).run() is DiskOutcome.ONLINE
     assert [nexus.initiator for nexus, _ in bench.array.image_of(LUN).registrations] == ["a", "b"]

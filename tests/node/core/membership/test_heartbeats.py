@@ -29,7 +29,7 @@ class Monitor:
         self.beats = Heartbeats(ME, Incarnation(7), (ME, PEER, OTHER), TIMING, connection_loss, self.out)
         self._sequence = 0
 
-    def hear(self, route: str = "A", **more: object) -> Peer | None:
+    def receive(self, route: str = "A", **more: object) -> Peer | None:
         """Deliver the next heartbeat from node 2."""
         self._sequence += 1
         beat = replace(PLAIN, **{"sequence": self._sequence, **more})  # type: ignore[arg-type]
@@ -47,168 +47,168 @@ class Monitor:
 
 
 def test_peer_is_unreachable_only_when_all_routes_are_silent() -> None:
-    ear = Monitor()
-    ear.hear("A")
-    ear.hear("B")
-    ear.wait(TIMING.detection - 1)
-    ear.hear("B")
-    ear.wait(1)
-    ear.due()
-    assert ear.beats.reachable(PEER)
-    ear.beats.check_routes(ear.now)
-    assert FactKind.ROUTE_DOWN in ear.facts()
-    ear.wait(TIMING.detection)
-    ear.due()
-    assert not ear.beats.reachable(PEER)
-    assert ear.beats.take_lost() == [PEER]
-    assert FactKind.NODE_UNREACHABLE in ear.facts()
+    monitor = Monitor()
+    monitor.receive("A")
+    monitor.receive("B")
+    monitor.wait(TIMING.detection - 1)
+    monitor.receive("B")
+    monitor.wait(1)
+    monitor.due()
+    assert monitor.beats.reachable(PEER)
+    monitor.beats.check_routes(monitor.now)
+    assert FactKind.ROUTE_DOWN in monitor.facts()
+    monitor.wait(TIMING.detection)
+    monitor.due()
+    assert not monitor.beats.reachable(PEER)
+    assert monitor.beats.take_lost() == [PEER]
+    assert FactKind.NODE_UNREACHABLE in monitor.facts()
 
 
 def test_direct_heartbeats_keep_peer_reachable() -> None:
     """Losing both brokers must not move any VM."""
-    ear = Monitor()
-    ear.hear("A")
+    monitor = Monitor()
+    monitor.receive("A")
     for _ in range(30):
-        ear.wait(TIMING.delay)
-        ear.hear(DIRECT)
-        ear.due()
-    assert ear.beats.reachable(PEER)
-    assert ear.beats.take_lost() == []
+        monitor.wait(TIMING.delay)
+        monitor.receive(DIRECT)
+        monitor.due()
+    assert monitor.beats.reachable(PEER)
+    assert monitor.beats.take_lost() == []
 
 
 def test_detection_time_counts_from_last_heartbeat() -> None:
-    ear = Monitor()
-    ear.hear()
-    assert SetTimer(f"peer:{PEER}", Instant(ear.now + TIMING.detection)) in ear.out.take()
-    ear.wait(TIMING.detection - 10)
-    ear.hear()
-    ear.wait(10)
-    ear.due()
-    assert ear.beats.reachable(PEER)
-    assert SetTimer(f"peer:{PEER}", Instant(ear.now + TIMING.detection - 10)) in ear.out.take()
+    monitor = Monitor()
+    monitor.receive()
+    assert SetTimer(f"peer:{PEER}", Instant(monitor.now + TIMING.detection)) in monitor.out.take()
+    monitor.wait(TIMING.detection - 10)
+    monitor.receive()
+    monitor.wait(10)
+    monitor.due()
+    assert monitor.beats.reachable(PEER)
+    assert SetTimer(f"peer:{PEER}", Instant(monitor.now + TIMING.detection - 10)) in monitor.out.take()
 
 
 def test_bus_silence_in_either_direction_enables_direct_heartbeats() -> None:
-    ear = Monitor()
+    monitor = Monitor()
     echo = (Heard(ME, Incarnation(7), 1, True),)
-    ear.hear(hears=echo)
-    assert ear.beats.wants_direct(ear.now) == [OTHER]
-    ear.wait(3 * TIMING.delay)
-    assert ear.beats.wants_direct(ear.now) == [PEER, OTHER]
-    ear.hear(hears=echo)
-    assert ear.beats.wants_direct(ear.now) == [OTHER]
-    ear.hear(hears=(Heard(ME, Incarnation(7), 1, False),))
-    assert ear.beats.wants_direct(ear.now) == [PEER, OTHER], "the peer gets none of our heartbeats on a bus"
+    monitor.receive(hears=echo)
+    assert monitor.beats.wants_direct(monitor.now) == [OTHER]
+    monitor.wait(3 * TIMING.delay)
+    assert monitor.beats.wants_direct(monitor.now) == [PEER, OTHER]
+    monitor.receive(hears=echo)
+    assert monitor.beats.wants_direct(monitor.now) == [OTHER]
+    monitor.receive(hears=(Heard(ME, Incarnation(7), 1, False),))
+    assert monitor.beats.wants_direct(monitor.now) == [PEER, OTHER], "the peer gets none of our heartbeats on a bus"
 
 
 def test_direct_heartbeats_stop_when_bus_recovers() -> None:
     """If a direct heartbeat triggered a direct one in return, the exchange would never end."""
-    ear = Monitor()
-    ear.hear("A")
-    ear.wait(TIMING.detection - 1)
-    ear.hear(DIRECT)
-    assert PEER in ear.beats.wants_direct(ear.now)
+    monitor = Monitor()
+    monitor.receive("A")
+    monitor.wait(TIMING.detection - 1)
+    monitor.receive(DIRECT)
+    assert PEER in monitor.beats.wants_direct(monitor.now)
     echo = (Heard(ME, Incarnation(7), 1, True),)
     for _ in range(5):
-        ear.wait(TIMING.delay)
-        ear.hear(DIRECT, hears=echo)
-        ear.hear("A", hears=echo)
-    assert PEER not in ear.beats.wants_direct(ear.now)
+        monitor.wait(TIMING.delay)
+        monitor.receive(DIRECT, hears=echo)
+        monitor.receive("A", hears=echo)
+    assert PEER not in monitor.beats.wants_direct(monitor.now)
 
 
 def test_heartbeat_from_older_incarnation_is_ignored() -> None:
-    ear = Monitor()
-    ear.hear(incarnation=Incarnation(5))
-    assert ear.hear(incarnation=Incarnation(4)) is None
-    assert ear.beats.peers[PEER].incarnation == 5
+    monitor = Monitor()
+    monitor.receive(incarnation=Incarnation(5))
+    assert monitor.receive(incarnation=Incarnation(4)) is None
+    assert monitor.beats.peers[PEER].incarnation == 5
 
 
 def test_new_incarnation_reports_old_one_as_lost() -> None:
     """A node that restarts within the detection time has still lost its VMs."""
-    ear = Monitor()
-    ear.hear(incarnation=Incarnation(5))
-    peer = ear.hear(incarnation=Incarnation(6), sequence=1)
+    monitor = Monitor()
+    monitor.receive(incarnation=Incarnation(5))
+    peer = monitor.receive(incarnation=Incarnation(6), sequence=1)
     assert peer is not None
-    assert ear.beats.take_lost() == [PEER]
-    assert ear.beats.reachable(PEER)
+    assert monitor.beats.take_lost() == [PEER]
+    assert monitor.beats.reachable(PEER)
 
 
 def test_late_or_duplicate_heartbeat_only_refreshes_route() -> None:
-    ear = Monitor()
-    ear.hear(sequence=10, term=4)
-    assert ear.hear(sequence=10, term=9) is None
-    assert ear.hear("B", sequence=9, term=9) is None
-    peer = ear.beats.peers[PEER]
+    monitor = Monitor()
+    monitor.receive(sequence=10, term=4)
+    assert monitor.receive(sequence=10, term=9) is None
+    assert monitor.receive("B", sequence=9, term=9) is None
+    peer = monitor.beats.peers[PEER]
     assert peer.beat is not None
     assert peer.beat.term == 4
     assert set(peer.routes) == {"A", "B"}
 
 
 def test_own_and_foreign_heartbeats_are_ignored() -> None:
-    ear = Monitor()
+    monitor = Monitor()
     for node in (ME, NodeId(9)):
-        assert ear.hear(node=node) is None
-    assert ear.out.take() == []
+        assert monitor.receive(node=node) is None
+    assert monitor.out.take() == []
 
 
 def test_last_will_and_refused_probe_mark_peer_lost_immediately() -> None:
-    ear = Monitor(connection_loss=True)
-    ear.hear()
-    ear.out.take()
-    ear.beats.on_last_will(PEER, Incarnation(5))
-    assert ear.out.take() == [ProbePeer(PEER)]
-    assert ear.beats.reachable(PEER)
-    ear.beats.probe_refused(PEER, Incarnation(5))
-    assert not ear.beats.reachable(PEER)
-    assert ear.beats.take_lost() == [PEER]
+    monitor = Monitor(connection_loss=True)
+    monitor.receive()
+    monitor.out.take()
+    monitor.beats.on_last_will(PEER, Incarnation(5))
+    assert monitor.out.take() == [ProbePeer(PEER)]
+    assert monitor.beats.reachable(PEER)
+    monitor.beats.probe_refused(PEER, Incarnation(5))
+    assert not monitor.beats.reachable(PEER)
+    assert monitor.beats.take_lost() == [PEER]
 
 
 def test_last_will_of_older_incarnation_is_ignored() -> None:
     """A broker may publish a last will after the node has restarted."""
-    ear = Monitor(connection_loss=True)
-    ear.hear()
-    ear.out.take()
-    ear.beats.on_last_will(PEER, Incarnation(4))
-    assert ear.out.take() == []
-    ear.beats.probe_refused(PEER, Incarnation(4))
-    assert ear.beats.reachable(PEER)
+    monitor = Monitor(connection_loss=True)
+    monitor.receive()
+    monitor.out.take()
+    monitor.beats.on_last_will(PEER, Incarnation(4))
+    assert monitor.out.take() == []
+    monitor.beats.probe_refused(PEER, Incarnation(4))
+    assert monitor.beats.reachable(PEER)
 
 
 def test_last_will_is_ignored_without_connection_loss_detection() -> None:
-    ear = Monitor()
-    ear.hear()
-    ear.out.take()
-    ear.beats.on_last_will(PEER, Incarnation(5))
-    assert ear.out.take() == []
+    monitor = Monitor()
+    monitor.receive()
+    monitor.out.take()
+    monitor.beats.on_last_will(PEER, Incarnation(5))
+    assert monitor.out.take() == []
 
 
 def test_echo_of_previous_incarnation_is_ignored() -> None:
-    ear = Monitor()
-    sequence = ear.beats.next_sequence(ear.now)
-    ear.hear(hears=(Heard(ME, Incarnation(6), 99, True),))
-    assert ear.beats.peers[PEER].echo == 0
-    ear.hear(hears=(Heard(ME, Incarnation(7), sequence, True),))
-    assert ear.beats.peers[PEER].echo == sequence
-    assert ear.beats.sent_at(sequence) == ear.now
+    monitor = Monitor()
+    sequence = monitor.beats.next_sequence(monitor.now)
+    monitor.receive(hears=(Heard(ME, Incarnation(6), 99, True),))
+    assert monitor.beats.peers[PEER].echo == 0
+    monitor.receive(hears=(Heard(ME, Incarnation(7), sequence, True),))
+    assert monitor.beats.peers[PEER].echo == sequence
+    assert monitor.beats.sent_at(sequence) == monitor.now
 
 
 @pytest.mark.parametrize("count", [1, 100, 5000])
 def test_send_time_history_is_bounded(count: int) -> None:
-    ear = Monitor()
-    first = ear.beats.next_sequence(ear.now)
+    monitor = Monitor()
+    first = monitor.beats.next_sequence(monitor.now)
     for _ in range(count):
-        ear.beats.next_sequence(ear.now)
-    assert (ear.beats.sent_at(first) is None) == (count > TIMING.threshold + 4)
-    assert ear.beats.sent_at(ear.beats.sequence) == ear.now
+        monitor.beats.next_sequence(monitor.now)
+    assert (monitor.beats.sent_at(first) is None) == (count > TIMING.threshold + 4)
+    assert monitor.beats.sent_at(monitor.beats.sequence) == monitor.now
 
 
 def test_graceful_exit_skips_detection_time() -> None:
-    ear = Monitor()
-    ear.hear()
-    ear.beats.left(PEER)
-    assert not ear.beats.reachable(PEER)
-    ear.hear()
-    assert ear.beats.reachable(PEER), "a new heartbeat makes it reachable again"
+    monitor = Monitor()
+    monitor.receive()
+    monitor.beats.left(PEER)
+    assert not monitor.beats.reachable(PEER)
+    monitor.receive()
+    assert monitor.beats.reachable(PEER), "a new heartbeat makes it reachable again"
 
 
 def test_only_new_relayed_heartbeats_keep_known_peer_reachable() -> None:
@@ -227,6 +227,6 @@ def test_only_new_relayed_heartbeats_keep_known_peer_reachable() -> None:
 
 
 def test_small_cluster_broadcasts_every_heartbeat() -> None:
-    ear = Monitor()
-    ear.hear()
-    assert {ear.beats.audience(Instant(beat * TIMING.delay), PEER) for beat in range(6)} == {NO_NODE}
+    monitor = Monitor()
+    monitor.receive()
+    assert {monitor.beats.audience(Instant(beat * TIMING.delay), PEER) for beat in range(6)} == {NO_NODE}

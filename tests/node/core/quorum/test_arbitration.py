@@ -16,7 +16,17 @@ from node.core.quorum.disk_arbitration import Content, defend, hold, read, write
 from node.core.quorum.disk_witness import DiskWitness
 from node.core.quorum.witness import ArbitrationResult
 from sim.faults.labs import Plan
-from tests.node.core.scsi_steps import Life, Wire, holder, key, may_write, once, outbox, registrations, these
+from tests.node.core.scsi_steps import (
+    Delivery,
+    ProcedureRun,
+    holder,
+    key,
+    may_write,
+    once,
+    outbox,
+    paths_up,
+    registrations,
+)
 from tests.san.core.array_driver import LUN, Bench
 
 CHALLENGE_US = 7_000_000
@@ -25,9 +35,9 @@ ENOUGH = 40
 
 def taker(
     bench: Bench, node: int, generation: int, *paths: str, needed: Sequence[bool] = (True,)
-) -> Life[ArbitrationResult]:
+) -> ProcedureRun[ArbitrationResult]:
     """Start acquiring the witness. `needed` gives successive results of that callback; the last one repeats."""
-    up = these(*(paths or ("A",)))
+    up = paths_up(*(paths or ("A",)))
     results = list(needed)
 
     def still() -> bool:
@@ -38,12 +48,12 @@ def taker(
         assert held is not ArbitrationResult.YES or registered
         return held
 
-    return Life(bench, node, outcome())
+    return ProcedureRun(bench, node, outcome())
 
 
-def defender(bench: Bench, node: int, generation: int) -> Life[tuple[ArbitrationResult, Instant]]:
+def defender(bench: Bench, node: int, generation: int) -> ProcedureRun[tuple[ArbitrationResult, Instant]]:
     """Start one defence of the witness."""
-    return Life(bench, node, defend(outbox(node), these("A"), these("A"), LUN, key(generation, node)))
+    return ProcedureRun(bench, node, defend(outbox(node), paths_up("A"), paths_up("A"), LUN, key(generation, node)))
 
 
 def held(bench: Bench, node: int, generation: int) -> None:
@@ -51,7 +61,7 @@ def held(bench: Bench, node: int, generation: int) -> None:
     assert taker(bench, node, generation).run() is ArbitrationResult.YES
 
 
-def until_challenge(challenger: Life[ArbitrationResult]) -> None:
+def until_challenge(challenger: ProcedureRun[ArbitrationResult]) -> None:
     """Run the challenger until it waits for the owner's defence."""
     while not challenger.waited:
         assert challenger.step()
@@ -128,8 +138,8 @@ def test_own_old_key_is_preempted_without_challenge() -> None:
 
 
 @pytest.mark.parametrize("owned", [False, True])
-@pytest.mark.parametrize("fate", [Wire.LOST, Wire.ANSWER_LOST])
-def test_lost_response_at_any_step_never_gives_false_ownership(owned: bool, fate: Wire) -> None:
+@pytest.mark.parametrize("fate", [Delivery.LOST, Delivery.RESPONSE_LOST])
+def test_lost_response_at_any_step_never_gives_false_ownership(owned: bool, fate: Delivery) -> None:
     for lost in range(ENOUGH):
         bench = Bench()
         if owned:
@@ -141,7 +151,7 @@ def test_lost_response_at_any_step_never_gives_false_ownership(owned: bool, fate
             assert holder(bench) == {key(2, 2).encode()}, lost
         if owned:
             assert CHALLENGE_US in challenger.waited or holder(bench) == {key(1, 1).encode()}, lost
-        if challenger.asked <= lost:
+        if challenger.batches <= lost:
             assert outcome is ArbitrationResult.YES
             return
     pytest.fail("arbitration has more steps than this test covers")
@@ -166,7 +176,7 @@ def test_defence_without_response_neither_loses_nor_renews_witness() -> None:
     bench = Bench()
     held(bench, 1, 1)
     deaf = defender(bench, 1, 1)
-    deaf.wire = lambda _: Wire.LOST
+    deaf.wire = lambda _: Delivery.LOST
     assert deaf.run()[0] is ArbitrationResult.NO_PATH
 
 
@@ -176,14 +186,14 @@ def test_defence_fails_if_challenger_cannot_be_removed() -> None:
     held(bench, 1, 1)
     until_challenge(taker(bench, 2, 2))
     weak = defender(bench, 1, 1)
-    weak.wire = lambda at: Wire.WORKS if at == 0 else Wire.LOST
+    weak.wire = lambda at: Delivery.WORKS if at == 0 else Delivery.LOST
     assert weak.run()[0] is ArbitrationResult.NO_PATH
 
 
 def test_blank_lun_reads_as_unused_witness() -> None:
     bench = Bench()
     held(bench, 1, 1)
-    reader: Life[Content | None] = Life(bench, 1, read(these("A"), LUN))
+    reader: ProcedureRun[Content | None] = ProcedureRun(bench, 1, read(paths_up("A"), LUN))
     content = reader.run()
     assert content is not None
     assert content.snapshot is None
@@ -194,7 +204,7 @@ def test_corrupt_header_is_rejected() -> None:
     bench = Bench()
     held(bench, 1, 1)
     bench.media[LUN][0:4] = b"junk"
-    reader: Life[Content | None] = Life(bench, 1, read(these("A"), LUN))
+    reader: ProcedureRun[Content | None] = ProcedureRun(bench, 1, read(paths_up("A"), LUN))
     while reader.step():
         pass
     assert reader.result is None
@@ -204,8 +214,8 @@ def test_write_without_response_is_not_retried() -> None:
     """The write could still arrive later, so the caller must reacquire the witness with a new key."""
     bench = Bench()
     held(bench, 1, 1)
-    writer: Life[Status] = Life(bench, 1, write(these("A", "B"), LUN, 0, bytes(BLOCK_BYTES)))
-    writer.wire = lambda _: Wire.LOST
+    writer: ProcedureRun[Status] = ProcedureRun(bench, 1, write(paths_up("A", "B"), LUN, 0, bytes(BLOCK_BYTES)))
+    writer.wire = lambda _: Delivery.LOST
     assert writer.run() is Status.UNKNOWN
     assert len(writer.commands) == 1
 
@@ -214,7 +224,7 @@ def test_former_owner_gets_reservation_conflict_on_write() -> None:
     bench = Bench()
     held(bench, 1, 1)
     assert taker(bench, 2, 2).run() is ArbitrationResult.YES
-    writer: Life[Status] = Life(bench, 1, write(these("A"), LUN, 0, bytes(BLOCK_BYTES)))
+    writer: ProcedureRun[Status] = ProcedureRun(bench, 1, write(paths_up("A"), LUN, 0, bytes(BLOCK_BYTES)))
     assert writer.run() is Status.RESERVATION_CONFLICT
 
 

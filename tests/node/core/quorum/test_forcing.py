@@ -32,8 +32,8 @@ from node.core.interface.effects import RestartService, Save
 from node.core.interface.messages import AppendEntries, AppendReply, Entry, Heard, InstallSnapshot, PreVote, VoteReply
 from node.core.interface.saved_state import SavedState, Snapshot
 from node.core.quorum.force_quorum import Start, refusal
-from tests.node.core.desk import Desk, cluster
-from tests.node.core.raft.test_replication import Side, talk, voters
+from tests.node.core.harness import NodeHarness, cluster
+from tests.node.core.raft.test_replication import RaftNode, exchange, voters
 
 NODES = st.integers(1, MAX_NODES).map(NodeId)
 EPOCH = next_epoch(0, NodeId(3))
@@ -83,17 +83,17 @@ def test_tag_is_formatted_as_epoch_term_index() -> None:
 
 
 def test_forced_node_saves_epoch_then_leads_and_commits_alone() -> None:
-    desk = Desk(cluster(5), 2, start=Start.FORCED)
-    state = desk.core.state
+    harness = NodeHarness(cluster(5), 2, start=Start.FORCED)
+    state = harness.core.state
     assert state.leads
-    assert isinstance(desk.effects[0], Save)
+    assert isinstance(harness.effects[0], Save)
     epoch = next_epoch(0, NodeId(2))
-    assert (desk.saved.term, desk.saved.voted_for) == (first_term(epoch), 2)
-    assert isinstance(desk.saved.entries[1].command, ForceQuorum)
+    assert (harness.saved.term, harness.saved.voted_for) == (first_term(epoch), 2)
+    assert isinstance(harness.saved.entries[1].command, ForceQuorum)
     assert [voter.node for voter in state.log.configuration.voters] == [2]
     assert state.commit == state.log.last_index
-    assert desk.facts(FactKind.QUORUM_FORCED) == ["an operator started HyperV-2 with forced quorum"]
-    view = desk.core.view(desk.now)
+    assert harness.facts(FactKind.QUORUM_FORCED) == ["an operator started HyperV-2 with forced quorum"]
+    view = harness.core.view(harness.now)
     assert view.forced
     assert [row.id for row in view.nodes if row.needs_prevent_quorum] == [1, 3, 4, 5]
     assert all(group.generation > first_generation(epoch) or group.owner != 2 for group in view.groups)
@@ -103,9 +103,9 @@ def test_forced_node_commits_its_uncommitted_entries() -> None:
     definition = cluster()
     tail = (Entry(2, 4, Noop()), Entry(3, 4, Noop()))
     saved = replace(founded(definition, NodeId(3)), term=4, entries=tail)
-    desk = Desk(definition, 3, saved, start=Start.FORCED)
-    assert desk.core.state.commit > 3
-    assert desk.saved.entries[:2] == tail
+    harness = NodeHarness(definition, 3, saved, start=Start.FORCED)
+    assert harness.core.state.commit > 3
+    assert harness.saved.entries[:2] == tail
 
 
 def test_forced_node_restarts_normally_in_same_epoch() -> None:
@@ -113,13 +113,13 @@ def test_forced_node_restarts_normally_in_same_epoch() -> None:
     lasting = [Start.NORMAL, Start.NORMAL, Start.PREVENTED, Start.IGNORING]
     assert [how.after(joined=False) for how in Start] == lasting
     assert [how.after(joined=True) for how in Start] == [Start.NORMAL] * 4
-    desk = Desk(cluster(), 3, start=Start.FORCED)
-    desk.restart()
-    assert not desk.core.state.leads
-    desk.awake()
-    desk.fire("election")
-    assert desk.core.state.leads
-    assert desk.core.state.term == TERM + 1
+    harness = NodeHarness(cluster(), 3, start=Start.FORCED)
+    harness.restart()
+    assert not harness.core.state.leads
+    harness.wait_out_sticky_time()
+    harness.fire("election")
+    assert harness.core.state.leads
+    assert harness.core.state.term == TERM + 1
 
 
 def test_forcing_is_refused_without_database_or_after_last_epoch() -> None:
@@ -128,9 +128,9 @@ def test_forcing_is_refused_without_database_or_after_last_epoch() -> None:
     assert why is not None
     assert "its store is empty" in why
     assert "without --force-quorum" in why
-    desk = Desk(cluster(), 1, empty, start=Start.FORCED)
-    assert not desk.core.state.leads
-    assert desk.core.state.term == 0
+    harness = NodeHarness(cluster(), 1, empty, start=Start.FORCED)
+    assert not harness.core.state.leads
+    assert harness.core.state.term == 0
     last = replace(founded(cluster(), NodeId(1)), term=first_term(next_epoch(MAX_ROUND - 1 << 6, NodeId(1))))
     assert refusal(NodeId(1), founded(cluster(), NodeId(1))) is None
     assert f"maximum of {MAX_ROUND} times" in (refusal(NodeId(1), last) or "")
@@ -156,52 +156,52 @@ def test_force_quorum_marks_nodes_down_and_raises_fencing_tokens() -> None:
 # Yielding to a forced partition
 
 
-def member(profile: str, start: Start = Start.NORMAL) -> Desk:
+def member(profile: str, start: Start = Start.NORMAL) -> NodeHarness:
     """Return the leader of three nodes, already a member, with the given Windows Server profile."""
     definition = replace(cluster(), properties=defaults(profile))
-    desk = Desk(definition, 1, start=start)
-    term = desk.lead(2, 3)
-    last = desk.core.state.log.last_index
+    harness = NodeHarness(definition, 1, start=start)
+    term = harness.lead(2, 3)
+    last = harness.core.state.log.last_index
     for node in (2, 3):
-        desk.receive(node, AppendReply(term, True, last, 1))
+        harness.receive(node, AppendReply(term, True, last, 1))
     for node in (2, 3):
-        desk.receive(node, AppendReply(term, True, desk.core.state.log.last_index, 2))
-    assert desk.core.replica.member
-    return desk
+        harness.receive(node, AppendReply(term, True, harness.core.state.log.last_index, 2))
+    assert harness.core.replica.member
+    return harness
 
 
 @pytest.mark.parametrize("profile", PROFILES)
 @pytest.mark.conforms("force-quorum", "oracle-15")
 def test_majority_yields_to_forced_partition_since_2012_r2(profile: str) -> None:
     """The service logs event 5396, saves the epoch and restarts. Earlier versions keep running."""
-    desk = member(profile)
+    harness = member(profile)
     steps_down = profile not in ("ws2008r2", "ws2012")
-    desk.hear(3, leader=3, term=TERM)
+    harness.receive_heartbeat(3, leader=3, term=TERM)
     assert FactKind.QUORUM_YIELDED.event_id == 5396
-    assert bool(desk.facts(FactKind.QUORUM_YIELDED)) is steps_down
-    assert desk.core.state.leads is not steps_down
+    assert bool(harness.facts(FactKind.QUORUM_YIELDED)) is steps_down
+    assert harness.core.state.leads is not steps_down
     if steps_down:
-        assert isinstance(desk.effects[0], Save)
-        assert isinstance(desk.effects[-1], RestartService)
-        assert epoch_of(desk.saved.term) == EPOCH
+        assert isinstance(harness.effects[0], Save)
+        assert isinstance(harness.effects[-1], RestartService)
+        assert epoch_of(harness.saved.term) == EPOCH
 
 
 def test_yielding_node_restarts_without_replying() -> None:
-    desk = member("ws2012r2")
-    desk.receive(3, AppendEntries(TERM, 1, 1, 1, (), 7))
-    assert desk.sent(AppendReply) == []
-    assert isinstance(desk.effects[-1], RestartService)
+    harness = member("ws2012r2")
+    harness.receive(3, AppendEntries(TERM, 1, 1, 1, (), 7))
+    assert harness.sent(AppendReply) == []
+    assert isinstance(harness.effects[-1], RestartService)
 
 
 def test_forced_leader_does_not_admit_old_incarnation_on_reply_from_new_one() -> None:
-    desk = Desk(cluster(), 1, start=Start.FORCED)
-    epoch = epoch_of(desk.core.state.term)
+    harness = NodeHarness(cluster(), 1, start=Start.FORCED)
+    epoch = epoch_of(harness.core.state.term)
 
     def is_admitted(incarnation: int, term: int) -> bool:
-        heard = (Heard(desk.node, desk.core.incarnation, desk.core.beats.sequence, True),)
-        desk.hear(2, leader=1, term=term, hears=heard, incarnation=Incarnation(incarnation))
-        desk.receive(2, AppendReply(desk.core.state.term, True, desk.core.state.log.last_index, 1))
-        member = desk.core.replica.database.members[NodeId(2)]
+        heard = (Heard(harness.node, harness.core.incarnation, harness.core.beats.sequence, True),)
+        harness.receive_heartbeat(2, leader=1, term=term, hears=heard, incarnation=Incarnation(incarnation))
+        harness.receive(2, AppendReply(harness.core.state.term, True, harness.core.state.log.last_index, 1))
+        member = harness.core.replica.database.members[NodeId(2)]
         return member.up and member.incarnation == incarnation
 
     assert not is_admitted(incarnation=3, term=1)
@@ -209,31 +209,31 @@ def test_forced_leader_does_not_admit_old_incarnation_on_reply_from_new_one() ->
 
 
 def test_node_without_quorum_joins_forced_partition_before_2012_r2() -> None:
-    desk = Desk(replace(cluster(), properties=defaults("ws2008r2")))
-    desk.hear(3, leader=3, term=TERM)
-    assert isinstance(desk.effects[-1], RestartService)
-    assert epoch_of(desk.saved.term) == EPOCH
-    assert desk.facts(FactKind.QUORUM_YIELDED) == [], "it had no quorum to yield"
+    harness = NodeHarness(replace(cluster(), properties=defaults("ws2008r2")))
+    harness.receive_heartbeat(3, leader=3, term=TERM)
+    assert isinstance(harness.effects[-1], RestartService)
+    assert epoch_of(harness.saved.term) == EPOCH
+    assert harness.facts(FactKind.QUORUM_YIELDED) == [], "it had no quorum to yield"
 
 
 def test_node_does_not_campaign_in_epoch_without_its_entries() -> None:
     """Nodes that yielded must not elect each other using their old configuration."""
-    desk = Desk(cluster(), 1)
-    desk.hear(3, leader=3, term=TERM)
-    desk.restart()
-    desk.awake()
-    desk.hear(2, term=TERM)
-    desk.fire("election")
-    assert desk.sent(PreVote) == []
-    assert not desk.core.state.may_campaign
+    harness = NodeHarness(cluster(), 1)
+    harness.receive_heartbeat(3, leader=3, term=TERM)
+    harness.restart()
+    harness.wait_out_sticky_time()
+    harness.receive_heartbeat(2, term=TERM)
+    harness.fire("election")
+    assert harness.sent(PreVote) == []
+    assert not harness.core.state.may_campaign
 
 
 # Discarding a diverged log
 
 
-def stale(entries: list[int], snapshot: tuple[int, int], term: int) -> Side:
+def stale(entries: list[int], snapshot: tuple[int, int], term: int) -> RaftNode:
     """Return a follower in `term` with a snapshot at (index, term), followed by entries of the given terms."""
-    side = Side(1, [], voters(1, 2, 3), term)
+    side = RaftNode(1, [], voters(1, 2, 3), term)
     log = tuple(Entry(snapshot[0] + n, t, Noop()) for n, t in enumerate(entries, 1))
     saved = SavedState(
         StoreId(1), Incarnation(2), term, NO_NODE, Snapshot(*snapshot, voters(1, 2, 3), b'{"of":"theirs"}'), log
@@ -243,9 +243,9 @@ def stale(entries: list[int], snapshot: tuple[int, int], term: int) -> Side:
     return side
 
 
-def forced(terms: list[int]) -> Side:
+def forced(terms: list[int]) -> RaftNode:
     """Return node 3 as forced leader, with entries of `terms` from index 2 on and one entry in its epoch."""
-    leader = Side(3, terms, voters(3), 1)
+    leader = RaftNode(3, terms, voters(3), 1)
     leader.state.force(TERM)
     leader.replication.start()
     leader.replication.propose((Noop(),))
@@ -269,7 +269,7 @@ def test_follower_from_older_epoch_adopts_forced_database(
 ) -> None:
     """The follower keeps the part of its log that provably matches. The rest is replaced, even if longer."""
     leader, follower = forced([1, 1, 1]), stale(entries, snapshot, TERM)
-    talk(leader, follower)
+    exchange(leader, follower)
     assert bool(follower.installed) is whole
     assert follower.state.log.last_index == leader.state.log.last_index == 5
     assert follower.state.log.last_term == TERM
@@ -279,7 +279,7 @@ def test_follower_from_older_epoch_adopts_forced_database(
 
 def test_late_messages_do_not_discard_entries_of_current_epoch() -> None:
     leader, follower = forced([1]), stale([], (3, 1), TERM)
-    talk(leader, follower)
+    exchange(leader, follower)
     last = follower.state.log.last_index
     follower.replication.append(leader.out.now, NodeId(3), AppendEntries(TERM, 1, 1, 1, (), 99))
     old = InstallSnapshot(TERM, 1, 1, voters(3), b"{}", 99)
@@ -292,27 +292,27 @@ def test_late_messages_do_not_discard_entries_of_current_epoch() -> None:
 
 
 def test_prevented_node_neither_campaigns_nor_votes_before_joining() -> None:
-    desk = Desk(cluster(), start=Start.PREVENTED)
-    desk.awake()
-    desk.hear(2, 3)
-    desk.fire("election")
-    assert desk.sent(PreVote) == []
-    reply = desk.pre_vote(2, 2)
+    harness = NodeHarness(cluster(), start=Start.PREVENTED)
+    harness.wait_out_sticky_time()
+    harness.receive_heartbeat(2, 3)
+    harness.fire("election")
+    assert harness.sent(PreVote) == []
+    reply = harness.pre_vote(2, 2)
     assert not reply.granted
     assert "prevented quorum" in reply.reason
-    assert not desk.vote(2, 2).granted
-    assert desk.sent(VoteReply, 2) != []
-    assert desk.core.next_start is Start.PREVENTED
+    assert not harness.vote(2, 2).granted
+    assert harness.sent(VoteReply, 2) != []
+    assert harness.core.next_start is Start.PREVENTED
 
 
 def test_prevented_node_votes_and_restarts_normally_after_joining() -> None:
-    desk = Desk(cluster(), start=Start.PREVENTED)
-    definition = desk.definition
+    harness = NodeHarness(cluster(), start=Start.PREVENTED)
+    definition = harness.definition
     database = Database.created(definition)
-    database.apply(NodeUp(NodeId(1), desk.core.incarnation, desk.store(1)))
+    database.apply(NodeUp(NodeId(1), harness.core.incarnation, harness.store(1)))
     snapshot = InstallSnapshot(2, 5, 2, database.first_configuration(), database.encode(), 1)
-    desk.receive(2, snapshot)
-    assert desk.core.replica.member
-    assert desk.core.next_start is Start.NORMAL
-    desk.wait(2 * desk.timing.detection)
-    assert desk.vote(3, 3, (2, 5)).granted
+    harness.receive(2, snapshot)
+    assert harness.core.replica.member
+    assert harness.core.next_start is Start.NORMAL
+    harness.wait(2 * harness.timing.detection)
+    assert harness.vote(3, 3, (2, 5)).granted

@@ -24,7 +24,7 @@ from node.core.quorum.disk_witness_layout import (
     record_bytes,
 )
 from san.core.interface import LunImage
-from tests.node.core.scsi_steps import Life, these
+from tests.node.core.scsi_steps import ProcedureRun, paths_up
 from tests.san.core.array_driver import LUN, Bench
 
 BLOCKS = 1024
@@ -49,13 +49,13 @@ class Witness:
         return self.bench.media[LUN]
 
     def read(self) -> Content | None:
-        reader = Life(self.bench, 1, read(these("A"), LUN))
+        reader = ProcedureRun(self.bench, 1, read(paths_up("A"), LUN))
         while reader.step():
             pass
         return reader.result
 
     def put(self, lba: int, data: bytes) -> None:
-        writer = Life(self.bench, 1, write(these("A"), LUN, lba, data))
+        writer = ProcedureRun(self.bench, 1, write(paths_up("A"), LUN, lba, data))
         while writer.step():
             pass
 

@@ -28,7 +28,7 @@ def voters(*nodes: int, witness: bool = False) -> Configuration:
     return Configuration(tuple(Voter(NodeId(n), StoreId(n)) for n in nodes), witness)
 
 
-class Side:
+class RaftNode:
     """One node's Raft state, replication and outbox."""
 
     def __init__(self, node: int, terms: Sequence[int], configuration: Configuration, term: int) -> None:
@@ -45,7 +45,7 @@ class Side:
         self.installed.append(database)
         return True
 
-    def lead(self) -> Side:
+    def lead(self) -> RaftNode:
         self.state.become_candidate()
         self.state.become_leader()
         self.replication.start()
@@ -61,7 +61,7 @@ class Side:
         return [entry.term for entry in self.state.log.entries_from(self.state.log.snapshot_index + 1, 10_000)]
 
 
-def talk(leader: Side, follower: Side, rounds: int = 60) -> None:
+def exchange(leader: RaftNode, follower: RaftNode, rounds: int = 60) -> None:
     """Exchange messages until the leader has nothing more to send."""
     me, them = leader.state.me, follower.state.me
     leader.replication.send(NOW, them, follower.state.store)
@@ -95,10 +95,10 @@ FIGURE_7 = {
 @pytest.mark.parametrize("name", sorted(FIGURE_7))
 def test_every_follower_in_figure_7_converges(name: str) -> None:
     """Missing entries are added and extra entries removed (5.3)."""
-    leader = Side(1, [1, 1, 1, 4, 4, 5, 5, 6, 6, 6], voters(1, 2), 7).lead()
-    follower = Side(2, FIGURE_7[name], voters(1, 2), 7)
+    leader = RaftNode(1, [1, 1, 1, 4, 4, 5, 5, 6, 6, 6], voters(1, 2), 7).lead()
+    follower = RaftNode(2, FIGURE_7[name], voters(1, 2), 7)
     leader.replication.propose((Noop(),))
-    talk(leader, follower)
+    exchange(leader, follower)
     assert follower.terms() == leader.terms() == [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 8]
     assert leader.state.commit == leader.state.log.last_index
 
@@ -114,9 +114,9 @@ def test_any_follower_log_converges_to_leader_log(ours: list[int], theirs: list[
     if split is not None:
         other = [*other[:split], *(t + 4 if t in mine[split:] else t for t in other[split:])]
         other = [*other[:split], *sorted(other[split:])]
-    leader, follower = Side(1, mine, voters(1, 2), 9).lead(), Side(2, other, voters(1, 2), 9)
+    leader, follower = RaftNode(1, mine, voters(1, 2), 9).lead(), RaftNode(2, other, voters(1, 2), 9)
     leader.replication.propose((Noop(),))
-    talk(leader, follower)
+    exchange(leader, follower)
     assert follower.terms() == leader.terms()
     assert leader.state.commit == leader.state.log.last_index
 
@@ -124,26 +124,26 @@ def test_any_follower_log_converges_to_leader_log(ours: list[int], theirs: list[
 def test_wiped_leader_does_not_count_its_own_replica() -> None:
     """A wiped node can be nominated and lead, but it lost its vote with its store."""
     votes = voters(1, 2, 3)
-    leader = Side(1, [], votes, 1).lead()
+    leader = RaftNode(1, [], votes, 1).lead()
     leader.state.store = StoreId(4711)
     index = leader.replication.propose((Noop(),))
-    talk(leader, Side(2, [], votes, 1))
+    exchange(leader, RaftNode(2, [], votes, 1))
     assert leader.state.commit < index
     assert not leader.replication.quorum_replied_within(NOW, TIMING.delay)
-    talk(leader, Side(3, [], votes, 1))
+    exchange(leader, RaftNode(3, [], votes, 1))
     assert leader.state.commit == index
     assert leader.replication.quorum_replied_within(NOW, TIMING.delay)
 
 
 def test_older_term_entry_commits_only_with_current_term_entry() -> None:
     """Figure 8 and section 5.4.2."""
-    leader = Side(1, [2], voters(1, 2, 3), 3).lead()
-    follower = Side(2, [], voters(1, 2, 3), 3)
-    talk(leader, follower)
+    leader = RaftNode(1, [2], voters(1, 2, 3), 3).lead()
+    follower = RaftNode(2, [], voters(1, 2, 3), 3)
+    exchange(leader, follower)
     assert follower.terms() == [2]
     assert leader.state.commit == 1
     leader.replication.propose((Noop(),))
-    talk(leader, follower)
+    exchange(leader, follower)
     assert leader.state.commit == 3
 
 
@@ -158,7 +158,7 @@ def test_commit_index_matches_naive_replica_count(
 ) -> None:
     nodes = range(2, 2 + len(matches))
     configuration = voters(1, *nodes, witness=witness is not None)
-    leader = Side(1, [], configuration, 1).lead()
+    leader = RaftNode(1, [], configuration, 1).lead()
     leader.replication.propose(tuple(Noop() for _ in range(7)))
     for node, match, right in zip(nodes, matches, right_disk, strict=False):
         store = StoreId(node if right else 99)
@@ -178,7 +178,7 @@ def test_commit_index_matches_naive_replica_count(
 
 def test_configuration_takes_effect_when_appended() -> None:
     """Section 6."""
-    leader = Side(1, [], voters(1, 2), 1).lead()
+    leader = RaftNode(1, [], voters(1, 2), 1).lead()
     leader.replication.propose((Configure(voters(1), "node 2 left"),))
     assert leader.replication.advance()
     assert leader.state.commit == 2
@@ -187,7 +187,7 @@ def test_configuration_takes_effect_when_appended() -> None:
 
 
 def test_follower_commits_only_verified_entries() -> None:
-    follower = Side(2, [1, 1, 1], voters(1, 2, 3), 2)
+    follower = RaftNode(2, [1, 1, 1], voters(1, 2, 3), 2)
     follower.replication.append(NOW, NodeId(1), AppendEntries(2, 2, 1, 4, (), 1))
     assert follower.state.commit == 2
     assert not follower.replication.commit_to(4)
@@ -197,7 +197,7 @@ def test_follower_commits_only_verified_entries() -> None:
 
 def test_new_term_resets_verified_index() -> None:
     """The new leader may overwrite entries that matched the old leader's log."""
-    follower = Side(2, [1, 1, 1], voters(1, 2, 3), 2)
+    follower = RaftNode(2, [1, 1, 1], voters(1, 2, 3), 2)
     follower.replication.append(NOW, NodeId(1), AppendEntries(2, 4, 1, 1, (), 1))
     follower.state.see_term(3, "an election")
     assert not follower.replication.commit_to(4)
@@ -205,7 +205,7 @@ def test_new_term_resets_verified_index() -> None:
 
 def test_append_from_older_term_is_rejected_with_current_term() -> None:
     """Section 5.1."""
-    follower = Side(2, [1], voters(1, 2, 3), 5)
+    follower = RaftNode(2, [1], voters(1, 2, 3), 5)
     follower.replication.append(NOW, NodeId(1), AppendEntries(4, 1, 1, 2, (Entry(2, 4, Noop()),), 1))
     (reply,) = follower.take_messages()
     assert isinstance(reply, AppendReply)
@@ -216,7 +216,7 @@ def test_append_from_older_term_is_rejected_with_current_term() -> None:
 @settings(max_examples=100, deadline=None)
 @given(st.lists(st.integers(0, 20), min_size=1, max_size=12))
 def test_duplicate_and_reordered_appends_are_harmless(order: list[int]) -> None:
-    leader = Side(1, [], voters(1, 2), 1).lead()
+    leader = RaftNode(1, [], voters(1, 2), 1).lead()
     leader.replication.propose(tuple(Noop() for _ in range(8)))
     log, term = leader.state.log, leader.state.term
     messages = [
@@ -224,7 +224,7 @@ def test_duplicate_and_reordered_appends_are_harmless(order: list[int]) -> None:
         for first in range(1, 9)
         for count in (0, 2, 8)
     ]
-    follower = Side(2, [], voters(1, 2), 1)
+    follower = RaftNode(2, [], voters(1, 2), 1)
     longest = 1
     for at in order:
         message = messages[at]
@@ -238,7 +238,7 @@ def test_duplicate_and_reordered_appends_are_harmless(order: list[int]) -> None:
 
 def test_follower_behind_compacted_log_gets_snapshot() -> None:
     """Section 7."""
-    leader = Side(1, [], voters(1, 2), 1).lead()
+    leader = RaftNode(1, [], voters(1, 2), 1).lead()
     leader.replication.propose(tuple(Noop() for _ in range(9)))
     leader.state.commit = leader.state.log.last_index
     leader.replication.compact(lambda: b"too early", 3)
@@ -246,8 +246,8 @@ def test_follower_behind_compacted_log_gets_snapshot() -> None:
     leader.out.take()
     leader.replication.compact(lambda: b'{"of":10}', 3)
     leader.replication.propose((Noop(),))
-    follower = Side(2, [], voters(1, 2), 1)
-    talk(leader, follower)
+    follower = RaftNode(2, [], voters(1, 2), 1)
+    exchange(leader, follower)
     assert follower.installed == [b'{"of":10}']
     assert follower.state.log.last_index == leader.state.log.last_index == 11
     assert follower.state.log.snapshot_index == 10
@@ -255,9 +255,9 @@ def test_follower_behind_compacted_log_gets_snapshot() -> None:
 
 
 def test_match_index_does_not_carry_over_to_new_store() -> None:
-    leader = Side(1, [], voters(1, 2), 1).lead()
+    leader = RaftNode(1, [], voters(1, 2), 1).lead()
     leader.replication.propose((Noop(),))
-    talk(leader, Side(2, [], voters(1, 2), 1))
+    exchange(leader, RaftNode(2, [], voters(1, 2), 1))
     assert leader.replication.match(NodeId(2), StoreId(2)) == 2
     assert leader.replication.match(NodeId(2), StoreId(99)) == 0
     late = AppendReply(leader.state.term, True, 2, 0)
@@ -266,7 +266,7 @@ def test_match_index_does_not_carry_over_to_new_store() -> None:
 
 
 def test_unanswered_request_is_resent_after_two_heartbeats() -> None:
-    leader = Side(1, [], voters(1, 2), 1).lead()
+    leader = RaftNode(1, [], voters(1, 2), 1).lead()
     leader.replication.propose((Noop(),))
     for at, count in ((0, 1), (TIMING.delay, 0), (2 * TIMING.delay, 1)):
         leader.replication.send(Instant(NOW + at), NodeId(2), StoreId(2))
@@ -275,7 +275,7 @@ def test_unanswered_request_is_resent_after_two_heartbeats() -> None:
 
 def test_reply_from_previous_store_triggers_no_request() -> None:
     """Two stores would keep resetting one Progress, and each reply would trigger two more requests."""
-    leader = Side(1, [], voters(1, 2), 1).lead()
+    leader = RaftNode(1, [], voters(1, 2), 1).lead()
     leader.replication.propose((Noop(),))
     leader.replication.send(NOW, NodeId(2), StoreId(99))
     assert len(leader.take_messages()) == 1
@@ -287,7 +287,7 @@ def test_reply_from_previous_store_triggers_no_request() -> None:
     assert leader.take_messages() == [], "the request to the new store is still in flight"
 
 
-def nominated(side: Side, by: Side) -> None:
+def nominated(side: RaftNode, by: RaftNode) -> None:
     """Deliver a nomination from `by` to `side`."""
     log = side.state.log
     message = by.replication.nomination(log.last_index, log.last_term)
@@ -298,7 +298,7 @@ def nominated(side: Side, by: Side) -> None:
 @pytest.mark.parametrize("ours", sorted(FIGURE_7))
 def test_nominee_ends_up_with_newer_log(ours: str, theirs: str) -> None:
     """ "Newer" is defined in 5.4.1. Adopting a log also resets the verified index."""
-    one, other = Side(1, FIGURE_7[ours], voters(1, 2), 7), Side(2, FIGURE_7[theirs], voters(1, 2), 7)
+    one, other = RaftNode(1, FIGURE_7[ours], voters(1, 2), 7), RaftNode(2, FIGURE_7[theirs], voters(1, 2), 7)
     one.state.verified = 4
     nominated(one, other)
     newest = max(FIGURE_7[ours], FIGURE_7[theirs], key=lambda terms: (terms[-1], len(terms)))
@@ -307,7 +307,7 @@ def test_nominee_ends_up_with_newer_log(ours: str, theirs: str) -> None:
 
 
 def test_nominee_behind_compacted_log_gets_snapshot() -> None:
-    old, new = Side(1, [1], voters(1, 2), 1), Side(2, [1] * 9 + [2], voters(1, 2), 2)
+    old, new = RaftNode(1, [1], voters(1, 2), 1), RaftNode(2, [1] * 9 + [2], voters(1, 2), 2)
     new.state.commit = 8
     new.replication.compact(lambda: b'{"of":8}', 2)
     nominated(old, new)
@@ -316,11 +316,11 @@ def test_nominee_behind_compacted_log_gets_snapshot() -> None:
 
 
 def test_nomination_never_changes_committed_entries() -> None:
-    one, other = Side(1, [1, 1, 1], voters(1, 2), 1), Side(2, [1, 2, 2, 2], voters(1, 2), 2)
+    one, other = RaftNode(1, [1, 1, 1], voters(1, 2), 1), RaftNode(2, [1, 2, 2, 2], voters(1, 2), 2)
     one.state.commit = 2
     nominated(one, other)
     assert one.terms() == [1, 2, 2, 2]
     one.state.commit = 5
-    faulty = Side(2, [1, 3, 3, 3, 3], voters(1, 2), 3)
+    faulty = RaftNode(2, [1, 3, 3, 3, 3], voters(1, 2), 3)
     nominated(one, faulty)
     assert one.terms() == [1, 2, 2, 2]

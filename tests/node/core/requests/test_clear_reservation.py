@@ -13,7 +13,17 @@ from model.storage.scsi import PersistentReserveOut, ReservationType, ReserveOut
 from node.core.fencing.disk_online import SPARE, DiskOutcome, bring_online
 from node.core.requests.clear_reservation import clear
 from node.core.requests.decision import Outcome
-from tests.node.core.scsi_steps import Life, Wire, holder, initiator, key, may_write, outbox, registrations, these
+from tests.node.core.scsi_steps import (
+    Delivery,
+    ProcedureRun,
+    holder,
+    initiator,
+    key,
+    may_write,
+    outbox,
+    paths_up,
+    registrations,
+)
 from tests.san.core.array_driver import LUN, Bench, nexus
 
 OURS = frozenset("abc")
@@ -29,17 +39,17 @@ def clearing(
     lun: LunId = LUN,
     shared: bool = False,
     idle: Callable[[], bool] = lambda: True,
-) -> Life[Outcome]:
+) -> ProcedureRun[Outcome]:
     """An operator asks a node to clear the disk."""
-    usable = these(*(paths or ("A",)))
-    return Life(bench, node, clear(usable, initiator(node), OURS, lun, NodeId(node), idle, shared=shared))
+    usable = paths_up(*(paths or ("A",)))
+    return ProcedureRun(bench, node, clear(usable, initiator(node), OURS, lun, NodeId(node), idle, shared=shared))
 
 
-def starting(bench: Bench, node: int, generation: int, *paths: str) -> Life[tuple[DiskOutcome, object]]:
+def starting(bench: Bench, node: int, generation: int, *paths: str) -> ProcedureRun[tuple[DiskOutcome, object]]:
     """A node on its way to have the disk."""
-    usable = these(*(paths or ("A",)))
+    usable = paths_up(*(paths or ("A",)))
     steps = bring_online(outbox(node), usable, initiator(node), "D1", LUN, key(generation, node), lambda _: True)
-    return Life(bench, node, steps)
+    return ProcedureRun(bench, node, steps)
 
 
 def taken(bench: Bench, type: ReservationType = ReservationType.WRITE_EXCLUSIVE_REGISTRANTS_ONLY) -> None:
@@ -128,7 +138,7 @@ def test_on_a_volume_all_members_stay_registered() -> None:
 def test_what_cannot_be_cleared_is_refused_with_a_way_out() -> None:
     """No path, and no such LUN."""
     bench = Bench("abcde")
-    nowhere = Life(bench, 1, clear(tuple, "a", OURS, LUN, NodeId(1), lambda: True))
+    nowhere = ProcedureRun(bench, 1, clear(tuple, "a", OURS, LUN, NodeId(1), lambda: True))
     assert "--node" in nowhere.run().text
     missing = clearing(bench, 1, lun=LunId(77)).run()
     assert (missing.ok, missing.code) == (False, "unknown-lun")
@@ -159,7 +169,7 @@ def test_a_held_disk_is_never_open_whatever_runs_beside_and_whatever_is_lost(dat
     """
     bench = Bench("abcde")
     assert starting(bench, 1, 1).run()[0] is DiskOutcome.ONLINE
-    fates = st.sampled_from([Wire.WORKS] * 6 + [Wire.LOST, Wire.ANSWER_LOST])
+    fates = st.sampled_from([Delivery.WORKS] * 6 + [Delivery.LOST, Delivery.RESPONSE_LOST])
     owners = {node: starting(bench, node, node) for node in (2, 3)}
     begun: set[int] = set()
     newest, wrote = 1, {1}

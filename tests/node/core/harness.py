@@ -26,7 +26,7 @@ def cluster(nodes: int = 3, *, witness: bool = False, vms: int = 1) -> ClusterDe
     return Plan(nodes=nodes, vms=vms, witness=witness).definition()
 
 
-class Desk:
+class NodeHarness:
     """One node of a cluster. `saved` is its store; `effects` are those of the last event."""
 
     def __init__(
@@ -85,7 +85,9 @@ class Desk:
         )  # fmt: skip
         return replace(plain, **more)  # type: ignore[arg-type]
 
-    def hear(self, *nodes: int, leader: int = NO_NODE, term: int = 1, bus: str = "A", **more: object) -> None:
+    def receive_heartbeat(
+        self, *nodes: int, leader: int = NO_NODE, term: int = 1, bus: str = "A", **more: object
+    ) -> None:
         """Deliver a heartbeat from each of these peers."""
         for node in nodes:
             self.feed(HeartbeatReceived(bus, self.beat(node, leader=leader, term=term, **more)))
@@ -93,7 +95,7 @@ class Desk:
     def echo(self, node: int, *, term: int, leader: int) -> None:
         """Deliver a peer's heartbeat that acknowledges our latest one."""
         heard = Heard(self.node, self.core.incarnation, self.core.beats.sequence, True)
-        self.hear(node, leader=leader, term=term, hears=(heard,))
+        self.receive_heartbeat(node, leader=leader, term=term, hears=(heard,))
 
     def receive(self, sender: int, message: Message, store: StoreId | None = None) -> list[Effect]:
         """Deliver a direct message from a peer."""
@@ -110,7 +112,7 @@ class Desk:
 
     # Elections
 
-    def awake(self) -> None:
+    def wait_out_sticky_time(self) -> None:
         """Advance past the period after startup in which the node rejects all candidates, without appearing frozen."""
         for _ in range(self.timing.threshold + 1):
             self.wait(self.timing.delay)
@@ -128,11 +130,11 @@ class Desk:
         (reply,) = self.sent(PreVoteReply, sender)
         return reply
 
-    def stand(self, *supporters: int) -> int:
+    def campaign(self, *supporters: int) -> int:
         """Become a candidate with the pre-votes of these peers, and return the term."""
-        self.awake()
+        self.wait_out_sticky_time()
         peers = [node.id for node in self.definition.nodes if node.id != self.node]
-        self.hear(*peers)
+        self.receive_heartbeat(*peers)
         self.fire("election")
         term = self.core.state.term
         for node in supporters:
@@ -144,7 +146,7 @@ class Desk:
 
     def lead(self, *supporters: int) -> int:
         """Become leader with the votes of these peers, and return the term."""
-        term = self.stand(*supporters)
+        term = self.campaign(*supporters)
         for node in supporters:
             if not self.core.state.leads:
                 self.receive(node, VoteReply(term, True, term, ""))
