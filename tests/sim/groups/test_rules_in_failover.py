@@ -199,7 +199,7 @@ def test_who_asks_for_what_a_rule_forbids_is_told_the_rule() -> None:
     )
     assert asked(world, ev.SetNodePaused(ONE, False)).ok
     reply = asked(world, ev.StopNode(ONE), node=ONE, seconds=20)
-    assert reply.text == "no other node can take D1, D2, for affinity rule 'pair'; it stays in the cluster"
+    assert reply.text == "no other node can take D1, D2 because of affinity rule 'pair'; HyperV-1 stays in the cluster"
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": THREE}
 
 
