@@ -1,1 +1,1 @@
-"""Scenario files played on real processes and containers. The simulator has a room of its own for them."""
+"""Runs scenario files on real processes and containers. `sim.scenario` runs the same files in virtual time."""

@@ -1,7 +1,7 @@
-"""An orchestrator in a process of its own: it starts a lab that stands alone, and then only stays, until it is killed.
+"""Starts a lab from a separate orchestrator process, for scenarios that kill the orchestrator.
 
-For stories in which whatever started the lab dies. The lab is not tied to this process; the process that started this
-one ends the lab. If that one dies without a word, standard input ends, and this process ends the lab in its place.
+The lab is not tied to that process; the scenario runner shuts it down. If the runner dies first, the orchestrator
+process sees end of file on standard input and shuts the lab down instead.
 """
 
 from __future__ import annotations
@@ -33,24 +33,25 @@ WRITE_CACHE: Final = "write-cache"
 
 
 class Detached:
-    """The process that started a lab."""
+    """The separate process that started a lab."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self._process = process
 
     @property
     def pid(self) -> int:
-        """Its process id."""
         return self._process.pid
 
     async def kill(self) -> None:
-        """SIGKILL, once. Raises Failure if it is dead already."""
+        """Send SIGKILL. Raises Failure if the process is already dead."""
         if self._process.returncode is not None:
-            raise Failure(Exit.REFUSED, "the orchestrator is dead already", "kill it once in a scenario")
+            raise Failure(
+                Exit.REFUSED, "the orchestrator is already dead", "use `orchestrator_kill` only once per scenario"
+            )
         await self.end()
 
     async def end(self) -> None:
-        """SIGKILL, if it still lives."""
+        """Send SIGKILL if the process is alive, and wait for it to exit."""
         if self._process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 self._process.send_signal(signal.SIGKILL)
@@ -61,14 +62,14 @@ class Detached:
 async def started(
     definition: ClusterDefinition, directory: LabDir, write_cache: bool = False, transports: Sequence[Transport] = ()
 ) -> AsyncIterator[tuple[Local, Detached]]:
-    """A lab started by another process, for as long as the block: however it ends, lab and process are gone then."""
+    """Start a lab from a separate process. Both are removed when the block exits, even on an error."""
     options = (*((WRITE_CACHE,) if write_cache else ()), *(each.value for each in transports))
     process = await asyncio.create_subprocess_exec(
         *python_child.command(__name__, str(directory.path), *options),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
-        start_new_session=True,  # Ctrl-C is for us alone
+        start_new_session=True,  # keep Ctrl-C from reaching it
     )
     other = Detached(process)
     up = False
@@ -77,34 +78,34 @@ async def started(
         up = True
         yield Local(directory), other
     finally:
-        refused = not up and (process.returncode or 0) > 0  # then nothing stays started, and what runs is not ours
+        refused = not up and (process.returncode or 0) > 0  # then a running lab in this directory is not ours
         if not refused:
             await asyncio.shield(_clean_up(other, directory))
 
 
 async def _clean_up(other: Detached, directory: LabDir) -> None:
-    await other.end()  # first, so that nothing is started any more
+    await other.end()  # first, so that it starts no more processes
     await launcher.down(directory, purge=True)
 
 
 async def _until_up(process: asyncio.subprocess.Process, definition: ClusterDefinition) -> None:
-    assert process.stdin is not None, "it is a pipe"
-    assert process.stdout is not None, "it is a pipe"
-    assert process.stderr is not None, "it is a pipe"
-    process.stdin.write(canonical_json.dump(definition) + b"\n")  # and stays open: its end would end the lab
+    assert process.stdin is not None
+    assert process.stdout is not None
+    assert process.stderr is not None
+    process.stdin.write(canonical_json.dump(definition) + b"\n")  # keep stdin open: closing it ends the lab
     try:
         async with asyncio.timeout(STARTED_S):
-            said = await process.stdout.readline()
+            line = await process.stdout.readline()
     except TimeoutError:
-        raise Failure(Exit.TIMEOUT, f"the lab was not started within {STARTED_S:g} s") from None
-    if said != UP:
+        raise Failure(Exit.TIMEOUT, f"the lab did not start within {STARTED_S:g} s") from None
+    if line != UP:
         text = (await process.stderr.read()).decode(errors="replace").strip()
         status = await process.wait()
         known = status in list(Exit) and status not in (Exit.OK, Exit.USAGE)
         raise Failure(Exit(status) if known else Exit.FAILED, text or f"the orchestrator ended with status {status}")
 
 
-async def _stay(directory: LabDir, options: Sequence[str]) -> int:
+async def _main(directory: LabDir, options: Sequence[str]) -> int:
     write_cache, transports = WRITE_CACHE in options, [Transport(each) for each in options if each != WRITE_CACHE]
     loop = asyncio.get_running_loop()
     line = await loop.run_in_executor(None, sys.stdin.buffer.readline)
@@ -118,10 +119,10 @@ async def _stay(directory: LabDir, options: Sequence[str]) -> int:
         os.write(sys.stdout.fileno(), UP)
         await loop.run_in_executor(None, sys.stdin.buffer.read)
     except BrokenPipeError:
-        pass  # whoever started us died while the lab was starting
+        pass  # the runner died while the lab was starting
     await launcher.down(directory, purge=True)
     return Exit.OK
 
 
 if __name__ == "__main__":
-    sys.exit(asyncio.run(_stay(LabDir(Path(sys.argv[1])), sys.argv[2:])))
+    sys.exit(asyncio.run(_main(LabDir(Path(sys.argv[1])), sys.argv[2:])))

@@ -1,7 +1,4 @@
-"""Makes the lab in which a scenario runs on real processes or containers, and tells what neither can do.
-
-Translates the cluster that a scenario file defines, and starts nothing.
-"""
+"""Builds the lab configuration for a scenario, and rejects scenarios that only the simulator can run."""
 
 from __future__ import annotations
 
@@ -21,11 +18,11 @@ from orchestrator.lab.lab import LAB_TIME_SCALE, Lab, LabLun, LabNode, LabVm
 
 LUN_BYTES: Final = 16 << 20
 SYSTEM_BYTES: Final = 64 << 20
-"""Size of a guest node's disk: whatever the node saves is added there."""
+"""Size of a guest node's disk, to which all of its saves are appended."""
 
 
 def lab_of(definition: ClusterDefinition, write_cache: bool = False, transports: Sequence[Transport] = ()) -> Lab:
-    """The lab of a scenario, ten times faster than Windows. `transports`: of its nodes in turn."""
+    """Build a lab that runs ten times faster than Windows Server. `transports` are assigned to nodes round-robin."""
     kinds = itertools.cycle([(each,) for each in transports] or [()])
     witness = () if definition.witness_lun is None else (definition.witness_lun,)
     luns = sorted({*witness, *(g.lun for g in definition.groups), *(volume.lun for volume in definition.volumes)})
@@ -72,7 +69,7 @@ def lab_of(definition: ClusterDefinition, write_cache: bool = False, transports:
 
 
 def lab_for(scenario: Scenario, transports: Sequence[Transport] = ()) -> Lab:
-    """The whole lab of a story: its hosts, and the guest cluster in their VMs."""
+    """Build the lab of a scenario, including its guest cluster."""
     hosts = lab_of(scenario.definition, cuts_power(scenario), transports)
     if scenario.guests is None:
         return hosts
@@ -90,18 +87,17 @@ def _lun_bytes(definition: ClusterDefinition, lun: LunId) -> int:
     return max([LUN_BYTES, *(end * BLOCK_BYTES for end in ends)])
 
 
-def words(scenario: Scenario) -> frozenset[FaultKind]:
-    """The faults of a story."""
+def fault_kinds(scenario: Scenario) -> frozenset[FaultKind]:
     return frozenset(step.fault.kind for step in scenario.steps if step.fault is not None)
 
 
 def cuts_power(scenario: Scenario) -> bool:
-    """Whether the array of this story must be able to lose what was not flushed."""
-    return FaultKind.SAN_POWER_LOSS in words(scenario)
+    """Return True if the scenario needs an array with a volatile write cache."""
+    return FaultKind.SAN_POWER_LOSS in fault_kinds(scenario)
 
 
 def require_real(*scenarios: Scenario) -> None:
-    """Raises Failure USAGE with everything in these stories that only the simulator can do."""
+    """Raise Failure (USAGE) listing everything in the scenarios that only the simulator supports."""
     found = [line for scenario in scenarios for line in _simulated(scenario)]
     if found:
         text = "\n".join(["only the simulator can do this; nothing was started", *found])
@@ -113,7 +109,10 @@ def _simulated(scenario: Scenario) -> Iterator[str]:
         yield f"{scenario.name}: [lab]: `paths` is 0; a real array always has a port"
     for number, step in enumerate(scenario.steps, 1):
         if scenario.guests is not None and step.fault is not None and step.fault.kind is FaultKind.ORCHESTRATOR_KILL:
-            yield f"{scenario.name}: step {number}: `orchestrator_kill`: a lab with guests ends with whoever started it"
+            yield (
+                f"{scenario.name}: step {number}: `orchestrator_kill`: a lab with guests cannot outlive its "
+                "orchestrator"
+            )
         if step.fault is not None and step.fault.kind in SIMULATED_ONLY:
-            word = step.fault.kind
-            yield f"{scenario.name}: step {number}: `{word.name.lower()}`: {SIMULATED_ONLY[word]}"
+            kind = step.fault.kind
+            yield f"{scenario.name}: step {number}: `{kind.name.lower()}`: {SIMULATED_ONLY[kind]}"

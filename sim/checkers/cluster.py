@@ -51,7 +51,7 @@ class ClusterChecker(Watcher):
         self._disks = DiskChecker(world, self._violation, self.counts, self.refused, self.roles)
         self.records, self.restored = self._disks.records, self._disks.restored
         witness = self._witness if world.definition.file_witness is None else self._tag_file
-        self._consensus = RaftChecker(world, self._violation, self.counts, witness, self._disks, self.roles)
+        self._raft = RaftChecker(world, self._violation, self.counts, witness, self._disks, self.roles)
 
     # Watcher hooks
 
@@ -97,24 +97,24 @@ class ClusterChecker(Watcher):
         self.roles.called(machine, call, online)
 
     def saved(self, machine: NodeProcess, save: Save) -> None:
-        self._consensus.saved(machine, save)
+        self._raft.saved(machine, save)
 
     def message_sent(self, machine: NodeProcess, send: Send) -> None:
-        self._consensus.message_sent(machine, send)
+        self._raft.message_sent(machine, send)
 
     def published(self, machine: NodeProcess, term: int) -> None:
-        self._consensus.check_epoch_saved(machine, term)
+        self._raft.check_epoch_saved(machine, term)
 
     def started(self, machine: NodeProcess) -> None:
-        self._consensus.started(machine)
+        self._raft.started(machine)
 
     def entries_applied(self, machine: NodeProcess, core: NodeCore, votes: Quorums) -> None:
-        self._consensus.entries_applied(machine, core, votes)
+        self._raft.entries_applied(machine, core, votes)
 
     def fact(self, fact: Fact) -> None:
         kind = fact.kind
         if kind is FactKind.ROUTE_UP:
-            self._consensus.pre_votes.route_up(fact)
+            self._raft.pre_votes.route_up(fact)
         elif kind is FactKind.DISK_ARBITRATING:
             self._disks.begun(fact)
         elif kind is FactKind.GROUP_ASSIGNED:
@@ -125,9 +125,9 @@ class ClusterChecker(Watcher):
         elif kind in _OF_PATHS:
             self._paths(fact)
         elif kind is FactKind.LEADER_ELECTED:
-            self._consensus.elected(fact)
+            self._raft.elected(fact)
         elif kind is FactKind.WITNESS_CHALLENGED:
-            self._consensus.pre_votes.challenged(fact)
+            self._raft.pre_votes.challenged(fact)
         self.counts[kind.name] = self.counts.get(kind.name, 0) + 1
 
     def _paths(self, fact: Fact) -> None:
@@ -175,11 +175,11 @@ class ClusterChecker(Watcher):
 
     def leadership_transfer_pending(self) -> bool:
         """Return True if the cluster is briefly without a leader because of a leadership transfer."""
-        return self._consensus.transfer_pending()
+        return self._raft.transfer_pending()
 
     def votes_of(self, nodes: set[NodeId], *, witness: bool) -> Configuration | None:
         """Return the committed configuration if these nodes (and the witness) are a quorum with the newest entry."""
-        return self._consensus.votes.enough(nodes, witness=witness)
+        return self._raft.votes.enough(nodes, witness=witness)
 
     def _lost_for_good(self) -> bool:
         """Return True if so many stores were wiped that the newest configuration has no quorum.

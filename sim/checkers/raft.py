@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from model.cluster.force_epochs import epoch_of, first_term, forced_node, format_epoch
-from model.cluster.vocabulary import NO_NODE, GroupState, Instant, NodeId
+from model.cluster.vocabulary import GroupState, NodeId
 from model.history.facts import Fact
 from node.core.database.database import Database
 from node.core.interface.commands import AssignGroup, Configure, ForceQuorum, NodeUp, ReportGroup
@@ -35,6 +35,7 @@ from node.core.raft.log import Log
 from node.core.raft.state import Role
 
 from .committed_log import FIRST, CommittedLog, CommittedLogs, Quorums
+from .pre_votes import PreVoteChecker
 from .votes import VoteChecker
 from .witness import WitnessContents
 
@@ -367,74 +368,3 @@ class RaftChecker:
             raise self._violation(
                 f"node {machine.node} leads the first term of a force epoch but was not started with forced quorum"
             )
-
-
-class PreVoteChecker:
-    """Checks when nodes grant pre-votes and when they challenge for the witness."""
-
-    def __init__(self, world: World, violation: Callable[[str], InvariantViolation]) -> None:
-        self._world = world
-        self._violation = violation
-        self._began: dict[tuple[NodeId, int], Instant] = {}  # start of each run, on the node's own clock
-        self._requested: dict[tuple[NodeId, int], tuple[int, int]] = {}  # run -> (term, time) of its last pre-vote
-        self._takes_over: dict[NodeId, int] = {}  # target of a leadership transfer -> term
-        self._granted: dict[tuple[NodeId, NodeId], int] = {}  # (candidate, voter) -> term
-        self._route_up_at: dict[tuple[NodeId, object], int] = {}  # (node, peer) -> time the route came up
-
-    def started(self, machine: NodeProcess) -> None:
-        self._began[machine.node, machine.run_id] = machine.clock()
-
-    def requested(self, machine: NodeProcess, term: int, *, transfer: bool) -> None:
-        """Record a pre-vote request, unless it was sent during witness arbitration.
-
-        `transfer` is True if the leader asked the node to take over.
-        """
-        if transfer:
-            self._takes_over[machine.node] = term
-        if machine.core.election.parallel_pre_vote:
-            return
-        self._requested[machine.node, machine.run_id] = (term, self._world.now)
-
-    def granted(self, machine: NodeProcess, candidate: NodeId, term: int) -> None:
-        self._granted[candidate, machine.node] = term
-        self._promised(machine, candidate, transfer=self._takes_over.get(candidate) == term)
-
-    def abstained(self, machine: NodeProcess, candidate: NodeId, term: int) -> None:
-        """Record an abstention: the candidate need not wait for this node's pre-vote."""
-        self._granted[candidate, machine.node] = term
-
-    def _promised(self, machine: NodeProcess, candidate: NodeId, *, transfer: bool) -> None:
-        """Check that a node grants no pre-vote while a leader's lease may depend on its refusal.
-
-        A leadership transfer is exempt, because the leader has given up its lease.
-        """
-        core, now = machine.core, machine.clock()
-        leader, sticky = core.state.leader, machine.timing.sticky
-        if now < self._began[machine.node, machine.run_id] + sticky and not transfer:
-            raise self._violation(f"node {machine.node} granted node {candidate} a pre-vote right after it started")
-        if core.state.leads and core.quorum.has_lease(now):
-            raise self._violation(
-                f"node {machine.node} leads with a valid lease but granted node {candidate} a pre-vote"
-            )
-        has_leader = leader not in (NO_NODE, candidate, machine.node) and core.reachable(leader)
-        if has_leader and now - core.state.leader_contact_at < sticky and not transfer:
-            raise self._violation(
-                f"node {machine.node} can reach its leader, node {leader}, but granted node {candidate} a pre-vote"
-            )
-
-    def route_up(self, fact: Fact) -> None:
-        self._route_up_at[fact.node, fact.get("peer")] = self._world.now
-
-    def challenged(self, fact: Fact) -> None:
-        """Check that a candidate challenges for the witness only with the pre-vote of every voter it can reach."""
-        machine = self._world.machines[fact.node]
-        core, request = machine.core, self._requested.get((machine.node, machine.run_id))
-        if request is None or core.witness is None or not core.witness.arbitrating:
-            return
-        for voter in core.state.log.configuration.voters:
-            known = self._route_up_at.get((fact.node, voter.node), 0) < request[1] and core.reachable(voter.node)
-            if voter.node != fact.node and known and self._granted.get((fact.node, voter.node), 0) < request[0]:
-                raise self._violation(
-                    f"node {fact.node} challenges for the witness although node {voter.node}, which it can reach, "
-                    f"has not granted its pre-vote of term {request[0]}"
-                )

@@ -29,7 +29,7 @@ from sim.world.machine import Machine
 from sim.world.network import Network
 from sim.world.vm import Clients, SimGuest
 
-from .steps import is_timer, link_of
+from .pending import is_timer, link_of
 
 Plain: TypeAlias = Any
 """Nested tuples of numbers, strings, bytes and None, which `marshal` serializes deterministically."""

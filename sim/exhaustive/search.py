@@ -12,13 +12,10 @@ import io
 import pickle
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
-from heapq import heappop
 from typing import Any, Final, TypeAlias
 
-from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
-from model.cluster.properties import Properties, Timing, defaults, with_values
-from model.cluster.vocabulary import US_PER_S, Instant, LunId, NodeId, PathName
-from model.history.facts import FactKind
+from model.cluster.definition import ClusterDefinition
+from model.cluster.properties import Properties, Timing
 from node.core.interface.messages import Entry
 from node.core.interface.saved_state import Snapshot
 from sim.checkers.lab import Lab
@@ -268,130 +265,3 @@ class Search:
             lines += [f"                node {fact.node}: {fact.line()}" for fact in world.facts]
             lines += [broken] if broken else []
         return lines
-
-
-HEALTHY_S = 40
-SEEDS = 50
-LUN_BLOCKS = 80  # a VHD with a few records; small LUNs are faster to copy and compare
-WITNESS_BLOCKS = 96
-
-
-@dataclass(frozen=True, slots=True)
-class Bound:
-    """The setup of one search: the lab, the fault budget and the virtual seconds to explore.
-
-    By default the VM's owner is killed. With `frozen`, it is frozen with a write in flight, and with `cut` it is also
-    partitioned. With `votes`, the search starts when the owner's vote is about to be removed.
-    """
-
-    name: str
-    why: str
-    nodes: int
-    witness: bool
-    seconds: float
-    faults: FaultBudget
-    frozen: bool = False
-    cut: bool = False
-    votes: bool = False
-
-
-BOUNDS = (
-    Bound("witness-restart", "2 nodes, disk witness, 1 VM; the owner and leader is dead and may restart",
-          2, True, 3.2, FaultBudget(starts=1)),
-    Bound("witness-crash", "2 nodes, disk witness, 1 VM; the owner is dead, the other node may crash mid-event",
-          2, True, 3.2, FaultBudget(crashes=1)),
-    Bound("witness-frozen", "2 nodes, disk witness, 1 VM; the owner freezes during a write and thaws isolated",
-          2, True, 3.2, FaultBudget(thaws=1), True, True),
-    Bound("nodes-loss", "3 nodes, 1 VM; the owner and leader is dead; one message may be lost",
-          3, False, 0.3, FaultBudget(losses=1)),
-    Bound("nodes-crash", "3 nodes, 1 VM; the owner is dead, another node may crash mid-event",
-          3, False, 0.3, FaultBudget(crashes=1)),
-    Bound("nodes-frozen", "3 nodes, 1 VM; the owner freezes during a write and thaws isolated",
-          3, False, 0.3, FaultBudget(thaws=1), True, True),
-    Bound("nodes-woken", "3 nodes, 1 VM; the owner freezes during a write and thaws connected",
-          3, False, 0.3, FaultBudget(thaws=1), True),
-    Bound("votes-nodes", "3 nodes, 1 VM; a dead node loses its vote, another node may crash mid-event",
-          3, False, 0.3, FaultBudget(crashes=1), votes=True),
-    Bound("votes-witness", "3 nodes, disk witness, 1 VM; a dead node loses its vote; one of the others may crash",
-          3, True, 0.3, FaultBudget(crashes=1), votes=True),
-)  # fmt: skip
-
-
-def _definition(bound: Bound) -> ClusterDefinition:
-    nodes = tuple(NodeDefinition(NodeId(n), f"HyperV-{n}") for n in range(1, bound.nodes + 1))
-    groups = (GroupDefinition("D1", LunId(2), boot_delay_ms=0),)
-    witness = LunId(1) if bound.witness else None
-    properties = with_values(defaults("ws2012r2"), {"snapshot_entries": 4, "disk_arb_interval_ms": 1000})
-    return ClusterDefinition("sim", "sim", nodes, groups, witness, (PathName("A"),), properties)
-
-
-def start(bound: Bound) -> tuple[Lab, int]:
-    """Return the world just before the first survivor requests pre-votes, and the end time of the search."""
-    seed = next(seed for seed in range(SEEDS) if _led_by_owner(_healthy(bound, seed)))
-    world = _after_failure(bound, seed)
-    quiet = events = world.events
-    while not _under_way(bound, world):
-        if _no_procedure(world):
-            quiet = events
-        _step(world)
-        events = world.events
-    until = world.now + int(bound.seconds * US_PER_S)
-    world = _after_failure(bound, seed)
-    _steps(world, lambda: world.events >= quiet)
-    media: dict[LunId, Any] = {lun: bytearray(medium) for lun, medium in world.array.media.items()}
-    world.array.media = media  # mmap objects cannot be pickled
-    return world, until
-
-
-def _healthy(bound: Bound, seed: int) -> Lab:
-    world = Lab(_definition(bound), seed, buses=("A",), append_every_us=4 * US_PER_S)
-    world.lun_blocks, world.witness_blocks = LUN_BLOCKS, WITNESS_BLOCKS
-    world.start()
-    world.run_until(HEALTHY_S * US_PER_S)
-    return world
-
-
-def _led_by_owner(world: Lab) -> bool:
-    owner = world.clients.serving["D1"][1]
-    return world.machines[owner].core.state.leads and not world.checker.problems()
-
-
-def _after_failure(bound: Bound, seed: int) -> Lab:
-    """Return the lab just after the owner was killed, or frozen with a client's write queued."""
-    world = _healthy(bound, seed)
-    owner = world.machines[world.clients.serving["D1"][1]]
-    if bound.frozen:
-        owner.freeze()
-        before = world.clients.request_count
-        _steps(world, lambda: world.clients.request_count > before)
-        if bound.cut:
-            others = tuple(node for node in world.machines if node != owner.node)
-            world.network.partition((owner.node,), others)
-    else:
-        owner.kill()
-    world.facts.clear()
-    return world
-
-
-def _under_way(bound: Bound, world: Lab) -> bool:
-    """Return True once the vote change or the election to be explored has started."""
-    if bound.votes:
-        return any(machine.alive and len(machine.core.state.log.quorums) > 1 for machine in world.machines.values())
-    return any(fact.kind is FactKind.PRE_VOTE_STARTED for fact in world.facts)
-
-
-def _no_procedure(world: Lab) -> bool:
-    return not any(machine.alive and machine.core.procedures._running for machine in world.machines.values())
-
-
-def _steps(world: Lab, enough: Callable[[], bool]) -> None:
-    while not enough():
-        _step(world)
-
-
-def _step(world: Lab) -> None:
-    """Run one event, as `World.run_until` does."""
-    when, _, run, arguments = heappop(world._heap)
-    world.now = Instant(when)
-    world.events += 1
-    run(*arguments)

@@ -7,123 +7,16 @@ which message, command or result arrives next, and which fault occurs. Nothing i
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Any
 
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from node.core.interface import effects as ef
 from sim.checkers.lab import Lab
-from sim.world.array import Link
-from sim.world.machine import Machine
 from sim.world.simulation import Due
-from sim.world.vm import SimGuest
 
-TIMERS: Final = frozenset({"_due", "_watch", "connect", "_append", "_release_held"})
-DELIVERIES: Final = frozenset(
-    {"_heartbeat_arrives", "_will_arrives", "_received", "_probe_arrives", "_probed", "_arrives", "_results_arrive",
-     "scsi_completed",
-     "logout", "deliver"}
-)  # fmt: skip
-
-
-_LINK_EVENTS: Final = {
-    "_arrives": "the array receives ",
-    "_results_arrive": "results arrive from the array",
-    "_watch": "a command times out",
-    "connect": "login to the array",
-}
-
-
-def is_timer(entry: Due) -> bool:
-    """Return True for a timer, and False for a delivery, which may arrive immediately."""
-    name = entry.run.__name__
-    assert name in TIMERS or name in DELIVERIES, f"add {entry.run.__qualname__} to TIMERS or DELIVERIES"
-    return name in TIMERS
-
-
-def link_of(entry: Due) -> Hashable:
-    """Identify the ordered link of a delivery: one direction of a path or peer link, or one sender on a bus."""
-    run, arguments = entry.run, entry.arguments
-    name, owner = run.__name__, _owner(run)
-    if isinstance(owner, Link):
-        aborts = name == "_arrives" and arguments[1] is None  # a logout may overtake the session's commands
-        return name, owner.node, owner.path, aborts
-    if name in ("_heartbeat_arrives", "_will_arrives"):
-        return "bus", arguments[0], arguments[1]
-    if name == "_received":
-        return "peer", arguments[0], arguments[1]
-    return entry.order
-
-
-def _owner(run: Callable[..., None]) -> object:
-    return getattr(run, "__self__", None)
-
-
-def idle(world: Lab, entry: Due) -> bool:
-    """Return True if the call can no longer have any effect."""
-    run, arguments = entry.run, entry.arguments
-    name, owner = run.__name__, _owner(run)
-    if name == "_due" and isinstance(owner, Machine):
-        life, timer, at = arguments
-        return bool(life != owner.run_id or owner._pending.get(timer) != at)
-    if name == "_due" and isinstance(owner, SimGuest):
-        timer, at = arguments
-        return owner._over or owner.timers.get(timer) != at
-    if isinstance(owner, Link):
-        if name in ("connect", "_watch"):
-            return owner._dead or (name == "connect" and owner.session is not None)
-        if name == "_results_arrive":
-            return owner._dead or arguments[0] != owner.session
-    if name == "_received":
-        return not world.machines[arguments[1]].alive
-    return False
-
-
-def touched(world: Lab, entry: Due) -> frozenset[object]:
-    """Return the node ids, and "array", whose state the call may change. All other state is rehashed at every step."""
-    run, arguments = entry.run, entry.arguments
-    name, owner = run.__name__, _owner(run)
-    if isinstance(owner, Machine):
-        return frozenset({owner.node})
-    if isinstance(owner, SimGuest):
-        return frozenset({owner._machine.node})
-    if isinstance(owner, Link):
-        return frozenset({owner.node} if name == "_results_arrive" else {owner.node, "array"})
-    if name == "_received":
-        return frozenset({arguments[1]})
-    return frozenset({*world.machines, "array"})
-
-
-def describe(entry: Due) -> str:
-    """Describe a scheduled call in one line."""
-    run, arguments = entry.run, entry.arguments
-    name, owner = run.__name__, _owner(run)
-    if isinstance(owner, Link):
-        what = _LINK_EVENTS.get(name, name)
-        if name == "_arrives":
-            batch = arguments[1]
-            what += ", ".join(_command(command) for _, _, command in batch) if batch else "the end of the session"
-        return f"node {owner.node}, path {owner.path}: {what}"
-    if isinstance(owner, Machine):
-        return f"node {owner.node}: " + (f"timer {arguments[1]}" if name == "_due" else name)
-    if isinstance(owner, SimGuest):
-        what = f"timer {arguments[0]}" if name == "_due" else name
-        return f"VM {owner.group}, generation {owner.generation}: {what}"
-    if name == "_received":
-        return f"node {arguments[1]} receives {type(arguments[2].message).__name__} from node {arguments[0]}"
-    if name == "_heartbeat_arrives":
-        return f"all nodes receive a heartbeat from node {arguments[1]}"
-    if name == "_append":
-        return "a client appends a record"
-    return f"{name.strip('_')} {arguments}"
-
-
-def _command(command: Any) -> str:
-    action = getattr(command, "action", None)
-    name = type(command).__name__
-    return f"{name} {action.name}" if action is not None else name
-
+from .pending import describe, idle, is_timer, link_of, touched
 
 INVISIBLE = (ef.SetTimer, ef.CancelTimer, ef.Record)
 """Effects that other processes cannot observe. Crashing after one is the same as crashing before it."""

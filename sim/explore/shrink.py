@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 from math import ceil
+from typing import TypeVar
 
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.faults import OWNER_OF, RESOURCE_FAULTS, Fault, FaultKind
@@ -26,6 +27,7 @@ SEEDS_TRIED = 3
 """Seeds to try for a smaller lab, whose random delays differ from the original's."""
 SETTLE_US = 2 * US_PER_S
 
+T = TypeVar("T")
 Progress = Callable[[str], None]
 
 
@@ -50,6 +52,19 @@ def kind_of(broken: str) -> str:
     """Classify a failure message by its first words, ignoring times and numbers."""
     message = re.sub(r"^seed \d+(, [\d.]+ s)?: ", "", broken)
     return " ".join(re.sub(r"[\d.:]+", "#", message).split()[:6])
+
+
+def _remove_chunks(current: Callable[[], tuple[T, ...]], attempt: Callable[[tuple[T, ...]], bool]) -> None:
+    """Try removing halves, quarters and finally single items. `attempt` returns True if it adopted the candidate."""
+    parts = 2
+    while items := current():
+        size = ceil(len(items) / parts)
+        if any(attempt(items[:at] + items[at + size :]) for at in range(0, len(items), size)):
+            parts = max(parts - 1, 2)
+        elif size == 1:
+            return
+        else:
+            parts = min(parts * 2, len(items))
 
 
 class DoesNotFail(ValueError):
@@ -115,18 +130,7 @@ class Shrinker:
             self.best, self.verdict = shorter, verdict
 
     def _fewer_faults(self) -> None:
-        parts = 2
-        while len(self.best.schedule) >= 1 and self.runs < self._limit:
-            schedule = self.best.schedule
-            size = ceil(len(schedule) / parts)
-            for at in range(0, len(schedule), size):
-                if self._try(replace(self.best, schedule=schedule[:at] + schedule[at + size :])):
-                    parts = max(parts - 1, 2)
-                    break
-            else:
-                if size == 1:
-                    return
-                parts = min(parts * 2, len(schedule))
+        _remove_chunks(lambda: self.best.schedule, lambda schedule: self._try(replace(self.best, schedule=schedule)))
 
     def _smaller_labs(self) -> Iterator[History]:
         """Yield candidates with fewer VMs, nodes, paths or non-default settings."""
@@ -247,17 +251,12 @@ class NestedShrinker:
 
     def shrink(self, progress: Callable[[str], None]) -> NestedVerdict:
         """Remove faults until none can be removed or the run limit is reached."""
-        parts = 2
-        while self.schedule and self.runs < self._limit:
-            schedule = self.schedule
-            size = ceil(len(schedule) / parts)
-            for at in range(0, len(schedule), size):
-                if self._try(schedule[:at] + schedule[at + size :]):
-                    progress(f"{self.runs} runs: {len(self.schedule)} faults")
-                    parts = max(parts - 1, 2)
-                    break
-            else:
-                if size == 1:
-                    break
-                parts = min(parts * 2, len(schedule))
+
+        def attempt(schedule: tuple[LayeredFault, ...]) -> bool:
+            if self.runs >= self._limit or not self._try(schedule):
+                return False
+            progress(f"{self.runs} runs: {len(self.schedule)} faults")
+            return True
+
+        _remove_chunks(lambda: self.schedule, attempt)
         return self.found

@@ -7,29 +7,21 @@ real processes.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Collection
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import (
-    BLOCK_BYTES,
-    IMPORT_KEY,
     NO_NODE,
     US_PER_MS,
     US_PER_S,
-    GroupState,
-    LunId,
     NodeId,
-    ReservationKey,
 )
 from model.cluster.votes import Voter
 from model.formats.toml_groups import MOVE_KINDS
 from model.scenario.faults import (
-    A_FOLLOWER,
-    HOLDER,
     LEADER,
-    OWNER_OF,
     TARGETS,
     VM_FAULTS,
     Direction,
@@ -37,142 +29,38 @@ from model.scenario.faults import (
     FaultKind,
     Target,
 )  # fmt: skip
-from model.storage.scsi import PersistentReserveOut, ReserveOut
-from model.storage.vhd import mark_restored
+from model.scenario.injection import NODE_FAULTS, NodeRoles, OperatorAction, action_of, no_such_role, readmissions
 from node.core.interface import events as ev
 from node.core.quorum.force_quorum import Start, refusal
 from node.core.quorum.witness import HoldState
+
+from .checkpoints import Checkpoints
 
 if TYPE_CHECKING:
     from sim.checkers.lab import Lab
     from sim.world.machine import Machine
 
 
-def request_of(fault: Fault, node: NodeId = NO_NODE) -> ev.Request | None:
-    """The operator's request that a fault stands for; None for other faults. `node`: the target, if it is a node."""
-    kind, target = fault.kind, fault.target
-    match kind:
-        case FaultKind.MOVE:
-            return ev.MoveGroup(target, NO_NODE, MOVE_KINDS[fault.type or "live"])
-        case FaultKind.CANCEL_MOVE:
-            return ev.CancelMigration(target)
-        case FaultKind.OFFLINE | FaultKind.ONLINE:
-            return ev.SetGroupOnline(target, kind is FaultKind.ONLINE)
-        case FaultKind.OFFLINE_RESOURCE | FaultKind.ONLINE_RESOURCE:
-            return ev.SetResourceOnline(target, kind is FaultKind.ONLINE_RESOURCE)
-        case FaultKind.FAIL_RESOURCE:
-            return ev.FailResource(target)
-        case FaultKind.USE_WITNESS:
-            return ev.SetQuorum(bool(fault.amount), fault.amount > 1)
-        case FaultKind.SET_PROPERTY:
-            return ev.SetClusterProperty(target, int(fault.amount))
-        case FaultKind.PAUSE | FaultKind.DRAIN | FaultKind.RESUME:
-            return ev.SetNodePaused(node, kind is not FaultKind.RESUME, drain=kind is FaultKind.DRAIN)
-        case FaultKind.SET_WEIGHT:
-            return ev.SetNodeWeight(node, int(fault.amount))
-        case FaultKind.EVICT:
-            return ev.EvictNode(node, force=True)
-        case FaultKind.ADD_NODE:
-            return ev.AddNode(node)
-        case _:
-            return None
+_REQUESTS: Final[dict[str, Callable[..., ev.Request]]] = {
+    "cancel_move": ev.CancelMigration,
+    "set_group_online": ev.SetGroupOnline,
+    "set_resource_online": ev.SetResourceOnline,
+    "fail_resource": ev.FailResource,
+    "set_quorum": ev.SetQuorum,
+    "set_cluster_property": ev.SetClusterProperty,
+    "set_node_paused": ev.SetNodePaused,
+    "set_node_weight": ev.SetNodeWeight,
+    "evict_node": ev.EvictNode,
+    "add_node": ev.AddNode,
+    "clear_quarantine": ev.ClearQuarantine,
+}
 
 
-RETRY_US: Final = US_PER_S // 2
-MAX_RETRIES: Final = 1200
-"""Retry limit for an operator's request: ten minutes."""
-
-
-@dataclass(frozen=True, slots=True)
-class Checkpoint:
-    """A copy of a VM's disk and the number of records in its journal."""
-
-    disk: bytes
-    records: int
-
-
-class Checkpoints:
-    """Takes and restores checkpoints, keeping the latest one of each VM."""
-
-    def __init__(
-        self, world: Lab, leader: Callable[[], Machine | None], send_request: Callable[[Machine, ev.Request], None]
-    ) -> None:
-        self._world = world
-        self._leader = leader
-        self._send_request = send_request
-        self._kept: dict[str, Checkpoint] = {}
-        self.unfinished: set[str] = set()
-        """VMs whose checkpoint or restore is still in progress."""
-
-    def __contains__(self, vm: str) -> bool:
-        return vm in self._kept
-
-    def take(self, vm: str) -> None:
-        """Start a checkpoint. The VM is offline while its disk is copied."""
-        self.unfinished.add(vm)
-        self._set_online(vm, False, self._keep, MAX_RETRIES)
-
-    def restore(self, vm: str) -> None:
-        """Start restoring the VM from its checkpoint."""
-        self.unfinished.add(vm)
-        self._set_online(vm, False, self._put_back, MAX_RETRIES)
-
-    def _set_online(self, vm: str, online: bool, then: Callable[[str], None], left: int) -> None:
-        """Request the state until the VM reaches it, then call `then`. A leader change can lose a request."""
-        leader = self._leader()
-        group = leader.core.replica.database.groups[vm] if leader is not None else None
-        off = group is not None and not group.desired and group.state in (GroupState.OFFLINE, GroupState.FAILED)
-        # An operator cannot see VMs on a frozen host, and so does not wait for them.
-        off = off and not any(vm in machine.guests and not machine.frozen for machine in self._world.machines.values())
-        if group is not None and (group.desired if online else off):
-            then(vm)
-            return
-        if leader is not None and group is not None and group.desired is not online:
-            self._send_request(leader, ev.SetGroupOnline(vm, online))
-        if left:
-            self._world.after(RETRY_US, self._set_online, vm, online, then, left - 1)
-
-    def _where(self, vm: str) -> tuple[LunId, slice]:
-        """Return the LUN and byte range of a VM's disk."""
-        group = next(each for each in self._world.definition.groups if each.name == vm)
-        if group.extent is None:
-            return group.lun, slice(0, len(self._world.array.media[group.lun]))
-        first = group.extent.disk_first
-        return group.lun, slice(first * BLOCK_BYTES, (first + group.extent.disk_blocks) * BLOCK_BYTES)
-
-    def _keep(self, vm: str) -> None:
-        lun, where = self._where(vm)
-        self._kept[vm] = Checkpoint(self._world.array.media[lun][where], self._world.checker.records(vm))
-        self._set_online(vm, True, self.unfinished.discard, MAX_RETRIES)
-
-    def _fenced(self, lun: LunId) -> bool:
-        """Preempt the key of one host that is down, as an import does. Return True once none is left."""
-        leader, array = self._leader(), self._world.array
-        if leader is None or not array.alive:
-            return False
-        members = leader.core.replica.database.members
-        shared = any(volume.lun == lun for volume in self._world.definition.volumes)
-        for _, key in array.core.image_of(lun).registrations:
-            parts = ReservationKey.decode(key)
-            member = members.get(parts.node) if parts is not None else None
-            if parts is None or member is None:
-                continue
-            if not member.up or (member.isolated and not (shared and parts.generation == member.admission)):
-                register = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=IMPORT_KEY)
-                array.from_operator(lun, register, PersistentReserveOut(ReserveOut.PREEMPT, IMPORT_KEY, key))
-                return False
-        return True
-
-    def _put_back(self, vm: str) -> None:
-        lun, where = self._where(vm)
-        if not self._fenced(lun):
-            self._world.after(RETRY_US, self.restore, vm)
-            return
-        kept = self._kept[vm]
-        disk = kept.disk[:-BLOCK_BYTES] + mark_restored(kept.disk[-BLOCK_BYTES:])
-        self._world.array.put(lun, where, disk)
-        self._world.checker.restored(vm, kept.records)
-        self._set_online(vm, True, self.unfinished.discard, MAX_RETRIES)
+def request_of(action: OperatorAction) -> ev.Request:
+    """Convert an operator's action to the request that a node core takes."""
+    if action.name == "move_group":
+        return ev.MoveGroup(action.values["group"], NO_NODE, MOVE_KINDS[action.values["type"] or "live"])
+    return _REQUESTS[action.name](**action.values)
 
 
 class NoSuchTarget(Exception):
@@ -225,30 +113,28 @@ class FaultInjector:
         )
         return next((f"the stop of {machine.name}" for machine in started if self.is_stopping(machine)), "")
 
-    def machine(self, target: str) -> Machine:
-        """Return the machine for a node name or role. Raises NoSuchTarget."""
+    def machine(self, target: str, taken: Collection[str] = ()) -> Machine:
+        """Return the machine for a node name or role, avoiding the names in `taken`. Raises NoSuchTarget."""
         machines = {machine.name: machine for machine in self._world.machines.values()}
-        leader = self.leader()
-        found: Machine | None = None
-        if target.startswith(OWNER_OF):
-            database = leader.core.replica.database if leader is not None else None
-            group = database.groups.get(target.removeprefix(OWNER_OF)) if database is not None else None
-            found = self._world.machines.get(group.owner) if group is not None else None
-        elif target == LEADER:
-            found = leader
-        elif target == A_FOLLOWER:
-            found = next((m for m in machines.values() if m.alive and not m.frozen and m is not leader), None)
-        elif target == HOLDER:
-            running = (m for m in machines.values() if m.alive and not m.frozen)
-            held = (m for m in running if m.core.witness and m.core.witness.hold is HoldState.HELD)
-            found = next(held, None)
-        elif target in machines:
-            found = machines[target]
-        else:
-            raise NoSuchTarget(f"there is no {target!r} now")
-        if found is None:
-            raise NotElected(f"there is no {target!r} now")
-        return found
+        name = self._roles().resolve(target, taken)
+        if not name:
+            raise NotElected(no_such_role(target))
+        if name not in machines:
+            raise NoSuchTarget(f"there is no node '{target}'")
+        return machines[name]
+
+    def _roles(self) -> NodeRoles:
+        machines, leader = self._world.machines, self.leader()
+        running = [m for m in machines.values() if m.alive and not m.frozen]
+        holders = (m.name for m in running if m.core.witness and m.core.witness.hold is HoldState.HELD)
+        groups = leader.core.replica.database.groups.values() if leader is not None else ()
+        return NodeRoles(
+            nodes=[m.name for m in machines.values()],
+            running=[m.name for m in running],
+            leader=leader.name if leader is not None else "",
+            witness_holder=next(holders, ""),
+            owners={group.name: machines[group.owner].name for group in groups if group.owner in machines},
+        )
 
     def resolve(self, fault: Fault) -> Fault:
         """Return the fault with a role in its target replaced by a node name. Raises NoSuchTarget."""
@@ -263,12 +149,12 @@ class FaultInjector:
         world, kind = self._world, fault.kind
         if kind not in _HARMLESS:
             world.disturbances.disturbed()
-        if kind in _ON_A_MACHINE:
+        if kind in NODE_FAULTS:
             self._on_machine(self.machine(fault.target), fault)
             return
-        asked = request_of(fault)
-        if asked is not None:
-            self.send_request(self._asked(fault), asked)
+        action = action_of(fault)
+        if action is not None:
+            self.send_request(self.machine(fault.via or LEADER), request_of(action))
             return
         match kind:
             case _ if kind in VM_FAULTS:
@@ -326,9 +212,9 @@ class FaultInjector:
 
     def _on_machine(self, machine: Machine, fault: Fault) -> None:
         network, way = self._world.network, fault.direction.name.lower()
-        asked = request_of(fault, machine.node)
-        if asked is not None:
-            self.send_request(self._asked(fault), asked)
+        action = action_of(fault, machine.node)
+        if action is not None:
+            self.send_request(self.machine(fault.via or LEADER), request_of(action))
             return
         match fault.kind:
             case FaultKind.KILL:
@@ -437,17 +323,10 @@ class FaultInjector:
         self._tickets += 1
         machine.deliver(ev.Requested(self._tickets, request))
 
-    def _asked(self, fault: Fault) -> Machine:
-        return self.machine(fault.via or LEADER)
-
     def _partition(self, side: tuple[str, ...]) -> None:
         chosen: list[Machine] = []
         for target in side:
-            machine = self.machine(target)
-            if machine in chosen:
-                others = [m for m in self._world.machines.values() if m not in chosen]
-                machine = min(others, key=lambda m: m.frozen or not m.alive, default=machine)
-            chosen.append(machine)
+            chosen.append(self.machine(target, [machine.name for machine in chosen]))
         inside = tuple(m.node for m in chosen)
         outside = tuple(node for node in self._world.machines if node not in inside)
         self._world.network.partition(inside, outside)
@@ -516,12 +395,14 @@ class FaultInjector:
         if leader is not None and leader.core.state.log.term_at(leader.core.state.commit) != leader.core.state.term:
             leader = None  # a new leader's database is stale until it commits an entry
         members = leader.core.replica.database.members.values() if leader is not None else ()
-        requests: list[ev.Request] = [ev.SetNodePaused(m.id, False) for m in members if m.paused]
-        requests += [ev.AddNode(m.id) for m in members if m.outside]
-        requests += [ev.ClearQuarantine(m.id) for m in members if m.quarantined]
-        for asked in requests:
-            if leader is not None:
-                self.send_request(leader, asked)
+        requests = readmissions(
+            paused=(m.id for m in members if m.paused),
+            evicted=(m.id for m in members if m.outside),
+            quarantined=(m.id for m in members if m.quarantined),
+        )
+        if leader is not None:
+            for action in requests:
+                self.send_request(leader, request_of(action))
         if leader is None or requests or not all(m.up for m in members) or self._world.now < until:
             self._world.after(US_PER_S, self._readmit_all, until)
 
@@ -567,14 +448,3 @@ _HARMLESS = frozenset(
     }
 )  # fmt: skip
 """Routine operations and VM-level faults, which must never cause a loss of quorum."""
-_ON_A_MACHINE = frozenset(
-    {
-        FaultKind.KILL, FaultKind.START, FaultKind.START_FORCED, FaultKind.START_PREVENTED,
-        FaultKind.START_IGNORING, FaultKind.FREEZE,
-        FaultKind.THAW, FaultKind.CRASH, FaultKind.WIPE,
-        FaultKind.STOP, FaultKind.SHUTDOWN, FaultKind.PAUSE, FaultKind.DRAIN, FaultKind.RESUME,
-        FaultKind.SET_WEIGHT, FaultKind.EVICT, FaultKind.ADD_NODE, FaultKind.DRIFT,
-        FaultKind.CUT_BUSES, FaultKind.CUT_PEERS, FaultKind.CUT_ARRAY, FaultKind.CUT_WITNESS,
-        FaultKind.CUT_NETWORK, FaultKind.HOLD_PATH, FaultKind.SLOW_OFF, FaultKind.CRASH_MONITOR, FaultKind.HANG_MONITOR,
-    }
-)  # fmt: skip

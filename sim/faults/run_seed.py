@@ -8,6 +8,7 @@ from __future__ import annotations
 import gc
 import time
 import traceback
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -159,10 +160,7 @@ def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledFault], *, ke
         broken = f"seed {seed}, {world.now / US_PER_S:.3f} s: a core failed: {where(error)}"
     counts = dict(world.checker.counts)
     counts["acknowledged"] = world.clients.acknowledged_count
-    faults: dict[str, int] = {}
-    for scheduled in play.performed:
-        kind = scheduled.fault.kind.name
-        faults[kind] = faults.get(kind, 0) + 1
+    faults = dict(Counter(scheduled.fault.kind.name for scheduled in play.performed))
     return Verdict(
         seed,
         not broken,

@@ -258,18 +258,8 @@ class _Draw:
                 (10, lambda at: self._on_resource(at, FaultKind.CRASH_RESOURCE)),
                 (6, lambda at: self._on_role(at, FaultKind.MOVE)),
                 (6, lambda at: self._on_role(at, FaultKind.OFFLINE)),
-                (
-                    6,
-                    lambda at: self._schedule.append(
-                        ScheduledFault(at, Fault(FaultKind.CRASH_MONITOR, self._role_owner()))
-                    ),
-                ),
-                (
-                    4,
-                    lambda at: self._schedule.append(
-                        ScheduledFault(at, Fault(FaultKind.HANG_MONITOR, self._role_owner()))
-                    ),
-                ),
+                (6, lambda at: self._on_monitor(at, FaultKind.CRASH_MONITOR)),
+                (4, lambda at: self._on_monitor(at, FaultKind.HANG_MONITOR)),
                 (4, lambda at: self._add(at, Fault(FaultKind.OFFLINE_RESOURCE, self._resource(), via=self._name()))),
             )
         self._total = sum(weight for weight, _ in self._choices)
@@ -470,8 +460,9 @@ class _Draw:
     def _role(self) -> str:
         return f"R{1 + self._random.randrange(self._plan.roles)}"
 
-    def _role_owner(self) -> str:
-        return OWNER_OF + self._role() if self._random.random() < 0.7 else self._name()
+    def _on_monitor(self, at: int, kind: FaultKind) -> None:
+        target = OWNER_OF + self._role() if self._random.random() < 0.7 else self._name()
+        self._schedule.append(ScheduledFault(at, Fault(kind, target)))
 
     def _on_resource(self, at: int, kind: FaultKind) -> None:
         self._schedule.append(ScheduledFault(at, Fault(kind, self._resource())))

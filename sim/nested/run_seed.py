@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -141,9 +142,7 @@ def _verdict(nested: NestedLab, both: _Both, seed: int, broken: str, healed: flo
     counts["acknowledged"] = nested.hosts.clients.acknowledged_count + nested.guests.clients.acknowledged_count
     facts = sorted([*nested.hosts.facts, *nested.guests.facts], key=lambda fact: fact.at)
     performed = tuple(sorted((*hosts, *guests), key=lambda scheduled: scheduled.at_us))
-    faults: dict[str, int] = {}
-    for scheduled in performed:
-        faults[scheduled.fault.kind.name] = faults.get(scheduled.fault.kind.name, 0) + 1
+    faults = dict(Counter(scheduled.fault.kind.name for scheduled in performed))
     verdict = Verdict(
         seed, not broken, broken, nested.hosts.now / US_PER_S, wall_s, nested.hosts.events, healed, counts, faults,
         facts, performed,

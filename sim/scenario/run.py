@@ -10,7 +10,8 @@ from dataclasses import dataclass, replace
 
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
-from model.scenario.faults import OTHER_SIDE, Fault
+from model.scenario.faults import Fault
+from model.scenario.injection import with_other_side
 from model.scenario.scenario import Expectation, Observation, Scenario, unmet
 from sim.faults.injector import NoSuchTarget, NotElected
 from sim.faults.schedule import ScheduledFault
@@ -114,9 +115,7 @@ class _Runner:
 
     def _await(self, number: int, expect: Expectation) -> None:
         until = self._lab.now + self._us(expect.within_s)
-        if OTHER_SIDE in expect.off:
-            named = tuple(name for name in expect.off if name != OTHER_SIDE)
-            expect = replace(expect, off=named + self._lab.other_side)
+        expect = with_other_side(expect, self._lab.other_side)
         why = self._unmet(expect)
         while self._lab.now < until and (why == "") == expect.hold:
             self._run_for(min(POLL_US, until - self._lab.now))

@@ -65,15 +65,14 @@ class Simulation:
         heap = self._heap
         second, limit = 0, 0
         while heap and heap[0].at <= when:
-            due = heappop(heap)
-            at, run = due.at, due.run
+            at, _, run, arguments = heappop(heap)
             self.now = Instant(at)
             self.events += 1
             if at >= second:
                 second, limit = at + US_PER_S, self.events + STORM * len(self.definition.nodes)
             elif self.events > limit:
                 raise self.violation(f"message storm: more than {STORM} events per node within a second")
-            run(*due.arguments)
+            run(*arguments)
         self.now = Instant(when)
 
     def run_for(self, us: int) -> None:

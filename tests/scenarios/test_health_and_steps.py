@@ -109,9 +109,9 @@ def test_a_restore_waits_for_the_checkpoint_before_it() -> None:
 @pytest.mark.parametrize(
     ("before", "step", "reason"),
     [
-        (f"{do('offline', 'D1')}, wait_s = 30", do("hang_vm", "D1"), "no VM 'D1' runs on any node"),
+        (f"{do('offline', 'D1')}, wait_s = 30", do("hang_vm", "D1"), "VM D1 is not running on any node"),
         (do("kill", "HyperV-2"), do("crash_monitor", "HyperV-2"), "HyperV-2 is dead, so it has no resource monitor"),
-        (do("kill_all"), do("move", "D1"), "there is no 'leader' now"),
+        (do("kill_all"), do("move", "D1"), "no node is currently 'leader'"),
         (do("kill_all"), 'expect = { within_s = 1, not_on = ["HyperV-1"] }', "no node leads"),
     ],
 )

@@ -19,8 +19,9 @@ from node.core.interface.procedure import Steps
 from node.core.leader import planner
 from node.core.raft.replication import Replication
 from sim.exhaustive import steps
+from sim.exhaustive.bounds import BOUNDS, Bound, start
 from sim.exhaustive.fingerprint import digests, fingerprint
-from sim.exhaustive.search import BOUNDS, Bound, Limits, Search, SearchReport, start
+from sim.exhaustive.search import Limits, Search, SearchReport
 from tests.conftest import WHOLE, amount
 
 BY_NAME = {bound.name: bound for bound in BOUNDS}
@@ -94,7 +95,7 @@ def votes_change_at_once(patch: pytest.MonkeyPatch) -> None:
     [
         (votes_change_at_once, "votes-nodes", "they could not form a cluster"),
         (nobody_is_preempted, "nodes-frozen", "whose key has never held the reservation"),
-        (votes_are_not_saved, "nodes-crash", "but its disk says"),
+        (votes_are_not_saved, "nodes-crash", "but its store has"),
         (votes_are_not_saved, "witness-crash", "counts a vote of term 3 that node"),
         (one_copy_is_enough, "witness-crash", "which no quorum of"),
         (one_copy_is_enough, "nodes-loss", "which no quorum of"),

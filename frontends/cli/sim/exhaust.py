@@ -12,7 +12,8 @@ import click
 
 from frontends.cli.terminal.options import F, FiniteRange
 from model.formats.suggestions import suggest
-from sim.exhaustive.search import BOUNDS, Bound, Limits, Search, SearchReport, start
+from sim.exhaustive.bounds import BOUNDS, Bound, start
+from sim.exhaustive.search import Limits, Search, SearchReport
 from sim.exhaustive.steps import FaultBudget
 
 from . import status_line

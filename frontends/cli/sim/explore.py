@@ -13,17 +13,8 @@ import click
 
 from frontends.cli.terminal.options import FiniteRange
 from model.cluster.properties import DEFAULT_PROFILE, PROFILES
-from sim.explore.campaign import (
-    Campaign,
-    CampaignReport,
-    Journal,
-    Pool,
-    SeedResult,
-    Workers,
-    explore,
-    journal_problem,
-    table,
-)
+from sim.explore.campaign import Campaign, CampaignReport, Journal, Pool, SeedResult, Workers, explore, journal_problem
+from sim.explore.coverage import table
 from sim.faults.labs import Plan
 
 from . import status_line, workers_option

@@ -12,7 +12,8 @@ from model.history.facts import Fact
 from model.scenario.write_file import format_scenario
 from sim.explore.campaign import Campaign, SeedResult
 from sim.explore.shrink import DoesNotFail, History, NestedShrinker, Shrinker, as_scenario
-from sim.explore.trace import ROUTINE_FACTS, describe_fault, timeline, trace
+from sim.explore.timeline import ROUTINE_FACTS, describe_fault, timeline
+from sim.explore.trace import trace
 from sim.faults.run_seed import Verdict, run_seed
 from sim.faults.schedule import ScheduledFault
 from sim.nested.labs import random_nested

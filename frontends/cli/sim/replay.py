@@ -10,8 +10,8 @@ import click
 
 from frontends.cli.lab.scenarios import read_scenario
 from frontends.cli.terminal.options import json_option
+from sim.explore.timeline import timeline as format_timeline
 from sim.explore.trace import HEAD, difference, digest, trace
-from sim.explore.trace import timeline as format_timeline
 from sim.scenario.run import run
 
 

@@ -1,4 +1,4 @@
-"""A scenario in which the orchestrator dies: a lab that another process has started, and that ends whatever happens."""
+"""A lab started by a separate orchestrator process survives that process and is always cleaned up."""
 
 from __future__ import annotations
 
@@ -18,25 +18,23 @@ from orchestrator.errors import Exit, Failure
 from orchestrator.scenario import detached
 from orchestrator.scenario.run import run
 
-LAB = 'why = "whatever started the lab dies"\n[lab]\nvms = 1\n'
+LAB = 'why = "the orchestrator is killed"\n[lab]\nvms = 1\n'
 KILL = '[[step]]\ndo = "orchestrator_kill"\n'
 PROCESSES = 7
 
 
-def story(steps: str) -> Scenario:
-    """A scenario of three nodes."""
-    return parse("story.toml", LAB + steps)
+def scenario(steps: str) -> Scenario:
+    return parse("scenario.toml", LAB + steps)
 
 
-async def test_the_orchestrator_is_a_process_and_nothing_dies_with_it(tmp_path: Path) -> None:
-    """Failure table, orchestrator killed: nothing else happens; the lab is gone at the end although the block fails."""
+async def test_lab_survives_orchestrator_kill_and_is_removed_after_error(tmp_path: Path) -> None:
     directory = LabDir(tmp_path / "ALONE")
 
     async def fail() -> None:
-        async with detached.started(story(KILL).definition, directory) as (driver, orchestrator):
+        async with detached.started(scenario(KILL).definition, directory) as (driver, orchestrator):
             pid = orchestrator.pid
-            assert start_time(pid), "it stays after it has started the lab"
-            assert driver.runtime.tied_to == 0, "its lab is tied to nobody"
+            assert start_time(pid), "the orchestrator keeps running after it starts the lab"
+            assert driver.runtime.tied_to == 0, "the lab is not tied to any process"
             await orchestrator.kill()
             assert not start_time(pid)
             assert [member.life for member in await driver.members()] == [Life.RUNNING] * PROCESSES
@@ -51,28 +49,25 @@ async def test_the_orchestrator_is_a_process_and_nothing_dies_with_it(tmp_path: 
     assert not directory.path.exists()
 
 
-async def test_what_keeps_the_other_process_from_starting_is_told(tmp_path: Path) -> None:
-    """A failure of the other process has the status and the words that it would have here, and harms no other lab."""
+async def test_start_failure_keeps_its_status_and_leaves_existing_lab_running(tmp_path: Path) -> None:
     directory = LabDir(tmp_path / "TAKEN")
-    async with detached.started(story(KILL).definition, directory) as (driver, _):
+    async with detached.started(scenario(KILL).definition, directory) as (driver, _):
         with pytest.raises(Failure, match="is up already") as raised:
-            async with detached.started(story(KILL).definition, directory):
+            async with detached.started(scenario(KILL).definition, directory):
                 pass
         assert raised.value.status is Exit.REFUSED
         assert [member.life for member in await driver.members()] == [Life.RUNNING] * PROCESSES
 
 
-async def test_an_unmet_expectation_after_the_kill_leaves_nothing(tmp_path: Path) -> None:
-    """The lab of a scenario ends with it, also one that nobody is tied to."""
+async def test_unmet_expectation_after_orchestrator_kill_removes_lab(tmp_path: Path) -> None:
     impossible = '[[step]]\nexpect = { within_s = 1, hold = true, node = "HyperV-1", state = "PAUSED" }\n'
-    outcome = await run(story(KILL + impossible), tmp_path)
+    outcome = await run(scenario(KILL + impossible), tmp_path)
     assert "not PAUSED" in outcome.broken
     assert not any(tmp_path.iterdir())
 
 
-def test_ctrl_c_after_the_kill_leaves_nothing(tmp_path: Path) -> None:
-    """Nothing is left behind: Ctrl-C ends a scenario and the lab that its killed orchestrator had started."""
-    file = tmp_path / "story.toml"
+def test_ctrl_c_after_orchestrator_kill_removes_lab(tmp_path: Path) -> None:
+    file = tmp_path / "scenario.toml"
     file.write_text(LAB + KILL + "[[step]]\nwait_s = 600\n")
     home = tmp_path / "state"
     program = "from frontends.cli import main; main()"
@@ -83,7 +78,7 @@ def test_ctrl_c_after_the_kill_leaves_nothing(tmp_path: Path) -> None:
         (folder,) = home.iterdir()
         orchestrator = Path(f"/proc/{runner.pid}/task/{runner.pid}/children")
         end = time.monotonic() + 30
-        while orchestrator.read_text():  # its death was announced
+        while orchestrator.read_text():  # the kill is announced before it happens
             assert time.monotonic() < end
             time.sleep(0.01)
         assert len(marked(folder)) == PROCESSES
@@ -93,9 +88,8 @@ def test_ctrl_c_after_the_kill_leaves_nothing(tmp_path: Path) -> None:
     assert not folder.exists()
 
 
-def test_a_runner_that_is_killed_before_takes_its_lab_along(tmp_path: Path) -> None:
-    """The other process ends the lab when whoever started it is gone without a word."""
-    file = tmp_path / "story.toml"
+def test_orchestrator_removes_lab_when_runner_is_killed(tmp_path: Path) -> None:
+    file = tmp_path / "scenario.toml"
     file.write_text(LAB + "[[step]]\nwait_s = 600\n" + KILL)
     home = tmp_path / "state"
     program = "from frontends.cli import main; main()"

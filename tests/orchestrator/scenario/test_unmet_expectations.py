@@ -13,6 +13,7 @@ from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.observe.observer import Observer
 from orchestrator.scenario import run
+from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.lab import lab_for
 from tests.scenarios.unmet_cases import CASES, SETUP, scenario_with
 
@@ -23,7 +24,7 @@ async def test_every_kind_of_expectation_fails_on_processes(tmp_path: Path, monk
     options = launcher.StartOptions(tied=True)
     async with launcher.tied(lab_for(setup), LabDir(tmp_path / "lab"), options) as driver, Observer(driver) as observer:
         await observer.until_healthy(run.HEALTHY_S)
-        runner = run.ScenarioRunner(setup, [run.ClusterUnderTest(driver, observer, launcher.silent)])
+        runner = run.ScenarioRunner(setup, [ClusterUnderTest(driver, observer, launcher.silent)])
         try:
             assert await runner.run_steps(0.0) == ""
             monkeypatch.setattr(run, "SLACK_S", 0.0)

@@ -17,21 +17,8 @@ import pytest
 from frontends import cli
 from model.cluster.definition import FileWitnessKind
 from model.scenario.faults import FaultKind
-from sim.explore.campaign import (
-    MIN_BATCHES,
-    PAIR_LINES,
-    PAIRED,
-    Campaign,
-    CampaignReport,
-    Coverage,
-    Journal,
-    Pool,
-    SeedResult,
-    coverage_of,
-    explore,
-    run_one,
-    table,
-)
+from sim.explore.campaign import MIN_BATCHES, Campaign, CampaignReport, Journal, Pool, SeedResult, explore, run_one
+from sim.explore.coverage import PAIR_LINES, PAIRED, Coverage, coverage_of, table
 from sim.faults.labs import Plan, random_plan
 from sim.faults.schedule import draw
 
@@ -146,7 +133,7 @@ def test_a_journal_of_another_campaign_is_refused(tmp_path: Path, capsys: pytest
     explore(replace(ASSIGNMENT, count=1), Pool(1), Journal(file), quietly)
     before = file.read_text()
     assert cli.run(["sim", "explore", "--nodes", "3", "--seeds", "1", "--journal", str(file)]) == 2
-    assert "of another campaign" in capsys.readouterr().err
+    assert "belongs to another campaign" in capsys.readouterr().err
     assert file.read_text() == before
 
 
@@ -157,7 +144,7 @@ def test_seeds_of_two_versions_are_not_one_campaign(tmp_path: Path, monkeypatch:
     explore(replace(ASSIGNMENT, count=1), Pool(1), Journal(file), quietly)
     before = file.read_text()
     monkeypatch.setattr("sim.explore.campaign.source_hash", lambda: "another")
-    with pytest.raises(ValueError, match="another version of the cluster's code"):
+    with pytest.raises(ValueError, match="another version of the cluster code"):
         explore(replace(ASSIGNMENT, count=1), Pool(1), Journal(file), quietly)
     assert file.read_text() == before
 
@@ -168,8 +155,8 @@ def test_a_file_that_is_no_journal_is_left_as_it_is(tmp_path: Path, capsys: pyte
     explore(replace(ASSIGNMENT, count=2), Pool(1), Journal(good), quietly)
     head, seed, other = good.read_bytes().splitlines(keepends=True)
     cases = {
-        "notes.txt": (b"my important notes\n", "is no journal of a campaign"),
-        "noise": (b"\xff\x00\n" * 3, "is no journal of a campaign"),
+        "notes.txt": (b"my important notes\n", "is not a campaign journal"),
+        "noise": (b"\xff\x00\n" * 3, "is not a campaign journal"),
         "odd.jsonl": (head + seed + b"[1]\n", "has no seed on line 3"),
         "torn.jsonl": (head + seed[:40] + b"\n" + other, "has no seed on line 2"),
     }

@@ -73,4 +73,4 @@ def test_a_worker_with_other_sources_is_no_help(address: str, monkeypatch: pytes
 def test_an_address_where_nobody_answers_is_said(capsys: pytest.CaptureFixture[str]) -> None:
     """Bad input: a usage error with the address in it, and soon."""
     assert cli.run(["sim", "explore", "--seeds", "1", "--dask", "tcp://127.0.0.1:9", "--nodes", "1", "--vms", "0"]) == 2
-    assert "no Dask scheduler answers at tcp://127.0.0.1:9" in capsys.readouterr().err
+    assert "cannot reach a Dask scheduler at tcp://127.0.0.1:9" in capsys.readouterr().err

@@ -13,7 +13,7 @@ from model.scenario.read_file import parse
 from model.scenario.write_file import format_scenario
 from node.core.raft.log import Log
 from sim.explore.shrink import History, Shrinker, as_scenario, kind_of
-from sim.explore.trace import timeline
+from sim.explore.timeline import timeline
 from sim.faults.labs import random_plan
 from sim.faults.run_seed import Plan, run_seed
 from sim.faults.schedule import draw

@@ -43,5 +43,5 @@ def test_a_node_that_is_left_outside_is_found(monkeypatch: pytest.MonkeyPatch) -
     """Joining: a leader that takes nobody in is found within seconds, not at the end."""
     monkeypatch.setattr(Planner, "_joiners", lambda *_: [])
     verdict = run_history(PLAN, 1, [])
-    assert "is no member although it has reached" in verdict.broken
+    assert "has not joined although it could reach" in verdict.broken
     assert verdict.virtual_s < 30

@@ -1,4 +1,4 @@
-"""Stories of the failure table on real processes whose hosts reach the array over iSCSI."""
+"""Runs example scenarios on real processes whose hosts use iSCSI."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from orchestrator.scenario.run import run
 from tests.conftest import WHOLE
 
 SCENARIOS = Path(__file__).parents[3] / "examples" / "scenarios"
-STORIES = (
+NAMES = (
     "late-write-refused",
     "array-killed",
     "volume-redirected",
@@ -21,9 +21,9 @@ STORIES = (
 
 
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize("story", STORIES)
-async def test_a_story_ends_over_iscsi_as_it_does_over_fibre_channel(story: str, tmp_path: Path) -> None:
-    """Issue: the reservation procedure is the same on all transports. The judge reads the array's own journal."""
-    file = SCENARIOS / f"{story}.toml"
+@pytest.mark.parametrize("name", NAMES)
+async def test_example_scenario_passes_over_iscsi(name: str, tmp_path: Path) -> None:
+    """The reservation procedure is the same on every transport."""
+    file = SCENARIOS / f"{name}.toml"
     outcome = await run(parse(str(file), file.read_bytes()), tmp_path, transports=[Transport.ISCSI])
     assert outcome.broken == ""

@@ -1,0 +1,107 @@
+"""Rules shared by the two fault injectors, so that a scenario means the same in the simulator and on real processes."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final, NamedTuple
+
+from .faults import A_FOLLOWER, HOLDER, LEADER, OTHER_SIDE, OWNER_OF, TARGETS, Fault, FaultKind, Target
+from .scenario import Expectation
+
+NODE_FAULTS: Final = frozenset(kind for kind, target in TARGETS.items() if target in (Target.NODE, Target.NAMED_NODE))
+"""Faults that need exactly one target node."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeRoles:
+    """The nodes that currently have each role, by name. A role that no node has is "".
+
+    Attributes:
+        nodes: All nodes of the lab, in id order.
+        running: The nodes that are neither dead nor frozen, in id order.
+        owners: The owner of each group.
+    """
+
+    nodes: Sequence[str]
+    running: Sequence[str]
+    leader: str
+    witness_holder: str
+    owners: Mapping[str, str]
+
+    def resolve(self, target: str, taken: Collection[str] = ()) -> str:
+        """Return the node name for a fault's target, or "" if no node has that role. Other names are returned as is.
+
+        If the node is in `taken`, another one replaces it, preferably a running one. This keeps one side of a partition
+        as large as the scenario specifies when two of its roles are on the same node.
+        """
+        follower = next((name for name in self.running if name != self.leader), "")
+        found = {LEADER: self.leader, A_FOLLOWER: follower, HOLDER: self.witness_holder}.get(target, target)
+        if target.startswith(OWNER_OF):
+            found = self.owners.get(target.removeprefix(OWNER_OF), "")
+        if found in taken:
+            return next((name for name in (*self.running, *self.nodes) if name not in taken), "")
+        return found
+
+
+def no_such_role(target: str) -> str:
+    """Return the error message for a role that no node has."""
+    return f"no node is currently '{target}'"
+
+
+def with_other_side(expect: Expectation, other_side: Sequence[str]) -> Expectation:
+    """Replace "the other side" in an expectation with the nodes that the last partition did not name."""
+    if OTHER_SIDE not in expect.off:
+        return expect
+    return replace(expect, off=(*(name for name in expect.off if name != OTHER_SIDE), *other_side))
+
+
+class OperatorAction(NamedTuple):
+    """An operator's request: the name of a field of the `OperatorRequest` message, and that field's values."""
+
+    name: str
+    values: dict[str, Any]
+
+
+def action_of(fault: Fault, node: int = 0) -> OperatorAction | None:
+    """Return the operator's request that performs a fault, or None if it is not a request.
+
+    `node` is the id of the target, for faults in NODE_FAULTS.
+    """
+    kind, target, amount = fault.kind, fault.target, fault.amount
+    match kind:
+        case FaultKind.MOVE:
+            return OperatorAction("move_group", {"group": target, "type": fault.type})
+        case FaultKind.CANCEL_MOVE:
+            return OperatorAction("cancel_move", {"group": target})
+        case FaultKind.OFFLINE | FaultKind.ONLINE:
+            return OperatorAction("set_group_online", {"group": target, "online": kind is FaultKind.ONLINE})
+        case FaultKind.OFFLINE_RESOURCE | FaultKind.ONLINE_RESOURCE:
+            online = kind is FaultKind.ONLINE_RESOURCE
+            return OperatorAction("set_resource_online", {"resource": target, "online": online})
+        case FaultKind.FAIL_RESOURCE:
+            return OperatorAction("fail_resource", {"resource": target})
+        case FaultKind.USE_WITNESS:
+            return OperatorAction("set_quorum", {"witness": bool(amount), "only": amount > 1})
+        case FaultKind.SET_PROPERTY:
+            return OperatorAction("set_cluster_property", {"name": target, "value": int(amount)})
+        case FaultKind.PAUSE | FaultKind.DRAIN | FaultKind.RESUME:
+            paused, drain = kind is not FaultKind.RESUME, kind is FaultKind.DRAIN
+            return OperatorAction("set_node_paused", {"node": node, "paused": paused, "drain": drain})
+        case FaultKind.SET_WEIGHT:
+            return OperatorAction("set_node_weight", {"node": node, "weight": int(amount)})
+        case FaultKind.EVICT:
+            return OperatorAction("evict_node", {"node": node, "force": True})
+        case FaultKind.ADD_NODE:
+            return OperatorAction("add_node", {"node": node})
+        case _:
+            return None
+
+
+def readmissions(*, paused: Iterable[int], evicted: Iterable[int], quarantined: Iterable[int]) -> list[OperatorAction]:
+    """Return the requests with which a full repair returns these node ids to service."""
+    return [
+        *(OperatorAction("set_node_paused", {"node": node, "paused": False}) for node in paused),
+        *(OperatorAction("add_node", {"node": node}) for node in evicted),
+        *(OperatorAction("clear_quarantine", {"node": node}) for node in quarantined),
+    ]

@@ -1,0 +1,97 @@
+"""Observes one cluster of a scenario's lab, and checks its invariants from the array's journal and the nodes' facts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from model.cluster.definition import initiator_name
+from model.history.invariants import (
+    RecordedFact,
+    one_leader_per_term,
+    one_owner_per_generation,
+    one_writer,
+    one_writer_per_extent,
+)
+from model.scenario.scenario import Expectation, GroupObservation, Observation
+from orchestrator.clients.probe import unserved
+from orchestrator.driver.driver import Driver
+from orchestrator.observe.array_status import conflicts, executed, is_write
+from orchestrator.observe.observer import Observer
+from orchestrator.observe.snapshot import Snapshot
+
+from .injector import FaultInjector, Orchestrator, poll_all
+
+LAST_FACTS: Final = 100
+"""Number of facts printed after a failure. A failover records about 20; forming a cluster, about 50."""
+
+
+class ClusterUnderTest:
+    """One cluster with its observer and fault injector."""
+
+    def __init__(
+        self,
+        driver: Driver,
+        observer: Observer,
+        progress: Callable[[str], None],
+        orchestrator: Orchestrator | None = None,
+    ) -> None:
+        self.driver = driver
+        self.observer = observer
+        self.injector = FaultInjector(driver, observer, progress, orchestrator)
+
+    async def observe(self, expect: Expectation | None = None) -> Observation:
+        """Observe the cluster. Client probes and the array's journal are used only if `expect` needs them."""
+        probed = () if expect is None else (*expect.served, *expect.unserved)
+        health_needed = expect is not None and expect.healthy
+        snapshot = await (self.observer.snapshot() if health_needed else poll_all(self.observer))
+        best = snapshot.best
+        rows = best.groups if best is not None else ()
+        running: dict[str, list[str]] = {}
+        for number in sorted(snapshot.replies):
+            for name in sorted(snapshot.running(number)):
+                running.setdefault(name, []).append(snapshot.node_name(number))
+        return Observation(
+            groups={g.name: GroupObservation(g.state, snapshot.node_name(g.owner), g.generation) for g in rows},
+            nodes={n.name: n.state for n in best.nodes} if best is not None and best.quorum else {},
+            running={vm: tuple(names) for vm, names in running.items()},
+            refused=await self._refused(snapshot) if expect is not None and expect.refused else frozenset(),
+            unserved=await unserved((await self.driver.addresses()).vms, probed) if probed else frozenset(),
+            problems=tuple(snapshot.unhealthy()) if health_needed else None,
+        )
+
+    async def _refused(self, snapshot: Snapshot) -> frozenset[str]:
+        if snapshot.luns is None:
+            return frozenset()
+        names = {initiator_name(node.name): node.name for node in self.driver.definition.nodes}
+        rows = conflicts(row for row in await self.observer.journal() if is_write(row))
+        return frozenset(names[row.nexus.initiator] for row in rows if row.nexus.initiator in names)
+
+    async def violations(self) -> Iterator[str]:
+        """Return the invariant violations found in the array's journal and the nodes' facts."""
+        definition = self.driver.definition
+        groups = {group.lun: group.name for group in definition.groups if group.extent is None}
+        extents = {group.name: (group.lun, group.extent) for group in definition.groups if group.extent is not None}
+        volumes = {volume.lun: volume.name for volume in definition.volumes}
+        rows = executed(await self.observer.journal())
+        facts = [
+            RecordedFact(fact.line.kind, fact.node, fact.line.reason, dict(fact.line.about))
+            for fact in await self.observer.all_facts()
+        ]
+        return iter(
+            [
+                *one_writer(rows, groups),
+                *one_writer_per_extent(rows, extents, volumes),
+                *one_leader_per_term(facts),
+                *one_owner_per_generation(facts),
+            ]
+        )
+
+    async def last_facts(self) -> list[tuple[int, str]]:
+        """Return the latest facts as (monotonic time in microseconds, text). A repeated fact appears only once."""
+        last: dict[str, int] = {}
+        for fact in await self.observer.all_facts():
+            line = f"{self.driver.definition.node_name(fact.node)}  {fact.line.line}"
+            last.pop(line, None)
+            last[line] = fact.line.monotonic_us
+        return [(at_us, line) for line, at_us in last.items()][-LAST_FACTS:]

@@ -1,0 +1,92 @@
+"""Applies a scenario's link cuts and link degradation to real nodes.
+
+A restarted process has forgotten its cuts, and a frozen one cannot be reached, so the desired state is kept here and
+sent again when the process runs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine, Iterable
+
+from orchestrator.driver.driver import Cut, Driver, Quality, Wire
+from orchestrator.driver.state import Life
+from orchestrator.errors import Failure
+
+PERFECT = Quality()
+
+
+class Links:
+    """The desired cuts and link quality of all nodes, by node name."""
+
+    def __init__(self, driver: Driver) -> None:
+        self._driver = driver
+        self._ids = {node.name: str(node.id) for node in driver.definition.nodes}
+        self._wanted: dict[str, list[Cut]] = {}
+        self._applied: dict[str, list[Cut]] = {}
+        self.quality = PERFECT
+
+    async def cut(self, name: str, cuts: Iterable[Cut]) -> None:
+        """Add cuts to a node."""
+        self._wanted.setdefault(name, []).extend(cuts)
+        await self._update(name)
+
+    async def heal(self, name: str = "") -> None:
+        """Remove all cuts that involve a node, or every cut if `name` is empty."""
+        if name:
+            self._wanted.pop(name, None)
+            self._wanted = {other: self._without(other, cuts, name) for other, cuts in self._wanted.items()}
+        else:
+            self._wanted.clear()
+        await asyncio.gather(*(self._update(other) for other in self._ids))
+
+    def _without(self, owner: str, cuts: list[Cut], healed: str) -> list[Cut]:
+        """Return the cuts of `owner` that remain once its peer link to `healed` is repaired."""
+        left: list[Cut] = []
+        for cut in cuts:
+            if cut.wire is not Wire.PEERS:
+                left.append(cut)
+                continue
+            names = [cut.name] if cut.name else [number for name, number in self._ids.items() if name != owner]
+            left += [Cut(Wire.PEERS, number, cut.way) for number in names if number != self._ids[healed]]
+        return left
+
+    async def degrade(self, quality: Quality) -> None:
+        """Set the quality of all links."""
+        if quality == self.quality:
+            return
+        self.quality = quality
+        await asyncio.gather(*(self._call(name, self._driver.degrade(name, quality)) for name in await self._running()))
+
+    async def reapply(self, name: str) -> None:
+        """Send the current cuts and link quality to a node that has just started or thawed."""
+        if self.quality != PERFECT:
+            await self._call(name, self._driver.degrade(name, self.quality))
+        await self._apply(name, forgotten=True)
+
+    async def _update(self, name: str) -> None:
+        """Send changed cuts to a node. A node that is not running gets them from `reapply`."""
+        if self._wanted.get(name, []) != self._applied.get(name, []) and name in await self._running():
+            await self._apply(name, forgotten=False)
+
+    async def _apply(self, name: str, *, forgotten: bool) -> None:
+        """Make a node's cuts match the desired ones. With `forgotten`, resend the cuts it was already sent."""
+        wanted, applied = list(self._wanted.get(name, [])), self._applied.get(name, [])
+        if any(cut not in wanted for cut in applied):
+            await self._call(name, self._driver.heal(name, None))
+            applied = []
+        for cut in wanted:
+            if forgotten or cut not in applied:
+                await self._call(name, self._driver.cut(name, cut))
+        self._applied[name] = wanted
+
+    async def _call(self, name: str, call: Coroutine[None, None, None]) -> None:
+        """Await a call to a node, ignoring its failure if the node is no longer running."""
+        try:
+            await call
+        except Failure:
+            if name in await self._running():
+                raise
+
+    async def _running(self) -> list[str]:
+        return [m.name for m in await self._driver.members() if m.node and m.life is Life.RUNNING]

@@ -1,0 +1,45 @@
+"""What the storage checkers have observed of one group's disk."""
+
+from __future__ import annotations
+
+from model.cluster.definition import Extent
+from model.cluster.force_epochs import epoch_of_generation
+from model.cluster.vocabulary import Generation, NodeId
+from model.storage.journal import Tail, genesis
+from model.storage.scsi import Nexus
+
+
+class DiskState:
+    """The checker's model of one group's disk."""
+
+    def __init__(self, group: str, extent: Extent | None) -> None:
+        self.group = group
+        self.extent = extent
+        self.claimed = 0  # newest fencing token that claimed the extent
+        self.claims: set[int] = set()  # all fencing tokens that claimed it
+        self.claimed_at = 0  # the volume's command count at the last claim
+        self.keys: dict[int, int] = {}  # reservation key -> newest fencing token that wrote under it
+        self.holders: set[int] = set()  # keys that have ever held the reservation
+        self.fence = 0
+        self.forgot = 0
+        """The value of `fence` when an array without APTPL last lost power."""
+        self.online: set[int] = set()  # fencing tokens that brought the disk online
+        self.handed = 0  # newest fencing token whose paused VM was handed over
+        self.tails: list[Tail] = [genesis(group)]
+        self.payloads: list[bytes] = [b""]
+        self.acknowledged = 0
+        self.generations: set[Generation] = set()  # fencing tokens that wrote
+        self.wrote: Generation | None = None  # fencing token in the records being written
+        self.writer: NodeId | None = None  # node named in those records
+        self.reserved = False
+        self.registered: dict[Nexus, int] = {}  # command count, over all LUNs, at registration
+        self.taken: dict[str, int] = {}  # command count at each initiator's last reserve or preempt
+
+    def is_open_to(self, generation: Generation) -> bool:
+        """Return True if an older generation may take the disk: the one exception to a single writer.
+
+        It needs both forced quorum and an array without APTPL that has forgotten the forced side's reservation. The
+        other side still has quorum and cannot know of the newer owner. Its VM reads the journal and writes nothing; a
+        role has no journal and is not protected.
+        """
+        return self.forgot == self.fence and epoch_of_generation(generation) < epoch_of_generation(self.fence)

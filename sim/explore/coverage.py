@@ -1,0 +1,124 @@
+"""Counts the faults and facts that a campaign exercised, and reports those it never saw.
+
+The counts do not depend on the order of seeds, so any number of workers produces the same table.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from itertools import chain, pairwise
+from typing import Final
+
+from model.cluster.vocabulary import US_PER_S
+from model.history.facts import Fact, FactKind
+from model.scenario.faults import FaultKind
+from sim.faults.schedule import ScheduledFault
+
+PAIR_US: Final = 10 * US_PER_S
+"""Two faults this close form a pair: the second arrives before the cluster can have recovered from the first."""
+REPAIRS: Final = frozenset(
+    {
+        FaultKind.START, FaultKind.START_PREVENTED, FaultKind.START_IGNORING,
+        FaultKind.THAW, FaultKind.HEAL, FaultKind.RESUME, FaultKind.ONLINE,
+        FaultKind.BUS_START, FaultKind.SAN_START,
+        FaultKind.START_ALL, FaultKind.REPAIR, FaultKind.DRIFT,
+    }
+)  # fmt: skip
+NOT_DRAWN: Final = frozenset({FaultKind.ORCHESTRATOR_KILL, FaultKind.KILL_ALL, FaultKind.START_ALL, FaultKind.REPAIR})
+"""Faults that schedules never contain, because other faults cover them or the simulator has no equivalent."""
+PAIRED: Final = tuple(kind.name for kind in FaultKind if kind not in REPAIRS and kind not in NOT_DRAWN)
+"""The faults counted in pairs."""
+PAIR_LINES: Final = 10
+"""Maximum number of table rows for missed pairs. A short campaign misses most pairs."""
+
+
+@dataclass(slots=True)
+class Coverage:
+    """Counters by name. A pair is "KILL then FREEZE"; a transition is "GROUP_ASSIGNED then DISK_ONLINE" for one VM."""
+
+    facts: Counter[str] = field(default_factory=Counter)
+    faults: Counter[str] = field(default_factory=Counter)
+    pairs: Counter[str] = field(default_factory=Counter)
+    transitions: Counter[str] = field(default_factory=Counter)
+
+    def add(self, other: Coverage) -> None:
+        self.facts.update(other.facts)
+        self.faults.update(other.faults)
+        self.pairs.update(other.pairs)
+        self.transitions.update(other.transitions)
+
+    def pairs_never_met(self) -> dict[str, list[str]]:
+        """Map each fault to the faults that never followed it, omitting empty lists."""
+        never = {first: [then for then in PAIRED if not self.pairs[f"{first} then {then}"]] for first in PAIRED}
+        return {first: missed for first, missed in never.items() if missed}
+
+    def as_json(self) -> dict[str, dict[str, int]]:
+        """Return the counters as dicts sorted by name."""
+        return {name: dict(sorted(getattr(self, name).items())) for name in _PARTS}
+
+    @staticmethod
+    def from_json(values: Mapping[str, Mapping[str, int]]) -> Coverage:
+        return Coverage(*(Counter(values.get(name, {})) for name in _PARTS))
+
+
+_PARTS: Final = ("facts", "faults", "pairs", "transitions")
+
+
+def coverage_of(schedule: Iterable[ScheduledFault], facts: Iterable[Fact]) -> Coverage:
+    """Count the faults and facts of one history."""
+    coverage = Coverage()
+    recent: list[ScheduledFault] = []
+    for scheduled in schedule:
+        kind = scheduled.fault.kind
+        coverage.faults[kind.name] += 1
+        if kind in REPAIRS:
+            continue
+        recent = [old for old in recent if scheduled.at_us - old.at_us <= PAIR_US]
+        coverage.pairs.update({f"{old.fault.kind.name} then {kind.name}" for old in recent})
+        recent.append(scheduled)
+    kinds: defaultdict[object, list[str]] = defaultdict(list)  # per VM or node
+    for fact in facts:
+        kinds[fact.get("group") or fact.node].append(fact.kind.name)
+    coverage.facts.update(chain.from_iterable(kinds.values()))
+    coverage.transitions.update(map(" then ".join, chain.from_iterable(map(pairwise, kinds.values()))))
+    return coverage
+
+
+def table(coverage: Coverage) -> Iterator[str]:
+    """Yield the lines of the coverage table."""
+    faults = [kind.name for kind in FaultKind if kind not in NOT_DRAWN]
+    kinds = [kind.name for kind in FactKind]
+    yield f"{'':16}{'seen':>8}{'of':>8}   never seen"
+    for name, known, seen in (("faults", faults, coverage.faults), ("facts", kinds, coverage.facts)):
+        never = [one for one in known if not seen[one]]
+        yield f"{name:16}{len(known) - len(never):8}{len(known):8}   {_few(never)}"
+    missed, possible = coverage.pairs_never_met(), len(PAIRED) ** 2
+    named = _pairs_named(missed) or ["-"]
+    yield f"{'fault pairs':16}{possible - sum(map(len, missed.values())):8}{possible:8}   {named[0]}"
+    for line in named[1:]:
+        yield f"{'':32}   {line}"
+    yield f"{'transitions':16}{len(coverage.transitions):8}{'':8}   consecutive facts of one VM or node"
+    rarest = sorted(coverage.faults.items(), key=lambda item: (item[1], item[0]))[:5]
+    yield f"rarest faults: {', '.join(f'{name} {count}' for name, count in rarest) or 'none'}"
+
+
+def _pairs_named(never: Mapping[str, list[str]]) -> list[str]:
+    """List the missed pairs: one line for faults that were never paired, then one line per first fault."""
+    met = {name for first in PAIRED for then in PAIRED if then not in never.get(first, ()) for name in (first, then)}
+    alone = [name for name in PAIRED if name not in met]
+    lines = [f"every pair with {_few(alone)}"] if alone else []
+    rest = [(first, [then for then in missed if then in met]) for first, missed in never.items() if first in met]
+    rest = [(first, missed) for first, missed in rest if missed]
+    lines += [f"{first} then {_few(missed)}" for first, missed in rest[:PAIR_LINES]]
+    if more := sum(len(missed) for _, missed in rest[PAIR_LINES:]):
+        lines.append(f"and {more} more; --json names them all")
+    return lines
+
+
+def _few(names: list[str]) -> str:
+    if not names:
+        return "-"
+    listed = ", ".join(names[:8])
+    return listed if len(names) <= 8 else f"{listed} and {len(names) - 8} more"
