@@ -133,7 +133,7 @@ class Registrar:
     def __init__(self, dice: random.Random, tally: Tally) -> None:
         self._dice = dice
         self._tally = tally
-        self._stands = (0, 0, True)
+        self._is_unbroken = (0, 0, True)
         self._under_way = (0, 0, True)
 
     def load(self, port: int) -> None:
@@ -146,7 +146,7 @@ class Registrar:
             self._tally.sessions_cut_off += 1
 
     def _one(self, array: Initiator) -> None:
-        key, type, aptpl = self._stands
+        key, type, aptpl = self._is_unbroken
         new = self._dice.randrange(1 << 64) if self._dice.random() < 0.9 else 0
         kind = self._dice.choice((WE, WE_RO))
         if key == 0 or self._dice.random() < 0.5:
@@ -160,7 +160,7 @@ class Registrar:
         action, old, service, type = change
         flags = int(aptpl and action == IGNORE)
         assert out(array, OTHER_LUN, action, old, service, type=type, flags=flags).status == GOOD
-        self._stands = after
+        self._is_unbroken = after
         self._tally.reservation_changes += 1
 
     def check(self, array: Initiator) -> None:
@@ -170,9 +170,9 @@ class Registrar:
         """
         keys, held = reserve_in(array, OTHER_LUN, KEYS)[8:], reserve_in(array, OTHER_LUN, RESERVATION)[8:]
         found = (int.from_bytes(keys, "big"), held[13] if held else 0)
-        if found not in [(key, type) if aptpl else (0, 0) for key, type, aptpl in (self._stands, self._under_way)]:
-            raise Lost(f"the unit stands at {found}, and should at {self._stands} or {self._under_way}")
-        self._stands = self._under_way = (*found, True)
+        if found not in [(key, type) if aptpl else (0, 0) for key, type, aptpl in (self._is_unbroken, self._under_way)]:
+            raise Lost(f"the unit stands at {found}, and should at {self._is_unbroken} or {self._under_way}")
+        self._is_unbroken = self._under_way = (*found, True)
 
 
 async def campaign(folder: Path, kills: int, seed: int, tell: Callable[[str], None] = lambda _: None) -> Tally:

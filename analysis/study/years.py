@@ -13,7 +13,7 @@ from typing import Final
 from model.cluster.definition import GroupDefinition
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NO_NODE, US_PER_S, NodeId
-from node.core.placement.placement import Candidates, Why, choose
+from node.core.placement.placement import Candidates, PlacementCause, choose
 
 from .measure import Incident, IncidentKind, Samples
 from .monte_carlo import Part, Simulation
@@ -177,7 +177,7 @@ class ClusterModel(Simulation[Component]):
                 vm.stalled_since = None
                 if vm.phase is not VmPhase.WAITING:
                     self._stops(vm, QUORUM if votes else Component.HOST.value)
-                    self._place(vm, Why.NODE_FAILURE, IncidentKind.FAILOVER, up, led)
+                    self._place(vm, PlacementCause.NODE_FAILURE, IncidentKind.FAILOVER, up, led)
 
     def _notice(self, node: NodeId) -> None:
         self._members.notice(node)
@@ -204,7 +204,7 @@ class ClusterModel(Simulation[Component]):
                 if vm.phase is VmPhase.RUNNING and disturbed_s:
                     self._stops(vm, QUORUM)
                     self._starts(vm, vm.owner, disturbed_s)
-                self._place(vm, Why.NODE_FAILURE, IncidentKind.BACK)
+                self._place(vm, PlacementCause.NODE_FAILURE, IncidentKind.BACK)
         else:
             self._form(waiting)
 
@@ -212,7 +212,7 @@ class ClusterModel(Simulation[Component]):
         if self._members.try_form(waiting):
             for vm in self._vms:
                 back = self._can_host(vm.owner)
-                self._place(vm, Why.START, IncidentKind.BACK if back else IncidentKind.AWAY)
+                self._place(vm, PlacementCause.START, IncidentKind.BACK if back else IncidentKind.AWAY)
 
     def _access_changed(self) -> None:
         """Handle the failure or repair of the array or of a path to it."""
@@ -233,7 +233,7 @@ class ClusterModel(Simulation[Component]):
                 since = self._now if vm.phase is VmPhase.RUNNING else None
                 self._stops(vm, cause)
                 vm.stalled_since = since
-                self._place(vm, Why.RESOURCE_FAILURE, IncidentKind.PATH)
+                self._place(vm, PlacementCause.RESOURCE_FAILURE, IncidentKind.PATH)
         if not had_quorum:
             self._form(set(members.up))
         for vm in self._vms:
@@ -247,12 +247,12 @@ class ClusterModel(Simulation[Component]):
         if since is not None and self._can_host(vm.owner) and self._now - since < self._guest_timeout:
             self._starts(vm, vm.owner, self._draw(IncidentKind.STALL))
         else:
-            self._place(vm, Why.NODE_FAILURE, IncidentKind.ACCESS)
+            self._place(vm, PlacementCause.NODE_FAILURE, IncidentKind.ACCESS)
 
     def _can_host(self, node: NodeId) -> bool:
         return node in self._members.up and self._array and self._paths[node] > 0
 
-    def _place(self, vm: Vm, why: Why, kind: IncidentKind, up: int = 0, leader: bool = False) -> None:
+    def _place(self, vm: Vm, why: PlacementCause, kind: IncidentKind, up: int = 0, leader: bool = False) -> None:
         """Start a waiting VM on the host that the placement rules choose, if any host can run it."""
         if vm.phase is not VmPhase.WAITING or self._members.leader == NO_NODE:
             return

@@ -21,7 +21,7 @@ from typing import Final, Protocol, TypeVar
 from model.cluster.vocabulary import US_PER_S, Generation, LunId, NodeId, PathName, ReservationKey
 from model.storage.scsi import Transport
 from node.core.fencing.disk_online import join_path
-from node.core.fencing.reservation import enrol
+from node.core.fencing.reservation import register_on_path
 from node.core.interface.procedure import ScsiBatch, ScsiResults, Steps
 from node.iscsi.login import LoginOptions
 from node.iscsi.login_proxy import FORBIDDEN, UNAVAILABLE, RewrittenLogin, refusal, rewrite_login, text_bytes
@@ -75,7 +75,7 @@ def _as(line: Line, isid: bytes) -> DiskSession:
 
 def _take_back(claim: Claim) -> Steps[ScsiResults]:
     """Only what is registered under this key. It is never the holder's registration: that one is the node's own."""
-    return enrol(PROGRAM, claim.lun, 0, old=claim.key.encode())
+    return register_on_path(PROGRAM, claim.lun, 0, old=claim.key.encode())
 
 
 def _carried_out(steps: Steps[T], session: DiskSession) -> T:

@@ -160,7 +160,7 @@ class Leaving:
             return False
         left = ", ".join(group.name for group in self._replica.database.owned_by(self._me) if group.runs)
         rules = self.rules() if left else ""
-        why = f" because of {rules}" if rules else ""
+        why = f": {rules}" if rules else ""
         late = (
             f"the stop timed out while moving {left}" if left else "the stop timed out: its vote is needed for quorum"
         )

@@ -27,7 +27,7 @@ from .leader.waits import TIMER as GROUPS_TIMER
 from .membership.heartbeats import DIRECT, Peer
 from .membership.relayed_heartbeats import planning_inputs
 from .migration import handover
-from .migration.offline import within_means
+from .migration.offline import downgrade_live_moves
 from .migration.source import TIMER as MIGRATION_TIMER
 from .owner.groups import ALIVE_TIMER, RETRY_TIMER
 from .owner.redirected_io import is_redirected
@@ -246,7 +246,7 @@ class NodeCore(Parts):
             case msg.LastOfVm():
                 self.incoming.last(sender, message)
             case msg.WhereIsVm():
-                self.incoming.asked(sender, message)
+                self.incoming.address_requested(sender, message)
             case msg.VmServed():
                 self.migrations.served(sender, message)
             case msg.GroupReport() | msg.MoveReport():
@@ -292,7 +292,7 @@ class NodeCore(Parts):
     def _redirect(self, now: Instant) -> None:
         """Start or stop redirected I/O for shared volumes, and record their access state."""
         before = self.node_status.redirected
-        self.redirection.look(now)
+        self.redirection.update(now)
         self.volumes.note()
         self._dirty = self._dirty or before != self.node_status.redirected
 
@@ -321,7 +321,7 @@ class NodeCore(Parts):
         self.groups.vm_checked(event)
 
     def _resource_replied(self, now: Instant, event: ev.ResourceReplied) -> None:
-        self.work.answered(now, event)
+        self.work.handle_reply(now, event)
 
     def _monitor_died(self, now: Instant, event: ev.MonitorDied) -> None:
         self.work.monitor_died(now, event.reason)
@@ -464,7 +464,7 @@ class NodeCore(Parts):
 
     def _propose(self, commands: Sequence[Command]) -> None:
         if commands and self.state.leads:
-            self.replication.propose(within_means(commands, self.settings.now))
+            self.replication.propose(downgrade_live_moves(commands, self.settings.now))
 
     def _won(self, now: Instant) -> None:
         """Take up leadership after an election or a forced start."""
@@ -518,14 +518,14 @@ class NodeCore(Parts):
         leads = state.role is Role.LEADER
         if self._led and not leads:
             self._resigned(now)
-        if self.requests.handed_on:
+        if self.requests.awaiting_leader:
             self.requests.leader_changed()
         if state.role is Role.FOLLOWER and state.leader != NO_NODE:
             self._give_back_witness(now)  # we won it for a campaign, but another node was elected
         if leads:
             self._lead(now)
         else:
-            while replica.applied < state.commit or replica.changed or groups.look_again or groups.fresh:
+            while replica.applied < state.commit or replica.changed or groups.needs_reconcile or groups.fresh:
                 replica.apply(state)
                 self._follow_database(now)
                 self._send_fresh()
@@ -548,11 +548,11 @@ class NodeCore(Parts):
                 self._dirty = False
                 commands = self.planner.plan(now)
                 if commands:
-                    self.replication.propose(within_means(commands, self.settings.now))
+                    self.replication.propose(downgrade_live_moves(commands, self.settings.now))
                     continue
             self._follow_database(now)
             if self.requests.blocked and state.commit == state.log.last_index:
-                self.requests.look()
+                self.requests.check_watches()
             if not self._send_fresh():
                 break
         if state.commit == state.log.last_index:
@@ -565,7 +565,7 @@ class NodeCore(Parts):
 
     def _follow_database(self, now: Instant) -> None:
         """Reconcile the local groups and pending requests with the database."""
-        if self.replica.changed or self.groups.look_again:
+        if self.replica.changed or self.groups.needs_reconcile:
             self.replica.changed = False
             self.resiliency.observe(now, self.replica.database)
             self.joined = self.joined or self.replica.member
@@ -573,7 +573,7 @@ class NodeCore(Parts):
             self.groups.reconcile(now)
             if self.groups.runs:
                 self.quorum.on_assignment(now)
-            self.requests.look()
+            self.requests.check_watches()
 
     def _send_fresh(self) -> bool:
         """Send new group reports. Return True if there were any."""

@@ -22,7 +22,7 @@ from .interface.messages import Heartbeat
 from .interface.view import GroupView, NodeView, ProblemView, ResourceView, RouteView, RunView, View
 from .membership.heartbeats import DIRECT
 from .migration.handover import admitted
-from .migration.source import Step
+from .migration.source import MigrationStage
 from .owner.groups import Phase
 from .quorum.witness import HoldState
 
@@ -165,7 +165,7 @@ def _migration(core: Parts, group: Group) -> MigrationState:
     move = core.migrations.moves.get(group.name)
     if move is None or not group.migrates:
         return group.migration
-    if move.step is Step.COPYING:
+    if move.step is MigrationStage.COPYING:
         return MigrationState.DATA_TRANSFER
     return MigrationState.MOVE if move.paused() else MigrationState.SETUP
 

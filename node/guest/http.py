@@ -27,7 +27,7 @@ import aiohttp
 from aiohttp import web
 
 from model.storage.journal import FIRST_SEQUENCE, MAX_PAYLOAD_BYTES, Record, RecordKind
-from node.core.guest.disk import MAX_FETCH
+from node.core.guest.fetch import MAX_FETCH
 from node.core.guest.interface import Acknowledge, Fetched, Refuse
 from runtime.process import origin
 from runtime.process.connections import ConnectionLimit, raise_open_file_limit

@@ -98,7 +98,7 @@ class VirtualMachine:
         self._draining = True
         try:
             while self._inbox:
-                taken, refusals = self.injected.filtered(self._inbox.popleft())
+                taken, refusals = self.injected.filter_event(self._inbox.popleft())
                 for refusal in refusals:
                     self._answer(refusal)
                 for effect in self._guest.handle(now_us(), taken) if taken is not None else ():
@@ -155,7 +155,7 @@ class VirtualMachine:
             case Paused(move, image):
                 self._host.on_paused(self._group, self._guest.generation, move, image)
             case Damaged() | Infects():
-                self.injected.told(effect)
+                self.injected.observe(effect)
                 self._host.on_ill(self._group, self._guest.generation, effect)
             case Stopped(cause, reason):
                 self._stopped(cause, reason)

@@ -61,12 +61,12 @@ class VmListener:
 class SystemDisk(InjectedFaults):
     """Injected faults of a guest node's VM. An application failure or virus does not block the node's saves."""
 
-    def filtered(self, event: gio.GuestEvent) -> tuple[gio.GuestEvent | None, tuple[gio.Refuse, ...]]:
+    def filter_event(self, event: gio.GuestEvent) -> tuple[gio.GuestEvent | None, tuple[gio.Refuse, ...]]:
         """Filter events as usual, but refuse the node's saves only if the disk is full or the VM hangs."""
         own = isinstance(event, gio.Append) and event.ticket < 0 and self.health is not VmHealth.SILENT
         if own and not self.damage & Damage.DISK_FULL:
             return event, ()
-        return super().filtered(event)
+        return super().filter_event(event)
 
 
 class HostedVm(SimGuest):

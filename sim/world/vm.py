@@ -129,7 +129,7 @@ class SimGuest(Vm):
         """Pass an event to the guest and execute the resulting effects."""
         if self._over:
             return
-        taken, refusals = self.injected.filtered(event)
+        taken, refusals = self.injected.filter_event(event)
         for refusal in refusals:
             self._refuse(refusal)
         for effect in self.guest.handle(self._machine.clock(), taken) if taken is not None else ():
@@ -168,7 +168,7 @@ class SimGuest(Vm):
         self._machine.deliver(ev.VmThawed(self.group, self.generation))
 
     def _damaged(self, effect: gio.Damaged) -> None:
-        self.injected.told(effect)
+        self.injected.observe(effect)
         self._machine.deliver(ev.VmDamaged(self.group, self.generation, effect.damage))
 
     def _infects(self, effect: gio.Infects) -> None:

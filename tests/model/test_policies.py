@@ -12,7 +12,7 @@ from model.cluster.definition import GroupDefinition
 from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, Priority, RuleKind, placement_problems
 from model.cluster.vocabulary import LunId, NodeId
 from model.formats.toml_groups import policy_values, read_policy, read_rule, read_set, rule_values, set_values
-from node.core.placement.placement import Candidates, Why, blocked, bonds_of, choose, conflict
+from node.core.placement.placement import Candidates, PlacementCause, blocked, bonds_of, choose, conflict
 from tests.node.core.strategies import policies
 
 A, B, C = NodeId(1), NodeId(2), NodeId(3)
@@ -98,11 +98,11 @@ def test_a_class_keeps_groups_apart_while_there_is_another_node() -> None:
     groups = [group("D1", "web"), group("D2", "web"), group("D3")]
     bonds = bonds_of(groups, (), enforced=False)
     there = Candidates({A: 0, B: 5}, {"D2": A, "D3": A}, bonds, {}, {})
-    choice = choose(groups[0], C, Why.NODE_FAILURE, there, leave=True)
+    choice = choose(groups[0], C, PlacementCause.NODE_FAILURE, there, leave=True)
     assert choice is not None
     assert choice.owner == B, "A has fewer groups, but D2 is one of them"
     assert "anti-affinity class 'web'" in choice.rule
-    alone = choose(groups[0], C, Why.NODE_FAILURE, Candidates({A: 0}, {"D2": A}, bonds, {}, {}), leave=True)
+    alone = choose(groups[0], C, PlacementCause.NODE_FAILURE, Candidates({A: 0}, {"D2": A}, bonds, {}, {}), leave=True)
     assert alone is not None
     assert alone.owner == A
 
@@ -111,7 +111,7 @@ def test_an_enforced_class_leaves_a_group_offline_rather() -> None:
     """6.6 ClusterEnforcedAntiAffinity: no node, and the rule is named."""
     groups = [group("D1", "web"), group("D2", "web")]
     there = Candidates({A: 0}, {"D2": A}, bonds_of(groups, (), enforced=True), {}, {})
-    assert choose(groups[0], C, Why.NODE_FAILURE, there, leave=True) is None
+    assert choose(groups[0], C, PlacementCause.NODE_FAILURE, there, leave=True) is None
     assert blocked(groups[0], C, there, leave=True) == "anti-affinity class 'web'"
     assert conflict("D1", A, there) == "anti-affinity class 'web'"
     assert conflict("D1", B, there) == ""
@@ -122,12 +122,12 @@ def test_a_rule_keeps_groups_together() -> None:
     groups = [group("D1"), group("D2")]
     bonds = bonds_of(groups, (AffinityRule("pair", RuleKind.SAME_NODE, ("D1", "D2")),), enforced=False)
     chosen = [
-        choose(groups[0], C, Why.NODE_FAILURE, Candidates({A: 0, B: 5}, where, bonds, {}, {}), leave=True)
+        choose(groups[0], C, PlacementCause.NODE_FAILURE, Candidates({A: 0, B: 5}, where, bonds, {}, {}), leave=True)
         for where in ({"D2": B}, {})
     ]
     assert [choice and choice.owner for choice in chosen] == [B, A]
     there = Candidates({A: 0}, {"D2": B}, bonds, {}, {})
-    assert choose(groups[0], C, Why.NODE_FAILURE, there, leave=True) is None, "it is no soft rule"
+    assert choose(groups[0], C, PlacementCause.NODE_FAILURE, there, leave=True) is None, "it is no soft rule"
 
 
 @given(
@@ -162,7 +162,7 @@ def test_a_hard_rule_is_never_broken_and_a_soft_one_never_keeps_a_group_down(
     groups = [group("D1"), group("D2"), group("D3")]
     nodes = Candidates(counts, where, bonds_of(groups, rules, enforced=False), PLACES, {})
     fine = {node for node in counts if all(allows(rule, node) for rule in rules if not rule.soft)}
-    choice = choose(groups[0], NodeId(9), Why.NODE_FAILURE, nodes, leave=True)
+    choice = choose(groups[0], NodeId(9), PlacementCause.NODE_FAILURE, nodes, leave=True)
     assert (choice is None) == (not fine)
     assert choice is None or choice.owner in fine
 
@@ -177,11 +177,11 @@ def test_a_group_stays_in_its_site_while_a_node_of_it_can_take_it() -> None:
     """6.5 F: nodes of the owner's site first, whatever the numbers say; another site where there is none."""
     sites = {A: ("Paris",), B: ("Paris",), C: ("Rome",)}
     for able, chosen in (({B: 7, C: 0}, B), ({C: 0}, C)):
-        choice = choose(group("D1"), A, Why.NODE_FAILURE, Candidates(able, {}, {}, sites, {}), leave=True)
+        choice = choose(group("D1"), A, PlacementCause.NODE_FAILURE, Candidates(able, {}, {}, sites, {}), leave=True)
         assert choice is not None
         assert choice.owner == chosen
     listed = GroupDefinition("D1", LunId(2), preferred=(A, C, B))
-    choice = choose(listed, A, Why.NODE_FAILURE, Candidates({B: 0, C: 0}, {}, {}, sites, {}), leave=True)
+    choice = choose(listed, A, PlacementCause.NODE_FAILURE, Candidates({B: 0, C: 0}, {}, {}, sites, {}), leave=True)
     assert choice is not None
     assert choice.owner == C, "a list of preferred owners says more than a site"
 
@@ -196,7 +196,9 @@ def test_a_group_goes_to_the_nearest_fault_domain_that_can_take_it() -> None:
     able = {NodeId(2): 9, NodeId(3): 7, NodeId(4): 5, NodeId(5): 0}
     said = []
     while able:
-        choice = choose(group("D1"), NodeId(1), Why.NODE_FAILURE, Candidates(able, {}, {}, places, {}), leave=True)
+        choice = choose(
+            group("D1"), NodeId(1), PlacementCause.NODE_FAILURE, Candidates(able, {}, {}, places, {}), leave=True
+        )
         assert choice is not None
         said.append((choice.owner, choice.rule.partition(", within ")[2]))
         del able[choice.owner]
@@ -204,7 +206,7 @@ def test_a_group_goes_to_the_nearest_fault_domain_that_can_take_it() -> None:
     choice = choose(
         group("D1"),
         NodeId(3),
-        Why.NODE_FAILURE,
+        PlacementCause.NODE_FAILURE,
         Candidates({NodeId(1): 9, NodeId(4): 0}, {}, {}, places, {}),
         leave=True,
     )
@@ -219,7 +221,9 @@ def test_a_rule_keeps_groups_apart_in_the_domains_of_its_level() -> None:
     rule = AffinityRule("apart", RuleKind.DIFFERENT_FAULT_DOMAIN, ("D1", "D2"), level=FaultDomain.RACK)
     groups = [group("D1"), group("D2")]
     bonds = bonds_of(groups, (rule,), enforced=False)
-    choice = choose(groups[1], B, Why.MOVE, Candidates({B: 0, C: 9}, {"D1": A}, bonds, places, {}), leave=False)
+    choice = choose(
+        groups[1], B, PlacementCause.MOVE, Candidates({B: 0, C: 9}, {"D1": A}, bonds, places, {}), leave=False
+    )
     assert choice is not None
     assert (choice.owner, choice.candidates) == (C, (C,))
     assert (

@@ -26,7 +26,7 @@ from model.storage.scsi import (
 from node.core.database.database import Database, Group
 from node.core.fencing import disk_online
 from node.core.fencing.disk_online import DiskOutcome
-from node.core.fencing.reservation import Seen, preempt, register, reserve, unregister
+from node.core.fencing.reservation import KeyState, preempt, register, reserve, unregister
 from node.core.guest import disk as guest_disk
 from node.core.guest.guest import Guest
 from node.core.guest.interface import Acknowledge, GuestEffect
@@ -100,7 +100,7 @@ def an_offline_disk_is_released(patch: Patch) -> None:
 def only_the_holder_is_preempted(patch: Patch) -> None:
     """A takeover preempts the holder of the reservation, and leaves whoever else is registered."""
 
-    def take(out: Outbox, path: PathName, group: str, lun: LunId, mine: int, what: Seen) -> Steps[bool]:
+    def take(out: Outbox, path: PathName, group: str, lun: LunId, mine: int, what: KeyState) -> Steps[bool]:
         if what.holder is None:
             return (yield from reserve(path, lun, mine)) is Status.GOOD
         return what.holder == mine or (yield from preempt(path, lun, mine, what.holder)) is Status.GOOD
@@ -154,7 +154,7 @@ def registered_before_the_old_vm_is_off(patch: Patch) -> None:
         if run.phase in (Phase.WAITING, Phase.ARBITRATING):
             self._procedures.cancel(f"disk:{run.group}")
         del self.runs[run.group]
-        self.look_again = True
+        self.needs_reconcile = True
 
     def disk_done(self: Groups, run: Run, now: Instant, ended: tuple[DiskOutcome, tuple[PathName, ...]]) -> None:
         if ended[0] is DiskOutcome.ONLINE:
@@ -261,14 +261,14 @@ def a_refused_write_is_acknowledged(patch: Patch) -> None:
 
 
 def _answer_writes(patch: Patch, taken_for_good: Status) -> None:
-    real = guest_disk.Channel.answered
+    real = guest_disk.Channel.complete
 
     def answered(self, now, result, paths, out):  # type: ignore[no-untyped-def]
         if result.status is taken_for_good and isinstance(self._command, Write):
             result = GOOD
         return real(self, now, result, paths, out)
 
-    patch.set(guest_disk.Channel, "answered", answered)
+    patch.set(guest_disk.Channel, "complete", answered)
 
 
 @breaks("a client is acknowledged after the array has answered")

@@ -13,7 +13,7 @@ from node.core.guest.guest import Guest, GuestState
 from node.core.guest.interface import GuestEffect, Paused
 from node.core.interface.effects import ContinueVm
 from node.core.interface.messages import GuestImage
-from node.core.migration.source import Migrations, Step
+from node.core.migration.source import Migrations, MigrationStage
 from node.core.migration.target import ExpectedVm, Incoming
 from node.core.owner.groups import Groups, Phase, Run
 from tests.mutants.patching import Mutant, Patch, breaks
@@ -27,7 +27,7 @@ def the_source_goes_on_by_itself(patch: Patch) -> None:
     def timer(self: Migrations, now: Instant) -> None:
         real(self, now)
         for move in tuple(self.moves.values()):
-            if move.step is Step.HANDED and now - move.since >= self._timing.delay // 2:
+            if move.step is MigrationStage.HANDED and now - move.since >= self._timing.delay // 2:
                 self._out.add(ContinueVm(move.group, move.generation))
 
     patch.set(Migrations, "timer", timer)

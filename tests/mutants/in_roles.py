@@ -54,18 +54,18 @@ def providers_do_not_wait_for_dependents(patch: Patch) -> None:
     def leaned_on(self: ResourceControl, held: HostedResource, kept: set[str]) -> bool:
         return False
 
-    patch.set(ResourceControl, "_leaned_on", leaned_on)
+    patch.set(ResourceControl, "_has_dependents", leaned_on)
 
 
 @breaks("an answer counts for the call that it answers, and for no later one")
 def any_answer_will_do(patch: Patch) -> None:
     """What a monitor says of a resource is taken for the answer to whatever it was asked last."""
-    real = ResourceControl.answered
+    real = ResourceControl.handle_reply
 
     def answered(self: ResourceControl, now: Instant, name: str, token: int, ok: bool, reason: str) -> None:
         real(self, now, name, self._held[name].token, ok, reason)
 
-    patch.set(ResourceControl, "answered", answered)
+    patch.set(ResourceControl, "handle_reply", answered)
 
 
 @breaks("a report that is older than what is known changes nothing")
@@ -86,7 +86,7 @@ def a_lost_role_goes_on(patch: Patch) -> None:
     real = Workloads.stop
 
     def stop(self: Workloads, now: Instant, run: Run, how: Ending, reason: str, moved: bool = False) -> None:
-        if run.has_resources and not how.polite:
+        if run.has_resources and not how.graceful:
             self._controls.pop(run.group, None)
             self.stopped(now, run.group, run.generation, "terminated", reason)
         else:

@@ -12,7 +12,7 @@ from model.cluster.vocabulary import Instant, LunId, PathName
 from model.storage.scsi import FullStatus, PersistentReserveOut, ReserveOut, Status
 from node.core.database.database import Database, Group
 from node.core.fencing import volume_extents
-from node.core.fencing.volume_extents import Known, VolumeKey, Whose
+from node.core.fencing.volume_extents import KeyKind, KnownPaths, VolumeKey
 from node.core.interface.commands import AssignGroup, BeginMove, CancelMove, Preempt, ReportGroup, SetDesired
 from node.core.interface.procedure import Steps, send_scsi
 from node.core.owner.groups import Groups, Run
@@ -39,12 +39,12 @@ def a_new_key_before_the_old_vm_is_off(patch: Patch) -> None:
 
     def later(self: Groups, now: Instant, run: Run, group: Group | None) -> None:
         member = self._database().is_member(self._me, self._incarnation)
-        if run.extent is None or not member or self._volumes.standing(run.lun) is not None:
+        if run.extent is None or not member or self._volumes.current_key(run.lun) is not None:
             supersede(self, now, run, group)
 
     def first(self: Groups, now: Instant) -> None:
         changed(self, now)
-        self.look_again = True
+        self.needs_reconcile = True
 
     patch.set(Volumes, "_outlived", lambda _self, _lun: False)
     patch.set(Groups, "_supersede", later)
@@ -73,7 +73,7 @@ def a_key_is_changed_whatever_it_was(patch: Patch) -> None:
     """A key that was preempted meanwhile is simply registered again."""
 
     def key_on(
-        path: PathName, known: Known, rows: dict[PathName, int], initiator: str, lun: LunId, mine: int
+        path: PathName, known: KnownPaths, rows: dict[PathName, int], initiator: str, lun: LunId, mine: int
     ) -> Steps[bool]:
         command = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=mine)
         answers = yield from send_scsi(path, lun, command)
@@ -83,7 +83,7 @@ def a_key_is_changed_whatever_it_was(patch: Patch) -> None:
         return True
 
     patch.set(volume_extents, "_key_on", key_on)
-    patch.set(volume_extents, "_stands", lambda *_: True)
+    patch.set(volume_extents, "_is_unbroken", lambda *_: True)
 
 
 @breaks("an extent is claimed for a generation before its VM starts")
@@ -109,7 +109,7 @@ def a_volume_is_used_without_a_reservation(patch: Patch) -> None:
     real = volume_extents._verified
 
     def verified(
-        status: FullStatus | None, initiator: str, at: VolumeKey | None, judge: Callable[[int], Whose]
+        status: FullStatus | None, initiator: str, at: VolumeKey | None, judge: Callable[[int], KeyKind]
     ) -> tuple[PathName, ...]:
         if status is None:
             return ()

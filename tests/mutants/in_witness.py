@@ -11,7 +11,7 @@ from functools import partial
 
 from model.cluster.vocabulary import NO_NODE, Instant, LunId, PathName, ReservationKey
 from model.storage.scsi import Status
-from node.core.fencing.reservation import look
+from node.core.fencing.reservation import read_keys
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps, Wait
 from node.core.node import NodeCore
@@ -115,7 +115,7 @@ def the_owner_does_not_defend(patch: Patch) -> None:
         out: Outbox, paths: Paths, _: Paths, lun: LunId, key: ReservationKey
     ) -> Steps[tuple[ArbitrationResult, Instant]]:
         asked = out.now
-        what = yield from look(paths, lun)
+        what = yield from read_keys(paths, lun)
         if what is None:
             return ArbitrationResult.NO_PATH, asked
         return (ArbitrationResult.YES if what.holder == key.encode() else ArbitrationResult.NO), asked

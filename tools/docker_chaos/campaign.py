@@ -136,17 +136,17 @@ class Campaign:
         """
         standing = self._standing
         if act not in (Act.CONNECT, Act.UNPAUSE):
-            self._stands(standing.after(Act.KILL if act is Act.RESTART else act, service, network))
+            self._is_unbroken(standing.after(Act.KILL if act is Act.RESTART else act, service, network))
         try:
             await self._containers.do(act, service, network)
         except Failure as error:
             self._tell(f"           the engine refuses: {error.text}")
-            self._stands(await self._containers.standing())
+            self._is_unbroken(await self._containers.standing())
         else:
             self._faults[act.value] += 1
-            self._stands(standing.after(act, service, network))
+            self._is_unbroken(standing.after(act, service, network))
 
-    def _stands(self, standing: Standing) -> None:
+    def _is_unbroken(self, standing: Standing) -> None:
         self._standing = standing
         self._history.standings.append((time.monotonic(), standing))
 

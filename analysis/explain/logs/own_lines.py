@@ -54,7 +54,7 @@ MEANINGS: Final = (
     _means(FactKind.CLOUD_WITNESS_UNREACHABLE, Kind.SHARE_FAILED),
     _means(FactKind.RESOURCE_DEADLOCK, Kind.DEADLOCK, resource="resource"),
     _means(FactKind.MONITOR_RESTARTED, Kind.MONITOR_ENDED),
-    _means(FactKind.RESOURCE_FAILED, Kind.FENCED, "the array answered RESERVATION CONFLICT", group="group"),
+    _means(FactKind.RESOURCE_FAILED, Kind.FENCED, "the array returned RESERVATION CONFLICT", group="group"),
     _means(FactKind.RESOURCE_FAILED, Kind.RESOURCE_FAILED, group="group", resource="resource"),
     _means(FactKind.VM_HARMED, Kind.RESOURCE_FAILED, group="group"),
     _means(FactKind.NETWORK_CRITICAL, Kind.RESOURCE_FAILED, group="group"),

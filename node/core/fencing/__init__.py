@@ -1,3 +1,1 @@
-"""How a disk comes to belong to one node alone: registrations, reservations, extents of shared volumes. Who deserves it
-is decided elsewhere.
-"""
+"""Disk fencing with SCSI persistent reservations, for dedicated LUNs and Cluster Shared Volumes."""

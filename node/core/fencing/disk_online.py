@@ -1,8 +1,18 @@
-"""Brings a group's disk online: the reservation procedure that lets one generation write, and no older one.
+"""Bring a group's dedicated disk online and fence its previous owners with a persistent reservation.
 
-These are steps 2 to 5 of the procedure in ARCHITECTURE.md. Step 1 (older VMs of this node are off) is the caller's
-duty; step 6 (start the VM) follows only `DiskOutcome.ONLINE`. After step 5 every write of an older owner meets
-RESERVATION CONFLICT.
+Theory of operation. Each assignment of a group has a fencing token (`generation`) that only increases. A reservation
+key encodes the token and the node, so the keys on a LUN show which owner is the newest. The steps are:
+
+1. The caller powers off this node's older runs of the VM.
+2. Register our key on every path.
+3. Read the keys. Withdraw if there is a newer token or a key from outside the cluster.
+4. Take the reservation: RESERVE if there is no holder, otherwise PREEMPT the holder's key.
+5. Preempt all other keys, then verify the result with READ FULL STATUS.
+6. The caller starts the VM, but only after `DiskOutcome.ONLINE`.
+
+Registering before reading means that of two competing nodes, at least one sees the other. PREEMPT names its victim's
+key, so it fails if that key has gone, and the procedure returns to step 3. After step 5, every write from an older
+owner fails with RESERVATION CONFLICT.
 """
 
 from __future__ import annotations
@@ -16,43 +26,43 @@ from model.storage.scsi import FullStatus, Nexus, Status
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps, Wait
 
-from .reservation import Seen, is_absent, look, preempt, proof, register, reserve, unregister
+from .reservation import KeyState, is_absent, preempt, proof, read_keys, register, reserve, unregister
 
-ROUNDS = 12  # each lost race means somebody else made progress; more than this many in a row is a fault worth reporting
+ROUNDS = 12  # each lost race means that another initiator made progress; losing more in a row is reported as a fault
 PAUSE_US = 50_000
 SPARE = Generation(0)
-"""The generation in the key of a node that keeps a disk for whoever owns it next (`clear_reservation`)."""
+"""The fencing token of a placeholder key, which holds a cleared disk for its next owner (`clear_reservation`)."""
 
 
 class DiskOutcome(Enum):
-    """How bringing a disk online ended."""
+    """The result of bringing a disk online."""
 
-    ONLINE = "reserved for this node alone"
-    SUPERSEDED = "a newer generation has it"
-    NO_PATH = "the array did not answer on any path"
-    MISSING = "the array answers, but does not present this LUN to the node"
-    FOREIGN = "a host outside the cluster has registered a key on it"
-    CONTENDED = "others kept changing the reservation"
+    ONLINE = "the disk is reserved for this node"
+    SUPERSEDED = "a newer owner holds the disk"
+    NO_PATH = "the array did not respond on any path"
+    MISSING = "the array responds but does not present this LUN to the node"
+    FOREIGN = "a host outside the cluster has registered a key on the disk"
+    CONTENDED = "other initiators kept changing the reservation"
 
 
-def told(outcome: DiskOutcome, group: str, lun: LunId) -> str:
-    """Why a disk did not come online, with the way out where an operator has to find it."""
+def describe_outcome(outcome: DiskOutcome, group: str, lun: LunId) -> str:
+    """Return why a disk did not come online, with the remedy if an operator must act."""
     if outcome is not DiskOutcome.FOREIGN:
         return str(outcome.value)
-    return f"{outcome.value}; {_way_out(lun)}, then `hvc online {group}`"
+    return f"{outcome.value}; {_remedy(lun)}, then `hvc online {group}`"
 
 
-def lost_to(holder: int | None, lun: LunId) -> str:
-    """Who has a disk that was ours; the key of the reservation, None without one."""
+def describe_holder(holder: int | None, lun: LunId) -> str:
+    """Return who holds a disk that this node has lost. `holder` is the reservation's key, or None if there is none."""
     if holder is None:
-        return "nobody holds it: the array did not keep it through a loss of power, or somebody has cleared it"
+        return "the disk has no reservation: the array lost it in a power failure, or it was cleared"
     if ReservationKey.decode(holder) is None:
-        return f"a host outside the cluster has taken it; {_way_out(lun)}"
-    return "another node holds it"
+        return f"a host outside the cluster has taken the disk; {_remedy(lun)}"
+    return "another node holds the reservation"
 
 
-def _way_out(lun: LunId) -> str:
-    return f"unless it is to have the disk, run `hvc Clear-ClusterDiskReservation -Disk {lun}`"
+def _remedy(lun: LunId) -> str:
+    return f"if that host should not have the disk, run `hvc Clear-ClusterDiskReservation -Disk {lun}`"
 
 
 def bring_online(
@@ -64,67 +74,65 @@ def bring_online(
     key: ReservationKey,
     is_current: Callable[[Instant], bool],
 ) -> Steps[tuple[DiskOutcome, tuple[PathName, ...]]]:
-    """Register, look, take the reservation, remove older keys, verify. ONLINE only if the array said so.
+    """Run steps 2 to 5. Return the outcome and, for ONLINE, the paths on which the reservation was verified.
 
-    Returns with it the paths on which that was verified.
-
-    An array without APTPL may have forgotten a newer generation's key. On such an array we wait, after registering,
-    until `is_current(then)` confirms that our database is up to date; the caller cancels this procedure if the group
-    was reassigned. Any newer owner then comes after our key, and preempts it unless a power loss has erased it.
+    An array without APTPL may have lost a newer owner's key. On such an array we wait, after registering, until
+    `is_current(then)` confirms that our database is up to date; the caller cancels this procedure if the group was
+    reassigned. Any newer owner then registers after us, and preempts our key unless a power loss has erased it.
     """
     mine = key.encode()
     registered: tuple[PathName, ...] = ()
-    what: Seen | None = None
+    state: KeyState | None = None
     for _ in range(ROUNDS):
         if not registered:
-            registered, what, volatile = yield from register(paths, lun, mine)
+            registered, state, volatile = yield from register(paths, lun, mine)
             if not registered:
                 absent = yield from is_absent(paths, lun)
                 return (DiskOutcome.MISSING if absent else DiskOutcome.NO_PATH), ()
-            if volatile and (what is None or _refusal(what, key) is None):
-                registered_at, what = out.now, None
+            if volatile and (state is None or _refusal(state, key) is None):
+                registered_at, state = out.now, None
                 while not is_current(registered_at):
                     yield Wait(PAUSE_US)
-        if what is None:
-            what = yield from look(_these(registered), lun)
-        if what is None or mine not in what.keys:
-            registered, what = (), None  # a path broke, or a newer owner removed us: begin again and look
+        if state is None:
+            state = yield from read_keys(_these(registered), lun)
+        if state is None or mine not in state.keys:
+            registered, state = (), None  # a path failed, or a newer owner removed our key: start over
             yield Wait(PAUSE_US)
             continue
-        refusal = _refusal(what, key)
+        refusal = _refusal(state, key)
         if refusal is not None:
-            if what.holder != mine:  # a holder that unregisters releases the LUN, and anybody may write
+            if state.holder != mine:  # unregistering the holder would release the reservation and let any host write
                 yield from unregister(_these(registered), lun, mine)
             return refusal, ()
-        if what.holder == 0:  # all registrants hold it, which no node asks for: it is taken from all at once
+        if state.holder == 0:  # an all-registrants reservation, which no node makes: preempt all its holders
             yield from preempt(registered[0], lun, mine, 0)
-            registered, what = (), None
+            registered, state = (), None
             continue
-        if (yield from _take(out, registered[0], group, lun, mine, what)):
-            status, but = yield from proof(registered[0], lun)
+        if (yield from _take(out, registered[0], group, lun, mine, state)):
+            status, caveat = yield from proof(registered[0], lun)
             if status is not None and _alone(status, initiator, registered, mine):
-                reason = f"only this node is registered, and it holds the reservation{but}"
+                reason = f"this node holds the reservation and is the only registrant{caveat}"
                 out.fact(FactKind.DISK_ONLINE, reason, group=group, lun=lun, generation=key.generation)
                 return DiskOutcome.ONLINE, registered
             if status is not None and _stray_path(status, initiator, registered, mine):
-                yield from preempt(registered[0], lun, mine, mine)  # drops our key from paths that no longer answer
+                yield from preempt(registered[0], lun, mine, mine)  # removes our key from unresponsive paths
                 registered = ()
-        what = None
+        state = None
     return DiskOutcome.CONTENDED, ()
 
 
 def join_path(path: PathName, lun: LunId, key: ReservationKey) -> Steps[bool]:
-    """Register on one more path while the disk is ours; True when the VM may use it.
+    """Register on an additional path of a disk that we hold. Return True if the VM may use the path.
 
-    A command that was stuck on a path may register us there long after a newer owner has looked. So a VM never uses a
-    path on which nobody has looked after the registration.
+    A delayed command can register us on a path long after a newer owner has read the keys. A VM therefore uses a path
+    only if the keys were checked after the registration.
     """
     mine = key.encode()
     for _ in range(ROUNDS):
-        what = yield from look(_these((path,)), lun)
-        if what is not None and (what.holder != mine or _refusal(what, key) is not None):
+        state = yield from read_keys(_these((path,)), lun)
+        if state is not None and (state.holder != mine or _refusal(state, key) is not None):
             return False
-        if what is not None:
+        if state is not None:
             registered, after, _ = yield from register(_these((path,)), lun, mine)
             if registered and after is not None and after.holder == mine and mine in after.keys:
                 return _refusal(after, key) is None
@@ -132,33 +140,34 @@ def join_path(path: PathName, lun: LunId, key: ReservationKey) -> Steps[bool]:
     return False
 
 
-def keep(out: Outbox, paths: Paths, usable: Paths, group: str, lun: LunId, key: ReservationKey) -> Steps[Seen | None]:
-    """Look whether a disk that is online is still ours; returns what was seen, None without an answer.
+def check_reservation(
+    out: Outbox, paths: Paths, usable: Paths, group: str, lun: LunId, key: ReservationKey
+) -> Steps[KeyState | None]:
+    """Check that we still hold an online disk and remove stale keys. Return the keys, or None without a response.
 
-    A node that stood still just before it registered may have done so after a newer owner had looked. It may never take
-    that key back, so the owner removes it. It removes only keys of older generations, which are over whoever asks, and
-    only while it holds the disk. PREEMPT names the key, and so never removes another one. `usable`: paths that have our
-    key.
+    A node that stalled just before registering may register after a newer owner has read the keys, and may never
+    withdraw that key. The holder therefore removes keys with older fencing tokens, which are always obsolete. PREEMPT
+    names the key, so it cannot remove any other. `usable` returns the paths on which we are registered.
     """
     mine = key.encode()
-    what = yield from look(paths, lun)
-    if what is None or what.holder != mine:
-        return what
-    for other in sorted(set(what.keys)):
+    state = yield from read_keys(paths, lun)
+    if state is None or state.holder != mine:
+        return state
+    for other in sorted(set(state.keys)):
         parts, through = ReservationKey.decode(other), usable()
         if parts is None or parts.generation >= key.generation or not through:
             continue
         if (yield from preempt(through[0], lun, mine, other)) is Status.GOOD:
             _preempted(out, group, lun, other)
-    return what
+    return state
 
 
 def _these(paths: tuple[PathName, ...]) -> Paths:
     return lambda: paths
 
 
-def _refusal(what: Seen, key: ReservationKey) -> DiskOutcome | None:
-    for other in (*what.keys, what.holder) if what.holder else what.keys:
+def _refusal(state: KeyState, key: ReservationKey) -> DiskOutcome | None:
+    for other in (*state.keys, state.holder) if state.holder else state.keys:
         parts = ReservationKey.decode(other)
         if parts is None:
             return DiskOutcome.FOREIGN
@@ -167,17 +176,17 @@ def _refusal(what: Seen, key: ReservationKey) -> DiskOutcome | None:
     return None
 
 
-def _take(out: Outbox, path: PathName, group: str, lun: LunId, mine: int, what: Seen) -> Steps[bool]:
-    """Steps 4 and 5: become the holder, then remove every other key. False: something changed, look again."""
-    if what.holder is None:
+def _take(out: Outbox, path: PathName, group: str, lun: LunId, mine: int, state: KeyState) -> Steps[bool]:
+    """Become the holder and remove all other keys (steps 4 and 5). Return False if the keys must be read again."""
+    if state.holder is None:
         if (yield from reserve(path, lun, mine)) is not Status.GOOD:
             return False
-    elif what.holder != mine:
-        if (yield from preempt(path, lun, mine, what.holder)) is not Status.GOOD:
+    elif state.holder != mine:
+        if (yield from preempt(path, lun, mine, state.holder)) is not Status.GOOD:
             return False
-        _preempted(out, group, lun, what.holder)
-    for other in sorted(set(what.keys)):
-        if other not in (mine, what.holder):
+        _preempted(out, group, lun, state.holder)
+    for other in sorted(set(state.keys)):
+        if other not in (mine, state.holder):
             status = yield from preempt(path, lun, mine, other)
             if status is not Status.GOOD:
                 return False
@@ -187,10 +196,10 @@ def _take(out: Outbox, path: PathName, group: str, lun: LunId, mine: int, what: 
 
 def _preempted(out: Outbox, group: str, lun: LunId, victim: int) -> None:
     parts = ReservationKey.decode(victim)
-    assert parts is not None, "foreign keys were refused before"
-    reason = f"node {parts.node} no longer owns generation {parts.generation}; its writes are refused from now on"
+    assert parts is not None, "foreign keys were rejected earlier"
+    reason = f"{out.name(parts.node)} held the obsolete fencing token {parts.generation}; its writes are now rejected"
     if parts.generation == SPARE:
-        reason = f"node {parts.node} has kept it for its next owner since it was cleared"
+        reason = f"{out.name(parts.node)} had held the cleared disk for its next owner"
     out.fact(FactKind.DISK_PREEMPTED, reason, group=group, lun=lun, victim=parts.node, generation=parts.generation)
 
 

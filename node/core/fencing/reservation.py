@@ -1,8 +1,8 @@
-"""The steps that make a LUN belong to one node, as SPC-4 commands: register, look, reserve, preempt, give up.
+"""SPC-4 persistent reservation commands as procedure steps: register, read, reserve, preempt and unregister.
 
-The callers, such as `disk_online` and `disk_witness`, decide who gets the LUN. UNKNOWN is resolved by
-reading again, never by assuming. Every command that registers, or takes a registration back, asks that registrations
-persist through a loss of power, for the last such command decides for the whole LUN.
+Callers such as `disk_online` and `disk_witness` decide who gets the LUN. An UNKNOWN status is always resolved by
+reading again. Every command that registers or unregisters sets APTPL (persist through power loss), because the last
+such command determines the setting for the whole LUN.
 """
 
 from __future__ import annotations
@@ -30,45 +30,47 @@ READ_KEYS = PersistentReserveIn(ReserveIn.READ_KEYS)
 READ_RESERVATION = PersistentReserveIn(ReserveIn.READ_RESERVATION)
 READ_FULL_STATUS = PersistentReserveIn(ReserveIn.READ_FULL_STATUS)
 REPORT_CAPABILITIES = PersistentReserveIn(ReserveIn.REPORT_CAPABILITIES)
-VOLATILE = "; the array does not keep that through a loss of power: what runs here is turned off then, and starts anew"
+VOLATILE = "; the array loses reservations in a power failure, after which the group is stopped and restarted"
 
 
 @value
-class Seen:
-    """What the LUN said: the registered keys, and the holder's key or None."""
+class KeyState:
+    """A LUN's registered keys and the key of its reservation holder, if any."""
 
     keys: tuple[int, ...]
     holder: int | None
 
 
-def seen(keys: ScsiResults) -> Seen | None:
-    """Read the answers to READ KEYS and READ RESERVATION; None unless both were GOOD."""
+def parse_keys(keys: ScsiResults) -> KeyState | None:
+    """Parse the results of READ KEYS and READ RESERVATION. Return None unless both are GOOD."""
     first, second = (answer.payload for answer in keys)
     if isinstance(first, Keys) and isinstance(second, Reservation):
-        return Seen(first.keys, second.key)
+        return KeyState(first.keys, second.key)
     return None
 
 
-def look(paths: Paths, lun: LunId) -> Steps[Seen | None]:
-    """READ KEYS and READ RESERVATION on whatever path answers."""
+def read_keys(paths: Paths, lun: LunId) -> Steps[KeyState | None]:
+    """Send READ KEYS and READ RESERVATION on any path that responds. Return None on failure."""
     answers = yield from send_on_any_path(paths, lun, READ_KEYS, READ_RESERVATION)
-    return seen(answers)
+    return parse_keys(answers)
 
 
-def enrol(path: PathName, lun: LunId, key: int, *more: Command, old: int | None = None) -> Steps[ScsiResults]:
-    """Register a key on one path, or with 0 take ours back, and send `more` after it; answered together.
+def register_on_path(
+    path: PathName, lun: LunId, key: int, *more: Command, old: int | None = None
+) -> Steps[ScsiResults]:
+    """Register `key` on one path (0 unregisters), then send the commands in `more`. Return all results.
 
-    REGISTER AND IGNORE EXISTING KEY; where `old` is given REGISTER, which is refused unless that is our key there. An
-    array that cannot keep registrations through a loss of power gets the same command without that flag.
+    Uses REGISTER AND IGNORE EXISTING KEY or, if `old` is given, REGISTER, which fails unless `old` is our current key.
+    If the array rejects APTPL, the command is repeated without it.
     """
-    answers, _ = yield from _enrol(path, lun, key, more, old)
+    answers, _ = yield from _register_on_path(path, lun, key, more, old)
     return answers
 
 
-def _enrol(
+def _register_on_path(
     path: PathName, lun: LunId, key: int, more: tuple[Command, ...], old: int | None
 ) -> Steps[tuple[ScsiResults, bool]]:
-    """Return the answers, and whether the array refused APTPL."""
+    """Return the results, and whether the array rejected APTPL."""
     action = ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY if old is None else ReserveOut.REGISTER
     answers = yield from send_scsi(path, lun, PersistentReserveOut(action, old or 0, key, aptpl=True), *more)
     if answers[0].sense not in APTPL_REFUSED:
@@ -77,50 +79,50 @@ def _enrol(
     return answers, True
 
 
-def register(paths: Paths, lun: LunId, key: int) -> Steps[tuple[tuple[PathName, ...], Seen | None, bool]]:
-    """REGISTER AND IGNORE EXISTING KEY on every path.
+def register(paths: Paths, lun: LunId, key: int) -> Steps[tuple[tuple[PathName, ...], KeyState | None, bool]]:
+    """Send REGISTER AND IGNORE EXISTING KEY on every path.
 
-    Returns the paths it is registered on, what the last one sees, and whether the array refused APTPL.
+    Return the paths that succeeded, the keys read on the last of them, and whether the array rejected APTPL.
     """
     done: list[PathName] = []
-    last: Seen | None = None
+    last: KeyState | None = None
     volatile = False
     for path in paths():
-        answers, refused = yield from _enrol(path, lun, key, (READ_KEYS, READ_RESERVATION), None)
+        answers, refused = yield from _register_on_path(path, lun, key, (READ_KEYS, READ_RESERVATION), None)
         if answers[0].status is Status.GOOD:
             done.append(path)
-            last = seen(answers[1:])
+            last = parse_keys(answers[1:])
             volatile = volatile or refused
     return tuple(done), last, volatile
 
 
 def is_absent(paths: Paths, lun: LunId) -> Steps[bool]:
-    """Whether the array answers that it has no such unit for this node: masked, or deleted."""
+    """Return True if the array reports that the LUN does not exist for this node (it is masked or deleted)."""
     (answer,) = yield from send_on_any_path(paths, lun, TestUnitReady())
     return answer.sense is not None and (answer.sense.asc, answer.sense.ascq) == LOGICAL_UNIT_NOT_SUPPORTED
 
 
 def reserve(path: PathName, lun: LunId, key: int) -> Steps[Status]:
-    """RESERVE type 5."""
+    """Send RESERVE with type 5, Write Exclusive - Registrants Only."""
     answers = yield from send_scsi(path, lun, PersistentReserveOut(ReserveOut.RESERVE, key=key))
     return answers[0].status
 
 
 def preempt(path: PathName, lun: LunId, key: int, victim: int) -> Steps[Status]:
-    """PREEMPT naming the victim's key: a compare-and-swap, for a key that is gone answers RESERVATION CONFLICT."""
+    """Send PREEMPT for the key `victim`. It fails with RESERVATION CONFLICT if that key is gone."""
     answers = yield from send_scsi(path, lun, PersistentReserveOut(ReserveOut.PREEMPT, key=key, service_key=victim))
     return answers[0].status
 
 
 def full_status(path: PathName, lun: LunId) -> Steps[FullStatus | None]:
-    """READ FULL STATUS; None unless GOOD."""
+    """Send READ FULL STATUS. Return None unless it is GOOD."""
     answers = yield from send_scsi(path, lun, READ_FULL_STATUS)
     payload = answers[0].payload
     return payload if isinstance(payload, FullStatus) else None
 
 
 def proof(path: PathName, lun: LunId) -> Steps[tuple[FullStatus | None, str]]:
-    """READ FULL STATUS, None unless GOOD; and what there is to add where a loss of power would end what it shows."""
+    """Return the full status (None unless GOOD), and a warning for the log if it would not survive a power loss."""
     status, capabilities = yield from send_scsi(path, lun, READ_FULL_STATUS, REPORT_CAPABILITIES)
     found, able = status.payload, capabilities.payload
     lasts = not isinstance(able, Capabilities) or able.ptpl_active
@@ -128,19 +130,19 @@ def proof(path: PathName, lun: LunId) -> Steps[tuple[FullStatus | None, str]]:
 
 
 def give_up(paths: Paths, lun: LunId, key: int) -> Steps[None]:
-    """Hold the LUN under another key from now on, which says that it may be preempted at once.
+    """Keep the reservation but change its key to `key`, which signals that it may be preempted immediately.
 
-    A reservation is never released: while nobody holds one, the array accepts writes from anybody, and an older owner
-    that was frozen may still have one in hand.
+    A reservation is never released. Without one the array accepts writes from any host, and a frozen previous owner may
+    still have a write pending.
     """
     for path in paths():
-        yield from enrol(path, lun, key)
+        yield from register_on_path(path, lun, key)
 
 
 def unregister(paths: Paths, lun: LunId, key: int) -> Steps[None]:
-    """Take our registration back on every path, unless it has another key by now.
+    """Remove our registration from every path on which it still has `key`.
 
-    Never the holder's: that would release the reservation.
+    The holder must not call this, because it would release the reservation.
     """
     for path in paths():
-        yield from enrol(path, lun, 0, old=key)
+        yield from register_on_path(path, lun, 0, old=key)

@@ -1,18 +1,17 @@
-"""Brings a VM's extent on a Cluster Shared Volume online: claims it, and removes whoever may still write as its older
-owner.
+"""Bring a VM's extent on a Cluster Shared Volume online and fence its previous owners.
 
-The counterpart of `disk_online` for a LUN to which many nodes write. In this order: this node's key is on the volume
-(`volumes`), the extent is claimed for the generation, and then every key is removed that the database, as of the
-assignment, does not know as current. READ FULL STATUS proves it. After that no write of an older generation is
-accepted.
+This is the counterpart of `disk_online` for a LUN that many nodes write to. The steps are: this node registers its key
+on the volume (`owner.volumes`), claims the extent for its fencing token, and removes every key that the database, as of
+the assignment, does not list as current. READ FULL STATUS verifies the result. After that, the array rejects writes
+from previous owners.
 
-The claim is the first block of a VM's extent, and says which generation may use the others. It only ever rises; COMPARE
-AND WRITE makes it so, whoever else tries at the same time. The claim decides who may start; the registrations on the
-volume decide whose writes are accepted.
+The claim is the first block of the extent and names the fencing token that may use the rest. COMPARE AND WRITE ensures
+that it only increases, even with concurrent writers. The claim determines who may start the VM; the registrations
+determine whose writes are accepted.
 
-A node that has VMs on a volume never registers there again under a key that may have been preempted. It changes its key
-by REGISTER naming the old one, a compare-and-swap. It adds a path only where one and the same READ FULL STATUS shows
-its key on that path and on one that has had it without a break. Only a node without VMs on the volume begins anew.
+A node with VMs on a volume never re-registers a key that may have been preempted. It changes its key with REGISTER,
+naming the old key (a compare-and-swap). It adds a path only if a single READ FULL STATUS shows its key both on that
+path and on a path that has been registered continuously. Only a node without VMs on the volume may start over.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps, Wait, send_scsi
 
 from .disk_online import PAUSE_US, ROUNDS, DiskOutcome
-from .reservation import Seen, enrol, full_status, look, preempt, proof, reserve, unregister
+from .reservation import KeyState, full_status, preempt, proof, read_keys, register_on_path, reserve, unregister
 
 MAGIC: Final = b"HVCCLAIM"
 _BODY: Final = struct.Struct(">8s8sIH482s")  # magic, vm, generation, node, zeros
@@ -45,20 +44,20 @@ assert _MARK_BYTES == 8
 
 @value
 class Claim:
-    """Whose an extent is. `vm` is digest(name)."""
+    """The owner of an extent. `vm` is the digest of the VM's name."""
 
     vm: bytes
     generation: Generation
     node: NodeId
 
     def encode(self) -> bytes:
-        """The block."""
+        """Return the claim as one block."""
         body = _BODY.pack(MAGIC, self.vm, self.generation, self.node, b"")
         return body + hashlib.blake2b(body, digest_size=_MARK_BYTES).digest()
 
     @staticmethod
     def decode(block: bytes) -> Claim | None:
-        """The claim in a block, or None for anything that `encode` does not write."""
+        """Return the claim in a block, or None if the block is not a valid claim."""
         if len(block) != BLOCK_BYTES or not block.startswith(MAGIC):
             return None
         if hashlib.blake2b(block[: _BODY.size], digest_size=_MARK_BYTES).digest() != block[_BODY.size :]:
@@ -68,12 +67,12 @@ class Claim:
 
 
 def claim_for(vm: str, generation: Generation, node: NodeId) -> Claim:
-    """The claim of one generation of a VM."""
+    """Return the claim for one run of a VM."""
     return Claim(digest(vm), generation, node)
 
 
 def stake(path: PathName, lun: LunId, lba: int, claim: Claim) -> Steps[str | None]:
-    """Write a claim over an older one. None when it could not be settled now; else "ours", "newer" or "foreign"."""
+    """Replace an older claim with `claim`. Return "ours", "newer", "foreign", or None if the caller should retry."""
     (answer,) = yield from send_scsi(path, lun, Read(lba, 1))
     if answer.status is not Status.GOOD or not isinstance(answer.payload, bytes) or len(answer.payload) != BLOCK_BYTES:
         return None
@@ -90,60 +89,60 @@ def stake(path: PathName, lun: LunId, lba: int, claim: Claim) -> Steps[str | Non
     return "ours" if answer.status is Status.GOOD else None
 
 
-Known = dict[PathName, tuple[int, ...]]
-"""Paths whose registration has stood without a break since it was made, and the keys that it may have."""
+KnownPaths = dict[PathName, tuple[int, ...]]
+"""The paths that have been registered continuously, each with the keys that it may currently have."""
 
 
-class Whose(Enum):
-    """What a key on a volume is to the node that looks."""
+class KeyKind(Enum):
+    """What a key on a volume means to this node."""
 
-    MINE = "of this node, and current"
-    MEMBER = "of another member"
-    LATE = "of another member, which is about to take a newer one"
-    STALE = "of a life that is over"
-    FOREIGN = "of software that is not this cluster"
+    MINE = "this node's current key"
+    MEMBER = "another member's current key"
+    LATE = "the old key of a member that is about to change it"
+    STALE = "the key of an ended incarnation"
+    FOREIGN = "a key from outside the cluster"
 
 
 class Adopted(Enum):
-    """How bringing a node's key to a volume ended."""
+    """The result of registering this node's key on a volume."""
 
-    DONE = "its key is on every path that answers"
-    PARTLY = "a path did not answer"
-    LOST = "its key was removed while it has VMs there"
+    DONE = "the key is on every path that is up"
+    PARTLY = "a path did not respond"
+    LOST = "the key was removed while this node has VMs on the volume"
 
 
-def whose(database: Database, me: NodeId, key: int) -> Whose:
-    """Judge one key by the database. A number above the one known here is that of a member of a newer database."""
+def classify_key(database: Database, me: NodeId, key: int) -> KeyKind:
+    """Classify a key. An admission number above the one in our database belongs to a member in a newer database."""
     parts = ReservationKey.decode(key)
     if parts is None:
-        return Whose.FOREIGN
+        return KeyKind.FOREIGN
     member = database.members.get(parts.node)
     if member is None:
-        return Whose.STALE
+        return KeyKind.STALE
     if parts.node == me:
-        return Whose.MINE if member.up and parts.generation == member.admission else Whose.STALE
+        return KeyKind.MINE if member.up and parts.generation == member.admission else KeyKind.STALE
     if parts.generation > member.admission:
-        return Whose.MEMBER
+        return KeyKind.MEMBER
     if not member.up:
-        return Whose.STALE
-    return Whose.MEMBER if parts.generation == member.admission else Whose.LATE
+        return KeyKind.STALE
+    return KeyKind.MEMBER if parts.generation == member.admission else KeyKind.LATE
 
 
 def adopt(
-    known: Known, paths: Paths, initiator: str, lun: LunId, mine: int, idle: Callable[[], bool]
+    known: KnownPaths, paths: Paths, initiator: str, lun: LunId, mine: int, idle: Callable[[], bool]
 ) -> Steps[tuple[Adopted, tuple[PathName, ...]]]:
-    """Bring the node's key to every path that is up. Changes `known` as it goes.
+    """Register this node's key on every path that is up, updating `known` along the way.
 
-    Returns the paths that have it and may be written to; none until the volume is held.
+    Return the outcome and the paths that are safe to write to. There are none until the volume has a reservation.
     """
     done: list[PathName] = []
-    left: set[int] = set()  # keys of ours on paths that are not up
+    left: set[int] = set()  # our old keys on paths that are down
     up = paths()
     for path in sorted(up, key=lambda path: path not in known):
         rows = _rows((yield from full_status(path, lun)), initiator)
         if rows is None:
             continue
-        if not _stands(known, rows):
+        if not _is_unbroken(known, rows):
             if not idle():
                 return Adopted.LOST, ()
             known.clear()
@@ -153,7 +152,7 @@ def adopt(
         if (yield from _key_on(path, known, rows, initiator, lun, mine)):
             done.append(path)
     if len(done) == len(up):
-        for key in sorted(left):  # nothing is sent there any more, and a node that takes over a VM would wait for them
+        for key in sorted(left):  # these paths are unused, and a node taking over a VM would wait for their keys
             yield from preempt(done[0], lun, mine, key)
     if done and not (yield from _held(done, lun, mine)):
         return Adopted.PARTLY, ()
@@ -161,27 +160,27 @@ def adopt(
 
 
 def _key_on(
-    path: PathName, known: Known, rows: dict[PathName, int], initiator: str, lun: LunId, mine: int
+    path: PathName, known: KnownPaths, rows: dict[PathName, int], initiator: str, lun: LunId, mine: int
 ) -> Steps[bool]:
     if path in known:
         if rows[path] == mine:
             known[path] = (mine,)
             return True
-        known[path] = (rows[path], mine)  # if no answer comes, reading tells which of them it is
-        answers = yield from enrol(path, lun, mine, old=rows[path])
+        known[path] = (rows[path], mine)  # without a response it could be either; the next read shows which
+        answers = yield from register_on_path(path, lun, mine, old=rows[path])
         if answers[0].status is not Status.GOOD:
             return False
         known[path] = (mine,)
         return True
     first = not known
-    answers = yield from enrol(path, lun, mine)
+    answers = yield from register_on_path(path, lun, mine)
     if answers[0].status is not Status.GOOD:
         return False
     if not first:
         after = _rows((yield from full_status(path, lun)), initiator)
         if after is None:
             return False
-        if after.get(path) != mine or not _stands(known, after):
+        if after.get(path) != mine or not _is_unbroken(known, after):
             yield from unregister(lambda: (path,), lun, mine)
             return False
     known[path] = (mine,)
@@ -189,7 +188,7 @@ def _key_on(
 
 
 def _held(paths: Iterable[PathName], lun: LunId, mine: int) -> Steps[bool]:
-    """Whether the volume is held, by us if by nobody else. Until it is, the array takes a write from anybody."""
+    """Reserve the volume unless it has a holder. Return True if it has one now; until then any host can write."""
     for path in paths:
         status = yield from full_status(path, lun)
         if status is None:
@@ -205,30 +204,30 @@ def _rows(status: FullStatus | None, initiator: str) -> dict[PathName, int] | No
     return {row.nexus.port: row.key for row in status.registrations if row.nexus.initiator == initiator}
 
 
-def _stands(known: Known, rows: dict[PathName, int]) -> bool:
-    """Whether a registration of ours has stood without a break up to the moment the rows were read."""
+def _is_unbroken(known: KnownPaths, rows: dict[PathName, int]) -> bool:
+    """Return True if one of our registrations had existed continuously when `rows` was read."""
     return any(rows.get(path) in keys for path, keys in known.items())
 
 
 GRACE_ROUNDS = 40
 GRACE_PAUSE_US = 25_000
-"""How long a member that has lost a VM may take to change its key: a second. Its other VMs would be fenced with it."""
+"""A member that lost a VM gets one second to change its key, since preempting the key fences its other VMs too."""
 
-OVER = "that life of it is over"
-_LATE = "it has lost a VM on the volume, and did not take its new key in time"
+INCARNATION_ENDED = "the incarnation that registered it has ended"
+_LATE = "the node lost a VM on the volume and did not change its key in time"
 
 
 @value
 class VolumeKey:
-    """This node's key on a volume, and the paths that are up and have it."""
+    """This node's key on a volume, and the paths that are up and registered with it."""
 
     key: int
     paths: tuple[PathName, ...]
 
 
 @value
-class Wanted:
-    """What is to be brought online: one generation of a group in its extent."""
+class ExtentRequest:
+    """The extent to bring online, and the run that it is for."""
 
     group: str
     key: ReservationKey
@@ -239,19 +238,22 @@ class Wanted:
 
 def bring_extent_online(
     out: Outbox,
-    wanted: Wanted,
+    wanted: ExtentRequest,
     initiator: str,
-    standing: Callable[[], VolumeKey | None],
-    judge: Callable[[int], Whose],
+    current_key: Callable[[], VolumeKey | None],
+    classify: Callable[[int], KeyKind],
 ) -> Steps[tuple[DiskOutcome, tuple[PathName, ...]]]:
-    """ONLINE only if the array said so, with the paths on which that was verified. NO_PATH: this node's key is gone."""
+    """Claim an extent and remove obsolete keys. Return the outcome and, for ONLINE, the verified paths.
+
+    NO_PATH means that this node's key is no longer on the volume.
+    """
     ours = claimed = False
-    patience = GRACE_ROUNDS
+    grace_left = GRACE_ROUNDS
     rounds = ROUNDS
-    fewest: int | None = None  # keys that were to be removed, in any round so far
+    fewest: int | None = None  # the smallest number of keys left to remove in any round
     while rounds:
         rounds -= 1
-        at = standing()
+        at = current_key()
         if at is None:
             return DiskOutcome.NO_PATH, ()
         path = at.paths[0]
@@ -262,74 +264,76 @@ def bring_extent_online(
             if verdict == "foreign":
                 return DiskOutcome.FOREIGN, ()
             claimed = verdict == "ours"
-        what = (yield from look(_alone(path), wanted.lun)) if claimed else None
-        if what is None:
+        state = (yield from read_keys(_single_path(path), wanted.lun)) if claimed else None
+        if state is None:
             yield Wait(PAUSE_US)
             continue
-        ours = at.key in what.keys
+        ours = at.key in state.keys
         if not ours:
             return DiskOutcome.NO_PATH, ()
-        kinds = {key: judge(key) for key in sorted(set(what.keys))}
-        if Whose.FOREIGN in kinds.values():
+        kinds = {key: classify(key) for key in sorted(set(state.keys))}
+        if KeyKind.FOREIGN in kinds.values():
             return DiskOutcome.FOREIGN, ()
-        if Whose.LATE in kinds.values() and patience:
-            patience -= 1
+        if KeyKind.LATE in kinds.values() and grace_left:
+            grace_left -= 1
             rounds += 1
             yield Wait(GRACE_PAUSE_US)
             continue
         left = len(_to_remove(kinds))
         if fewest is None or left < fewest:
-            rounds, fewest = ROUNDS - 1, left  # other owners remove the same keys: that is help, and no contention
-        if (yield from _clear(out, wanted, path, at.key, what, kinds)):
-            status, but = yield from proof(path, wanted.lun)
-            verified = _verified(status, initiator, standing(), judge)
+            # progress, even by other owners removing the same keys, is not contention
+            rounds, fewest = ROUNDS - 1, left
+        if (yield from _clear(out, wanted, path, at.key, state, kinds)):
+            status, caveat = yield from proof(path, wanted.lun)
+            verified = _verified(status, initiator, current_key(), classify)
             if verified:
-                reason = f"its extent is claimed, and only members are registered on the volume{but}"
+                reason = f"the extent is claimed, and only cluster members are registered on the volume{caveat}"
                 generation = wanted.key.generation
                 out.fact(FactKind.DISK_ONLINE, reason, group=wanted.group, lun=wanted.lun, generation=generation)
                 return DiskOutcome.ONLINE, verified
     return DiskOutcome.CONTENDED, ()
 
 
-def _to_remove(kinds: dict[int, Whose]) -> list[int]:
-    return [key for key, kind in kinds.items() if kind in (Whose.STALE, Whose.LATE)]
+def _to_remove(kinds: dict[int, KeyKind]) -> list[int]:
+    return [key for key, kind in kinds.items() if kind in (KeyKind.STALE, KeyKind.LATE)]
 
 
-def _clear(out: Outbox, wanted: Wanted, path: PathName, mine: int, what: Seen, kinds: dict[int, Whose]) -> Steps[bool]:
-    """Remove every key that is nobody's any more. The holder's reservation passes to us with its key, so the volume is
-    never without one.
-    """
-    if what.holder is None and (yield from reserve(path, wanted.lun, mine)) is not Status.GOOD:
+def _clear(
+    out: Outbox, wanted: ExtentRequest, path: PathName, mine: int, state: KeyState, kinds: dict[int, KeyKind]
+) -> Steps[bool]:
+    """Preempt all obsolete keys. Preempting the holder transfers its reservation, so the volume always has one."""
+    if state.holder is None and (yield from reserve(path, wanted.lun, mine)) is not Status.GOOD:
         return False
     keys = _to_remove(kinds)
-    first = wanted.claim.vm[0] % max(1, len(keys))  # when many hosts die, each VM begins with another one's key
+    first = wanted.claim.vm[0] % max(1, len(keys))  # when many hosts fail, each VM starts with a different key
     for key in keys[first:] + keys[:first]:
         if (yield from preempt(path, wanted.lun, mine, key)) is not Status.GOOD:
             return False
-        removed(out, wanted.group, wanted.lun, key, _LATE if kinds[key] is Whose.LATE else OVER)
+        record_preemption(
+            out, wanted.group, wanted.lun, key, _LATE if kinds[key] is KeyKind.LATE else INCARNATION_ENDED
+        )
     return True
 
 
-def removed(out: Outbox, group: str, lun: LunId, key: int, why: str) -> None:
-    """Record that the owner of a group has removed a key of this cluster from its volume."""
+def record_preemption(out: Outbox, group: str, lun: LunId, key: int, why: str) -> None:
+    """Record that a group's owner has removed one of this cluster's keys from the volume."""
     parts = ReservationKey.decode(key)
-    assert parts is not None, "foreign keys are left alone"
-    reason = f"node {parts.node} may no longer write under this key: {why}"
+    assert parts is not None, "foreign keys are never removed"
+    reason = f"{out.name(parts.node)} can no longer write with this key: {why}"
     out.fact(FactKind.DISK_PREEMPTED, reason, group=group, lun=lun, victim=parts.node, generation=parts.generation)
 
 
-def _alone(path: PathName) -> Callable[[], tuple[PathName, ...]]:
-    """This path, whatever others there are."""
+def _single_path(path: PathName) -> Callable[[], tuple[PathName, ...]]:
     return lambda: (path,)
 
 
 def _verified(
-    status: FullStatus | None, initiator: str, at: VolumeKey | None, judge: Callable[[int], Whose]
+    status: FullStatus | None, initiator: str, at: VolumeKey | None, classify: Callable[[int], KeyKind]
 ) -> tuple[PathName, ...]:
-    """The paths that the VM may use; none while anybody is registered who should not be, or nobody holds the volume."""
+    """Return the paths that the VM may use: none if the volume has an unexpected registrant or no reservation."""
     if status is None or at is None or not any(row.holder for row in status.registrations):
         return ()
-    if any(judge(row.key) not in (Whose.MINE, Whose.MEMBER) for row in status.registrations):
+    if any(classify(row.key) not in (KeyKind.MINE, KeyKind.MEMBER) for row in status.registrations):
         return ()
     rows = {row.nexus: row.key for row in status.registrations}
     return tuple(path for path in at.paths if rows.get(Nexus(initiator, path)) == at.key)

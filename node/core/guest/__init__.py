@@ -1,3 +1,1 @@
-"""The decisions of the machine inside a VM: its journal, its health, its pause while the disk is away. It knows no
-cluster.
-"""
+"""The machine inside a VM: its journal, its health and its handling of disk failures. It is not cluster-aware."""

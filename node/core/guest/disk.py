@@ -1,51 +1,49 @@
-"""The guest's disk: sends one command at a time until it is surely done or hopeless, and serves clients' reads.
+"""The guest's disk driver: sends one command at a time and retries it until it succeeds or fails permanently.
 
-UNKNOWN is never GOOD: the same command is sent again, so a channel is for commands that may run twice. RESERVATION
-CONFLICT ends everything at once, and so do sense keys that no retry changes. All other failures are retried, on any
-path that is up, until the guest's disk timeout has passed since the first of them.
+A command with an UNKNOWN result is sent again, so commands must be idempotent. RESERVATION CONFLICT and permanent sense
+keys fail immediately. Other failures are retried on any available path until the guest's disk timeout, counted from the
+first failure, expires.
 
-A VM that has lost its disk may be frozen (Paused-Critical) instead of turned off, and goes on when the disk answers
-(`Freeze`). Meanwhile its disk is asked again and again, and its clients wait as they do for any slow disk.
+A VM that has lost its disk may be frozen (Paused-Critical) instead of powered off; see `Freeze`. The command is then
+retried until the disk responds, and clients wait as they would for a slow disk.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from enum import Enum
 from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_MS, Instant, LunId, PathName
-from model.storage.journal import CHUNK_BLOCKS, Record, decode, lba_of
 from model.storage.scsi import Capacity, Command, Payload, Read, ReadCapacity, Result, Sense, SenseKey, Status, Write
 from node.core.interface.effects import CancelTimer, SetTimer, SubmitScsi
 
-from .interface import Fetch, Fetched, Frozen, GuestEffect, Refuse, Thawed
+from .interface import Frozen, GuestEffect, Thawed
 
 FIRST_BACKOFF_US: Final = 5 * US_PER_MS
-MAX_BACKOFF_US: Final = 250 * US_PER_MS  # a restarted array must not wait longer for its guests than people notice
-MAX_AT_ONCE: Final = 4
-"""Retries without a pause after a unit attention: each path reports a few of them, each only once."""
+MAX_BACKOFF_US: Final = 250 * US_PER_MS  # short enough that guests resume promptly after the array restarts
+MAX_IMMEDIATE_RETRIES: Final = 4
+"""Immediate retries after a unit attention. Each path reports a few of them, once each."""
 
-HOPELESS: Final = frozenset({SenseKey.ILLEGAL_REQUEST, SenseKey.DATA_PROTECT, SenseKey.MISCOMPARE})
-"""Sense keys that no retry changes: the LUN is gone, masked away, too small or write protected."""
+PERMANENT_ERRORS: Final = frozenset({SenseKey.ILLEGAL_REQUEST, SenseKey.DATA_PROTECT, SenseKey.MISCOMPARE})
+"""Sense keys that a retry cannot fix: the LUN is deleted, masked, too small or write-protected."""
 
 
-class Outcome(Enum):
-    """How far a command has come."""
+class CommandState(Enum):
+    """The state of a channel's command."""
 
-    DONE = "GOOD was answered and its data has the expected form"
-    WAITING = "an answer, a pause or a path is awaited"
-    FENCED = "a persistent reservation forbids it: another node owns the disk"
-    LOST = "the disk cannot be used, or not within the guest's disk timeout"
+    DONE = "the command returned GOOD with the expected data"
+    WAITING = "waiting for a response, a backoff or a path"
+    FENCED = "another node holds the reservation"
+    LOST = "the disk is unusable, or the disk timeout expired"
 
 
 class Channel:
-    """One command in flight with its retries. Timers: `retry.NAME` (pause) and `disk.NAME` (the disk timeout)."""
+    """One outstanding command and its retries. Uses the timers `retry.NAME` (backoff) and `disk.NAME` (timeout)."""
 
     def __init__(
         self, name: str, lun: LunId, timeout_us: int, first_token: int, token_step: int, first_block: int = 0
     ) -> None:
-        """`first_block`: where the guest's disk begins on the LUN; commands count from there."""
+        """`first_block` is where the guest's disk starts on the LUN. Commands address blocks relative to it."""
         self._first_block = first_block
         self.retry_timer: Final = f"retry.{name}"
         self.disk_timer: Final = f"disk.{name}"
@@ -54,30 +52,30 @@ class Channel:
         self._next_token = first_token
         self._token_step = token_step
         self._command: Command | None = None
-        self._token = -1  # of the command in flight, -1 while none is
-        self._turn = 0  # which of the paths that are up is used
-        self._failures = 0  # of the present command
+        self._token = -1  # of the outstanding command, or -1
+        self._turn = 0  # selects one of the available paths
+        self._failures = 0  # of the current command
         self._pausing = False
         self._why = ""
         self._extra_us = 0
 
     @property
     def busy(self) -> bool:
-        """Whether a command is under way."""
+        """Whether a command is outstanding."""
         return self._command is not None
 
     @property
     def why(self) -> str:
-        """The latest failure as a sentence."""
+        """A description of the latest failure."""
         return self._why
 
     @property
     def stalled(self) -> bool:
-        """Whether the present command has failed and is being repeated."""
+        """Whether the current command has failed and is being retried."""
         return self._command is not None and self._failures > 0
 
     def extend(self, now: Instant, more_us: int, out: list[GuestEffect]) -> None:
-        """Give the present command more time than the disk timeout, from now on."""
+        """Restart the current command's timeout so that it expires `more_us` from now."""
         self._extra_us = more_us
         out.append(SetTimer(self.disk_timer, Instant(now + more_us)))
 
@@ -90,49 +88,51 @@ class Channel:
         self._submit(now, paths, out)
 
     def awaits(self, token: int) -> bool:
-        """Whether an answer with this token is the one awaited."""
+        """Return True if `token` belongs to the outstanding command."""
         return token == self._token and self._command is not None
 
-    def answered(self, now: Instant, result: Result, paths: tuple[PathName, ...], out: list[GuestEffect]) -> Outcome:
-        """Take in the awaited answer; after DONE the channel is free."""
+    def complete(
+        self, now: Instant, result: Result, paths: tuple[PathName, ...], out: list[GuestEffect]
+    ) -> CommandState:
+        """Handle the result of the outstanding command. After DONE the channel is free."""
         self._token = -1
         if result.status is Status.GOOD and self._fits(result.payload):
             if self._failures:
                 out.append(CancelTimer(self.disk_timer))
             self._command = None
-            return Outcome.DONE
+            return CommandState.DONE
         match result.status:
             case Status.RESERVATION_CONFLICT:
-                self._why = "the array answered RESERVATION CONFLICT: another node has the disk"
-                return Outcome.FENCED
+                self._why = "the array returned RESERVATION CONFLICT: another node holds the disk"
+                return CommandState.FENCED
             case Status.CHECK_CONDITION:
-                return self._sensed(now, result.sense, paths, out)
+                return self._handle_sense(now, result.sense, paths, out)
             case Status.UNKNOWN:
                 self._turn += 1
-                self._fail(now, "the array did not answer", out)
-                self._again(now, self._failures == 1, paths, out)
+                self._fail(now, "the array did not respond", out)
+                self._retry(now, self._failures == 1, paths, out)
             case Status.BUSY:
                 self._fail(now, "the array is busy", out)
-                self._again(now, False, paths, out)
+                self._retry(now, False, paths, out)
             case Status.GOOD:
-                self._fail(now, "the array sent data of another form than asked for", out)
-                self._again(now, False, paths, out)
-        return Outcome.WAITING
+                self._fail(now, "the array returned malformed data", out)
+                self._retry(now, False, paths, out)
+        return CommandState.WAITING
 
-    def timer(self, now: Instant, name: str, paths: tuple[PathName, ...], out: list[GuestEffect]) -> Outcome:
-        """Take in one of the two timers."""
+    def timer(self, now: Instant, name: str, paths: tuple[PathName, ...], out: list[GuestEffect]) -> CommandState:
+        """Handle the backoff timer or the disk timeout."""
         if self._command is None:
-            return Outcome.WAITING
+            return CommandState.WAITING
         if name == self.disk_timer and self._failures:
             waited_us = self._timeout_us + self._extra_us
-            self._why = f"the disk did not come back within {waited_us // US_PER_MS} ms: {self._why}"
-            return Outcome.LOST
+            self._why = f"the disk did not recover within {waited_us // US_PER_MS} ms: {self._why}"
+            return CommandState.LOST
         if name == self.retry_timer and self._pausing:
             self._submit(now, paths, out)
-        return Outcome.WAITING
+        return CommandState.WAITING
 
     def path_up(self, now: Instant, paths: tuple[PathName, ...], out: list[GuestEffect]) -> None:
-        """A path came up: whatever waits for one, or pauses, goes on at once."""
+        """Retry immediately if the command was backing off or waiting for a path."""
         if self._command is None or self._token >= 0:
             return
         if self._pausing:
@@ -147,10 +147,10 @@ class Channel:
             return
         self._token = self._next_token
         self._next_token += self._token_step
-        out.append(SubmitScsi(self._token, paths[self._turn % len(paths)], self._lun, self._placed(self._command)))
+        out.append(SubmitScsi(self._token, paths[self._turn % len(paths)], self._lun, self._translate(self._command)))
 
-    def _placed(self, command: Command) -> Command:
-        """The command with its blocks counted from the beginning of the LUN."""
+    def _translate(self, command: Command) -> Command:
+        """Translate a command's block address from the guest's disk to the LUN."""
         match command:
             case Read(lba, blocks):
                 return Read(self._first_block + lba, blocks)
@@ -159,15 +159,15 @@ class Channel:
             case _:
                 return command
 
-    def _sensed(
+    def _handle_sense(
         self, now: Instant, sense: Sense | None, paths: tuple[PathName, ...], out: list[GuestEffect]
-    ) -> Outcome:
-        self._fail(now, f"the array answered CHECK CONDITION, {sense or 'no sense data'}", out)
-        if sense is not None and sense.key in HOPELESS:
-            return Outcome.LOST
+    ) -> CommandState:
+        self._fail(now, f"the array returned CHECK CONDITION, {sense or 'no sense data'}", out)
+        if sense is not None and sense.key in PERMANENT_ERRORS:
+            return CommandState.LOST
         attention = sense is not None and sense.key is SenseKey.UNIT_ATTENTION
-        self._again(now, attention and self._failures <= MAX_AT_ONCE, paths, out)
-        return Outcome.WAITING
+        self._retry(now, attention and self._failures <= MAX_IMMEDIATE_RETRIES, paths, out)
+        return CommandState.WAITING
 
     def _fail(self, now: Instant, why: str, out: list[GuestEffect]) -> None:
         self._why = why
@@ -175,8 +175,8 @@ class Channel:
         if self._failures == 1:
             out.append(SetTimer(self.disk_timer, Instant(now + self._timeout_us)))
 
-    def _again(self, now: Instant, at_once: bool, paths: tuple[PathName, ...], out: list[GuestEffect]) -> None:
-        if at_once or not paths:  # without a path: PathChanged goes on, no timer does
+    def _retry(self, now: Instant, immediately: bool, paths: tuple[PathName, ...], out: list[GuestEffect]) -> None:
+        if immediately or not paths:  # without a path, PathChanged triggers the retry instead of a timer
             self._submit(now, paths, out)
             return
         pause = min(FIRST_BACKOFF_US << min(self._failures - 1, 16), MAX_BACKOFF_US)
@@ -194,7 +194,7 @@ class Channel:
 
 
 class Freeze:
-    """Whether a guest is frozen. `allowed_us`: for how long it may be; 0: never."""
+    """A guest's Paused-Critical state. `allowed_us` limits its duration; 0 disables it."""
 
     __slots__ = ("_allowed_us", "_waiting")
 
@@ -204,13 +204,11 @@ class Freeze:
 
     @property
     def frozen(self) -> bool:
-        """Whether a channel waits beyond the disk timeout."""
+        """Whether a channel is waiting beyond the disk timeout."""
         return bool(self._waiting)
 
-    def holds(self, now: Instant, channel: Channel, out: list[GuestEffect]) -> bool:
-        """The time of a channel is over. True: the guest is frozen, and the channel gets more time; False: the disk is
-        lost.
-        """
+    def extend_timeout(self, now: Instant, channel: Channel, out: list[GuestEffect]) -> bool:
+        """Handle a disk timeout. Return True if the guest freezes and the channel gets more time, else False."""
         if not self._allowed_us or channel in self._waiting:
             return False
         if not self._waiting:
@@ -219,80 +217,9 @@ class Freeze:
         channel.extend(now, self._allowed_us, out)
         return True
 
-    def answered(self, channel: Channel, out: list[GuestEffect]) -> None:
-        """The disk has carried out a command of a channel."""
+    def recovered(self, channel: Channel, out: list[GuestEffect]) -> None:
+        """Note that a channel's command succeeded, and thaw the guest if no other channel is waiting."""
         if channel in self._waiting:
             self._waiting.remove(channel)
             if not self._waiting:
                 out.append(Thawed())
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# Serves clients' reads of the journal: from the LUN each time, one after another, beside the writes.
-#
-# What is shown is what was read; a block that is not the record asked for is reported, never left out.
-
-MAX_FETCH: Final = CHUNK_BLOCKS
-"""Records of one Fetch: one read of 64 KiB."""
-
-MAX_FETCHES: Final = 256
-"""Fetches that may wait: as many as one VM's service takes connections."""
-
-
-class FetchQueue:
-    """The fetches of one guest. `last` is always the number of the last record that is surely on the LUN."""
-
-    def __init__(self, vm: bytes, channel: Channel) -> None:
-        self._vm = vm
-        self._channel = channel
-        self._current: tuple[int, int, int] | None = None  # ticket, first, count of the read under way
-        self._waiting: deque[tuple[int, int, int]] = deque()  # ticket, first, limit
-
-    def take(self, now: Instant, event: Fetch, last: int, paths: tuple[PathName, ...], out: list[GuestEffect]) -> None:
-        """Queue a fetch, or refuse it."""
-        if event.first < 1 or event.limit < 1:
-            out.append(Refuse(event.ticket, "size", "records are numbered from 1, and at least one must be asked for"))
-            return
-        if len(self._waiting) >= MAX_FETCHES:
-            out.append(Refuse(event.ticket, "busy", f"{MAX_FETCHES} reads are already waiting for the disk"))
-            return
-        self._waiting.append((event.ticket, event.first, min(event.limit, MAX_FETCH)))
-        if not self._channel.busy:
-            self._next(now, last, paths, out)
-
-    def done(
-        self, now: Instant, payload: Payload, last: int, paths: tuple[PathName, ...], out: list[GuestEffect]
-    ) -> None:
-        """The read under way has its data."""
-        assert isinstance(payload, bytes)
-        assert self._current is not None
-        out.append(self._judged(*self._current, payload))
-        self._current = None
-        self._next(now, last, paths, out)
-
-    def drain(self) -> tuple[int, ...]:
-        """Forget everything; the tickets that still wait for an answer, in order."""
-        rest = ([self._current] if self._current else []) + list(self._waiting)
-        self._current = None
-        self._waiting.clear()
-        return tuple(ticket for ticket, _, _ in rest)
-
-    def _next(self, now: Instant, last: int, paths: tuple[PathName, ...], out: list[GuestEffect]) -> None:
-        while self._waiting:
-            ticket, first, limit = self._waiting.popleft()
-            count = min(limit, last - first + 1)
-            if count > 0:
-                self._current = ticket, first, count
-                self._channel.begin(now, Read(lba_of(first), count), paths, out)
-                return
-            out.append(Fetched(ticket, ()))
-
-    def _judged(self, ticket: int, first: int, count: int, data: bytes) -> Fetched | Refuse:
-        records: list[Record] = []
-        for at in range(count):
-            record = decode(data[at * BLOCK_BYTES : (at + 1) * BLOCK_BYTES])
-            if record is None or record.sequence != first + at or record.vm != self._vm:
-                reason = f"block {lba_of(first + at)} does not hold record {first + at}: the disk is damaged"
-                return Refuse(ticket, "damaged", reason)
-            records.append(record)
-        return Fetched(ticket, tuple(records))

@@ -1,8 +1,9 @@
-"""One VM from power on to its end: it boots from the VHD on its LUN and keeps a journal there for its clients.
+"""One run of a VM: it boots from the VHD on its LUN and keeps a journal there for its clients.
 
-A pure state machine: time and answers come in as events, all I/O goes out as effects. A client is acknowledged only
-after the array answered GOOD to a WRITE with FUA of its record. A reservation conflict ends the guest at once: whoever
-owns the disk now must never see another write of it. One Guest is one generation of the VM, never booted twice.
+This is a pure state machine: time and I/O results arrive as events, and all I/O leaves as effects. An append is
+acknowledged only after the array has returned GOOD for a WRITE with FUA. A reservation conflict stops the guest
+immediately, because the disk's new owner must never see another write from it. A `Guest` belongs to one fencing token
+and boots only once.
 """
 
 from __future__ import annotations
@@ -36,7 +37,8 @@ from node.core.interface.effects import SetTimer
 from node.core.interface.events import PathChanged, ScsiCompleted, TimerFired
 from node.core.interface.messages import GuestImage, matches_journal, tail_range
 
-from .disk import MAX_FETCHES, Channel, FetchQueue, Freeze, Outcome
+from .disk import Channel, CommandState, Freeze
+from .fetch import MAX_FETCHES, FetchQueue
 from .interface import (
     Acknowledge,
     Append,
@@ -59,44 +61,43 @@ from .interface import (
 )
 
 FIRST_GENERATION: Final = Generation(1)
-"""Only this one formats a blank LUN: that a later one finds it blank may mean that a disk with data was replaced."""
+"""Only the first run formats a blank LUN. For a later run, a blank LUN may mean that the disk was replaced."""
 
 
 CONTACTS: Final = 6
-"""VMs that an infected one tries within a guest's disk timeout: one in 10 s, scaled as all of a guest's times are."""
+"""How many VMs an infected VM contacts per guest disk timeout: one every 10 s, before time scaling."""
 
 MAX_WAITING: Final = 4096
-"""Appends that may wait for the disk: 64 full groups, more than a disk with 100 ms a write clears in six seconds."""
+"""The most appends that may be queued: 64 full batches, over six seconds of work at 100 ms per write."""
 
 BOOT_TIMER: Final = "boot"
 VIRUS_TIMER: Final = "virus"
 SAVE_TIMER: Final = "save"
 
 SAVE_RECORDS: Final = 2
-"""How many records must fit on the disk of a VM that is saved: the saved state, and the one with which the VM
-goes on."""
+"""The free records needed to save a VM: one for the saved state, and one for the run that restores it."""
 
 
 class GuestState(Enum):
-    """Where a guest is. The value is the sentence shown to people."""
+    """A guest's state. The value is shown to users."""
 
-    OFF = "The VM was not powered on yet."
-    RESUMING = "It looks whether its disk is as its memory says."
-    SIZING = "It asks how large its LUN is."
-    CHECKING = "It reads the VHD footer."
-    SEARCHING = "It looks for the end of its journal."
-    FORMATTING = "It writes the VHD footer of a blank LUN."
-    DELAYED = "Its disk is ready; the boot delay is not over."
-    BOOTING = "It writes its boot record."
-    ONLINE = "It serves."
-    STOPPING = "It finishes the appends it has taken."
-    SAVING = "Its memory is being saved on its disk."
-    SEALING = "It writes the record that makes its saved state count."
-    STOPPED = "It is off for good."
+    OFF = "The VM has not been powered on."
+    RESUMING = "Checking that the disk matches the migrated memory."
+    SIZING = "Reading the capacity of the LUN."
+    CHECKING = "Reading the VHD footer."
+    SEARCHING = "Searching for the end of the journal."
+    FORMATTING = "Writing a VHD footer to a blank LUN."
+    DELAYED = "Waiting for the boot delay to end."
+    BOOTING = "Writing the boot record."
+    ONLINE = "Serving clients."
+    STOPPING = "Finishing accepted appends."
+    SAVING = "Saving memory to disk."
+    SEALING = "Committing the saved state."
+    STOPPED = "The VM has stopped."
 
 
 class Guest:
-    """One generation of a VM. `handle` is the only way in; the properties change nothing."""
+    """One run of a VM. Only `handle` changes its state."""
 
     def __init__(
         self,
@@ -113,12 +114,14 @@ class Guest:
         restore_us: int = 0,
         extent: Extent | None = None,
     ) -> None:
-        """`paths`: those up now. `format_blank`: may a blank LUN be formatted (None: in FIRST_GENERATION only).
+        """Create a guest that is powered off.
 
-        `freeze_us`: for how long it is frozen when its disk does not answer, before it is turned off.
-        `image`: go on from this memory, if the disk is as it says; boot otherwise.
-        `restore_us`: how long it takes to read a saved state, should there be one.
-        `extent`: its blocks of the LUN, None for all of them.
+        `paths`: the paths that are currently up.
+        `format_blank`: whether to format a blank LUN; by default only in FIRST_GENERATION.
+        `freeze_us`: how long to stay Paused-Critical after a disk timeout before powering off.
+        `image`: memory to resume from. The guest boots instead if the disk does not match it.
+        `restore_us`: how long it takes to read a saved state, if there is one.
+        `extent`: the guest's part of the LUN, or None for the whole LUN.
         """
         first = extent.disk_first if extent is not None else 0
         self._extent = extent
@@ -134,76 +137,76 @@ class Guest:
         self._reader = Channel("fetch", lun, disk_timeout_us, first_token=1, token_step=2, first_block=first)
         self._search: TailSearch | None = None
         self._lun_blocks = 0
-        self._last_data = 0  # highest sequence a client's record may get
+        self._last_data = 0  # the highest sequence number available to a client's record
         self._unformatted = False
         self._delay_over = False
-        self._tail = genesis(vm)  # what is surely on the disk
-        self._next_tail = self._tail  # with the records in flight
-        self._flight: list[int] = []  # tickets of the WRITE under way, in order of their records
+        self._tail = genesis(vm)  # the durable end of the journal
+        self._next_tail = self._tail  # including the records being written
+        self._flight: list[int] = []  # tickets of the outstanding WRITE, in record order
         self._waiting: deque[tuple[int, bytes]] = deque()
         self._fetches = FetchQueue(self._tail.vm, self._reader)
         self._stop_reason = ""
         self._image = image
         self._restore_us = restore_us
-        self._save_us = 0  # how long saving its memory takes
+        self._save_us = 0  # how long it takes to save the memory
         self._restored = False
         self._spread_us = disk_timeout_us // CONTACTS
-        self._contacts = 0  # how many VMs it has tried to infect
-        self._breaks = 0  # what is to break with the next record
-        self._restored_footer = b""  # of a disk that was restored and has not been started since
-        self._forced = False  # it shuts down without what waits
-        self._held = 0  # the move that it is paused for, 0 while it is not
-        self._held_fetches: list[Fetch] = []
+        self._contacts = 0  # infection attempts so far
+        self._breaks = 0  # damage to write with the next record
+        self._restored_footer = b""  # set if the disk was restored from a backup and has not booted since
+        self._forced = False  # shut down without writing queued appends
+        self._held = 0  # the number of the migration that paused the guest, or 0
+        self._deferred_fetches: list[Fetch] = []
 
     def _disk_blocks(self, lun_blocks: int) -> int:
-        """How large its disk is, 0 where the LUN is too small for its extent."""
+        """Return the size of the guest's disk in blocks, or 0 if its extent does not fit on the LUN."""
         if self._extent is None:
             return lun_blocks
         return self._extent.disk_blocks if self._extent.end <= lun_blocks else 0
 
     @property
     def state(self) -> GuestState:
-        """Where the guest is."""
+        """The current state."""
         return self._state
 
     @property
     def generation(self) -> Generation:
-        """The generation this guest is."""
+        """The fencing token of this run."""
         return self._generation
 
     @property
     def serves(self) -> bool:
-        """Whether it takes requests of clients, be it paused."""
+        """Whether the guest accepts client requests, even if it is paused."""
         return self._state is GuestState.ONLINE
 
     @property
     def paused(self) -> bool:
-        """Whether nothing of it is under way, and nothing will be until it is told to go on."""
+        """Whether the guest is paused for a migration and has no outstanding write."""
         return self._held > 0 and not self._disk.busy
 
     @property
     def sequence(self) -> int:
-        """Number of the last record that is surely on the LUN; 0 when there is none."""
+        """The sequence number of the last durable record, or 0 if there is none."""
         return self._tail.sequence
 
     @property
     def max_sequence(self) -> int:
-        """The highest sequence number that a client's record can get; 0 until the size of the disk is known."""
+        """The highest sequence number available to a client's record; 0 until the disk size is known."""
         return self._last_data
 
     @property
     def boots(self) -> int:
-        """How often the VM has booted, this boot included once it is online."""
+        """How many times the VM has booted, including this boot once it is online."""
         return self._tail.boots
 
     def handle(self, now: Instant, event: GuestEvent) -> tuple[GuestEffect, ...]:
-        """Take in one event; the effects are to be performed in order."""
+        """Handle one event and return the effects to perform, in order."""
         out: list[GuestEffect] = []
         match event:
             case Append():
                 self._append(now, event, out)
             case ScsiCompleted(token, result):
-                self._answered(now, token, result, out)
+                self._scsi_completed(now, token, result, out)
             case Fetch():
                 self._take_fetch(now, event, out)
             case TimerFired(name):
@@ -228,10 +231,10 @@ class Guest:
                 assert_never(event)
         return tuple(out)
 
-    # -- power ---------------------------------------------------------------------------------------------
+    # Power
 
     def _boot(self, now: Instant, out: list[GuestEffect]) -> None:
-        """The disk is read while the boot delay runs; the boot record waits for both."""
+        """Start reading the disk while the boot delay runs. The boot record waits for both."""
         if self._state is not GuestState.OFF:
             return
         if self._image is not None:
@@ -248,7 +251,7 @@ class Guest:
             out.append(SetTimer(BOOT_TIMER, Instant(now + self._boot_delay_us)))
         self._disk.begin(now, ReadCapacity(), self._paths, out)
 
-    # -- paused for a migration ----------------------------------------------------------------------------
+    # Pausing for a live migration
 
     def _pause(self, move: int, out: list[GuestEffect]) -> None:
         if self._state is GuestState.ONLINE:
@@ -262,37 +265,37 @@ class Guest:
         self._held = 0
         if (self._waiting or self._breaks) and not self._disk.busy:
             self._write_group(now, out)
-        fetches, self._held_fetches = self._held_fetches, []
+        fetches, self._deferred_fetches = self._deferred_fetches, []
         for fetch in fetches:
             self._take_fetch(now, fetch, out)
 
-    # -- what the machine reports --------------------------------------------------------------------------
+    # Events from the host
 
-    def _answered(self, now: Instant, token: int, result: Result, out: list[GuestEffect]) -> None:
+    def _scsi_completed(self, now: Instant, token: int, result: Result, out: list[GuestEffect]) -> None:
         if self._state is GuestState.STOPPED:
             return
         if self._disk.awaits(token):
-            outcome = self._disk.answered(now, result, self._paths, out)
-            if outcome is Outcome.DONE:
-                self._freeze.answered(self._disk, out)
+            outcome = self._disk.complete(now, result, self._paths, out)
+            if outcome is CommandState.DONE:
+                self._freeze.recovered(self._disk, out)
                 self._done(now, result.payload, out)
             else:
-                self._judge(self._disk, outcome, out)
+                self._stop_on_error(self._disk, outcome, out)
         elif self._reader.awaits(token):
-            outcome = self._reader.answered(now, result, self._paths, out)
-            if outcome is Outcome.DONE:
-                self._freeze.answered(self._reader, out)
+            outcome = self._reader.complete(now, result, self._paths, out)
+            if outcome is CommandState.DONE:
+                self._freeze.recovered(self._reader, out)
                 self._fetches.done(now, result.payload, self._tail.sequence, self._paths, out)
             else:
-                self._judge(self._reader, outcome, out)
+                self._stop_on_error(self._reader, outcome, out)
 
-    def _judge(self, channel: Channel, outcome: Outcome, out: list[GuestEffect]) -> None:
+    def _stop_on_error(self, channel: Channel, outcome: CommandState, out: list[GuestEffect]) -> None:
         match outcome:
-            case Outcome.FENCED:
+            case CommandState.FENCED:
                 self._stop("fenced", channel.why, out)
-            case Outcome.LOST:
+            case CommandState.LOST:
                 self._stop("disk", channel.why, out)
-            case Outcome.DONE | Outcome.WAITING:
+            case CommandState.DONE | CommandState.WAITING:
                 pass
 
     def _timer(self, now: Instant, name: str, out: list[GuestEffect]) -> None:
@@ -311,10 +314,10 @@ class Guest:
             return
         for channel in (self._disk, self._reader):
             over = name == channel.disk_timer and channel.stalled and self._state is GuestState.ONLINE
-            if over and self._freeze.holds(now, channel, out):
+            if over and self._freeze.extend_timeout(now, channel, out):
                 return
             if name in (channel.retry_timer, channel.disk_timer):
-                self._judge(channel, channel.timer(now, name, self._paths, out), out)
+                self._stop_on_error(channel, channel.timer(now, name, self._paths, out), out)
 
     def _path(self, now: Instant, path: PathName, up: bool, out: list[GuestEffect]) -> None:
         others = tuple(p for p in self._paths if p != path)
@@ -323,10 +326,10 @@ class Guest:
             self._disk.path_up(now, self._paths, out)
             self._reader.path_up(now, self._paths, out)
 
-    # -- boot, step by step --------------------------------------------------------------------------------
+    # Booting
 
     def _done(self, now: Instant, payload: Payload, out: list[GuestEffect]) -> None:
-        """The command of the main channel is done: what comes next depends on the state alone."""
+        """Advance the state machine after the main channel's command has succeeded."""
         match self._state:
             case GuestState.ONLINE | GuestState.STOPPING | GuestState.SAVING:
                 self._written(now, out)
@@ -362,7 +365,7 @@ class Guest:
                 out.append(Online(self._generation, self._image is not None, self._restored))
                 self._damaged(now, 0, out)
             case GuestState.OFF | GuestState.DELAYED | GuestState.STOPPED:
-                raise AssertionError(f"no command is under way in {self._state.name}")
+                raise AssertionError(f"no command is outstanding in state {self._state.name}")
 
     def _sized(self, now: Instant, lun_blocks: int, out: list[GuestEffect]) -> None:
         problem = size_problem(lun_blocks)
@@ -414,7 +417,7 @@ class Guest:
 
     def _format(self, now: Instant, journal: bytes, out: list[GuestEffect]) -> None:
         if not is_blank(journal):
-            self._stop("boot", "the VHD has lost its footer: the LUN ends with a blank block but is not blank", out)
+            self._stop("boot", "the VHD footer is missing: the LUN has data but its last block is blank", out)
             return
         self._search = None
         self._state = GuestState.FORMATTING
@@ -425,13 +428,13 @@ class Guest:
         self._state = GuestState.DELAYED
         self._restored = self._restores()
         if self._restored:
-            self._delay_over = False  # reading its memory takes its own time, and no boot
+            self._delay_over = False  # the restore time replaces the boot delay
             out.append(SetTimer(BOOT_TIMER, Instant(now + self._restore_us)))
         elif self._delay_over:
             self._come_up(now, out)
 
     def _restores(self) -> bool:
-        """Whether it goes on from a saved state: one that nothing was written behind."""
+        """Return True if the journal's last record is a saved state."""
         return self._tail.saved
 
     def _come_up(self, now: Instant, out: list[GuestEffect]) -> None:
@@ -439,23 +442,23 @@ class Guest:
 
     def _write_first_record(self, now: Instant, kind: RecordKind, out: list[GuestEffect]) -> None:
         if self._tail.sequence >= capacity(self._lun_blocks):
-            self._stop("boot", "the journal is full to its last block: no boot record fits", out)
+            self._stop("boot", "the journal is full: there is no space for a boot record", out)
             return
         self._state = GuestState.BOOTING
-        anew = bool(self._restored_footer)
-        block, self._next_tail = encode(self._tail, kind, self._generation, self._node, after_restore=anew)
+        from_backup = bool(self._restored_footer)
+        block, self._next_tail = encode(self._tail, kind, self._generation, self._node, after_restore=from_backup)
         self._disk.begin(now, Write(lba_of(self._next_tail.sequence), block, fua=True), self._paths, out)
 
-    # -- appends -------------------------------------------------------------------------------------------
+    # Appends
 
     def _append(self, now: Instant, event: Append, out: list[GuestEffect]) -> None:
         refusal = self._refusal()
         if refusal is None and not 0 < len(event.payload) <= MAX_PAYLOAD_BYTES:
-            refusal = "size", f"a record has 1 to {MAX_PAYLOAD_BYTES} bytes, this has {len(event.payload)}"
+            refusal = "size", f"a record must have 1 to {MAX_PAYLOAD_BYTES} bytes, not {len(event.payload)}"
         if refusal is None and len(self._waiting) >= MAX_WAITING:
             refusal = "busy", f"{MAX_WAITING} appends are already waiting for the disk"
         if refusal is None and self._next_tail.sequence + len(self._waiting) >= self._last_data:
-            refusal = "full", f"the journal is full: it has room for {self._last_data} records"
+            refusal = "full", f"the journal is full: its capacity is {self._last_data} records"
         if refusal is not None:
             out.append(Refuse(event.ticket, *refusal))
             return
@@ -477,7 +480,7 @@ class Guest:
                 return "booting", "the VM has not booted yet"
 
     def _write_group(self, now: Instant, out: list[GuestEffect]) -> None:
-        """One WRITE with as many waiting records as fit. A retry sends the very same blocks."""
+        """Send one WRITE with as many queued records as fit. A retry sends identical blocks."""
         if self._write_damage(now, out):
             return
         tail = self._tail
@@ -514,14 +517,13 @@ class Guest:
         if refusal is not None:
             out.append(Refuse(event.ticket, *refusal))
             return
-        if self._held and len(self._held_fetches) < MAX_FETCHES:
-            self._held_fetches.append(event)
+        if self._held and len(self._deferred_fetches) < MAX_FETCHES:
+            self._deferred_fetches.append(event)
             return
         self._fetches.take(now, event, self._tail.sequence, self._paths, out)
 
-    # -- the end: shut down, saved, or stopped -------------------------------------------------------------
-    # A saved state is one record, the last of its journal: it is there whole or not at all, whatever dies meanwhile.
-    # Whoever writes behind it has used it up or thrown it away, so that a VM is resumed from it once at most.
+    # Stopping and saving. A saved state is a single record at the end of the journal, so it is written atomically. Any
+    # later record consumes or discards it, so a VM is restored from it at most once.
 
     def _shut_down(self, reason: str, out: list[GuestEffect], *, forced: bool) -> None:
         match self._state:
@@ -539,12 +541,12 @@ class Guest:
                 self._stop("shutdown", reason, out)
 
     def _save(self, now: Instant, event: Save, out: list[GuestEffect]) -> None:
-        """Hold everything; the memory is saved once the write under way is done."""
+        """Stop accepting requests, and save the memory once the outstanding write has finished."""
         if self._state is not GuestState.ONLINE or self._freeze.frozen:
             self._shut_down(event.reason, out, forced=False)
             return
         if self._next_tail.sequence + SAVE_RECORDS > capacity(self._lun_blocks):
-            self._shut_down(f"{event.reason}; its disk has no room for a saved state", out, forced=True)
+            self._shut_down(f"{event.reason}; the disk has no space for a saved state", out, forced=True)
             return
         self._state = GuestState.SAVING
         self._stop_reason = event.reason
@@ -556,7 +558,7 @@ class Guest:
         out.append(SetTimer(SAVE_TIMER, Instant(now + self._save_us)))
 
     def _seal(self, now: Instant, out: list[GuestEffect]) -> None:
-        """All of the memory is on the disk: from this record on it counts."""
+        """Write the record that commits the saved state."""
         if self._state is not GuestState.SAVING:
             return
         self._state = GuestState.SEALING
@@ -564,25 +566,24 @@ class Guest:
         self._disk.begin(now, Write(lba_of(self._next_tail.sequence), block, fua=True), self._paths, out)
 
     def _stop(self, cause: str, reason: str, out: list[GuestEffect]) -> None:
-        """Answer everyone who waits, then stop for good."""
+        """Refuse all pending requests and stop permanently."""
         if self._state is GuestState.STOPPED:
             return
         self._state = GuestState.STOPPED
-        unknown = f"the VM stopped while the record was being written, it may or may not be on the disk: {reason}"
+        unknown = f"the VM stopped while writing the record, which may or may not be on the disk: {reason}"
         out.extend(Refuse(ticket, "unknown", unknown) for ticket in self._flight)
         stopped = f"the VM stopped: {reason}"
         code = "moved" if cause == "moved" else "stopped"
         out.extend(Refuse(ticket, code, stopped) for ticket, _ in self._waiting)
         out.extend(Refuse(ticket, code, stopped) for ticket in self._fetches.drain())
-        out.extend(Refuse(fetch.ticket, code, stopped) for fetch in self._held_fetches)
+        out.extend(Refuse(fetch.ticket, code, stopped) for fetch in self._deferred_fetches)
         self._flight.clear()
         self._waiting.clear()
-        self._held_fetches.clear()
+        self._deferred_fetches.clear()
         out.append(Stopped(cause, reason))
 
-    # -- damage on the disk --------------------------------------------------------------------------------
-    # A record on its disk says what is broken for good. In a VM whose disk is another's by then nothing breaks: that
-    # record is refused like any other.
+    # Disk damage. Permanent damage is stored as a journal record. A fenced VM cannot be damaged, because the array
+    # rejects that record like any other.
 
     def _break(self, now: Instant, damage: int, out: list[GuestEffect]) -> None:
         room = self._next_tail.sequence + len(self._waiting) < capacity(self._lun_blocks)
@@ -592,7 +593,7 @@ class Guest:
                 self._write_damage(now, out)
 
     def _write_damage(self, now: Instant, out: list[GuestEffect]) -> bool:
-        """Write down what is to break; False when nothing is."""
+        """Write the pending damage record. Return False if there is none."""
         if not self._breaks:
             return False
         damage, self._breaks = self._breaks, 0
@@ -607,7 +608,7 @@ class Guest:
         return self._tail.damage | (int(Damage.DISK_FULL) if self._tail.sequence >= self._last_data else 0)
 
     def _damaged(self, now: Instant, before: int, out: list[GuestEffect]) -> None:
-        """A record was written: tell what is broken since. Without an operating system nothing runs."""
+        """Report new damage after a write. Damage to the operating system crashes the VM."""
         damage = self._damage()
         if damage != before:
             out.append(Damaged(damage))
@@ -618,7 +619,7 @@ class Guest:
                 self._stop("crashed", describe_damage(damage), out)
 
     def _infect(self, now: Instant, out: list[GuestEffect]) -> None:
-        """It is time to try another VM; one that is paused tries none."""
+        """Try to infect another VM, unless this one is paused."""
         if self._state is GuestState.ONLINE and not self._held:
             out.append(Infects(self._contacts))
             self._contacts += 1

@@ -1,7 +1,7 @@
-"""What is wrong inside a running VM: it hangs or a service has failed, until a restart; or its disk says so (`damage`).
+"""Faults inside a running VM: hangs and failed services, which last until a restart, and damage stored on its disk.
 
-Stands between a driver and its guest, and keeps from the guest what a sick one would not take in. The guest itself only
-keeps what is on its disk. What the cluster does about a sick VM is decided in `owner/workloads.py`.
+This filter sits between the host and the guest, and intercepts the requests that an unhealthy guest would not handle.
+The guest itself tracks only damage on its disk. `owner.workloads` decides how the cluster responds.
 """
 
 from __future__ import annotations
@@ -15,53 +15,50 @@ from model.storage.damage import CAUGHT, DAMAGES, Damage, describe_damage
 from .interface import Append, Break, Damaged, Fetch, GuestEvent, Infects, PowerOff, Refuse
 
 SERVICE_PREFIX: Final = "service:"
-"""What stands before the name of a service, where a way to break a VM is asked for."""
-MAX_UNHEARD: Final = 4096
-"""Requests that may wait for a guest that hangs; as many as may wait for one that is well."""
+"""The prefix of a fault that names a service, as in "service:Spooler"."""
+MAX_STALLED: Final = 4096
+"""The most requests that may wait for a hung guest; the same limit as for a healthy one."""
 MAX_FAILED: Final = 64
-"""Failed services that are remembered; a guest may have more, and one is enough."""
+"""The most failed services that are tracked. One is enough to make the VM critical."""
 
 
 class InjectedFaults:
-    """The health of one VM. `filtered` is asked for each event on its way to the guest."""
+    """The health of one VM. The host passes every event through `filter_event` before the guest sees it."""
 
-    __slots__ = ("_failed", "_hangs", "_program", "_unheard", "damage")
+    __slots__ = ("_failed", "_hangs", "_program", "_stalled", "damage")
 
     def __init__(self, *, program: bool = False) -> None:
-        """`program`: requests come from the VM's own program, whose disk a virus does not touch; clients ask the
-        program.
-        """
+        """Set `program` if requests come from a program in the VM. A virus does not affect that program's disk I/O."""
         self._program = program
         self._hangs = False
         self._failed: set[str] = set()
-        self._unheard: list[int] = []
+        self._stalled: list[int] = []
         self.damage = 0
-        """What the disk of the VM says is broken in it."""
+        """The damage recorded on the VM's disk."""
 
     @property
     def health(self) -> VmHealth:
-        """What the host hears."""
+        """The health that the host sees."""
         if self._hangs:
             return VmHealth.SILENT
         return VmHealth.CRITICAL if self.failed else VmHealth.WELL
 
     @property
     def failed(self) -> tuple[str, ...]:
-        """The services that have failed."""
+        """The names of the failed services."""
         if not self._failed and not self.damage:
             return ()
         return tuple(sorted(self._failed | {JOURNAL_SERVICE} if self.damage & Damage.APPLICATION else self._failed))
 
     @property
     def serves(self) -> bool:
-        """Whether a client that writes is served, and rightly."""
+        """Whether a client's write would be handled correctly."""
         return not self._hangs and self._refused(Append(0, b"")) is None
 
     def inject_fault(self, how: str) -> GuestEvent | None:
-        """Break the VM. `how`: crash, hang, one of DAMAGES, or service:NAME; any other word has the service fail that
-        clients use.
+        """Inject a fault and return the event to pass to the guest, if any.
 
-        Returns what the guest is to hear of it.
+        `how` is "crash", "hang", a key of DAMAGES, or "service:NAME". Any other value fails the journal service.
         """
         if how == "crash":
             return PowerOff("its worker process died", "crashed")
@@ -73,24 +70,24 @@ class InjectedFaults:
             self.fail(how.removeprefix(SERVICE_PREFIX) if how.startswith(SERVICE_PREFIX) else JOURNAL_SERVICE)
         return None
 
-    def told(self, effect: Damaged | Infects) -> None:
-        """What the guest says of itself."""
+    def observe(self, effect: Damaged | Infects) -> None:
+        """Track the damage that the guest reports."""
         if isinstance(effect, Damaged):
             self.damage = effect.damage
 
     def hang(self) -> None:
-        """The guest hangs."""
+        """Stop responding to requests and heartbeats."""
         self._hangs = True
 
     def fail(self, service: str = JOURNAL_SERVICE) -> None:
-        """A service has failed so often that the guest does not start it again."""
+        """Mark a service as failed beyond the guest's own restart attempts."""
         if len(self._failed) < MAX_FAILED:
             self._failed.add(service)
 
-    def filtered(self, event: GuestEvent) -> tuple[GuestEvent | None, tuple[Refuse, ...]]:
-        """The event, if the guest takes it in, and what clients are answered in its stead."""
+    def filter_event(self, event: GuestEvent) -> tuple[GuestEvent | None, tuple[Refuse, ...]]:
+        """Return the event to pass to the guest (None if it is intercepted) and the refusals to send to clients."""
         if self._hangs:
-            return self._unheard_by(event)
+            return self._filter_while_hung(event)
         if isinstance(event, Append | Fetch) and (self._failed or self.damage):
             refused = self._refused(event)
             if refused is not None:
@@ -98,7 +95,7 @@ class InjectedFaults:
         return event, ()
 
     def _refused(self, event: Append | Fetch) -> tuple[str, str] | None:
-        """How a client is answered in the guest's stead: (code, reason)."""
+        """Return the code and reason with which to refuse a request, or None to let it through."""
         if self.damage & Damage.APPLICATION:
             return "application", describe_damage(Damage.APPLICATION)
         if JOURNAL_SERVICE in self._failed:
@@ -109,13 +106,15 @@ class InjectedFaults:
             return "full", describe_damage(Damage.DISK_FULL)
         return None
 
-    def _unheard_by(self, event: GuestEvent) -> tuple[GuestEvent | None, tuple[Refuse, ...]]:
+    def _filter_while_hung(self, event: GuestEvent) -> tuple[GuestEvent | None, tuple[Refuse, ...]]:
         if isinstance(event, PowerOff):
-            unheard, self._unheard = self._unheard, []
-            return event, tuple(Refuse(ticket, "stopped", f"the VM hung: {event.reason}") for ticket in unheard)
+            stalled, self._stalled = self._stalled, []
+            return event, tuple(Refuse(ticket, "stopped", f"the VM hung: {event.reason}") for ticket in stalled)
         if not isinstance(event, Append | Fetch):
             return None, ()
-        if len(self._unheard) >= MAX_UNHEARD:
-            return None, (Refuse(event.ticket, "busy", f"{MAX_UNHEARD} requests wait for a VM that hangs"),)
-        self._unheard.append(event.ticket)
+        if len(self._stalled) >= MAX_STALLED:
+            return None, (
+                Refuse(event.ticket, "busy", f"the VM is hung and {MAX_STALLED} requests are already waiting"),
+            )
+        self._stalled.append(event.ticket)
         return None, ()

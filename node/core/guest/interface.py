@@ -1,7 +1,7 @@
-"""What can happen to a guest, and what it asks of the machine it runs on.
+"""The events that a guest receives and the effects that it asks its host to perform.
 
-Only shapes. SubmitScsi, SetTimer and CancelTimer are those of the node's effects; ScsiCompleted, TimerFired and
-PathChanged those of its events. Timer names and tokens are a guest's own: its host keeps guests apart.
+SubmitScsi, SetTimer, CancelTimer, ScsiCompleted, TimerFired and PathChanged are shared with the node core. Timer names
+and tokens are local to a guest; the host keeps those of different guests apart.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from node.core.interface.messages import GuestImage
 
 @value
 class Boot:
-    """Power on. Always the first event, and only once in a guest's life."""
+    """Power on. This is always the first event, and occurs only once."""
 
 
 @value
 class Append:
-    """A client wants a record. Answered by exactly one Acknowledge or Refuse with the same ticket."""
+    """A client's request to append a record. Gets exactly one Acknowledge or Refuse with the same ticket."""
 
     ticket: int
     payload: bytes
@@ -31,7 +31,7 @@ class Append:
 
 @value
 class Fetch:
-    """A client wants records from `first` on, `limit` at most (capped at MAX_FETCH). Answered by Fetched or Refuse."""
+    """A client's request for up to `limit` records (at most MAX_FETCH) from `first`. Gets one Fetched or Refuse."""
 
     ticket: int
     first: int
@@ -40,9 +40,9 @@ class Fetch:
 
 @value
 class ShutDown:
-    """Finish the appends already taken, take no more, then stop (cause shutdown).
+    """Finish the accepted appends, refuse new ones, then stop with cause "shutdown".
 
-    `forced`: only the write under way is finished; what waits for the disk is refused.
+    If `forced`, only the outstanding write is finished, and queued appends are refused.
     """
 
     reason: str
@@ -51,7 +51,7 @@ class ShutDown:
 
 @value
 class Save:
-    """Finish the write under way, save the memory on the disk, which takes `lasts_us`, then stop (cause saved)."""
+    """Finish the outstanding write, save the memory to disk (taking `lasts_us`), then stop with cause "saved"."""
 
     reason: str
     lasts_us: int
@@ -59,7 +59,7 @@ class Save:
 
 @value
 class PowerOff:
-    """Stop at once. `cause`: terminated, crashed where nobody wanted it, or moved: it goes on elsewhere."""
+    """Stop immediately. `cause` is "terminated", "crashed", or "moved" if the VM continues on another node."""
 
     reason: str
     cause: str = "terminated"
@@ -67,19 +67,19 @@ class PowerOff:
 
 @value
 class Pause:
-    """Hold every new request, and tell once the write under way is done. `move` comes back with Paused."""
+    """Queue new requests, and report Paused with the same `move` once the outstanding write has finished."""
 
     move: int
 
 
 @value
 class Continue:
-    """Go on with what was held."""
+    """Resume after a Pause and process the queued requests."""
 
 
 @value
 class Break:
-    """The VM takes `damage` for good, as soon as its disk says so. A VM that does not serve is spared."""
+    """Damage the VM permanently, effective once it is written to disk. Ignored unless the VM is online."""
 
     damage: int
 
@@ -102,9 +102,9 @@ GuestEvent: TypeAlias = (
 
 @value
 class Online:
-    """The guest serves: the first record of its generation is on the LUN. At most once. `resumed`: it did not boot.
+    """The guest has written this run's first record and is serving clients. Sent at most once.
 
-    `restored`: it did not boot either, but goes on from its saved state.
+    `resumed` means that it continued from migrated memory, and `restored` from a saved state, instead of booting.
     """
 
     generation: Generation
@@ -114,7 +114,7 @@ class Online:
 
 @value
 class Paused:
-    """Nothing of the guest is under way, and nothing will be until Continue. Not said where Continue came first."""
+    """The guest has no outstanding write and starts none until Continue. Not sent if Continue arrives first."""
 
     move: int
     image: GuestImage
@@ -122,7 +122,7 @@ class Paused:
 
 @value
 class Stopped:
-    """The guest is off and sends nothing more. Exactly once; only refusals may follow. `cause` as in VmStopped."""
+    """The guest is off. Sent exactly once, and only refusals may follow. `cause` is as in VmStopped."""
 
     cause: str
     reason: str
@@ -130,7 +130,7 @@ class Stopped:
 
 @value
 class Acknowledge:
-    """The record of an Append is on the LUN under this number."""
+    """An appended record is durable and has this sequence number."""
 
     ticket: int
     sequence: int
@@ -138,7 +138,7 @@ class Acknowledge:
 
 @value
 class Fetched:
-    """The records that a Fetch asked for, as read from the LUN just now; empty behind the end."""
+    """The records for a Fetch, freshly read from the LUN. Empty past the end of the journal."""
 
     ticket: int
     records: tuple[Record, ...]
@@ -146,12 +146,17 @@ class Fetched:
 
 @value
 class Refuse:
-    """An Append or Fetch was not carried out; after `unknown` alone the record may be on the LUN all the same.
+    """An Append or Fetch failed. `code` is one of:
 
-    `code`: size (empty or too large a payload, or a sequence below 1) | busy (too many wait) | full | booting |
-    application (it has failed) | virus (it is answered wrongly) | stopping | stopped |
-    unknown (stopped while it was being written) | damaged (what was read is not the record) |
-    moved (never begun here; the VM goes on elsewhere).
+    - size: the payload is empty or too large, or the sequence number is below 1
+    - busy: too many requests are queued
+    - full: the journal is full
+    - booting, stopping, stopped: the VM is not online
+    - application: the application has failed
+    - virus: the VM is infected and gives wrong replies
+    - damaged: the block that was read is not the requested record
+    - moved: the VM has migrated, and the request was never started here
+    - unknown: the VM stopped during the write. Only in this case may the record be on the LUN.
     """
 
     ticket: int
@@ -161,26 +166,26 @@ class Refuse:
 
 @value
 class Frozen:
-    """The guest has lost its disk and stands still (Paused-Critical) until Thawed or Stopped."""
+    """The guest has lost its disk and is Paused-Critical until Thawed or Stopped."""
 
     reason: str
 
 
 @value
 class Thawed:
-    """The disk answers again: the guest goes on."""
+    """The disk is responding again and the guest has resumed."""
 
 
 @value
 class Damaged:
-    """What is broken in a VM that serves, by what its disk says. Said when it comes online, and when more breaks."""
+    """The damage recorded on the VM's disk. Sent when a damaged VM comes online, and whenever the damage changes."""
 
     damage: int
 
 
 @value
 class Infects:
-    """An infected VM tries another one on its network, the `number`-th time in this life (from 0)."""
+    """An infected VM contacts another VM on its network. `number` counts this run's attempts from 0."""
 
     number: int
 

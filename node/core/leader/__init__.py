@@ -1,1 +1,1 @@
-"""What the leader proposes for nodes, votes and groups, and when. Which node a group goes to is for `placement`."""
+"""The leader's planning of membership, votes and groups. `placement` chooses the node for each group."""

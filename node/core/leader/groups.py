@@ -1,7 +1,7 @@
-"""The leader's plan for groups: every group that should be online gets an owner.
+"""The leader's plan for groups: find an owner for every group that should be online.
 
-Reads the applied database and returns commands. `placement` chooses the node, `failures` decides what follows a failure
-and which group goes back, `waits` decides which group waits for another.
+The planner reads the applied database and returns commands. It relies on `placement` to choose nodes, on `failures` and
+`failback` for those policies, and on `start_order` for dependencies between groups.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ from node.core.placement.placement import (
     Candidates,
     Choice,
     Obstacle,
-    Why,
+    PlacementCause,
     blocked,
     bonds_of,
     choose,
@@ -72,18 +72,20 @@ from node.core.placement.placement import (
 from node.core.placement.protected_networks import VmNetworks
 from node.core.placement.search import PlacementSearch
 
-from .failures import Failbacks, Failures, Next
-from .waits import StartOrder, Unplaced, Waits
+from .failback import Failbacks
+from .failures import FailureAction, Failures
+from .start_order import StartOrder
+from .waits import Unplaced, Waits
 
 REPORTED = {state.name: state for state in GroupState if state is not GroupState.PARTIAL_ONLINE}
 NO_MEMORY_FACTS: Final = (FactKind.VM_START_FAILED, FactKind.VM_RESOURCE_FAILED, FactKind.GROUP_NOT_ONLINE)
 """Events 21502, 1069 and 1205, which Windows Server logs for a VM that cannot get its memory."""
 TO_START: Final = (Obstacle.NETWORK,)
-"""The obstacle that does not keep a group that is down from starting."""
+"""Obstacles to ignore when starting a group that is down."""
 
 
 class GroupPlanner:
-    """The leader's plans for groups. Volatile: a new leader starts with what the database says."""
+    """Plans assignments and moves. Its state is volatile: a new leader starts from the database."""
 
     __slots__ = (
         "_balancer",
@@ -95,6 +97,7 @@ class GroupPlanner:
         "_failures",
         "_leading_since",
         "_memory",
+        "_names",
         "_networks",
         "_node_status",
         "_order",
@@ -131,13 +134,14 @@ class GroupPlanner:
         self.unmonitored: Callable[[Instant, Group], bool] = lambda _now, _group: False
         self._leading_since = NEVER
         self.waits = Waits(out)
-        self._tried: dict[str, Generation] = {}  # groups that were to leave by live migration
+        self._tried: dict[str, Generation] = {}  # the run for which a planned move was last tried
         self._bonds: Bonds = {}
-        self._bonds_for: tuple[object, ...] = ()  # what they were made of
+        self._bonds_for: tuple[object, ...] = ()  # the inputs that `_bonds` was computed from
         self._candidates = Candidates.plain({})
         self._search = PlacementSearch()
         self._plan = Arrangement(self._candidates, {}, search=self._search)
         self._memory = {node.id: node.memory_mb for node in definition.nodes if node.memory_mb}
+        self._names = {node.id: node.name for node in definition.nodes}
         self._balancer = Balancer(definition.nodes, settings, timing)
         self._places = {node.id: node.place for node in definition.nodes if any(node.place)}
         self._networks = VmNetworks(node_status, timing, out)
@@ -145,7 +149,7 @@ class GroupPlanner:
         self._unplaced: dict[str, Unplaced] = {}
 
     def start(self, now: Instant) -> None:
-        """We lead a new term."""
+        """Reset for a new term."""
         self._leading_since = now
         self._failures.start(now, self._database().groups.values())
         self._order.start()
@@ -157,9 +161,9 @@ class GroupPlanner:
 
     def candidates(self, database: Database | None = None) -> Candidates:
         """Return the nodes that may take a group, with what runs where in `database` (default: the applied one)."""
-        return self._look(database or self._database(), set())
+        return self._build_candidates(database or self._database(), set())
 
-    def _look(self, database: Database, without: set[NodeId]) -> Candidates:
+    def _build_candidates(self, database: Database, without: set[NodeId]) -> Candidates:
         enforced = self._settings.now.cluster_enforced_anti_affinity
         bound_by = (enforced, database.rules, database.definitions)
         if bound_by != self._bonds_for:
@@ -174,12 +178,19 @@ class GroupPlanner:
         unlinked = (
             status.unlinked_networks() if supports_protected_networks(self._definition.properties.profile) else {}
         )
-        room = self._room(database, without)
+        room = self._free_memory(database, without)
         return Candidates(
-            able, where, self._bonds, self._places, room, status.unavailable_nodes(database, able), unlinked
+            able,
+            where,
+            self._bonds,
+            self._places,
+            room,
+            status.unavailable_nodes(database, able),
+            unlinked,
+            self._names,
         )
 
-    def _room(self, database: Database, without: set[NodeId]) -> dict[NodeId, int]:
+    def _free_memory(self, database: Database, without: set[NodeId]) -> dict[NodeId, int]:
         """Return the free memory of each node in MB. A moving group counts on its target until it starts there."""
         room = {node: memory for node, memory in self._memory.items() if node not in without}
         for group in database.groups.values() if room else ():
@@ -190,17 +201,17 @@ class GroupPlanner:
         return room
 
     def plan(self, now: Instant, database: Database, down: dict[NodeId, NodeDown]) -> list[Command]:
-        """What to propose for the groups, when the nodes of `down` are about to leave the membership."""
+        """Return the group commands to propose, assuming that the nodes in `down` are about to be removed."""
         commands: list[Command] = []
-        nodes = self._candidates = self._look(database, set(down))
+        nodes = self._candidates = self._build_candidates(database, set(down))
         self._plan = Arrangement(nodes, database.groups, self._search)
         self.waits.begin()
         if not nodes.groups and self._node_status.array_away(database):
             self._failures.array_away(now)
         self._preempted = []
-        self._order.look(now, database)
+        self._order.update(now, database)
         groups = database.needing_attention(nodes.groups)
-        self.failbacks.look(now, nodes.groups, groups)
+        self.failbacks.update(now, nodes.groups, groups)
         for group in _by_priority(groups):
             planned = group.desired and not self.unmonitored(now, group)
             command = self._group(now, database, group, down) if planned else None
@@ -216,7 +227,7 @@ class GroupPlanner:
         commands = [*self._plan.settle(commands), *self._preempted]
         for each in commands:
             if isinstance(each, AssignGroup):
-                self._failures.given(now, each.group)
+                self._failures.assigned(now, each.group)
         if self._balancer.due(now, nodes) and not commands:
             commands.extend(self._balance(database, nodes))
         for member in database.members.values():
@@ -230,7 +241,7 @@ class GroupPlanner:
         return commands
 
     def _balance(self, database: Database, nodes: Candidates) -> Iterator[BeginMove]:
-        """Moves off nodes that are too full; of what may be moved."""
+        """Yield the moves that relieve overloaded nodes."""
         movable = [
             group
             for group in database.groups.values()
@@ -238,16 +249,16 @@ class GroupPlanner:
         ]
         running = [group for group in database.groups.values() if group.runs]
         for group, node in self._balancer.moves(movable, nodes, running):
-            cause = f"node {group.owner} is fuller than AutoBalancerLevel allows"
+            cause = f"the load on {nodes.name(group.owner)} exceeds AutoBalancerLevel"
             yield BeginMove(group.name, group.generation, node, cause, kind=MoveKind.LIVE)
 
     def _group(
         self, now: Instant, database: Database, group: Group, down: dict[NodeId, NodeDown]
     ) -> AssignGroup | BeginMove | CancelMove | None:
-        """What to do about one group that should be online."""
+        """Return the command, if any, for a group that should be online."""
         owner = database.members.get(group.owner)
         if group.runs and group.owner in down:
-            return self._assign(group, Why.NODE_FAILURE, down[group.owner].reason, leave=True)
+            return self._assign(group, PlacementCause.NODE_FAILURE, down[group.owner].reason, leave=True)
         if group.runs:
             return self._running(now, group, owner)
         if group.state is GroupState.FAILED:
@@ -257,22 +268,24 @@ class GroupPlanner:
         waits = self._order.wait(now, group)
         if waits is not None:
             self.waits.until(waits[1])
-            self.waits.say(group, FactKind.GROUP_WAITING, waits[0], waits[1])
+            self.waits.record(group, FactKind.GROUP_WAITING, waits[0], waits[1])
             return None
         if group.waiting or group.owner in self._candidates.groups:
             if group.owner in self._candidates.groups:
-                return self._assign(group, Why.START, group.reason, leave=False)
+                return self._assign(group, PlacementCause.START, group.reason, leave=False)
             gone = owner is None or now - self._leading_since >= self._timing.group_wait
             if not gone:
                 until = Instant(self._leading_since + self._timing.group_wait)
                 self.waits.note(
-                    group, f"it waits for its last owner, node {group.owner} (ClusterGroupWaitDelay)", until
+                    group,
+                    f"waiting for the last owner, {self._candidates.name(group.owner)} (ClusterGroupWaitDelay)",
+                    until,
                 )
                 return None
-        return self._assign(group, Why.NODE_FAILURE, group.reason, leave=True)
+        return self._assign(group, PlacementCause.NODE_FAILURE, group.reason, leave=True)
 
     def _running(self, now: Instant, group: Group, owner: Member | None) -> AssignGroup | BeginMove | CancelMove | None:
-        """An owner has it: move it from a node that lost the array, is to be stopped or drained, or to a better one."""
+        """Move a running group if its owner has lost the array or is leaving, or if a better node is available."""
         if group.migrates and obstacle(group.definition, group.moving_to, self._candidates, SHARED_LIMITS) is not None:
             return lost(group)
         settled = self._settled(group)
@@ -280,39 +293,43 @@ class GroupPlanner:
             if not settled:
                 return None
             away = self._networks.away(now, group, self._plan, self.waits.until)
-            return away or self._plan.rejoin(group) or self._back(now, group)
+            return away or self._plan.rejoin(group) or self._fail_back(now, group)
         sees, since = self._node_status.disk_of(group)
         grace = self._timing.path_grace
-        if not sees and now - since >= grace:  # where the array was away, its owner may be the last to log in again
+        if not sees and now - since >= grace:  # after an array outage, the owner may be the last to log in again
             others = [node for node in self._candidates.groups if node != group.owner]
             if any(now - self._node_status.storage_of(node)[1] >= grace for node in others):
-                reason = f"node {group.owner} has lost every path to the array"
-                return self._assign(group, Why.RESOURCE_FAILURE, reason, leave=True)
+                reason = f"{self._candidates.name(group.owner)} has lost every path to the array"
+                return self._assign(group, PlacementCause.RESOURCE_FAILURE, reason, leave=True)
         elif settled and self._node_status.is_leaving(group.owner):
-            return self._away(group, f"node {group.owner} is being stopped", NO_NODE, drained=False)
+            return self._evacuate(
+                group, f"{self._candidates.name(group.owner)} is being stopped", NO_NODE, drained=False
+            )
         elif settled and owner is not None and owner.quarantined:
-            return self._away(group, f"node {group.owner} is quarantined", NO_NODE)
+            return self._evacuate(group, f"{owner.name} is quarantined", NO_NODE)
         elif settled and owner is not None and owner.drain is DrainStatus.IN_PROGRESS:
-            return self._away(group, f"node {group.owner} is being drained", group.owner)
+            return self._evacuate(group, f"{owner.name} is being drained", group.owner)
         return None
 
     @staticmethod
     def _settled(group: Group) -> bool:
         return group.state is GroupState.ONLINE and not group.leaves
 
-    def _away(self, group: Group, cause: str, home: NodeId, *, drained: bool = True) -> BeginMove | None:
-        """A planned move to whichever node is best."""
-        choice = self._plan.choose(group, Why.MOVE, leave=True) or self._plan.displace(group, Why.MOVE, leave=True)
+    def _evacuate(self, group: Group, cause: str, home: NodeId, *, drained: bool = True) -> BeginMove | None:
+        """Return a planned move to the best other node, or None if there is none."""
+        choice = self._plan.choose(group, PlacementCause.MOVE, leave=True) or self._plan.displace(
+            group, PlacementCause.MOVE, leave=True
+        )
         if choice is None:
             return None
-        # A VM whose live migration has just failed leaves all the same: it is saved, and goes on on the other node.
+        # If live migration has just failed, fall back to quick migration.
         tried = self._tried.get(group.name) == group.generation and group.migration is MigrationState.FAILURE
         kind = leaving_by(group.definition.policy, self._settings.now, drained=drained)
         kind = MoveKind.QUICK if tried and kind is MoveKind.LIVE else kind
         self._tried[group.name] = group.generation
         return BeginMove(group.name, group.generation, choice.owner, cause, home, kind)
 
-    def _back(self, now: Instant, group: Group) -> BeginMove | None:
+    def _fail_back(self, now: Instant, group: Group) -> BeginMove | None:
         if self._plan.goes_along(group):
             self.failbacks.done(group)
             return None
@@ -328,23 +345,26 @@ class GroupPlanner:
         here = obstacle(group.definition, group.owner, self._candidates, RUNTIME_NEEDS) is None
         without = partial(self._node_status.without_array, self._database(), group)
         what, due, why = self._failures.next(now, group, nodes, here=here, without=without)
-        if what is Next.WAIT:
+        if what is FailureAction.WAIT:
             self.waits.until(due)
             return None
-        if what is Next.WAIT_FOR_ARRAY:
-            self.waits.say(group, FactKind.GROUP_WAITING, why, more="; it is tried again as soon as one does")
+        if what is FailureAction.WAIT_FOR_ARRAY:
+            self.waits.record(group, FactKind.GROUP_WAITING, why, more="; the group will be retried as soon as one can")
             return None
-        if what is Next.GIVE_UP:
+        if what is FailureAction.GIVE_UP:
             self._give_up(now, group, why)
             return None
         cause = f"{group.cause}: {group.reason}"
-        if what is Next.RESTART and obstacle(group.definition, group.owner, self._candidates, TO_START) is None:
+        if (
+            what is FailureAction.RESTART
+            and obstacle(group.definition, group.owner, self._candidates, TO_START) is None
+        ):
             choice = Choice(group.owner, tuple(sorted(able)), f"same node: {why}")
             self._failures.acted(now, group, restart=True)
             return self._command(group, choice, cause)
-        command = self._assign(group, Why.RESOURCE_FAILURE, cause, leave=True)
+        command = self._assign(group, PlacementCause.RESOURCE_FAILURE, cause, leave=True)
         if command is None and not self._plan.has_placed(group):
-            command = self._assign(group, Why.RESOURCE_FAILURE, cause, leave=False)
+            command = self._assign(group, PlacementCause.RESOURCE_FAILURE, cause, leave=False)
         if command is not None:
             self._failures.acted(now, group, restart=False)
             return self._command(group, Choice(command.owner, command.candidates, command.rule), cause)
@@ -352,36 +372,39 @@ class GroupPlanner:
 
     def _give_up(self, now: Instant, group: Group, why: str) -> None:
         retry_at = self._failures.gave_up(now, group)
-        again = (
-            "; bring it online by hand" if retry_at is None else f"; next attempt in {self._timing.retry // 1000} ms"
-        )
-        self.waits.say(group, FactKind.GROUP_FAILED, why, retry_at, again)
+        again = "; bring it online by hand" if retry_at is None else "; bring it online manually"
+        self.waits.record(group, FactKind.GROUP_FAILED, why, retry_at, again)
 
     def _arrive(self, group: Group) -> AssignGroup | None:
-        """A planned move: the old owner is done."""
+        """Assign a moving group to its target after the previous owner has taken it offline."""
         definition, nodes = group.definition, self._candidates
-        self._hold(group.moving_to, -definition.memory_mb)  # `_room` has reserved it; the assignment counts it again
+        # `_free_memory` has reserved it; the assignment counts it again
+        self._reserve_memory(group.moving_to, -definition.memory_mb)
         if obstacle(definition, group.moving_to, nodes, TO_START) is None:
             able = tuple(sorted(nodes.groups))
             return self._command(group, Choice(group.moving_to, able, f"planned move: {group.cause}"), group.cause)
-        why = Why.MOVE if choose(definition, group.owner, Why.MOVE, nodes, leave=False) else Why.START
-        gone = "is gone" if group.moving_to not in nodes.groups else "can no longer take it"
-        return self._assign(group, why, f"the node it was to move to {gone}", leave=False)
+        why = (
+            PlacementCause.MOVE
+            if choose(definition, group.owner, PlacementCause.MOVE, nodes, leave=False)
+            else PlacementCause.START
+        )
+        gone = "is unavailable" if group.moving_to not in nodes.groups else "can no longer take the group"
+        return self._assign(group, why, f"the target node {gone}", leave=False)
 
-    def _assign(self, group: Group, why: Why, cause: str, *, leave: bool) -> AssignGroup | None:
-        choice = self._plan.choose(group, why, leave=leave) or self._nowhere(group, why, cause, leave=leave)
+    def _assign(self, group: Group, why: PlacementCause, cause: str, *, leave: bool) -> AssignGroup | None:
+        choice = self._plan.choose(group, why, leave=leave) or self._make_way(group, why, cause, leave=leave)
         if choice is None:
             return None
         awaited = self._plan.awaited(group, choice.owner)
         if awaited:
             self._unplaced[group.name] = Unplaced((FactKind.GROUP_WAITING,), awaited)
-            self._plan.take(group, choice.owner)  # its place is kept, so that no lesser group gets it meanwhile
+            self._plan.take(group, choice.owner)  # reserve the place, so that no lower-priority group takes it
             return None
         self.waits.over(group)
         return self._command(group, choice, cause)
 
-    def _nowhere(self, group: Group, why: Why, cause: str, *, leave: bool) -> Choice | None:
-        """No node takes a group as things are: make room, or have others move for it; or say why it waits."""
+    def _make_way(self, group: Group, why: PlacementCause, cause: str, *, leave: bool) -> Choice | None:
+        """Handle a group that no node can take: preempt or move other groups, or record why it must wait."""
         definition, nodes = group.definition, self._candidates
         allowed = eligible(definition, group.owner, nodes, leave, (Obstacle.MEMORY, *TO_START))
         if allowed and supports_priorities(self._definition.properties.profile):
@@ -390,12 +413,12 @@ class GroupPlanner:
             if made is not None:
                 self._unplaced[group.name] = _awaits_memory(group, cause)
                 self._preempted.extend(made.preempted)
-                self._hold(made.node, definition.memory_mb)
+                self._reserve_memory(made.node, definition.memory_mb)
                 return None
         choice = self._plan.displace(group, why, leave=leave)
         if choice is not None:
             return choice
-        rules = self._plan.unkept(group, why, leave=leave) or blocked(definition, group.owner, nodes, leave)
+        rules = self._plan.blocking_rules(group, why, leave=leave) or blocked(definition, group.owner, nodes, leave)
         if rules:
             reason = f"{rules}: no node is left for {group.name}"
             self._unplaced[group.name] = Unplaced((FactKind.GROUP_CONFLICT,), reason, lasting=True)
@@ -408,7 +431,7 @@ class GroupPlanner:
         definition, nodes, database = group.definition, self._candidates, self._database()
         details = describe_obstacles(definition, nodes, group.owner if group.runs else NO_NODE, TO_START)
         if not full:
-            reason = f"{cause}; no node that is up, sees the array and may own it"
+            reason = f"{cause}; no possible owner is up and can reach the array"
             if group.runs or self._node_status.array_away(database):
                 return Unplaced((FactKind.GROUP_WAITING,), reason, f": {details}", lasting=not group.runs)
             return Unplaced(
@@ -425,10 +448,10 @@ class GroupPlanner:
         kinds = (FactKind.GROUP_NOT_ONLINE,) if group.preempted else NO_MEMORY_FACTS
         return Unplaced(kinds, reason, f"; {details.replace(f' ({OUT_OF_MEMORY})', '')}", lasting=True)
 
-    def _hold(self, node: NodeId, memory_mb: int) -> None:
-        """Count room that is being made as taken: groups that are planned later would have to leave it again."""
+    def _reserve_memory(self, node: NodeId, memory_mb: int) -> None:
+        """Reserve memory that is being freed, so that groups planned later do not take it."""
         room = self._candidates.room
-        assert isinstance(room, dict), "made in _look"
+        assert isinstance(room, dict), "built by _build_candidates"
         if node in room:
             room[node] -= memory_mb
 
@@ -439,23 +462,23 @@ class GroupPlanner:
         )  # fmt: skip
 
     def report(self, sender: NodeId, incarnation: Incarnation, report: GroupReport) -> Command | None:
-        """What to propose after an owner's report; None when it is not the owner's, or says nothing new."""
+        """Return the command for an owner's report, or None if the sender is not the owner or nothing has changed."""
         database = self._database()
         group = database.groups.get(report.group)
         state = REPORTED.get(report.outcome)
         if group is None or state is None or group.owner != sender or group.generation != report.generation:
             return None
-        said = ReportGroup(
+        command = ReportGroup(
             group.name, group.generation, state, report.cause, report.reason, report.revision, report.resources
         )
-        return said if group.is_new_report(said) and database.is_member(sender, incarnation) else None
+        return command if group.is_new_report(command) and database.is_member(sender, incarnation) else None
 
 
 _HIGHEST_FIRST: Final = tuple(sorted(Priority, reverse=True))
 
 
 def _by_priority(groups: list[Group]) -> list[Group]:
-    """High before Medium before Low; equal ones stay in their order."""
+    """Sort groups by descending priority, keeping the order of equal ones."""
     return [group for level in _HIGHEST_FIRST for group in groups if group.definition.policy.priority is level]
 
 
@@ -466,7 +489,7 @@ def _awaits_memory(group: Group, cause: str) -> Unplaced:
 def offline_moves(database: Database, member: Member, planned: Sequence[Command], nodes: Candidates) -> list[Command]:
     """Return the moves of offline and failed groups off a drained or evicted node. Groups with no other owner stay."""
     assigned = {command.group for command in planned if isinstance(command, AssignGroup)}
-    cause = f"node {member.id} {'is not in the cluster' if member.outside else 'is being drained'}"
+    cause = f"{member.name} {'is not in the cluster' if member.outside else 'is being drained'}"
     counts = dict(nodes.groups)
     moves: list[Command] = []
     for group in database.owned_by(member.id):
@@ -482,10 +505,10 @@ def offline_moves(database: Database, member: Member, planned: Sequence[Command]
 
 
 def end_of_drain(database: Database, member: Member, planned: Sequence[Command], plan: Arrangement) -> list[Command]:
-    """Where the drain of a node stands, once this plan is carried out."""
+    """Return the commands that complete or fail a node's drain, given the commands already planned."""
     left = [group for group in database.owned_by(member.id) if group.runs]
     if not left:
-        return [EndDrain(member.id, DrainStatus.COMPLETED, "nothing runs there any more")]
+        return [EndDrain(member.id, DrainStatus.COMPLETED, "no groups are running on the node")]
     moving = {command.group for command in planned if isinstance(command, BeginMove | AssignGroup)}
     stuck = [g for g in left if g.name not in moving and g.moving_to == NO_NODE and g.state is GroupState.ONLINE]
     if not stuck or not all(group in stuck for group in left) or plan.cut_short:
@@ -494,6 +517,6 @@ def end_of_drain(database: Database, member: Member, planned: Sequence[Command],
         return [SetDesired(group.name, False) for group in stuck if group.desired]
     names = ", ".join(group.name for group in stuck)
     rules = plan.why_stuck(stuck[0])
-    why = f", for {rules}" if rules else ""
-    reason = f"no other node is able to take {names}{why}; it stays where it is, and the node paused"
+    why = f": {rules}" if rules else ""
+    reason = f"no other node can take {names}{why}; the node stays paused and keeps these groups"
     return [EndDrain(member.id, DrainStatus.FAILED, reason)]

@@ -1,7 +1,7 @@
-"""What a leader proposes: who is a member, who votes, and then what `groups` plans for the groups.
+"""The leader's planner: proposes changes to membership and votes, then adds the plan for groups.
 
-Reads the applied database and what is heard, and returns commands; nothing changes until they are committed. It plans
-only while everything that the leader has proposed is committed, so every plan rests on the newest state.
+It reads the applied database and the heartbeats, and returns commands that take effect only when committed. It runs
+only when all earlier proposals are committed, so each plan is based on the latest state.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from node.core.interface.commands import (
 )
 from node.core.membership.heartbeats import Heartbeats, Peer
 from node.core.membership.node_status import NodeStatus
-from node.core.placement.balancer import coordinators
+from node.core.placement.coordinators import coordinators
 from node.core.quorum.lease import Quorum
 from node.core.quorum.witness import Witness, WitnessHealth
 from node.core.raft.replication import Replication
@@ -41,11 +41,11 @@ FRESH_DELAYS = 3
 
 
 class Planner:
-    """The leader's plans. Volatile: a new leader starts with none."""
+    """Plans the leader's proposals. Its state is volatile and is reset in each term."""
 
     __slots__ = (
-        "_asked",
         "_beats",
+        "_confirming",
         "_counts_on_witness",
         "_database",
         "_definition",
@@ -98,15 +98,17 @@ class Planner:
         self._resiliency = resiliency
         self.witness: Witness | None = None
         self._counts_on_witness = WitnessHealth(timing.detection)
-        self._asked: tuple[Configuration, Instant] | None = None  # votes being confirmed, and since when
-        self._drained_at: dict[NodeId, Instant] = {}  # for each leaving node: since when it has been drained
+        self._confirming: tuple[Configuration, Instant] | None = (
+            None  # the configuration being confirmed, and since when
+        )
+        self._drained_at: dict[NodeId, Instant] = {}  # when each leaving node finished draining
         self._formed = False
         self.steps_down = False
-        """Votes are even, and an operator has named this node, which leads, as the one that goes without."""
+        """The votes are even and an operator chose this node, the leader, to lose its vote."""
 
     def start(self, now: Instant) -> None:
-        """We lead a new term."""
-        self._asked = None
+        """Reset for a new term."""
+        self._confirming = None
         self._drained_at = {}
         self._counts_on_witness.reset()
         self._formed = False
@@ -114,15 +116,15 @@ class Planner:
         self._group_planner.start(now)
 
     def plan(self, now: Instant) -> list[Command]:
-        """Everything to propose now; empty when all is as it should be."""
+        """Return the commands to propose now, if any."""
         database = self._database()
         self.steps_down = False
         if not self._formed:
             self._formed = True
             if not any(self._node_status.is_alive(member) for member in database.members.values()):
-                reason = "no node of the last membership is still running"
+                reason = "no node from the previous membership is still running"
                 if self._node_status.ignored:
-                    reason += "; an administrator has persistent state ignored, and groups stay offline"
+                    reason += "; an administrator chose to ignore the persistent state, so groups stay offline"
                 return [FormCluster(reason, self._node_status.ignored)]
         commands: list[Command] = []
         down = self._lost_members(now, database)
@@ -138,7 +140,7 @@ class Planner:
             commands.extend(coordinators(database, able, spreads_coordinators(self._properties.profile)))
         return commands
 
-    # membership
+    # Membership
 
     def _lost_members(self, now: Instant, database: Database) -> dict[NodeId, NodeDown]:
         lost: dict[NodeId, NodeDown] = {}
@@ -147,11 +149,11 @@ class Planner:
                 continue
             alive = self._node_status.alive(member.id)
             if alive is None:
-                reason = f"all routes to node {member.id} are down"
+                reason = f"all routes to {member.name} are down"
             elif alive[0] < member.incarnation:
                 continue
             else:
-                reason = f"node {member.id} restarted: incarnation {alive[0]} follows {member.incarnation}"
+                reason = f"{member.name} restarted (incarnation {alive[0]}, previously {member.incarnation})"
             lost[member.id] = NodeDown(member.id, member.incarnation, reason)
         for member in database.members.values():
             if member.id not in lost and self._has_left(now, database, member, lost):
@@ -200,17 +202,17 @@ class Planner:
         return witness.usable(now) or witness.given or (witness.pending and self._counts_on_witness.healthy is None)
 
     def _has_been_evicted(self, member: Member) -> bool:
-        """An evicted node is out once it leads no more, and has no vote that might be needed to take it away."""
+        """Return True if an evicted node can be removed: it is not the leader, and its vote is no longer needed."""
         if not (member.up and member.outside) or member.id == self._me:
             return False
         return not self._may_be_needed(member)
 
     def _may_be_needed(self, member: Member) -> bool:
-        """Whether a member votes, or still would if the change that takes its vote away came to nothing."""
+        """Return True if a member votes, or would if the pending removal of its vote were rolled back."""
         return self._state.may_count(member.id, member.store)
 
     def _drained(self, database: Database, node: NodeId) -> bool:
-        """Whether a node has nothing left that another one could take."""
+        """Return True if a node runs no groups, or no other node is available to take them."""
         return not any(group.runs for group in database.owned_by(node)) or not self._node_status.eligible_nodes(
             database, {node}
         )
@@ -218,14 +220,14 @@ class Planner:
     def _caught_up(self, node: NodeId, store: StoreId) -> bool:
         return self._replication.match(node, store) >= self._state.commit
 
-    def _hears_us(self, now: Instant, peer: Peer) -> bool:
+    def _receives_our_heartbeats(self, now: Instant, peer: Peer) -> bool:
         sent = self._beats.sent_at(peer.echo)
         return sent is not None and now - sent < self._timing.sticky
 
     def _joiners(self, now: Instant, database: Database, down: dict[NodeId, NodeDown]) -> list[Command]:
         commands: list[Command] = []
         me = database.members.get(self._me)
-        # A life that was removed does not come back.
+        # An incarnation that was removed never rejoins.
         if me is not None and not me.outside and me.incarnation < self._incarnation:
             commands.append(NodeUp(self._me, self._incarnation, self._state.store))
         for peer in self._beats.peers.values():
@@ -237,16 +239,16 @@ class Planner:
             if peer.incarnation > member.incarnation and self._resiliency.refuses(member, peer.incarnation):
                 continue
             if epoch_of(peer.beat.term) != epoch_of(self._state.term):
-                continue  # this life of the peer is on another side; if it has our log, an earlier life got that
+                continue  # this incarnation is in another epoch; any match with our log is from an earlier one
             if (
                 peer.incarnation > member.incarnation
-                and self._hears_us(now, peer)
+                and self._receives_our_heartbeats(now, peer)
                 and self._caught_up(peer.id, peer.store)
             ):
                 commands.append(NodeUp(peer.id, peer.incarnation, peer.store))
         return commands
 
-    # votes
+    # Votes
 
     def _votes(self, now: Instant, database: Database) -> list[Command]:
         if len(self._state.log.quorums) > 1:
@@ -258,13 +260,13 @@ class Planner:
             if ended is not None:
                 return [ended]
             if not self._node_status.leaving:
-                return []  # whatever joins or leaves: the one vote there is stays where it was forced
+                return []  # under forced quorum, the only vote stays with the forced node
         mine = database.members.get(self._me)
         hands_over = mine is not None and not mine.has_vote
         witness = self.witness if database.has_witness else None
         steady = self._counts_on_witness
         if witness is not None and steady.update(now, witness.usable(now), witness.pending):
-            return [Noop()]  # shows early whether we can commit without the witness, and save at all
+            return [Noop()]  # test early whether we can still persist and commit without the witness
         entitled = tuple(Voter(m.id, m.store) for m in members if self._is_kept(m) or self._is_active(database, m))
         ready = tuple(voter for voter in entitled if self._is_ready(now, voter))
         if self._state.log.configuration.witness and witness is not None and witness.usable(now):
@@ -300,23 +302,23 @@ class Planner:
         return [Configure(step.configuration, step.reason, provisional=True)]
 
     def _conclude(self, now: Instant) -> list[Command]:
-        """End a change of votes: once a majority of the new ones has it, they alone count.
+        """Finalize a provisional vote change once a quorum of the new configuration has stored it.
 
-        Where so many do not answer any more, the change is turned back, which ends in the same way.
+        If no such quorum responds, propose the old configuration, which is then finalized in the same way.
         """
         new, old = self._state.log.quorums
         if self._replication.held_by_quorum(new) >= self._state.log.configured_at:
             command = self._state.log.entry(self._state.log.configured_at).command
-            assert isinstance(command, Configure), "a provisional change of votes is in the log, not in a snapshot"
+            assert isinstance(command, Configure), "a provisional vote change is never compacted into a snapshot"
             return [Configure(new, command.reason)]
         if self._quorum.would_keep_quorum(now, new) or not self._quorum.would_keep_quorum(now, old):
             return []
-        return [Configure(old, "too few of the new votes answer; those before them count", provisional=True)]
+        return [Configure(old, "too few of the new voters respond; reverting to the previous votes", provisional=True)]
 
     def _lower_priority(self, entitled: tuple[Voter, ...]) -> NodeId:
-        """The node that goes without a vote in a tie: the one that was named, else one outside the preferred site.
+        """Return the node that loses its vote in a tie: the configured one, else one outside the preferred site.
 
-        Windows Server 2012 knows neither: the lower id of the last two.
+        Windows Server 2012 has neither setting, and picks the lower id of the last two nodes.
         """
         named = NodeId(self._settings.now.lower_quorum_priority_node_id)
         site = self._definition.preferred_site
@@ -340,17 +342,17 @@ class Planner:
         if not configured.is_quorum(joined, witness=witness):
             return None
         present = configured.count(joined, witness=witness)
-        return EndForced(f"{present} of {configured.votes} configured votes are present; they count again")
+        return EndForced(f"{present} of {configured.votes} configured votes are present; normal quorum resumes")
 
     def _confirmed(self, now: Instant, configuration: Configuration) -> bool:
-        """Whether a quorum of new votes has answered since they were first thought of; asks them, if not.
+        """Return True if a quorum of `configuration` has replied since it was first considered. Ping the other voters.
 
-        A change takes effect when it is appended. Were its quorum to rest on a node that has just died unnoticed, the
-        change could not be committed, and no other one begun.
+        A change takes effect when it is appended. If its quorum depended on a node whose failure is still undetected,
+        the change could not be committed, and no other change could start.
         """
-        if self._asked is None or self._asked[0] != configuration:
-            self._asked = (configuration, now)
-        since = self._asked[1]
+        if self._confirming is None or self._confirming[0] != configuration:
+            self._confirming = (configuration, now)
+        since = self._confirming[1]
         answered = {v for v in configuration.voters if self._replication.replied_since(v.node, v.store, since)}
         for voter in configuration.voters:
             if voter not in answered and self._node_status.is_present(voter):
@@ -358,7 +360,7 @@ class Planner:
         return configuration.is_quorum(lambda voter: voter in answered, witness=self._witness_is_usable(now))
 
     def _is_ready(self, now: Instant, voter: Voter) -> bool:
-        """Its log has caught up, and it was heard a moment ago: a vote given to a dead node may be the one missing."""
+        """Return True if a voter has caught up and was heard just now. A vote for a dead node could cost quorum."""
         if voter.node == self._me:
             return True
         peer = self._beats.peers.get(voter.node)

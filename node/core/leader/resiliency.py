@@ -1,9 +1,9 @@
-"""Compute resiliency as the leader sees it: which lost node is waited for, and which one is quarantined.
+"""VM compute resiliency on the leader: which lost nodes are isolated, and which are quarantined.
 
-Reads the applied database and who is there, and returns commands that `planner` proposes. Every node notes, by its own
-clock, when the database first showed it that a node is isolated, quarantined or lost. So a new leader goes on from what
-it saw itself: a wait is longer than the property says by replication at most, or, where the new leader's service has
-started since, by what had passed before that.
+This module reads the applied database and node status, and returns commands for `planner` to propose. Every node
+records, on its own clock, when its database first showed a node as isolated, quarantined or lost, so a new leader
+continues from its own observations. A period can thus exceed its setting by the replication delay or, if the new
+leader's service restarted during the period, by the time that had elapsed before the restart.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ from node.core.membership.heartbeats import Heartbeats
 from node.core.membership.node_status import NodeStatus
 
 ALWAYS = 2
-"""ResiliencyLevel AlwaysIsolate; below it only a node that another one still hears is waited for."""
+"""ResiliencyLevel AlwaysIsolate. At lower levels, a node is isolated only if another node can still reach it."""
 
 QUARANTINED_SHARE = 4
-"""One node in so many may be quarantined at once, and in small clusters one: the cluster must not shut itself out."""
+"""At most one in four nodes (but at least one) may be quarantined at a time, so that the cluster keeps running."""
 
 
 class Resiliency:
-    """What is known of nodes that left suddenly. Volatile, but for what the database counts."""
+    """Tracks nodes that left unexpectedly. Only the counts in the database are persistent."""
 
     __slots__ = (
         "_back",
@@ -63,15 +63,15 @@ class Resiliency:
         self._node_status = node_status
         self._beats = beats
         self._out = out
-        self._back: dict[NodeId, Instant] = {}  # quarantined nodes that were heard again, and since when
+        self._back: dict[NodeId, Instant] = {}  # when each quarantined node became reachable again
         self._isolated: dict[NodeId, Instant] = {}
         self._quarantined: dict[NodeId, Instant] = {}
         self._losses: dict[NodeId, list[Instant]] = {}
         self._refused: dict[NodeId, Incarnation] = {}
-        self._waited_for: dict[NodeId, NodeDown] = {}  # members waited for, with the command that will remove each
+        self._waited_for: dict[NodeId, NodeDown] = {}  # isolated members, each with the command that will remove it
 
     def observe(self, now: Instant, database: Database) -> None:
-        """The database changed: note since when nodes are isolated or quarantined, and when they were lost."""
+        """Record when nodes became isolated, quarantined or lost. Call this whenever the database changes."""
         nothing_noted = not (self._back or self._isolated or self._quarantined or self._losses)
         for member in database.members.values():
             if nothing_noted and not (member.isolated or member.quarantined or member.losses):
@@ -84,17 +84,20 @@ class Resiliency:
                 elif member.id not in noted:
                     noted[member.id] = now
                     if member.id == self._me and noted is self._quarantined:
-                        reason = "it left suddenly too often; it may join when its quarantine ends or is cleared"
+                        reason = (
+                            "this node left unexpectedly too often; it can rejoin when its quarantine ends or "
+                            "is cleared"
+                        )
                         self._out.fact(FactKind.QUARANTINED_HERE, reason, losses=member.losses)
             known = self._losses.get(member.id, [])
             if len(known) != member.losses:
                 older = known[len(known) - member.losses :] if member.losses < len(known) else known
                 self._losses[member.id] = [*older, *(now for _ in range(member.losses - len(older)))]
 
-    # as leader
+    # Leader only
 
     def settle(self, now: Instant, database: Database, down: dict[NodeId, NodeDown]) -> list[Command]:
-        """What to propose for nodes that left suddenly or are back; those still waited for are taken out of `down`."""
+        """Return the commands for nodes that were lost or have returned. Remove isolated nodes from `down`."""
         self.observe(now, database)
         commands: list[Command] = []
         self._waited_for = {}
@@ -102,12 +105,12 @@ class Resiliency:
             if member.id in down:
                 commands.extend(self._lost(now, database, member, down))
             elif member.id == self._me and member.quarantined:
-                commands.append(ReleaseNode(member.id, "the others elected it: it leads"))
+                commands.append(ReleaseNode(member.id, "the node was elected leader"))
             elif member.quarantined and self._node_status.is_alive(member) and self._drains(now, database, member):
                 if member.isolated:
                     commands.append(NodeReturned(member.id, member.incarnation))
             elif member.up and member.quarantined and self._node_status.is_alive(member):
-                reason = f"node {member.id} is back and quarantined"
+                reason = f"{member.name} has returned but is quarantined"
                 down[member.id] = NodeDown(member.id, member.incarnation, reason, waited=member.isolated)
             elif member.isolated and self._node_status.is_alive(member):
                 commands.append(NodeReturned(member.id, member.incarnation))
@@ -115,7 +118,7 @@ class Resiliency:
         return commands
 
     def _drains(self, now: Instant, database: Database, member: Member) -> bool:
-        """Whether VMs of a quarantined node that is back have yet to be migrated away, before it has to go."""
+        """Return True if a quarantined node that has returned still has VMs to migrate before it is removed."""
         others = self._node_status.eligible_nodes(database, {member.id})
         left = [group for group in database.owned_by(member.id) if group.runs]
         if not any(group.definition.may_run_on(node) for group in left for node in others):
@@ -135,15 +138,15 @@ class Resiliency:
         return [] if member.isolated else [NodeIsolated(member.id, member.incarnation, command.reason)]
 
     def _may_wait(self, now: Instant, database: Database, member: Member) -> bool:
-        """Whether a lost member is waited for: it lives on as far as anybody knows, and a VM of it has time left."""
+        """Return True if a lost member may still be running and one of its VMs is within its resiliency period."""
         if member.outside or self._node_status.alive(member.id) is not None or self._node_status.is_leaving(member.id):
             return False
         if not any(group.runs and self._left_us(now, group) > 0 for group in database.owned_by(member.id)):
             return False
-        return member.isolated or self._settings.now.resiliency_level >= ALWAYS or self._others_hear(member)
+        return member.isolated or self._settings.now.resiliency_level >= ALWAYS or self._reachable_by_peer(member)
 
-    def _others_hear(self, member: Member) -> bool:
-        """Whether a node that we hear still hears the lost one: then that one is cut off from us, and not dead."""
+    def _reachable_by_peer(self, member: Member) -> bool:
+        """Return True if a reachable peer still receives the member's heartbeats, which means that it is alive."""
         return any(
             heard.node == member.id and heard.incarnation == member.incarnation
             for peer in self._beats.peers.values()
@@ -152,20 +155,20 @@ class Resiliency:
         )
 
     def _left_us(self, now: Instant, group: Group) -> int:
-        """For how long the owner of a group is still waited for; the whole time when waiting has not begun."""
+        """Return the rest of a group's resiliency period, or all of it if the owner is not yet isolated."""
         since = self._isolated.get(group.owner, now)
         return resiliency_us(self._settings.now, group.definition.resiliency_period_ms) - (now - since)
 
     @property
     def waited_for(self) -> dict[NodeId, NodeDown]:
-        """Members of whom nothing is heard and that stay members all the same, with what they will be removed for."""
+        """The unreachable nodes that remain members, each with the command that will remove it."""
         return self._waited_for
 
     def unmonitored(self, now: Instant, group: Group) -> bool:
-        """Whether a group is left where it is, because its owner is waited for."""
+        """Return True if a group stays with its isolated owner."""
         return group.runs and group.owner in self._waited_for and self._left_us(now, group) > 0
 
-    # quarantine
+    # Quarantine
 
     def _quarantine(self, now: Instant, database: Database) -> list[Command]:
         if not any(member.losses for member in database.members.values()):
@@ -179,7 +182,7 @@ class Resiliency:
                 continue
             if member.quarantined:
                 if now - self._quarantined.get(member.id, now) >= self._timing.quarantine:
-                    commands.append(ReleaseNode(member.id, "its quarantine is over"))
+                    commands.append(ReleaseNode(member.id, "the quarantine period has ended"))
                 continue
             recent = [at for at in self._losses.get(member.id, []) if now - at < self._timing.quarantine_window]
             if len(recent) < member.losses:
@@ -191,19 +194,22 @@ class Resiliency:
                 and len(members) > 1
             ):
                 inside += 1
-                reason = f"it left suddenly {member.losses} times within {self._settings.now.quarantine_window_ms} ms"
+                reason = (
+                    f"the node left unexpectedly {member.losses} times within "
+                    f"{self._settings.now.quarantine_window_ms} ms"
+                )
                 commands.append(QuarantineNode(member.id, member.losses, reason))
         return commands
 
     def refuses(self, member: Member, incarnation: Incarnation) -> bool:
-        """Whether a node that would join is not taken in; recorded once for each of its lives."""
+        """Return True if a joining node is quarantined. The refusal is recorded once per incarnation."""
         if member.quarantined and self._refused.get(member.id) != incarnation:
             self._refused[member.id] = incarnation
             left_us = self._timing.quarantine - (self._out.now - self._quarantined.get(member.id, self._out.now))
-            reason = f"it is quarantined for another {max(0, left_us) // 1000} ms"
+            reason = f"{member.name} is quarantined for another {max(0, left_us) // 1000} ms"
             self._out.fact(FactKind.JOIN_REFUSED, reason, peer=member.id, incarnation=incarnation)
         return member.quarantined
 
     def votes(self, member: Member) -> bool:
-        """Whether a member may have a vote: not while it is waited for, or kept out."""
+        """Return True if a member may have a vote. Isolated and quarantined nodes, except the leader, may not."""
         return member.id == self._me or not (member.isolated or member.quarantined)

@@ -1,11 +1,7 @@
-"""The leader's decisions about live moves: it hands the VM over, or ends the move; nobody else decides.
+"""The leader's part in a live migration: hand the VM over to the target, or cancel the move.
 
-Pure functions that read the database and who is able, and return a command. Every command names the move, so that only
-the first of them to be committed has an effect.
-
-`admitted` says which live moves may go on now, and which wait for their turn. It depends on the database alone, so that
-every node answers alike without asking. The order is that in which the moves were begun: an older one is never held up
-by a newer one.
+These are pure functions of the database and the available nodes. Each command names the move, so only the first one to
+be committed takes effect.
 """
 
 from __future__ import annotations
@@ -22,7 +18,11 @@ from node.core.interface.messages import MoveReport
 
 
 def admitted(groups: Mapping[str, Group], properties: Properties) -> frozenset[str]:
-    """Names of the groups whose live move may go on. `groups`: all of the database."""
+    """Return the names of the groups whose live migration may proceed. `groups` must be all groups in the database.
+
+    The result depends only on the database, so all nodes agree on it without communicating. Migrations are admitted in
+    the order in which they began, so a newer one never delays an older one.
+    """
     at_host: Counter[NodeId] = Counter()
     pairs: Counter[frozenset[NodeId]] = Counter()
     chosen: list[str] = []
@@ -31,7 +31,7 @@ def admitted(groups: Mapping[str, Group], properties: Properties) -> frozenset[s
         if properties.maximum_parallel_migrations and len(chosen) >= properties.maximum_parallel_migrations:
             break
         if properties.profile == "ws2008r2":
-            allowed = pairs[pair] < 1  # that version: one between two nodes, in either direction
+            allowed = pairs[pair] < 1  # 2008 R2 allows one per pair of nodes, in either direction
         else:
             allowed = all(at_host[node] < properties.maximum_virtual_machine_migrations for node in pair)
         if allowed:
@@ -48,41 +48,44 @@ def _by_age(groups: Iterable[Group]) -> list[Group]:
 def decide(
     database: Database, able: Iterable[NodeId], sender: NodeId, incarnation: Incarnation, report: MoveReport
 ) -> AssignGroup | CancelMove | None:
-    """What to propose after a source's report; None when it is not the owner's or no longer news.
+    """Return the command for a source's report, or None if the report is stale or not from the owner.
 
-    `able`: the nodes that may take a group now.
+    `able` lists the nodes that can take a group now.
     """
     group = database.groups.get(report.group)
     if group is None or group.owner != sender or not database.is_member(sender, incarnation):
         return None
-    if not _under_way(group, report):
+    if not _in_progress(group, report):
         return None
     if not report.handed:
         return _end(group, report.reason)
     nodes = tuple(sorted(able))
+    name = database.members[group.moving_to].name
     if report.target != group.moving_to or report.target not in nodes:
-        return _end(group, f"node {report.target} is not able to take it any more")
+        return _end(group, f"{name} can no longer take the VM")
     if not database.is_member(report.target, report.holder):
-        return _end(group, f"node {report.target} has restarted since it got the memory")
-    rule = f"live migration: node {report.target} has the memory of the paused VM"
+        return _end(group, f"{name} restarted after receiving the VM's memory")
+    rule = f"live migration: {name} has the memory of the paused VM"
     return AssignGroup(
         group.name, group.generation, report.target, group.cause, nodes, rule, group.restarts, group.failovers,
         group.moves, report.holder,
     )  # fmt: skip
 
 
-def _under_way(group: Group, report: MoveReport) -> bool:
+def _in_progress(group: Group, report: MoveReport) -> bool:
     return group.migrates and (group.generation, group.moves) == (report.generation, report.move)
 
 
 def lost(group: Group) -> CancelMove:
-    """End a live move whose target cannot take the VM any more."""
-    return _end(group, f"node {group.moving_to} is not able to take it any more")
+    """Return the command that fails a live migration whose target can no longer take the VM."""
+    return _end(group, "the target node can no longer take the VM")
 
 
 def cancelled(group: Group) -> CancelMove:
-    """End a live move because an operator wants that."""
-    return CancelMove(group.name, group.generation, group.moves, MigrationState.CANCELED, "an operator cancelled it")
+    """Return the command that cancels a live migration at an operator's request."""
+    return CancelMove(
+        group.name, group.generation, group.moves, MigrationState.CANCELED, "an operator cancelled the migration"
+    )
 
 
 def _end(group: Group, reason: str) -> CancelMove:

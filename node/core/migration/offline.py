@@ -1,7 +1,6 @@
-"""How a VM is taken offline: what its owner does for a planned move, or for its OfflineAction.
+"""How a VM is taken offline for a planned move or according to its OfflineAction.
 
-Pure functions. A run ends in the way that the database and the policy of its group say, and how long saving takes
-follows from its memory alone. `within_means` makes quick migrations of live ones where the cluster has none.
+These are pure functions of the database and the group's policy. The time to save a VM depends only on its memory size.
 """
 
 from __future__ import annotations
@@ -19,14 +18,17 @@ from node.core.database.records import Group
 from node.core.interface.commands import BeginMove, Command, MoveTogether
 
 SAVED_MB_PER_S: Final = 100
-"""How fast memory is written to a LUN and read from it: a disk array on a network of 1 Gbit/s."""
+"""The rate at which memory is saved to or restored from a LUN, assuming a 1 Gbit/s storage network."""
 
 
 @value
 class Ending:
-    """How to end a VM. `polite`: not turned off. `forced`: what waits in it is not done. `saving_us`: 0: not saved."""
+    """How to stop a VM.
 
-    polite: bool
+    `graceful` is False for a power-off. `forced` drops queued requests. A nonzero `saving_us` saves the VM's state.
+    """
+
+    graceful: bool
     forced: bool = False
     saving_us: int = 0
 
@@ -35,14 +37,14 @@ POWER_OFF: Final = Ending(False)
 
 
 def saving_us(definition: GroupDefinition, time_scale: float) -> int:
-    """How long its memory takes to be saved, or to be read again, scaled; never 0."""
+    """Return the scaled time to save or restore a VM's memory, at least 1 microsecond."""
     return max(1, int(definition.memory_mb * time_scale * US_PER_S / SAVED_MB_PER_S))
 
 
 def leaving_by(policy: Policy, properties: Properties, *, drained: bool = True) -> MoveKind:
-    """How a VM leaves a node that is drained or stopped: as its policy says, or by MoveTypeThreshold.
+    """Return how a VM moves off a node that is drained or stopped: by its policy, else by MoveTypeThreshold.
 
-    Without DrainOnShutdown it is saved where its node is stopped, and not `drained` by an operator.
+    `drained` is False when the node is being stopped. In that case the VM is saved unless DrainOnShutdown is set.
     """
     if not drained and not properties.drain_on_shutdown:
         return MoveKind.QUICK
@@ -51,11 +53,11 @@ def leaving_by(policy: Policy, properties: Properties, *, drained: bool = True) 
     return MoveKind.LIVE if policy.priority >= properties.move_type_threshold else MoveKind.QUICK
 
 
-def within_means(commands: Sequence[Command], properties: Properties) -> tuple[Command, ...]:
-    """The commands to propose, with quick migrations in the place of live ones where this cluster has none, and why."""
+def downgrade_live_moves(commands: Sequence[Command], properties: Properties) -> tuple[Command, ...]:
+    """Return `commands` with live migrations replaced by quick ones if the cluster does not support live migration."""
     if properties.migrates_live:
         return tuple(commands)
-    why = f"quick, for {properties.profile} migrates nobody live in a workgroup"
+    why = f"using quick migration because {properties.profile} does not support live migration in a workgroup"
 
     def quick(move: BeginMove) -> BeginMove:
         return replace(move, kind=MoveKind.QUICK, cause=f"{move.cause}; {why}") if move.kind is MoveKind.LIVE else move
@@ -70,14 +72,12 @@ def within_means(commands: Sequence[Command], properties: Properties) -> tuple[C
 
 
 def ending_of(group: Group | None, time_scale: float, *, moves: bool = True) -> Ending:
-    """How to end the VM of a group that its owner is to take offline. `moves`: the planned move in the database counts,
-    if there is one; otherwise the OfflineAction does.
-    """
+    """Return how to stop a group's VM: by its planned move (unless `moves` is False), else by OfflineAction."""
     if group is None:
         return Ending(True)
     action = group.definition.policy.offline_action
     if moves and group.moving_to != NO_NODE and group.desired:
-        live = group.move_kind is MoveKind.LIVE  # the other kinds have the numbers of an OfflineAction
+        live = group.move_kind is MoveKind.LIVE  # the other kinds share their values with OfflineAction
         action = OfflineAction.SHUTDOWN if live else OfflineAction(group.move_kind)
     match action:
         case OfflineAction.TURN_OFF:

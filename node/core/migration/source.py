@@ -1,8 +1,8 @@
-"""The source's side of live migration: copies the memory while the VM runs, pauses the VM, hands it over, and lets go.
+"""The source of a live migration: copy the memory while the VM runs, pause it, and hand it over.
 
-The committed database alone says who owns a VM. Until its first report that the VM may be handed over, the source may
-go on with the paused VM at any time. From then on it goes on only when the database says that this very move is over.
-Anything else (a timer, a lost peer, a new leader) may be wrong: the new owner's assignment may be committed already.
+Until the source reports that the VM can be handed over, it may resume the VM at any time. After that, it resumes only
+when the database shows that this particular move has ended. A timeout, a lost peer or a new leader proves nothing,
+because the assignment to the target may already be committed.
 """
 
 from __future__ import annotations
@@ -34,28 +34,28 @@ from .handover import admitted
 TIMER = "migration"
 MIB = 1 << 20
 SMALL = MIB
-"""When no more memory than this is left to copy, the VM is paused for it: some milliseconds on any network."""
+"""The VM is paused once at most this many bytes remain. Copying them takes milliseconds on any network."""
 COMPRESSED = 2
-"""By which factor compression makes memory smaller; what that costs in processors is not counted."""
+"""The compression ratio of memory. The CPU cost is not modeled."""
 MAX_ROUNDS = 10
-"""A VM that changes its memory faster than the network copies it is paused all the same, as in the product."""
-PATIENCE_DELAYS = 10  # for an answer of the target, and for the write under way; in units of SameSubnetDelay
-REDIRECT_DELAYS = 30  # how long requests are held for the new owner
+"""After this many rounds, a VM that changes memory faster than it can be copied is paused anyway, as in Hyper-V."""
+TIMEOUT_DELAYS = 10  # timeout for the target's reply and for the outstanding write, in SameSubnetDelays
+REDIRECT_DELAYS = 30  # how long requests are held for redirection to the new owner
 
 
-class Step(Enum):
-    """Where a live migration is. The value is the sentence shown to people."""
+class MigrationStage(Enum):
+    """The stage of a live migration. The value is shown to users."""
 
-    OFFERING = "the target is asked whether it can take the VM"
-    COPYING = "memory is copied while the VM runs"
-    PAUSING = "the VM finishes the write under way"
-    FINISHING = "the rest of the memory is copied while the VM is paused"
-    GIVING = "the target is told that the memory is complete"
-    HANDED = "the leader is told that the VM may be handed over"
+    OFFERING = "asking the target to accept the VM"
+    COPYING = "copying memory while the VM runs"
+    PAUSING = "waiting for the VM's outstanding write"
+    FINISHING = "copying the remaining memory while the VM is paused"
+    GIVING = "waiting for the target to confirm that it has all the memory"
+    HANDED = "waiting for the leader to assign the VM to the target"
 
 
 class Outgoing:
-    """One VM on its way to another node."""
+    """One outgoing live migration."""
 
     __slots__ = (
         "dirty_per_s", "generation", "group", "holder", "image", "memory_mb", "move", "rounds", "since", "size", "step",
@@ -69,25 +69,25 @@ class Outgoing:
         self.target = group.moving_to
         self.memory_mb = min(group.definition.active_mb, group.definition.memory_mb)
         self.dirty_per_s = group.definition.dirty_mb_per_s * MIB
-        self.step = Step.OFFERING
+        self.step = MigrationStage.OFFERING
         self.since = now
-        self.size = self.memory_mb * MIB  # bytes of the round under way
+        self.size = self.memory_mb * MIB  # bytes in the current round
         self.rounds = 0
         self.token = 0
         self.image: GuestImage | None = None
         self.holder = Incarnation(0)
 
     def paused(self) -> bool:
-        """Whether the VM was asked to pause."""
-        return self.step not in (Step.OFFERING, Step.COPYING)
+        """Return True if the VM has been asked to pause."""
+        return self.step not in (MigrationStage.OFFERING, MigrationStage.COPYING)
 
     def handed(self) -> bool:
-        """Whether the leader was told that the VM may be handed over."""
-        return self.step is Step.HANDED
+        """Return True if the handover has been reported to the leader."""
+        return self.step is MigrationStage.HANDED
 
 
 class Migrations:
-    """All live migrations away from this node, and the requests of VMs that have left it."""
+    """This node's outgoing live migrations, and the redirection of clients after a VM has moved."""
 
     __slots__ = ("_database", "_left", "_out", "_settings", "_timing", "_tokens", "fresh", "moves", "reports")
 
@@ -103,20 +103,20 @@ class Migrations:
         self._timing = timing
         self._out = out
         self._tokens = 0
-        self._left: dict[str, tuple[Generation, NodeId, Instant]] = {}  # VMs whose new owner is asked for
+        self._left: dict[str, tuple[Generation, NodeId, Instant]] = {}  # migrated VMs whose new address is awaited
         self.moves: dict[str, Outgoing] = {}
         self.fresh: list[GroupReport | MoveReport] = []
-        """Reports of this node made since they were last sent."""
+        """This node's reports that have not been sent yet."""
         self.reports: dict[str, MoveReport] = {}
-        """What the leader has not taken in yet."""
+        """The reports that the database does not reflect yet."""
 
-    # what the database says
+    # Changes in the database
 
     def leave(self, now: Instant, group: Group) -> None:
-        """The database wants this running VM elsewhere."""
+        """Start the live migration that the database shows for a running VM, once it is admitted."""
         move = self.moves.get(group.name)
         if move is not None and (move.generation, move.move) != (group.generation, group.moves):
-            self._stay(move, "another move was begun")
+            self._abort(move, "another move has started")
             move = None
         report = self.reports.get(group.name)
         if move is not None or (report is not None and report.move == group.moves):
@@ -124,20 +124,20 @@ class Migrations:
         if group.name not in admitted(self._database().groups, self._settings.now):
             return
         move = self.moves[group.name] = Outgoing(now, group)
-        reason = f"to node {move.target}, with {move.memory_mb} MiB of memory in use"
+        reason = f"to {self._out.name(move.target)}, with {move.memory_mb} MiB of memory in use"
         self._fact(FactKind.MIGRATION_STARTED, reason, move, target=move.target)
         self._offer(move)
         self._arm(now)
 
     def stay(self, name: str) -> None:
-        """The database wants this VM here: no live move of it is under way any more."""
+        """Abort a VM's migration, if any, because the database no longer shows it."""
         self.reports.pop(name, None)
         move = self.moves.pop(name, None)
         if move is not None:
-            self._stay(move, "the move was given up")
+            self._abort(move, "the move was abandoned")
 
     def gone(self, name: str) -> Outgoing | None:
-        """The run has ended, or is about to end; returns its migration, if there was one."""
+        """Remove and return the migration, if any, of a run that is ending."""
         self.reports.pop(name, None)
         move = self.moves.pop(name, None)
         if move is not None and move.token:
@@ -145,41 +145,43 @@ class Migrations:
         return move
 
     def handed_over(self, now: Instant, move: Outgoing) -> None:
-        """The VM is the target's: whoever still waits for it here is sent there once it is served."""
+        """Start asking the target for the VM's new address, so that waiting clients can be redirected."""
         until = Instant(now + REDIRECT_DELAYS * self._timing.delay)
         self._left[move.group] = (Generation(move.generation + 1), move.target, until)
         self._arm(now)
 
-    # step by step
+    # Migration steps
 
     def taken(self, now: Instant, sender: NodeId, incarnation: Incarnation, message: VmTaken) -> None:
-        """The target has answered."""
+        """Handle the target's reply to an offer or to the final memory."""
         move = self.moves.get(message.group)
         if move is None or sender != move.target or (message.generation, message.move) != (move.generation, move.move):
             return
         if not message.ok:
-            if move.step is not Step.HANDED:
-                self._fail(move, f"node {sender} does not take it: {message.reason}")
-        elif move.step is Step.OFFERING and not message.holds:
-            self._go(now, move, Step.COPYING)
+            if move.step is not MigrationStage.HANDED:
+                self._fail(move, f"{self._out.name(sender)} rejected the VM: {message.reason}")
+        elif move.step is MigrationStage.OFFERING and not message.holds:
+            self._enter(now, move, MigrationStage.COPYING)
             self._copy(move, move.size)
-        elif move.step is Step.GIVING and message.holds:
-            self._go(now, move, Step.HANDED)
+        elif move.step is MigrationStage.GIVING and message.holds:
+            self._enter(now, move, MigrationStage.HANDED)
             move.holder = incarnation
-            self._fact(FactKind.MIGRATION_HANDED, f"node {sender} has all its memory", move, target=sender)
-            self._report(move, True, f"node {sender} has all its memory")
+            self._fact(
+                FactKind.MIGRATION_HANDED, f"{self._out.name(sender)} has received all the memory", move, target=sender
+            )
+            self._report(move, True, f"{self._out.name(sender)} has received all the memory")
 
     def memory_sent(self, now: Instant, event: MemorySent) -> None:
-        """A round is over."""
+        """Handle the end of a copy round."""
         move = next((move for move in self.moves.values() if move.token == event.token), None)
-        if move is None or move.step not in (Step.COPYING, Step.FINISHING):
+        if move is None or move.step not in (MigrationStage.COPYING, MigrationStage.FINISHING):
             return
         move.token = 0
         if not event.ok:
-            self._fail(move, f"its memory did not reach node {move.target}: {event.reason}")
-        elif move.step is Step.FINISHING:
-            self._go(now, move, Step.GIVING)
-            self._give(move)
+            self._fail(move, f"copying memory to {self._out.name(move.target)} failed: {event.reason}")
+        elif move.step is MigrationStage.FINISHING:
+            self._enter(now, move, MigrationStage.GIVING)
+            self._send_final(move)
         else:
             move.rounds += 1
             memory = move.memory_mb * MIB
@@ -188,44 +190,44 @@ class Migrations:
                 move.since = now
                 self._copy(move, move.size)
             else:
-                self._go(now, move, Step.PAUSING)
+                self._enter(now, move, MigrationStage.PAUSING)
                 self._out.add(PauseVm(move.group, move.generation, move.move))
 
     def vm_paused(self, now: Instant, event: VmPaused) -> None:
-        """The VM writes nothing more."""
+        """Copy the remaining memory now that the VM has stopped writing."""
         move = self.moves.get(event.group)
         if (
             move is None
-            or move.step is not Step.PAUSING
+            or move.step is not MigrationStage.PAUSING
             or (event.generation, event.move) != (move.generation, move.move)
         ):
             return
         move.image = event.image
-        self._go(now, move, Step.FINISHING)
-        reason = f"after {move.rounds} rounds, {move.size // 1024} KiB are left to copy"
+        self._enter(now, move, MigrationStage.FINISHING)
+        reason = f"{move.size // 1024} KiB remain to be copied after {move.rounds} rounds"
         self._fact(FactKind.MIGRATION_PAUSED, reason, move)
         self._copy(move, max(1, move.size))
 
     def served(self, sender: NodeId, message: VmServed) -> None:
-        """The new owner says where the VM is served."""
+        """Redirect waiting clients to the address that the new owner reports."""
         left = self._left.get(message.group)
         if left is not None and left[:2] == (message.generation, sender):
             del self._left[message.group]
             self._out.add(RedirectVm(message.group, Generation(message.generation - 1), message.address))
 
     def timer(self, now: Instant) -> None:
-        """Ask again what had no answer; give up what lasts too long, unless it is no longer ours to give up."""
+        """Resend unanswered messages, and fail timed-out migrations that have not been handed over."""
         for move in tuple(self.moves.values()):
-            late = now - move.since >= PATIENCE_DELAYS * self._timing.delay
+            late = now - move.since >= TIMEOUT_DELAYS * self._timing.delay
             match move.step:
-                case Step.OFFERING | Step.GIVING if late:
-                    self._fail(move, f"node {move.target} does not answer")
-                case Step.PAUSING if late:
-                    self._fail(move, "the write under way does not end")
-                case Step.OFFERING:
+                case MigrationStage.OFFERING | MigrationStage.GIVING if late:
+                    self._fail(move, f"{self._out.name(move.target)} did not respond")
+                case MigrationStage.PAUSING if late:
+                    self._fail(move, "the VM's outstanding write did not finish in time")
+                case MigrationStage.OFFERING:
                     self._offer(move)
-                case Step.GIVING:
-                    self._give(move)
+                case MigrationStage.GIVING:
+                    self._send_final(move)
                 case _:
                     pass
         for name, (generation, target, until) in tuple(self._left.items()):
@@ -239,15 +241,15 @@ class Migrations:
         if self.moves or self._left:
             self._out.timer(TIMER, now + self._timing.delay)
 
-    def _go(self, now: Instant, move: Outgoing, step: Step) -> None:
+    def _enter(self, now: Instant, move: Outgoing, step: MigrationStage) -> None:
         move.step = step
         move.since = now
 
     def _offer(self, move: Outgoing) -> None:
         self._out.send(move.target, OfferVm(move.group, move.generation, move.move, move.memory_mb))
 
-    def _give(self, move: Outgoing) -> None:
-        assert move.image is not None, "it was paused"
+    def _send_final(self, move: Outgoing) -> None:
+        assert move.image is not None, "set when the VM paused"
         self._out.send(move.target, LastOfVm(move.group, move.generation, move.move, move.image))
 
     def _copy(self, move: Outgoing, size: int) -> None:
@@ -258,13 +260,13 @@ class Migrations:
         self._out.add(SendMemory(move.token, move.target, move.group, size))
 
     def _fail(self, move: Outgoing, reason: str) -> None:
-        """Nothing was handed over: the VM goes on here, and the leader is told."""
-        assert move.step is not Step.HANDED, "that is for the database to decide"
+        """Abort a migration before the handover: resume the VM and report the failure to the leader."""
+        assert move.step is not MigrationStage.HANDED, "only the database ends a move after the handover"
         del self.moves[move.group]
-        self._stay(move, reason)
+        self._abort(move, reason)
         self._report(move, False, reason)
 
-    def _stay(self, move: Outgoing, reason: str) -> None:
+    def _abort(self, move: Outgoing, reason: str) -> None:
         if move.token:
             self._out.add(CancelMemory(move.token))
         if move.paused():

@@ -1,8 +1,7 @@
-"""The target's side of live migration: makes room, keeps the memory of a paused VM, and gives it to the run that
-resumes.
+"""The target of a live migration: accept a VM, keep its memory, and pass the memory to the run that resumes it.
 
-Memory alone starts nothing. It is taken up once, by the assignment that names its move and this incarnation of the
-service, and thrown away as soon as the database shows that no such assignment will come.
+Receiving the memory does not start the VM. The memory is used once, by the assignment that names its move and this
+incarnation, and is discarded as soon as the database shows that no such assignment will come.
 """
 
 from __future__ import annotations
@@ -16,11 +15,11 @@ from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths
 
 MAX_INCOMING = 64
-"""VMs whose memory is on its way here; more than any limit on migrations lets through."""
+"""The most incoming migrations, set above any configurable migration limit."""
 
 
 class ExpectedVm:
-    """A VM that is expected: its memory, once that is complete."""
+    """An incoming VM. `image` is set once all its memory has arrived."""
 
     __slots__ = ("generation", "image", "move", "source")
 
@@ -32,7 +31,7 @@ class ExpectedVm:
 
 
 class Incoming:
-    """All VMs that are on their way to this node."""
+    """This node's incoming live migrations."""
 
     __slots__ = ("_database", "_incarnation", "_me", "_out", "_paths", "_served", "held")
 
@@ -48,40 +47,40 @@ class Incoming:
         self.held: dict[str, ExpectedVm] = {}
 
     def offered(self, sender: NodeId, message: OfferVm, *, busy: bool) -> None:
-        """A source asks. `busy`: a run of the group has not ended here yet."""
+        """Accept or reject an offered VM. `busy` means that an earlier run of the group is still active here."""
         held = self.held.get(message.group)
         if held is None or (held.generation, held.move) < (message.generation, message.move):
             problem = self._problem(busy)
             if problem:
-                self._answer(sender, message, False, False, problem)
+                self._reply(sender, message, False, False, problem)
                 return
             self.held[message.group] = ExpectedVm(message.generation, message.move, sender)
         elif (held.generation, held.move) > (message.generation, message.move):
-            return  # of a move that is over
-        self._answer(sender, message, True, False, "there is room for it")
+            return  # a stale offer
+        self._reply(sender, message, True, False, "accepted")
 
     def _problem(self, busy: bool) -> str:
         if not self._paths():
-            return "it does not see the array"
+            return "the target cannot reach the array"
         if len(self.held) >= MAX_INCOMING:
-            return f"{MAX_INCOMING} VMs are on their way here already"
-        return "its last run of the VM has not ended" if busy else ""
+            return f"the target already has {MAX_INCOMING} incoming migrations"
+        return "the VM's previous run on the target has not ended" if busy else ""
 
     def last(self, sender: NodeId, message: LastOfVm) -> None:
-        """The memory is complete."""
+        """Store the VM's final memory and confirm it to the source."""
         held = self.held.get(message.group)
-        asked = (message.generation, message.move, sender)
-        if held is None or (held.generation, held.move, held.source) != asked or not is_sane(message.image):
-            self._answer(sender, message, False, True, "it does not expect this VM (any more)")
+        expected = (message.generation, message.move, sender)
+        if held is None or (held.generation, held.move, held.source) != expected or not is_sane(message.image):
+            self._reply(sender, message, False, True, "the target is not expecting this VM")
             return
         held.image = message.image
-        self._answer(sender, message, True, True, "")
+        self._reply(sender, message, True, True, "")
 
-    def _answer(self, to: NodeId, asked: OfferVm | LastOfVm, ok: bool, holds: bool, reason: str) -> None:
-        self._out.send(to, VmTaken(asked.group, asked.generation, asked.move, ok, holds, reason))
+    def _reply(self, to: NodeId, request: OfferVm | LastOfVm, ok: bool, holds: bool, reason: str) -> None:
+        self._out.send(to, VmTaken(request.group, request.generation, request.move, ok, holds, reason))
 
     def take(self, group: Group) -> tuple[GuestImage, NodeId] | None:
-        """The memory that an assignment to this node goes on with, and whose it was; None: the VM boots."""
+        """Remove and return the memory for a new assignment, with its source node. Return None if the VM must boot."""
         held = self.held.get(group.name)
         if held is None or not group.resumes or group.holder != self._incarnation:
             return None
@@ -90,8 +89,8 @@ class Incoming:
         del self.held[group.name]
         return held.image, held.source
 
-    def look(self) -> None:
-        """The database has changed: forget what will not be resumed here."""
+    def discard_stale(self) -> None:
+        """Discard memory that, according to the database, will never be resumed here."""
         groups = self._database().groups
         for name, held in tuple(self.held.items()):
             group = groups.get(name)
@@ -100,18 +99,18 @@ class Incoming:
 
     def _is_over(self, group: Group, held: ExpectedVm) -> bool:
         if group.generation < held.generation or (group.generation == held.generation and group.moves < held.move):
-            return False  # this node has not heard of the move yet
+            return False  # our database does not show the move yet
         if group.generation == held.generation:
             return not (group.migrates and group.moves == held.move and group.moving_to == self._me)
         return not (group.generation == held.generation + 1 and group.resumes == held.move and group.owner == self._me)
 
     def serves(self, source: NodeId, group: str, generation: Generation, address: str) -> None:
-        """A VM that was handed over is served here: tell its old owner."""
+        """Send a migrated VM's new address to its previous owner."""
         self._served[group] = generation, address
         self._out.send(source, VmServed(group, generation, address))
 
-    def asked(self, sender: NodeId, message: WhereIsVm) -> None:
-        """Its old owner asks again."""
+    def address_requested(self, sender: NodeId, message: WhereIsVm) -> None:
+        """Resend a migrated VM's address at its previous owner's request."""
         served = self._served.get(message.group)
         if served is not None and served[0] == message.generation:
             self._out.send(sender, VmServed(message.group, *served))

@@ -1,1 +1,1 @@
-"""What this node runs because the database says so, and what it does to keep it running. It chooses nothing."""
+"""Run and monitor the groups that the database assigns to this node. The leader makes all placement decisions."""

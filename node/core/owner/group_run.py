@@ -1,7 +1,4 @@
-"""What a node knows of one generation of one group that it brings online, runs, or takes offline.
-
-Only a record; what becomes of it is decided in `groups`.
-"""
+"""The state of a run: one assignment of a group to this node. `groups` drives its transitions."""
 
 from __future__ import annotations
 
@@ -9,22 +6,22 @@ from enum import Enum
 
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId, PathName, ReservationKey
 from node.core.database.database import Group
-from node.core.fencing.disk_online import lost_to
+from node.core.fencing.disk_online import describe_holder
 from node.core.interface.messages import GuestImage
 
 
 class Phase(Enum):
-    """Where a run is."""
+    """The phase of a run."""
 
-    WAITING = "for one of the starts that are allowed at a time, or for a path"
-    ARBITRATING = "its disk is being brought online"
-    BOOTING = "its VM boots"
-    RUNNING = "its VM is online"
-    STOPPING = "its VM is being stopped"
+    WAITING = "waiting for a start slot or a path"
+    ARBITRATING = "bringing the disk online"
+    BOOTING = "the VM is booting"
+    RUNNING = "the VM is online"
+    STOPPING = "the VM is stopping"
 
 
 class Run:
-    """One generation of one group on this node."""
+    """One group on this node under one fencing token."""
 
     __slots__ = (
         "assigned",
@@ -52,7 +49,7 @@ class Run:
 
     def __init__(self, group: Group, me: NodeId, boot_delay_us: int) -> None:
         self.group = group.name
-        self.assigned = group  # as the database had it then
+        self.assigned = group  # the database record at the time of the assignment
         self.generation = group.generation
         self.lun = group.definition.lun
         self.extent = group.definition.extent
@@ -61,39 +58,39 @@ class Run:
         self.format_blank = not group.served
         self.phase = Phase.WAITING
         self.priority = group.definition.policy.priority
-        self.since: Instant | None = None  # when its disk, or then its VM, was asked to come online while a path was up
-        self.paths: set[PathName] = set()  # on which its VM may write
-        self.dropped: set[PathName] = set()  # that went down while its disk was being brought online
-        self.paused = False  # its VM is frozen, for its disk does not answer (Paused-Critical)
-        self.disk_full = False  # its VM refuses every write for lack of space
-        self.planned = False  # it ends because a move or an operator wants it offline
-        self.image: GuestImage | None = None  # it goes on from this memory, of node `source`
+        self.since: Instant | None = None  # when PendingTimeout started; None while it is not running
+        self.paths: set[PathName] = set()  # the paths that the VM may write to
+        self.dropped: set[PathName] = set()  # paths that failed while the disk was coming online
+        self.paused = False  # the VM is Paused-Critical because its disk does not respond
+        self.disk_full = False  # the VM refuses writes for lack of space
+        self.planned = False  # the run is ending for a move or at an operator's request
+        self.image: GuestImage | None = None  # memory to resume from, migrated from node `source`
         self.source = NO_NODE
-        self.restore_us = 0  # reading a saved state takes that long
-        self.saving_us = 0  # its memory is being saved, which takes that long
-        self.unreserved = False  # its disk was found to be reserved for nobody, and so it has to go off
+        self.restore_us = 0  # the time needed to read a saved state
+        self.saving_us = 0  # the time needed for the save in progress, or 0
+        self.unreserved = False  # the disk was found without our reservation or any other, so the run must stop
 
     def lost_to(self, holder: int | None) -> str:
-        """Its disk is not ours any more. Returns who has it; `holder`: the key of the reservation, None without one."""
+        """Note the loss of the disk and return a description. `holder` is the reservation's key, or None."""
         self.unreserved = holder is None
-        return lost_to(holder, self.lun)
+        return describe_holder(holder, self.lun)
 
     def cause(self, off: str) -> str:
-        """The cause of its failure for the leader. `off`: why its VM says that it is off."""
+        """Translate the VM's stop cause `off` into the failure cause to report to the leader."""
         if self.unreserved and off == "terminated":
             return "disk"
         return "reservation" if off == "fenced" else off
 
     def usable(self) -> tuple[PathName, ...]:
-        """The paths on which its key was found."""
+        """Return the paths on which this run's key was verified."""
         return tuple(sorted(self.paths))
 
     @property
     def has_resources(self) -> bool:
-        """Whether it consists of resources, and not of a VM."""
+        """Whether the group is a role with resources rather than a VM."""
         return bool(self.assigned.definition.resources)
 
 
 def joining(run: Run, path: PathName) -> str:
-    """The name of the procedure that brings a path to a run's disk."""
+    """Return the name of the procedure that registers a run's key on a path."""
     return f"join:{run.group}:{path}"

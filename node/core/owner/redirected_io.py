@@ -1,7 +1,7 @@
-"""Opens a way to the shared volumes for a node that has lost every path of its own: through another node, the carrier.
+"""Redirected I/O: reach the Cluster Shared Volumes through another node, the carrier, when all direct paths are down.
 
-Chooses the carrier, and decides when there is none. Everything else treats a redirected path like any other path: this
-node registers there under its own key, so what fences it on other paths fences it there (decision 0019).
+This module chooses the carrier. Elsewhere a redirected path is treated like any other: this node registers its own key
+on it, so it is fenced in the same way (decision 0019).
 """
 
 from __future__ import annotations
@@ -17,33 +17,32 @@ from node.core.interface.effects import CloseRedirection, OpenRedirection
 from node.core.interface.outbox import Outbox
 from node.core.membership.node_status import NodeStatus
 
-PATIENCE_DELAYS: Final = 3
-"""How long a new life waits for a path of its own, and a carrier may take to have one up, in SameSubnetDelays."""
-SLOW: Final = 10
-"""How many times longer a carrier may take once it has let this node in, for this node's key has to be brought there
-first."""
+TIMEOUT_DELAYS: Final = 3
+"""How long to wait for a direct path after startup, and for a carrier to open a path, in SameSubnetDelays."""
+REGISTRATION_FACTOR: Final = 10
+"""The factor by which the timeout grows once the carrier's path is up, to allow time for registering our key."""
 CARRIERS_TRIED: Final = 2
-"""How many nodes are asked before the leader is told that nobody carries, and gives the VMs to others."""
+"""How many carriers to try before reporting to the leader that there is none, which fails the VMs over."""
 _PREFIX: Final = "via-"
 
 
 def path_through(carrier: NodeId) -> PathName:
-    """What the path through a node is called, at the array as well."""
+    """Return the name of the path through `carrier`. The array sees the same name."""
     return PathName(f"{_PREFIX}{carrier}")
 
 
 def is_redirected(path: PathName) -> bool:
-    """Whether a path goes through another node."""
+    """Return True if a path goes through another node."""
     return path.startswith(_PREFIX)
 
 
 class Redirection:
-    """This node's path through another one; there is one at most."""
+    """This node's redirected path. There is at most one."""
 
     __slots__ = (
-        "_asked",
         "_carrier",
         "_carries",
+        "_chosen_at",
         "_closed",
         "_database",
         "_direct",
@@ -51,8 +50,8 @@ class Redirection:
         "_me",
         "_node_status",
         "_out",
-        "_patience",
         "_settled",
+        "_timeout_us",
         "_used",
         "_waits_until",
         "up",
@@ -73,11 +72,11 @@ class Redirection:
         self._database = database
         self._node_status = node_status
         self._direct = direct
-        self._patience = PATIENCE_DELAYS * timing.delay
+        self._timeout_us = TIMEOUT_DELAYS * timing.delay
         self._out = out
         self._carrier = NO_NODE
-        self._asked = Instant(0)  # when the carrier was asked, or was last seen to carry
-        self._lost_at = Instant(0)  # since when nobody carries
+        self._chosen_at = Instant(0)  # when the carrier was chosen or was last seen working
+        self._lost_at = Instant(0)  # since when no carrier has been working
         self._waits_until = Instant(0)
         self.up = False
         self._settled: Callable[[], bool] = lambda: True
@@ -87,43 +86,47 @@ class Redirection:
     def join(
         self, settled: Callable[[], bool], carries: Callable[[], bool], closed: Callable[[PathName], None]
     ) -> None:
-        """`settled`: whether every volume can be reached directly. `carries`: whether one has its key on the redirected
-        path. `closed`: told of a path that is given up.
+        """Connect the callbacks.
+
+        `settled` returns True if all volumes are reachable directly, and `carries` if our key is on a volume through
+        the redirected path. `closed` is called with each path that is closed.
         """
         self._settled, self._carries, self._closed = settled, carries, closed
 
     def start(self, now: Instant) -> None:
-        """The service starts: its own paths come up in a moment."""
-        self._waits_until = Instant(now + self._patience)
+        """Give the direct paths time to come up after the service starts."""
+        self._waits_until = Instant(now + self._timeout_us)
 
     @property
     def paths(self) -> tuple[PathName, ...]:
-        """The redirected path, while it is up."""
+        """The redirected path, if it is up."""
         return (path_through(self._carrier),) if self.up else ()
 
     def changed(self, path: PathName, up: bool) -> bool:
-        """The redirected path has come up or gone down; False for one that was given up before."""
+        """Record that the redirected path is up or down. Return False if `path` is one that was already closed."""
         if self._carrier == NO_NODE or path != path_through(self._carrier):
             return False
         self.up = up
         return True
 
-    def look(self, now: Instant) -> None:
-        """Ask a node to carry what this one sends, or end that, if it is time."""
+    def update(self, now: Instant) -> None:
+        """Open, switch or close the redirected path as needed."""
         if not self._used:
             return
         if self.up and self._carries():
-            self._asked = self._lost_at = now
+            self._chosen_at = self._lost_at = now
         carrier = self._wanted(now)
         if carrier != self._carrier:
             self._change(now, carrier)
-        hopes = now - self._lost_at < CARRIERS_TRIED * self._patience
-        self._node_status.redirected = self._carrier != NO_NODE and (self.up or hopes)
+        still_trying = now - self._lost_at < CARRIERS_TRIED * self._timeout_us
+        self._node_status.redirected = self._carrier != NO_NODE and (self.up or still_trying)
 
     def _change(self, now: Instant, carrier: NodeId) -> None:
         before, self._carrier = self._carrier, carrier
         if self.up:
-            reason = "another node is asked to carry" if carrier != NO_NODE else "it is not needed any more"
+            reason = (
+                "switching to another carrier node" if carrier != NO_NODE else "the redirected path is no longer needed"
+            )
             self._out.fact(FactKind.PATH_DOWN, reason, path=path_through(before))
         if before == NO_NODE:
             self._lost_at = now
@@ -132,7 +135,7 @@ class Redirection:
             self._out.add(CloseRedirection(path_through(before)))
             self._closed(path_through(before))
         if carrier != NO_NODE:
-            self._asked = now
+            self._chosen_at = now
             self._out.add(OpenRedirection(path_through(carrier), carrier))
 
     def _wanted(self, now: Instant) -> NodeId:
@@ -143,7 +146,7 @@ class Redirection:
         direct = self._direct()
         if direct and self._settled():
             return NO_NODE
-        able = self._able(database)
+        able = self._carriers(database)
         kept = self._carrier if self._carrier in able else NO_NODE
         if direct:
             return kept
@@ -151,12 +154,12 @@ class Redirection:
             return NO_NODE
         if kept == NO_NODE:
             return able[0]
-        late = now - self._asked >= self._patience * (SLOW if self.up else 1)
+        late = now - self._chosen_at >= self._timeout_us * (REGISTRATION_FACTOR if self.up else 1)
         return able[(able.index(kept) + late) % len(able)]
 
-    def _able(self, database: Database) -> list[NodeId]:
-        """Who could carry it: members that see the array; coordinators of volumes first, then in order from here on."""
-        heard = [
+    def _carriers(self, database: Database) -> list[NodeId]:
+        """Return the members that can reach the array: volume coordinators first, then by id, starting after ours."""
+        reachable = [
             m.id
             for m in database.members.values()
             if m.id != self._me
@@ -165,4 +168,4 @@ class Redirection:
             and self._node_status.storage_of(m.id)[0]
         ]
         coordinate = {volume.coordinator for volume in database.volumes.values()}
-        return sorted(heard, key=lambda node: (node not in coordinate, node <= self._me, node))
+        return sorted(reachable, key=lambda node: (node not in coordinate, node <= self._me, node))

@@ -1,7 +1,7 @@
-"""Resource control of one role on its owner: online in the order of dependencies, offline in reverse, restarts.
+"""Control a role's resources on its owner: start them in dependency order, stop them in reverse, restart failures.
 
-It covers one generation of one group, from the reservation of its disk until the group is given up. Decides which calls
-reach the resource monitor; `node/rhs` carries them out. What becomes of a group that fails is decided by the leader.
+A `ResourceControl` covers one run, starting when its disk is reserved. It decides which calls go to the resource
+monitor (`node.rhs`), which executes them. The leader decides what happens to a group that fails.
 """
 
 from __future__ import annotations
@@ -23,11 +23,28 @@ _WORK = (EntryPoint.ONLINE, EntryPoint.OFFLINE, EntryPoint.TERMINATE)
 
 
 class HostedResource:
-    """One resource of a role."""
+    """The runtime state of one resource."""
 
     __slots__ = (
-        "call", "definition", "doubted", "failed_at", "failures", "is_at", "looks_at", "mentions", "name", "needs",
-        "restart_at", "retries", "since", "state", "tests", "token", "tries", "wanted", "why",
+        "call",
+        "definition",
+        "failed_at",
+        "failures",
+        "is_alive_at",
+        "looks_alive_at",
+        "mentions",
+        "name",
+        "needs",
+        "restart_at",
+        "retries",
+        "since",
+        "state",
+        "tests",
+        "token",
+        "tries",
+        "unconfirmed",
+        "wanted",
+        "why",
     )  # fmt: skip
 
     def __init__(self, definition: ResourceDefinition, status: ResourceStatus) -> None:
@@ -38,64 +55,76 @@ class HostedResource:
         self.state = ResourceState.OFFLINE
         self.wanted = status.wanted
         self.tries, self.tests = status.tries, status.tests
-        self.call: EntryPoint | None = None  # that has no answer yet
+        self.call: EntryPoint | None = None  # the outstanding call
         self.token = 0
-        self.since = Instant(0)  # when it was made
-        self.looks_at = self.is_at = Instant(0)
-        self.failures: list[Instant] = []  # those that were answered by a restart
+        self.since = Instant(0)  # when the call was made
+        self.looks_alive_at = self.is_alive_at = Instant(0)
+        self.failures: list[Instant] = []  # the failures that led to a restart
         self.restart_at: Instant | None = None
-        self.retries = False  # what it waits for is RetryPeriodOnFailure
+        self.retries = False  # the pending restart is for RetryPeriodOnFailure
         self.failed_at = Instant(0)
-        self.why = ""  # the reason of its last failure
-        self.doubted = False  # the array was away, and it was not found alive since
+        self.why = ""  # the reason for the last failure
+        self.unconfirmed = False  # not confirmed alive since the last array outage
 
     @property
     def working(self) -> bool:
-        """Whether it is on its way to another state."""
+        """Whether a state transition is in progress."""
         return self.call in _WORK
 
     @property
     def up(self) -> bool:
-        """Whether anything of it may still run."""
+        """Whether any part of the resource may still be running."""
         return self.state in _UP or self.call is EntryPoint.TERMINATE
 
 
 class ResourceControl:
-    """The resources of one generation of a group on this node."""
+    """The resources of one run."""
 
-    __slots__ = ("_disk", "_held", "_me", "_out", "_timing", "ask", "going", "group", "online", "reason", "revision")
+    __slots__ = (
+        "_disk",
+        "_held",
+        "_me",
+        "_out",
+        "_send_call",
+        "_timing",
+        "going",
+        "group",
+        "online",
+        "reason",
+        "revision",
+    )
 
     def __init__(
-        self, group: Group, timing: Timing, out: Outbox, ask: Callable[[ResourceControl, HostedResource], int]
+        self, group: Group, timing: Timing, out: Outbox, send_call: Callable[[ResourceControl, HostedResource], int]
     ) -> None:
         self.group = group.name
         self._me: dict[str, Value] = {"group": group.name, "generation": int(group.generation)}
         self._disk = disk_name(group.definition.lun)
         self._timing = timing
         self._out = out
-        self.ask = ask
+        self._send_call = send_call
         status = {each.name: each for each in group.resources}
         self._held = {
             each.name: HostedResource(each, status.get(each.name, ResourceStatus(each.name)))
             for each in group.definition.resources
         }
         self.going = True
-        """It is to be online; False from the moment that it is taken offline, or fails."""
+        """Whether the role should be online. False once it is stopped or has failed."""
         self.online = False
-        """It was settled once: everything that can be online is."""
+        """Whether the role has settled at least once, with everything online that can be."""
         self.reason = ""
-        """Why the group is to fail over, once a resource's restarts are spent."""
+        """Why the group must fail over, set when a resource has used up its restarts."""
         self.revision = 1
-        """Rises with every change of a state."""
+        """Incremented on every state change."""
 
-    # what others see
+    # Queries
 
     def states(self) -> tuple[tuple[str, ResourceState], ...]:
-        """Every resource with its state."""
+        """Return the name and state of every resource."""
         return tuple((held.name, held.state) for held in self._held.values())
 
     def problems(self) -> dict[str, tuple[str, Instant | None]]:
-        """What has failed, with the reason and when it is tried again by itself; None: not before somebody asks."""
+        """Return each failed resource's reason and its next automatic retry time (None for never)."""
         return {
             held.name: (held.why, held.restart_at)
             for held in self._held.values()
@@ -104,16 +133,16 @@ class ResourceControl:
 
     @property
     def over(self) -> bool:
-        """Whether nothing of it runs, or is on its way, any more."""
+        """Whether the role is stopping and all its resources have stopped."""
         return not self.going and not any(held.up for held in self._held.values())
 
     @property
     def settled(self) -> bool:
-        """Whether nothing changes by itself before something fails or somebody asks."""
+        """Whether no transition or prompt restart is pending."""
         return not any(h.working or (h.restart_at is not None and not h.retries) for h in self._held.values())
 
     def due(self, now: Instant) -> Instant | None:
-        """When to look at it again; a restart that waits for others to leave is looked at when they have left."""
+        """Return when to call `poll` next. An overdue restart is omitted: it runs when its dependents have stopped."""
         moments = [
             self._due(held)
             for held in self._held.values()
@@ -123,20 +152,20 @@ class ResourceControl:
 
     def _due(self, held: HostedResource) -> Instant | None:
         if held.call is not None:
-            return Instant(held.since + self._patience(held))
+            return Instant(held.since + self._timeout_us(held))
         if held.state is ResourceState.ONLINE:
-            return min(held.looks_at, held.is_at)
+            return min(held.looks_alive_at, held.is_alive_at)
         return held.restart_at
 
-    def _patience(self, held: HostedResource) -> int:
+    def _timeout_us(self, held: HostedResource) -> int:
         policy = held.definition.policy
         pends = held.call in (EntryPoint.ONLINE, EntryPoint.OFFLINE)
         return self._timing.of_ms(policy.pending_timeout_ms if pends else policy.deadlock_timeout_ms)
 
-    # what happens
+    # Events
 
     def follow(self, now: Instant, wanted: Iterable[ResourceStatus]) -> None:
-        """What the database says an operator has asked of single resources."""
+        """Apply operators' requests for individual resources, as stored in the database."""
         for status in wanted:
             held = self._held.get(status.name)
             if held is None:
@@ -147,73 +176,73 @@ class ResourceControl:
                 if held.state is ResourceState.FAILED and self.going:
                     held.restart_at, held.retries = now, False
             if status.tests > held.tests and held.state is ResourceState.ONLINE:
-                self._fail(now, held, "an administrator had it fail")
+                self._fail(now, held, "an administrator simulated a failure")
             held.tries, held.tests = status.tries, status.tests
         self.advance(now)
 
-    def answered(self, now: Instant, name: str, token: int, ok: bool, reason: str) -> None:
-        """The monitor has carried out a call, or could not."""
+    def handle_reply(self, now: Instant, name: str, token: int, ok: bool, reason: str) -> None:
+        """Handle the monitor's reply to a call."""
         held = self._held[name]
         if held.token != token or held.call is None:
             return
         call, held.call = held.call, None
         match call:
             case EntryPoint.ONLINE if ok:
-                held.doubted = False
+                held.unconfirmed = False
                 self._poll_from(now, held)
-                self._move(held, ResourceState.ONLINE, reason or "it has come online")
+                self._set_state(held, ResourceState.ONLINE, reason or "the resource came online")
             case EntryPoint.ONLINE:
-                self._fail(now, held, f"it did not come online: {reason}")
+                self._fail(now, held, f"the resource did not come online: {reason}")
             case EntryPoint.OFFLINE if ok:
-                self._move(held, ResourceState.OFFLINE, reason or "it was taken offline")
+                self._set_state(held, ResourceState.OFFLINE, reason or "the resource was taken offline")
             case EntryPoint.OFFLINE:
-                self._ask(now, held, EntryPoint.TERMINATE)
+                self._call(now, held, EntryPoint.TERMINATE)
             case EntryPoint.TERMINATE if held.state is not ResourceState.FAILED:
-                self._move(held, ResourceState.OFFLINE, "it was ended")
+                self._set_state(held, ResourceState.OFFLINE, "the resource was terminated")
             case EntryPoint.LOOKS_ALIVE if not ok:
-                self._ask(now, held, EntryPoint.IS_ALIVE)
+                self._call(now, held, EntryPoint.IS_ALIVE)
             case EntryPoint.IS_ALIVE if not ok:
                 self._fail(now, held, f"IsAlive failed: {reason}")
             case EntryPoint.IS_ALIVE:
-                held.doubted = False
+                held.unconfirmed = False
             case _:
                 pass
         self.advance(now)
 
     def died(self, now: Instant, reason: str) -> None:
-        """The monitor is gone, and with it all it hosted."""
+        """Handle the exit of the monitor, which ends all the resources that it hosted."""
         for held in self._held.values():
             call, held.call = held.call, None
             if held.state in (ResourceState.ONLINE, ResourceState.ONLINE_PENDING):
                 self._fail(now, held, reason, gone=True)
             elif call is not None and held.state is ResourceState.OFFLINE_PENDING:
-                self._move(held, ResourceState.OFFLINE, reason)
+                self._set_state(held, ResourceState.OFFLINE, reason)
         self.advance(now)
 
     def array_back(self, now: Instant, since: Instant) -> None:
-        """The array was away from all nodes since then: what failed meanwhile is tried now, and its failures are not
-        counted.
+        """Retry the resources that failed during the array outage that began at `since`, without counting the
+        failures.
 
-        What is online may find out only later that its disk was away for too long. So the first failure is not counted
-        either, unless it was found alive before.
+        An online resource may notice the outage only later. Its next failure is therefore not counted either, unless it
+        passes IsAlive first.
         """
         for held in self._held.values():
-            held.doubted = True
+            held.unconfirmed = True
             held.failures = [at for at in held.failures if at < since]
             if held.state is ResourceState.FAILED and held.restart_at is not None and held.failed_at >= since:
                 held.restart_at, held.retries = now, False
         self.advance(now)
 
-    def stop(self, now: Instant, *, polite: bool) -> None:
-        """Take everything offline in order, or end it all at once."""
+    def stop(self, now: Instant, *, graceful: bool) -> None:
+        """Take all resources offline in order or, if not `graceful`, terminate them immediately."""
         self.going = False
-        for held in self._held.values() if not polite else ():
+        for held in self._held.values() if not graceful else ():
             if held.up and held.call is not EntryPoint.TERMINATE:
-                self._end(now, held, "it is ended with its group")
+                self._terminate(now, held, "the group is being terminated")
         self.advance(now)
 
-    def look(self, now: Instant) -> bool:
-        """Polls that are due, calls that take too long, restarts whose delay is over. True: the monitor is stuck."""
+    def poll(self, now: Instant) -> bool:
+        """Run the health checks, timeouts and restarts that are due. Return True if the monitor is deadlocked."""
         stuck = False
         for held in self._held.values():
             at = self._due(held)
@@ -221,36 +250,36 @@ class ResourceControl:
                 continue
             match held.call:
                 case EntryPoint.ONLINE:
-                    self._fail(now, held, "it was coming online without news (PendingTimeout)")
+                    self._fail(now, held, "the resource did not come online within PendingTimeout")
                 case EntryPoint.OFFLINE:
-                    self._end(now, held, "it did not go offline in time (PendingTimeout)")
+                    self._terminate(now, held, "the resource did not go offline within PendingTimeout")
                 case None if held.state is ResourceState.ONLINE:
                     self._poll(now, held)
                 case None:
                     pass
                 case EntryPoint.TERMINATE | EntryPoint.LOOKS_ALIVE | EntryPoint.IS_ALIVE:
-                    reason = f"{held.call.name} has not returned within DeadlockTimeout; the monitor is ended"
+                    reason = f"{held.call.name} did not return within DeadlockTimeout; terminating the resource monitor"
                     self._out.fact(FactKind.RESOURCE_DEADLOCK, reason, **self._me, resource=held.name)
                     held.since = now
                     stuck = True
         self.advance(now)
         return stuck
 
-    # step by step
+    # State machine
 
     def advance(self, now: Instant) -> None:
-        """Do what can be done now, until nothing follows any more."""
+        """Make state transitions until none is possible."""
         changed = True
         while changed:
             changed = False
             for held in self._held.values():
-                changed = self._one(now, held) or changed
+                changed = self._step(now, held) or changed
 
     def _wanted(self, held: HostedResource) -> bool:
         return self.going and held.wanted
 
     def _kept(self) -> set[str]:
-        """What may stay as it is: wanted, and with providers that may stay."""
+        """Return the resources that can keep running: they are wanted, and so are the providers that they need."""
         states = (ResourceState.ONLINE, ResourceState.ONLINE_PENDING)
         kept = {held.name: held for held in self._held.values() if held.state in states and self._wanted(held)}
         while True:
@@ -262,24 +291,24 @@ class ResourceControl:
                 del kept[name]
 
     def _lasting(self) -> set[str]:
-        """What is online and may stay so: nothing begins on what is about to leave."""
+        """Return the providers that are online and will stay online. Only these can satisfy a starting resource."""
         kept = self._kept()
         return {self._disk, *(name for name in kept if self._held[name].state is ResourceState.ONLINE)}
 
-    def _leaned_on(self, held: HostedResource, kept: set[str]) -> bool:
-        """Whether something that depends on it has to go first."""
+    def _has_dependents(self, held: HostedResource, kept: set[str]) -> bool:
+        """Return True if a dependent resource must go offline first."""
         return any(h.up and held.name in h.mentions and h.name not in kept for h in self._held.values())
 
-    def _one(self, now: Instant, held: HostedResource) -> bool:
+    def _step(self, now: Instant, held: HostedResource) -> bool:
         match held.state:
             case ResourceState.OFFLINE if held.call is None:
                 if self._wanted(held) and is_satisfied(held.needs, self._lasting()):
-                    self._move(held, ResourceState.ONLINE_PENDING, "what it depends on is online")
-                    self._ask(now, held, EntryPoint.ONLINE)
+                    self._set_state(held, ResourceState.ONLINE_PENDING, "its dependencies are online")
+                    self._call(now, held, EntryPoint.ONLINE)
                     return True
             case ResourceState.ONLINE | ResourceState.ONLINE_PENDING:
                 kept = self._kept()
-                if held.name not in kept and not self._leaned_on(held, kept):
+                if held.name not in kept and not self._has_dependents(held, kept):
                     self._leave(now, held)
                     return True
             case ResourceState.FAILED if held.call is None:
@@ -290,72 +319,72 @@ class ResourceControl:
 
     def _leave(self, now: Instant, held: HostedResource) -> None:
         wanted = self._wanted(held)
-        why = "what it depends on is not online" if wanted else "it is to be offline"
+        why = "its dependencies are not online" if wanted else "the resource was set offline"
         if held.state is ResourceState.ONLINE:
-            self._move(held, ResourceState.OFFLINE_PENDING, why)
-            self._ask(now, held, EntryPoint.OFFLINE)
+            self._set_state(held, ResourceState.OFFLINE_PENDING, why)
+            self._call(now, held, EntryPoint.OFFLINE)
         else:
-            self._end(now, held, why)
+            self._terminate(now, held, why)
 
     def _failed(self, now: Instant, held: HostedResource) -> bool:
         if self.going and not held.wanted:
             held.restart_at = None
-            self._move(held, ResourceState.OFFLINE, "an administrator wants it offline")
+            self._set_state(held, ResourceState.OFFLINE, "an administrator took the resource offline")
             return True
         ready = self.going and held.restart_at is not None and held.restart_at <= now
-        if not ready or self._leaned_on(held, self._kept()):
+        if not ready or self._has_dependents(held, self._kept()):
             return False
         held.restart_at = None
         if held.retries:
             held.retries = False
             held.failures.clear()
-        self._move(held, ResourceState.OFFLINE, "it is restarted")
+        self._set_state(held, ResourceState.OFFLINE, "the resource is being restarted")
         return True
 
-    # single changes
+    # Transitions
 
-    def _move(self, held: HostedResource, state: ResourceState, reason: str) -> None:
+    def _set_state(self, held: HostedResource, state: ResourceState, reason: str) -> None:
         before, held.state = held.state, state
         self.revision += 1
         self._out.fact(
             FactKind.RESOURCE_CHANGED, f"{before.name} to {state.name}: {reason}", **self._me, resource=held.name
         )
 
-    def _ask(self, now: Instant, held: HostedResource, entry: EntryPoint) -> None:
+    def _call(self, now: Instant, held: HostedResource, entry: EntryPoint) -> None:
         held.call, held.since = entry, now
-        held.token = self.ask(self, held)
+        held.token = self._send_call(self, held)
 
-    def _end(self, now: Instant, held: HostedResource, reason: str) -> None:
+    def _terminate(self, now: Instant, held: HostedResource, reason: str) -> None:
         if held.state not in (ResourceState.OFFLINE_PENDING, ResourceState.FAILED):
-            self._move(held, ResourceState.OFFLINE_PENDING, reason)
-        self._ask(now, held, EntryPoint.TERMINATE)
+            self._set_state(held, ResourceState.OFFLINE_PENDING, reason)
+        self._call(now, held, EntryPoint.TERMINATE)
 
     def _poll_from(self, now: Instant, held: HostedResource) -> None:
         policy = held.definition.policy
-        held.looks_at = Instant(now + self._timing.of_ms(policy.looks_alive_poll_interval_ms))
-        held.is_at = Instant(now + self._timing.of_ms(policy.is_alive_poll_interval_ms))
+        held.looks_alive_at = Instant(now + self._timing.of_ms(policy.looks_alive_poll_interval_ms))
+        held.is_alive_at = Instant(now + self._timing.of_ms(policy.is_alive_poll_interval_ms))
 
     def _poll(self, now: Instant, held: HostedResource) -> None:
-        thorough, policy = held.is_at <= now, held.definition.policy
-        held.looks_at = Instant(now + self._timing.of_ms(policy.looks_alive_poll_interval_ms))
+        thorough, policy = held.is_alive_at <= now, held.definition.policy
+        held.looks_alive_at = Instant(now + self._timing.of_ms(policy.looks_alive_poll_interval_ms))
         if thorough:
-            held.is_at = Instant(now + self._timing.of_ms(policy.is_alive_poll_interval_ms))
-        self._ask(now, held, EntryPoint.IS_ALIVE if thorough else EntryPoint.LOOKS_ALIVE)
+            held.is_alive_at = Instant(now + self._timing.of_ms(policy.is_alive_poll_interval_ms))
+        self._call(now, held, EntryPoint.IS_ALIVE if thorough else EntryPoint.LOOKS_ALIVE)
 
     def _fail(self, now: Instant, held: HostedResource, reason: str, *, gone: bool = False) -> None:
-        """A resource has failed; its policy says what comes next. `gone`: nothing of it is left to end."""
-        self._move(held, ResourceState.FAILED, reason)
+        """Mark a resource as failed and apply its restart policy. If `gone`, there is nothing left to terminate."""
+        self._set_state(held, ResourceState.FAILED, reason)
         about: dict[str, Value] = {"resource": held.name, "type": held.definition.type}
         self._out.fact(FactKind.RESOURCE_FAILED, reason, **self._me, **about)
         if not gone:
-            self._ask(now, held, EntryPoint.TERMINATE)
+            self._call(now, held, EntryPoint.TERMINATE)
         policy = held.definition.policy
         held.failed_at, held.why = now, reason
-        doubted, held.doubted = held.doubted, False
+        unconfirmed, held.unconfirmed = held.unconfirmed, False
         held.restart_at, held.retries = None, False
         if not self.going or policy.restart_action is RestartAction.DONT_RESTART:
             return
-        if doubted:
+        if unconfirmed:
             held.restart_at = now
             return
         period = self._timing.of_ms(policy.restart_period_ms)
@@ -364,7 +393,7 @@ class ResourceControl:
             held.failures.append(now)
             held.restart_at = Instant(now + self._timing.of_ms(policy.restart_delay_ms))
             return
-        spent = f"it was restarted {len(held.failures)} times within RestartPeriod"
+        spent = f"the resource was restarted {len(held.failures)} times within RestartPeriod"
         self._out.fact(FactKind.RESTARTS_SPENT, spent, **self._me, resource=held.name)
         if policy.restart_action is RestartAction.RESTART_NOTIFY:
             self.going = False

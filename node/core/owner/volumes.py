@@ -1,8 +1,7 @@
-"""The Cluster Shared Volumes as this node uses them: keeps its key on each, for as long as it is a member.
+"""Keep this node's key registered on every Cluster Shared Volume while the node is a member.
 
-That key carries the number that the database gave the node. A node takes a new number only once every VM is off there
-that the database has given to somebody else (decision 0016). The steps that bring a key to a volume are in
-`volume_extents`.
+The key contains the node's admission number from the database. The node switches to a new number only after all its VMs
+on the volume that were reassigned have stopped (decision 0016). The SCSI steps are in `volume_extents`.
 """
 
 from __future__ import annotations
@@ -31,17 +30,17 @@ from node.core.database.records import NEVER_ADMITTED
 from node.core.fencing.disk_online import DiskOutcome
 from node.core.fencing.reservation import READ_KEYS, preempt
 from node.core.fencing.volume_extents import (
-    OVER,
+    INCARNATION_ENDED,
     Adopted,
-    Known,
+    ExtentRequest,
+    KeyKind,
+    KnownPaths,
     VolumeKey,
-    Wanted,
-    Whose,
     adopt,
     bring_extent_online,
     claim_for,
-    removed,
-    whose,
+    classify_key,
+    record_preemption,
 )
 from node.core.interface.effects import StopVm
 from node.core.interface.outbox import Outbox
@@ -52,17 +51,17 @@ from .group_run import Phase, Run
 from .redirected_io import is_redirected
 
 _NOTES = {
-    VolumeState.DIRECT: (FactKind.VOLUME_DIRECT, "a path of its own has this node's key again"),
+    VolumeState.DIRECT: (FactKind.VOLUME_DIRECT, "a direct path is registered again"),
     VolumeState.BLOCK_REDIRECTED: (
         FactKind.VOLUME_REDIRECTED,
-        "no path of its own is up; another node carries its I/O",
+        "no direct path is up; I/O is redirected through another node",
     ),
-    VolumeState.PAUSED: (FactKind.VOLUME_PAUSED, "no path is up, and no other node carries its I/O yet"),
-    VolumeState.UNAVAILABLE: (FactKind.VOLUME_LOST, "no path is up, and no VM of this node waits for one"),
+    VolumeState.PAUSED: (FactKind.VOLUME_PAUSED, "no path is up, and I/O is not redirected yet"),
+    VolumeState.UNAVAILABLE: (FactKind.VOLUME_LOST, "no path is up, and no VM on this node is waiting for one"),
 }
 _USES = (Phase.BOOTING, Phase.RUNNING, Phase.STOPPING)
 _OFF = (GroupState.OFFLINE, GroupState.FAILED)
-_REPLACED = "it has registered a newer one"
+_REPLACED = "the node has registered a newer key"
 
 
 class _Volume:
@@ -70,14 +69,14 @@ class _Volume:
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self.state = VolumeState.UNAVAILABLE  # as it was last noted
-        self.known: Known = {}
-        self.fresh: dict[PathName, int] = {}  # paths whose key was looked at since they came up, and the key
-        self.partly = False  # an older key of ours may be there: a path did not answer, or the key was seen
+        self.state = VolumeState.UNAVAILABLE  # as last recorded
+        self.known: KnownPaths = {}
+        self.fresh: dict[PathName, int] = {}  # the key verified on each path since it came up
+        self.partly = False  # an older key of ours may remain: it was seen, or a path did not respond
 
 
 class Volumes:
-    """All volumes, by LUN."""
+    """This node's registrations on all volumes."""
 
     __slots__ = (
         "_database",
@@ -110,25 +109,25 @@ class Volumes:
         self._database = database
         self._procedures = procedures
         self.paths = paths
-        """The paths to volumes that are up, the one through another node among them."""
+        """Returns the paths that are up, including the redirected one."""
         self._out = out
         self._volumes = {volume.lun: _Volume(volume.name) for volume in volumes}
         self.runs: dict[str, Run] = {}
-        """All runs of this node."""
+        """This node's runs."""
         self.ending: set[tuple[str, int, LunId]] = set()
-        """VMs that were told to stop and whose run is forgotten: group, generation, LUN."""
+        """VMs that are still stopping after their run was removed, as (group, fencing token, LUN)."""
         self.changed: Callable[[Instant], None] = lambda _: None
-        """More paths have our key."""
+        """Called after our key has been registered on more paths."""
 
     def _mine(self) -> int | None:
-        """Our key on every volume, None while we are no member."""
+        """Return this node's key, which is the same on all volumes, or None if the node is not a member."""
         database = self._database()
         if not database.is_member(self._me, self._incarnation):
             return None
         return ReservationKey(database.members[self._me].admission, self._me).encode()
 
     def has(self, lun: LunId) -> bool:
-        """Whether a LUN is a volume."""
+        """Return True if `lun` is a Cluster Shared Volume."""
         return lun in self._volumes
 
     def _users(self, lun: LunId) -> list[Run]:
@@ -138,7 +137,7 @@ class Volumes:
         return not self._users(lun) and not any(lun == other for _, _, other in self.ending)
 
     def _outlived(self, lun: LunId) -> bool:
-        """Whether a VM that is no longer ours is not yet off on a volume."""
+        """Return True if a VM that is no longer assigned to this node may still be writing to the volume."""
         groups = self._database().groups
         for run in self._users(lun):
             group = groups.get(run.group)
@@ -146,8 +145,8 @@ class Volumes:
                 return True
         return any(lun == other for _, _, other in self.ending)
 
-    def standing(self, lun: LunId) -> VolumeKey | None:
-        """Our key on a volume and the paths that have it; None when it has to be brought there first."""
+    def current_key(self, lun: LunId) -> VolumeKey | None:
+        """Return our key and the paths registered with it, or None if registration is still needed."""
         volume, mine = self._volumes[lun], self._mine()
         if mine is None or self._procedures.active(procedure_on(lun)):
             return None
@@ -155,23 +154,24 @@ class Volumes:
         return VolumeKey(mine, paths) if paths else None
 
     def usable(self, lun: LunId) -> tuple[PathName, ...]:
-        """The paths that VMs on a volume may use."""
+        """Return the paths that VMs on a volume may use."""
         volume = self._volumes[lun]
         return tuple(path for path in self.paths() if path in volume.fresh)
 
     def online(self, run: Run) -> Steps[tuple[DiskOutcome, tuple[PathName, ...]]]:
-        """The steps that bring a run's extent online."""
+        """Return the procedure that brings a run's extent online."""
         assert run.extent is not None
         claim = claim_for(run.group, run.generation, self._me)
-        wanted = Wanted(run.group, run.key, run.lun, run.extent, claim)
-        judge = self._judge
-        return bring_extent_online(self._out, wanted, self._initiator, partial(self.standing, run.lun), judge)
+        wanted = ExtentRequest(run.group, run.key, run.lun, run.extent, claim)
+        return bring_extent_online(
+            self._out, wanted, self._initiator, partial(self.current_key, run.lun), self._classify
+        )
 
-    def _judge(self, key: int) -> Whose:
-        return whose(self._database(), self._me, key)
+    def _classify(self, key: int) -> KeyKind:
+        return classify_key(self._database(), self._me, key)
 
     def views(self) -> Iterable[VolumeView]:
-        """How this node reaches each volume."""
+        """Yield this node's access state for each volume."""
         database = self._database()
         member = database.is_member(self._me, self._incarnation)
         number = database.members[self._me].admission if member else NEVER_ADMITTED
@@ -189,15 +189,15 @@ class Volumes:
         return VolumeState.PAUSED if self._users(lun) else VolumeState.UNAVAILABLE
 
     def all_direct(self) -> bool:
-        """Whether every volume is reached without another node."""
+        """Return True if every volume is reachable directly."""
         return all(self._state(lun) is VolumeState.DIRECT for lun in self._volumes)
 
     def any_redirected(self) -> bool:
-        """Whether a volume is reached through another node."""
+        """Return True if any volume is reachable through another node."""
         return any(is_redirected(path) for lun in self._volumes for path in self.usable(lun))
 
     def note(self) -> None:
-        """Record how volumes are reached where that has changed; not that they are reached for the first time."""
+        """Record changes in the volumes' access states, except a change from unavailable to direct."""
         if not self._volumes or self._mine() is None:
             return
         for lun, volume in self._volumes.items():
@@ -210,8 +210,8 @@ class Volumes:
                 about["path"] = self.usable(lun)[0]
             self._out.fact(kind, reason, volume=volume.name, lun=lun, **about)
 
-    def look(self, now: Instant) -> None:
-        """Bring our key to where it is missing or has an older number."""
+    def reconcile(self, now: Instant) -> None:
+        """Start registering our key wherever it is missing or outdated."""
         mine = self._mine() if self._volumes else None
         if mine is None:
             return
@@ -237,7 +237,7 @@ class Volumes:
         new = tuple(path for path in paths if path in up and volume.fresh.get(path) != mine)
         volume.fresh.update(dict.fromkeys(new, mine))
         if new:
-            reason = f"this node may write to volume {volume.name}"
+            reason = f"this node can now write to volume {volume.name}"
             generation = ReservationKey.decode(mine)
             assert generation is not None
             self._out.fact(
@@ -247,43 +247,45 @@ class Volumes:
         self.changed(now)
 
     def stops(self, run: Run) -> None:
-        """The VM of a run was told to stop, and the run is forgotten."""
+        """Track a stopping VM whose run is about to be removed."""
         if run.extent is not None:
             self.ending.add((run.group, run.generation, run.lun))
 
     def stopped(self, group: str, generation: Generation) -> None:
-        """A VM is off."""
+        """Stop tracking a VM that is off."""
         self.ending = {one for one in self.ending if one[:2] != (group, generation)}
 
-    def doubt(self, lun: LunId) -> None:
-        """Our key was not found where it should be: look again before anything else."""
+    def invalidate(self, lun: LunId) -> None:
+        """Require the paths to be verified again, because our key was not found on the volume."""
         self._volumes[lun].fresh.clear()
 
     def path_down(self, path: PathName) -> None:
-        """What was looked at on a path says nothing of its next login."""
+        """Forget that a path was verified, since that does not carry over to its next login."""
         for volume in self._volumes.values():
             volume.fresh.pop(path, None)
 
     def keep(self, run: Run) -> Steps[tuple[int, ...] | None]:
-        """Read the keys on the volume of a VM that runs, and remove those that nobody answers for; None: no answer.
+        """Read the keys on a run's volume and remove the orphaned ones. Return the keys, or None without a response.
 
-        Such a key was registered late. This node's own keys on its other paths are left to `adopt`.
+        Orphaned keys result from delayed registrations. This node's own old keys are left to `adopt`.
         """
         (answer,) = yield from send_on_any_path(self.paths, run.lun, READ_KEYS)
         if not isinstance(answer.payload, Keys):
             return None
         keys = answer.payload.keys
         for key in sorted(set(keys)):
-            kind = self._judge(key)
-            if kind is not Whose.STALE and not (kind is Whose.LATE and self._left_behind(key, run.lun, keys)):
+            kind = self._classify(key)
+            if kind is not KeyKind.STALE and not (kind is KeyKind.LATE and self._left_behind(key, run.lun, keys)):
                 continue
             if key == IMPORT_KEY and self._may_be_restored(run.lun):
                 continue
-            at, parts = self.standing(run.lun), ReservationKey.decode(key)
+            at, parts = self.current_key(run.lun), ReservationKey.decode(key)
             if at is None or parts is None or parts.node == self._me:
                 continue
             if (yield from preempt(at.paths[0], run.lun, at.key, key)) is Status.GOOD:
-                removed(self._out, run.group, run.lun, key, OVER if kind is Whose.STALE else _REPLACED)
+                record_preemption(
+                    self._out, run.group, run.lun, key, INCARNATION_ENDED if kind is KeyKind.STALE else _REPLACED
+                )
         return keys
 
     def _may_be_restored(self, lun: LunId) -> bool:
@@ -291,18 +293,18 @@ class Volumes:
         return any(group.definition.lun == lun and not group.desired for group in self._database().groups.values())
 
     def _left_behind(self, key: int, lun: LunId, keys: tuple[int, ...]) -> bool:
-        """Whether an older key of a member stands beside its current one, on a volume where it runs nothing.
+        """Return True if a member has both an old and a current key on a volume where it runs no VMs.
 
-        A member with VMs there sees the key itself. It alone knows whether one of them still writes under it.
+        A member with VMs there removes the old key itself, because only it knows whether a VM still writes with it.
         """
         parts, database = ReservationKey.decode(key), self._database()
-        assert parts is not None, "it is a member's"
+        assert parts is not None, "the key belongs to a member"
         if ReservationKey(database.members[parts.node].admission, parts.node).encode() not in keys:
             return False
         return all(group.definition.lun != lun or group.state in _OFF for group in database.owned_by(parts.node))
 
     def alive(self, run: Run, now: Instant, keys: tuple[int, ...] | None) -> None:
-        """The keys on a volume, as just read: one of them must be ours, or its VMs cannot write."""
+        """Handle the result of `keep`: stop the run if our key is gone, or clean up our old keys."""
         if keys is None or self.runs.get(run.group) is not run:
             return
         volume, mine = self._volumes[run.lun], self._mine()
@@ -311,14 +313,14 @@ class Volumes:
             self._lost(run)
         elif any(key != mine and self._is_own(key) for key in keys):
             volume.partly = True
-            self.look(now)
+            self.reconcile(now)
 
     def _is_own(self, key: int) -> bool:
         parts = ReservationKey.decode(key)
         return parts is not None and parts.node == self._me
 
     def _lost(self, run: Run) -> None:
-        """A VM must go off: its node is not registered any more."""
+        """Power off a VM because this node's registration is gone."""
         if run.phase in (Phase.BOOTING, Phase.RUNNING):
             run.unreserved = True
             reason = f"this node is no longer registered on volume {self._volumes[run.lun].name}"
@@ -327,5 +329,5 @@ class Volumes:
 
 
 def procedure_on(lun: LunId) -> str:
-    """The name of whatever changes this node's keys on a volume: one at a time."""
+    """Return the name shared by all procedures that change this node's keys on a volume, so that only one runs."""
     return f"volume:{lun}"

@@ -1,7 +1,7 @@
-"""Runs what a group consists of besides its disk: a VM on the host, or resources in the resource monitor.
+"""Run a group's workload: a VM on the host, or resources in the resource monitor.
 
-Turns what `groups` starts and stops into effects for VMs and calls for resources, and turns off a VM that is ill. Every
-call to the monitor has one token, and an answer to a call that nobody waits for any more is dropped.
+This module translates the starts and stops from `groups` into VM effects and resource calls, and powers off unhealthy
+VMs. Each call to the monitor has a token, and replies with an unknown token are dropped.
 """
 
 from __future__ import annotations
@@ -29,92 +29,109 @@ Stopped: TypeAlias = Callable[[Instant, str, Generation, str, str], None]
 
 
 class Workloads:
-    """All VMs and resources of this node's runs."""
+    """The VMs and resources of this node's runs."""
 
-    __slots__ = ("_asked", "_calls", "_controls", "_out", "_timing", "_token", "_told", "changed", "started", "stopped")
+    __slots__ = (
+        "_calls",
+        "_controls",
+        "_out",
+        "_reported",
+        "_stop_reasons",
+        "_timing",
+        "_token",
+        "changed",
+        "started",
+        "stopped",
+    )
 
     def __init__(self, timing: Timing, out: Outbox) -> None:
         self._timing = timing
         self._out = out
         self._controls: dict[str, tuple[Generation, ResourceControl]] = {}
-        self._told: dict[str, int] = {}
-        self._asked: dict[str, str] = {}  # why a role is being stopped
+        self._reported: dict[str, int] = {}
+        self._stop_reasons: dict[str, str] = {}  # why each role is being stopped
         self._calls: dict[int, tuple[str, Generation, str]] = {}
         self._token = 0
         self.started: Started = lambda _now, _group, _generation: None
         self.stopped: Stopped = lambda _now, _group, _generation, _cause, _reason: None
         self.changed: Callable[[str, Generation], None] = lambda _group, _generation: None
 
-    # for groups
+    # Called by `groups`
 
     def start(self, now: Instant, run: Run, paths: tuple[tuple[PathName, int], ...]) -> None:
-        """Its disk is reserved: boot the VM, or bring the resources online."""
+        """Boot the VM or bring the resources online. The disk must already be reserved."""
         if not run.has_resources:
-            how = f"goes on from its memory of node {run.source}" if run.image else "starts from its VHD"
-            reason = f"its disk is reserved for this node alone; it {how}"
+            how = (
+                f"resumes from the memory copied from {self._out.name(run.source)}"
+                if run.image
+                else "starts from its VHD"
+            )
+            reason = f"the disk is reserved for this node; the VM {how}"
             self._out.fact(FactKind.VM_STARTING, reason, group=run.group, generation=run.generation)
             delay, blank = run.boot_delay_us, run.format_blank
             self._out.add(
                 StartVm(run.group, run.generation, run.lun, delay, blank, paths, run.image, run.restore_us, run.extent)
             )
             return
-        run.since = None  # each resource has a PendingTimeout of its own
-        control = ResourceControl(run.assigned, self._timing, self._out, self._ask)
+        run.since = None  # each resource has its own PendingTimeout
+        control = ResourceControl(run.assigned, self._timing, self._out, self._send_call)
         self._controls[run.group] = run.generation, control
         control.advance(now)
         self._settle(now, run.group)
 
     def stop(self, now: Instant, run: Run, how: Ending, reason: str, moved: bool = False) -> None:
-        """End the VM in that way; take the resources offline, or end them where it is not polite."""
+        """Stop a run's VM or resources in the way given by `how`."""
         if not run.has_resources:
-            stop = StopVm(run.group, run.generation, how.polite, reason, moved, how.saving_us, how.forced)
+            stop = StopVm(run.group, run.generation, how.graceful, reason, moved, how.saving_us, how.forced)
             self._out.add(stop)
         elif run.group in self._controls:
             run.since = None
-            self._asked.setdefault(run.group, reason)
-            self._controls[run.group][1].stop(now, polite=how.polite)
+            self._stop_reasons.setdefault(run.group, reason)
+            self._controls[run.group][1].stop(now, graceful=how.graceful)
             self._settle(now, run.group)
 
     def check(self, run: Run) -> None:
-        """Ask a VM how it is; resources are polled by intervals of their own."""
+        """Request a VM's health. Resources are polled at their own intervals."""
         if not run.has_resources:
             self._out.add(CheckVm(run.group, run.generation))
 
-    def checked(self, run: Run, group: Group, said: VmChecked, *, watches: bool) -> None:
-        """How a VM is. One that is ill is turned off; `watches`: also for the services in it that are monitored."""
-        if said.health is VmHealth.WELL:
+    def checked(self, run: Run, group: Group, result: VmChecked, *, watches: bool) -> None:
+        """Power off a VM that failed its health check. Monitored services count only if `watches` is set."""
+        if result.health is VmHealth.WELL:
             return
         policy = group.definition.policy
-        failed = sorted(set(said.failed) & set(policy.monitored_services))
-        if said.health is VmHealth.SILENT and policy.check_heartbeat:
-            self.stop(self._out.now, run, POWER_OFF, said.health.value)
-        elif said.health is VmHealth.CRITICAL and watches and failed:
-            reason = f"{said.health.value}: {failed[0]}"
+        failed = sorted(set(result.failed) & set(policy.monitored_services))
+        if result.health is VmHealth.SILENT and policy.check_heartbeat:
+            self.stop(self._out.now, run, POWER_OFF, result.health.value)
+        elif result.health is VmHealth.CRITICAL and watches and failed:
+            reason = f"{result.health.value}: {failed[0]}"
             self._out.fact(FactKind.APPLICATION_CRITICAL, reason, group=run.group, generation=run.generation)
             self.stop(self._out.now, run, POWER_OFF, reason)
 
     def use_path(self, run: Run, path: PathName, login: int) -> None:
-        """A VM may use one more path."""
+        """Let a run's VM use an additional path."""
         if not run.has_resources:
             self._out.add(UsePath(run.group, run.generation, path, login))
 
     def serves(self, run: Run, *, resumed: bool, restored: bool) -> None:
-        """Tell onlookers where a VM serves."""
+        """Record and announce that a VM is online."""
         if not run.has_resources:
-            how = "goes on from its memory" if resumed else "has booted from its VHD"
-            how = "goes on from its saved state" if restored else how
-            self._out.fact(FactKind.VM_ONLINE, f"it {how} and serves", group=run.group, generation=run.generation)
+            how = "resumed from its migrated memory" if resumed else "booted from its VHD"
+            how = "was restored from its saved state" if restored else how
+            self._out.fact(
+                FactKind.VM_ONLINE, f"the VM {how} and is running", group=run.group, generation=run.generation
+            )
             self._out.add(Announce(run.group, run.generation))
 
     def follow(self, now: Instant, group: Group) -> None:
-        """What the database says of single resources."""
+        """Apply operators' requests for a group's individual resources."""
         found = self._controls.get(group.name)
         if found is not None and found[0] == group.generation:
             found[1].follow(now, group.resources)
             self._settle(now, group.name)
 
-    def told(self, name: str, generation: Generation) -> tuple[int, bool, States]:
-        """For a report: the revision, whether the role was online, and the states of its resources."""
+    def role_status(self, name: str, generation: Generation) -> tuple[int, bool, States]:
+        """Return a role's revision, whether it has come online, and the states of its resources."""
         found = self._controls.get(name)
         if found is None or found[0] != generation:
             return 0, False, ()
@@ -122,68 +139,68 @@ class Workloads:
         return control.revision, control.online, control.states()
 
     def problems(self, name: str, generation: Generation) -> dict[str, tuple[str, Instant | None]]:
-        """The resources of a role that have failed here, with the reason and when each is tried again by itself."""
+        """Return a role's failed resources, each with the reason and the next automatic retry time."""
         found = self._controls.get(name)
         return found[1].problems() if found is not None and found[0] == generation else {}
 
     def array_back(self, now: Instant, since: Instant) -> None:
-        """The array answers again, after no node had seen it since then."""
+        """Handle the end of an array outage that began at `since`."""
         for name, (_, control) in tuple(self._controls.items()):
             control.array_back(now, since)
             self._settle(now, name)
 
-    # for the node
+    # Called by the node core
 
-    def answered(self, now: Instant, event: ResourceReplied) -> None:
-        """The monitor answers a call."""
+    def handle_reply(self, now: Instant, event: ResourceReplied) -> None:
+        """Pass the monitor's reply to the role that made the call."""
         name, generation, resource = self._calls.pop(event.token, ("", Generation(0), ""))
         found = self._controls.get(name)
         if found is not None and found[0] == generation:
-            found[1].answered(now, resource, event.token, event.ok, event.reason)
+            found[1].handle_reply(now, resource, event.token, event.ok, event.reason)
             self._settle(now, name)
 
     def monitor_died(self, now: Instant, reason: str) -> None:
-        """The resource monitor is gone; a new one has been started, and hosts nothing yet."""
+        """Handle the exit of the resource monitor. Its replacement hosts no resources yet."""
         self._calls.clear()
         self._out.fact(FactKind.MONITOR_RESTARTED, reason)
         for name, (_, control) in tuple(self._controls.items()):
-            control.died(now, "its resource monitor has ended")
+            control.died(now, "the resource monitor exited")
             self._settle(now, name)
 
     def end_monitor(self, reason: str) -> None:
-        """End the resource monitor with all it hosts, whether its calls return or not."""
+        """Terminate the resource monitor and all its resources, even if calls are outstanding."""
         self._out.add(RestartMonitor(reason))
 
     def timer(self, now: Instant) -> None:
-        """Polls, restarts and deadlines."""
+        """Run the health checks, restarts and timeouts that are due."""
         stuck = False
         for name, (_, control) in tuple(self._controls.items()):
-            stuck = control.look(now) or stuck
+            stuck = control.poll(now) or stuck
             self._settle(now, name)
         if stuck:
-            self._out.add(RestartMonitor("a call to a resource has not returned within DeadlockTimeout"))
+            self._out.add(RestartMonitor("a resource call did not return within DeadlockTimeout"))
         self._arm()
 
-    # inside
+    # Internals
 
-    def _ask(self, control: ResourceControl, held: HostedResource) -> int:
+    def _send_call(self, control: ResourceControl, held: HostedResource) -> int:
         self._token += 1
         generation = self._controls[control.group][0]
         self._calls[self._token] = control.group, generation, held.name
-        assert held.call is not None, "set by the asker"
+        assert held.call is not None, "set by the caller"
         self._out.add(CallResource(self._token, held.call, control.group, generation, held.definition))
         return self._token
 
     def _settle(self, now: Instant, name: str) -> None:
-        """After each event of a role: what groups and the leader are told."""
+        """Notify `groups` of a role's changes. Call this after each event."""
         generation, control = self._controls[name]
-        if self._told.get(name) != control.revision:
-            self._told[name] = control.revision
+        if self._reported.get(name) != control.revision:
+            self._reported[name] = control.revision
             self.changed(name, generation)
         if control.over:
-            self._told.pop(name, None)
-            asked = self._asked.pop(name, "")
-            cause, reason = ("resource", control.reason) if control.reason else ("terminated", asked)
+            self._reported.pop(name, None)
+            stop_reason = self._stop_reasons.pop(name, "")
+            cause, reason = ("resource", control.reason) if control.reason else ("terminated", stop_reason)
             self.stopped(now, name, generation, cause, reason)
             del self._controls[name]
             self._calls = {token: call for token, call in self._calls.items() if call[:2] != (name, generation)}

@@ -1,12 +1,8 @@
-"""Chooses the node that gets a group, and names the rule: pure functions of what the leader knows.
+"""Choose the node for a single group. These are pure functions of the leader's view of the cluster.
 
-`obstacle` decides whether a node can take a group, for every caller: moves, drains, failback, balancing and failover.
-
-Every choice comes with its candidates and the rule that chose, in words. Source: the placement rules that
-docs/divergence.md cites (preferred owners, fewest groups, next by id; anti-affinity narrows before they choose).
-
-`make_room` says which groups give up their places when one of higher priority finds no room: as few as possible, the
-least important first, and none of high priority ever.
+`obstacle` decides whether a node can take a group, for all callers: moves, drains, failback, balancing and failover.
+Each choice lists its candidates and describes the rule that selected the owner. Anti-affinity narrows the candidates;
+then preferred owners, fewest groups or next id decides. See docs/divergence.md for the sources of these rules.
 """
 
 from __future__ import annotations
@@ -27,8 +23,8 @@ NEVER_PREEMPTED = Priority.HIGH  # MinimumNeverPreemptPriority, 3000
 
 
 @dataclass(frozen=True, slots=True)
-class Room:
-    """Where there will be room, and who has to go for it (nobody, if enough are going already)."""
+class Preemption:
+    """A node that will have enough memory, and the groups to preempt there (none if enough are already leaving)."""
 
     node: NodeId
     preempted: tuple[Preempt, ...]
@@ -36,10 +32,11 @@ class Room:
 
 def make_room(
     group: Group, full: Collection[NodeId], groups: Iterable[Group], nodes: Candidates, leaving: Collection[str]
-) -> Room | None:
-    """The groups that leave one of the `full` nodes for `group`; None when all of them would not be enough.
+) -> Preemption | None:
+    """Choose the groups to preempt so that `group` fits on one of the `full` nodes. Return None if it cannot.
 
-    `leaving`: groups that give up their places already; where they make room enough, nobody else has to.
+    As few groups as possible are preempted, lowest priority first, and never one of high priority. `leaving` names the
+    groups that are already being preempted; their memory counts as free.
     """
     mine, need = group.definition.policy.priority, group.definition.memory_mb
     running = [other for other in groups if other.runs and other.owner in full]
@@ -61,25 +58,28 @@ def make_room(
     if best is None:
         return None
     cause = f"{group.name} has a higher priority and needs {need} MB"
-    return Room(best[0], tuple(Preempt(victim.name, victim.generation, cause) for victim in best[1]))
+    return Preemption(best[0], tuple(Preempt(victim.name, victim.generation, cause) for victim in best[1]))
 
 
 def _least_important(group: Group) -> tuple[int, int, str]:
     return group.definition.policy.priority, -group.definition.memory_mb, group.name
 
 
-class Why(Enum):
-    """What makes a group look for an owner."""
+class PlacementCause(Enum):
+    """Why a group needs a new owner."""
 
-    NODE_FAILURE = "its node went down"
-    RESOURCE_FAILURE = "it failed on its node"
-    MOVE = "an operator moves it"
+    NODE_FAILURE = "the owner went down"
+    RESOURCE_FAILURE = "the group failed on its owner"
+    MOVE = "a planned move"
     START = "the cluster formed"
 
 
 @value
 class Bond:
-    """What a rule asks of one group: to share a node, or a domain, with others, or not to. A soft one gives way."""
+    """A rule as it applies to one group: share, or avoid, a node or fault domain with `others`.
+
+    A `soft` bond is ignored if it cannot be satisfied.
+    """
 
     name: str
     together: bool
@@ -93,31 +93,36 @@ Bonds: TypeAlias = Mapping[str, tuple[Bond, ...]]
 
 @value
 class Candidates:
-    """Nodes that could take a group now, with the number of groups each has (planned ones included)."""
+    """The leader's view of the nodes for placement. It includes placements that are planned but not yet committed."""
 
     groups: Mapping[NodeId, int]
-    """Only nodes that are up, not paused, not leaving and see the array."""
+    """The number of groups on each node that is up, is not paused or leaving, and can reach the array."""
     where: Mapping[str, NodeId]
-    """The nodes of groups that run or are about to."""
+    """The node of each group that is running or about to run."""
     bonds: Bonds
     places: Mapping[NodeId, tuple[str, ...]]
-    """Site, rack and chassis of nodes that have one of them."""
+    """The site, rack and chassis of each node that has any."""
     room: Mapping[NodeId, int]
-    """Memory in MB that is left on nodes of which it is counted (planned groups included)."""
+    """The free memory in MB of each node that has a configured memory size."""
     unavailable: Mapping[NodeId, str] = field(default_factory=dict)
     """The state of each node that is not in `groups`, such as "is paused"."""
     unlinked: Mapping[NodeId, Collection[str]] = field(default_factory=dict)
     """The VM networks that have no link on a node. Empty in profiles without protected networks."""
+    names: Mapping[NodeId, str] = field(default_factory=dict)
+
+    def name(self, node: NodeId) -> str:
+        """Return a node's name for messages."""
+        return self.names.get(node, f"node {node}")
 
     @staticmethod
     def plain(groups: Mapping[NodeId, int]) -> Candidates:
-        """Nodes with so many groups, of which nothing else is asked."""
+        """Return candidates with the given group counts and no constraints."""
         return Candidates(groups, {}, {}, {}, {})
 
 
 @value
 class Choice:
-    """The owner chosen, among whom, and by which rule."""
+    """The chosen owner, the candidates, and a description of the deciding rule."""
 
     owner: NodeId
     candidates: tuple[NodeId, ...]
@@ -125,7 +130,7 @@ class Choice:
 
 
 def bonds_of(groups: Iterable[GroupDefinition], rules: Iterable[AffinityRule], enforced: bool) -> Bonds:
-    """Rules and AntiAffinityClassNames as each group sees them. `enforced`: class names do not give way."""
+    """Return each group's bonds from affinity rules and AntiAffinityClassNames. `enforced` makes the latter hard."""
     found: dict[str, list[Bond]] = {}
     classes: dict[str, list[str]] = {}
     for group in groups:
@@ -155,7 +160,7 @@ def _bind(
 
 
 def conflict(group: str, node: NodeId, nodes: Candidates) -> str:
-    """The rule that forbids a node to a group, "" when none does."""
+    """Return the name of a hard rule that forbids `group` on `node`, or ""."""
     for bond in nodes.bonds.get(group, ()):
         if not bond.soft and node not in _fitting(bond, (node,), nodes):
             return bond.name
@@ -163,34 +168,32 @@ def conflict(group: str, node: NodeId, nodes: Candidates) -> str:
 
 
 def blocked(group: GroupDefinition, current: NodeId, nodes: Candidates, leave: bool) -> str:
-    """A hard rule that leaves a group without any of the nodes that could take it, "" when that is not so."""
+    """Return the name of a hard rule if rules forbid every node that could otherwise take the group, or ""."""
     rules = [conflict(group.name, node, nodes) for node in eligible(group, current, nodes, leave)]
     return rules[0] if rules and all(rules) else ""
 
 
 def _fitting(bond: Bond, able: tuple[NodeId, ...], nodes: Candidates) -> tuple[NodeId, ...]:
-    """The nodes on which a bond is kept; all of them while none of the other groups runs. A node outside every fault
-    domain counts as one of its own.
-    """
+    """Return the nodes in `able` that satisfy a bond: all of them if none of its other groups is running."""
     taken = {place_of(node, bond, nodes) for node in (nodes.where[o] for o in bond.others if o in nodes.where)}
     return tuple(node for node in able if (place_of(node, bond, nodes) in taken) is bond.together) if taken else able
 
 
 def place_of(node: NodeId, bond: Bond, nodes: Candidates) -> tuple[str, ...] | NodeId:
-    """What a bond compares: the node itself, or its fault domain."""
+    """Return what a bond compares: the node's fault domain, or the node itself if there is none."""
     return node if bond.level is None else bond.level.of(nodes.places.get(node, ())) or node
 
 
 def _narrowed(group: str, able: tuple[NodeId, ...], nodes: Candidates) -> tuple[tuple[NodeId, ...], str]:
-    """The nodes that keep the bonds of a group, and which of them made a difference. A hard one may leave none."""
-    words = ""
+    """Return the nodes that satisfy a group's bonds (possibly none), and a clause naming the bonds that mattered."""
+    clauses = ""
     for bond in sorted(nodes.bonds.get(group, ()), key=lambda bond: bond.soft):
         fitting = _fitting(bond, able, nodes)
         if fitting == able or (not fitting and bond.soft):
             continue
         able = fitting
-        words += f", after {bond.name}"
-    return able, words
+        clauses += f", subject to {bond.name}"
+    return able, clauses
 
 
 class Obstacle(Enum):
@@ -243,8 +246,8 @@ def lacks_network(group: GroupDefinition, node: NodeId, nodes: Candidates) -> bo
 
 
 def describe_unavailable(node: NodeId, nodes: Candidates) -> str:
-    """Return why a node takes no groups at all, such as "node 2 is paused"."""
-    return f"node {node} {nodes.unavailable.get(node, 'is not available')}"
+    """Return why a node takes no groups at all, such as "HyperV-2 is paused"."""
+    return f"{nodes.name(node)} {nodes.unavailable.get(node, 'is not available')}"
 
 
 def describe_obstacle(found: Obstacle, group: GroupDefinition, node: NodeId, nodes: Candidates) -> str:
@@ -253,14 +256,14 @@ def describe_obstacle(found: Obstacle, group: GroupDefinition, node: NodeId, nod
         case Obstacle.UNAVAILABLE:
             return describe_unavailable(node, nodes)
         case Obstacle.NOT_POSSIBLE_OWNER:
-            return f"node {node} is not among the possible owners of {group.name}"
+            return f"{nodes.name(node)} is not among the possible owners of {group.name}"
         case Obstacle.NETWORK:
-            return f"network {group.network!r} has no link on node {node}"
+            return f"network {group.network!r} has no link on {nodes.name(node)}"
         case Obstacle.MEMORY:
-            free = f"node {node} has {max(0, nodes.room[node])} MB of free memory"
+            free = f"{nodes.name(node)} has {max(0, nodes.room[node])} MB of free memory"
             return f"{free} and {group.name} needs {group.memory_mb} MB ({OUT_OF_MEMORY})"
         case Obstacle.RULE:
-            return f"{conflict(group.name, node, nodes)} forbids {group.name} on node {node}"
+            return f"{conflict(group.name, node, nodes)} forbids {group.name} on {nodes.name(node)}"
 
 
 def describe_obstacles(
@@ -286,83 +289,91 @@ def eligible(
     return tuple(node for node in others if obstacle(group, node, nodes, ignore) is None)
 
 
-def choose(group: GroupDefinition, current: NodeId, why: Why, nodes: Candidates, leave: bool) -> Choice | None:
-    """The next owner, or None when no node may take the group. `leave`: the current owner is not to be chosen."""
+def choose(
+    group: GroupDefinition, current: NodeId, why: PlacementCause, nodes: Candidates, leave: bool
+) -> Choice | None:
+    """Choose a group's next owner, or return None if no node can take it. `leave` excludes the `current` owner."""
     # `_narrowed` applies the rules, because it also reports which of them affected the choice.
-    able, words = _narrowed(group.name, eligible(group, current, nodes, leave, (Obstacle.RULE,)), nodes)
-    if not able and why is not Why.MOVE and nodes.unlinked:  # a VM without its network is better than a VM that is down
+    able, clauses = _narrowed(group.name, eligible(group, current, nodes, leave, (Obstacle.RULE,)), nodes)
+    if (
+        not able and why is not PlacementCause.MOVE and nodes.unlinked
+    ):  # a VM without its network is better than a VM that is down
         unlinked = eligible(group, current, nodes, leave, (Obstacle.RULE, Obstacle.NETWORK))
-        able, words = _narrowed(group.name, unlinked, nodes)
+        able, clauses = _narrowed(group.name, unlinked, nodes)
     if not able:
         return None
-    if why is Why.START and current in able:
-        return Choice(current, able, f"its last owner is up{words}")
+    if why is PlacementCause.START and current in able:
+        return Choice(current, able, f"the last owner is up{clauses}")
     if group.preferred:
-        return _by_list(group, current, why, able, words)
-    able, near = _nearest(current, able, nodes)
-    words += near
-    if why is Why.RESOURCE_FAILURE:
+        return _by_list(group, current, why, able, clauses)
+    able, domain = _nearest(current, able, nodes)
+    clauses += domain
+    if why is PlacementCause.RESOURCE_FAILURE:
         owner = next((node for node in able if node > current), able[0])
-        return Choice(owner, able, f"next node by id after node {current}{words}")
+        return Choice(owner, able, f"next node by id after the current owner{clauses}")
     owner = min(able, key=lambda node: (nodes.groups[node], node))
-    return Choice(owner, able, f"fewest groups ({nodes.groups[owner]}), lowest id among equals{words}")
+    return Choice(owner, able, f"fewest groups ({nodes.groups[owner]}), then lowest id{clauses}")
 
 
 def choose_offline(group: GroupDefinition, current: NodeId, nodes: Candidates) -> NodeId | None:
     """Return the best other owner for a group that stays offline, or None. Nodes that could start it come first."""
-    choice = choose(group, current, Why.MOVE, nodes, leave=True)
+    choice = choose(group, current, PlacementCause.MOVE, nodes, leave=True)
     return choice.owner if choice else next(iter(eligible(group, current, nodes, leave=True)), None)
 
 
 def _nearest(current: NodeId, able: tuple[NodeId, ...], nodes: Candidates) -> tuple[tuple[NodeId, ...], str]:
-    """The nodes in the narrowest fault domain of the current owner that has any, and in which; all where none has."""
+    """Narrow `able` to the current owner's smallest fault domain that has a candidate, with a clause naming it."""
     for level in reversed(FaultDomain):
         domain = level.of(nodes.places.get(current, ()))
-        near = tuple(node for node in able if domain and level.of(nodes.places.get(node, ())) == domain)
-        if near:
-            return near, f", within {level.value} {domain[-1]!r}" if near != able else ""
+        inside = tuple(node for node in able if domain and level.of(nodes.places.get(node, ())) == domain)
+        if inside:
+            return inside, f", within {level.value} {domain[-1]!r}" if inside != able else ""
     return able, ""
 
 
-def ranked(group: GroupDefinition, current: NodeId, why: Why, nodes: Candidates, leave: bool) -> tuple[NodeId, ...]:
-    """All nodes that may take a group, best first. Soft rules and preferences order them; hard rules and memory are not
-    looked at.
-    """
-    able = eligible(group, current, nodes, leave, SHARED_LIMITS if why is Why.MOVE else RUNTIME_NEEDS)
+def ranked(
+    group: GroupDefinition, current: NodeId, why: PlacementCause, nodes: Candidates, leave: bool
+) -> tuple[NodeId, ...]:
+    """Return the nodes that may take a group, ranked by soft rules and preferences. Ignore hard rules and memory."""
+    able = eligible(group, current, nodes, leave, SHARED_LIMITS if why is PlacementCause.MOVE else RUNTIME_NEEDS)
     order = _listed(group, able)
     counts, home = nodes.groups, nodes.places.get(current, ())
     soft = [bond for bond in nodes.bonds.get(group.name, ()) if bond.soft]
 
-    def far(node: NodeId) -> tuple[int, int, int, int]:
+    def rank(node: NodeId) -> tuple[int, int, int, int]:
         broken = sum(node not in _fitting(bond, (node,), nodes) for bond in soft)
-        if why is Why.START and node == current:
+        if why is PlacementCause.START and node == current:
             return broken, -1, 0, 0
         if group.preferred:
             at = order.index(node)
-            goes_on = why not in (Why.MOVE, Why.START) and current in order and at <= order.index(current)
-            return broken, goes_on, at, 0
+            wraps = (
+                why not in (PlacementCause.MOVE, PlacementCause.START)
+                and current in order
+                and at <= order.index(current)
+            )
+            return broken, wraps, at, 0
         there = nodes.places.get(node, ())
         shared = sum(bool(level.of(home)) and level.of(home) == level.of(there) for level in FaultDomain)
-        if why is Why.RESOURCE_FAILURE:
+        if why is PlacementCause.RESOURCE_FAILURE:
             return broken, -shared, node <= current, node
         return broken, -shared, counts[node], node
 
-    return tuple(sorted(able, key=lambda node: (lacks_network(group, node, nodes), far(node))))
+    return tuple(sorted(able, key=lambda node: (lacks_network(group, node, nodes), rank(node))))
 
 
 def _listed(group: GroupDefinition, able: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
-    """Preferred owners in order, then the others by id."""
+    """Return the preferred owners in order, followed by the other nodes by id."""
     return (*group.preferred, *(node for node in able if node not in group.preferred))
 
 
-def _by_list(group: GroupDefinition, current: NodeId, why: Why, able: tuple[NodeId, ...], words: str) -> Choice:
-    """The first able node of the preferred owners list; after a failure, the next one after the current owner, and
-    round.
-    """
+def _by_list(
+    group: GroupDefinition, current: NodeId, why: PlacementCause, able: tuple[NodeId, ...], clauses: str
+) -> Choice:
+    """Choose the first available preferred owner or, after a failure, the one after the current owner (cyclically)."""
     order = _listed(group, able)
-    if why in (Why.MOVE, Why.START) or current not in order:
+    if why in (PlacementCause.MOVE, PlacementCause.START) or current not in order:
         owner = next(node for node in order if node in able)
-        return Choice(owner, able, f"first of the preferred owners list that is able{words}")
+        return Choice(owner, able, f"first available node in the preferred owners list{clauses}")
     at = order.index(current)
     owner = next(node for node in (*order[at + 1 :], *order[: at + 1]) if node in able)
-    return Choice(owner, able, f"next in the preferred owners list after node {current}{words}")
+    return Choice(owner, able, f"next in the preferred owners list after the current owner{clauses}")

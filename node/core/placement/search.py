@@ -1,8 +1,8 @@
-"""Finds places for several groups at once, where placing one after the other leaves none for the last.
+"""Place several groups together when placing them one at a time leaves no node for the last.
 
-Backtracking, and deterministic: the group with the fewest nodes left comes first, and tries them in the order in which
-it would like them. The search finds a placement that keeps all hard rules, possible owners and memory wherever there is
-one, unless it comes to MOST_LOOKS before; then it says so (`exhausted`), and nothing is known.
+This is a deterministic backtracking search. It picks the group with the fewest remaining nodes and tries them in the
+group's order of preference. If a placement exists that satisfies all hard rules, possible owners and memory limits, the
+search finds it, unless it reaches MAX_CHECKS first. It then sets `exhausted`, and the result is inconclusive.
 """
 
 from __future__ import annotations
@@ -17,33 +17,32 @@ from model.values import value
 
 from .placement import Bond, Candidates, has_memory, place_of
 
-MOST_LOOKS: Final = 100_000
-"""How often all searches of one plan may look whether a group fits on a node. That takes some hundredths of a second,
-less than a heartbeat may be late."""
+MAX_CHECKS: Final = 100_000
+"""The budget of group-on-node checks for one plan. It takes tens of milliseconds, too little to miss a heartbeat."""
 
 Domains: TypeAlias = Mapping[str, tuple[NodeId, ...]]
-"""The nodes that are left for each group, best first."""
+"""The remaining nodes for each group, best first."""
 
 
 @value
 class Seeker:
-    """A group that looks for a node. `nodes`: that may take it, best first. `here`: it runs there, and may stay."""
+    """A group to place. `nodes` are its candidates, best first. `here` is the node it runs on, if it may stay there."""
 
     group: GroupDefinition
     nodes: tuple[NodeId, ...]
     here: NodeId = NO_NODE
 
     def needs(self, node: NodeId) -> int:
-        """The memory in MB that it takes on a node; what it has where it runs is counted there already."""
+        """Return the additional memory in MB that the group needs on `node`: none if it already runs there."""
         return 0 if node == self.here else self.group.memory_mb
 
     def fits(self, node: NodeId, room: Mapping[NodeId, int]) -> bool:
-        """Whether there is memory enough for it; a node whose memory is not counted always has enough."""
+        """Return True if `node` has enough free memory for the group."""
         return has_memory(self.needs(node), node, room)
 
 
 class _Branch:
-    """One step of the search: what is left for whom, and which nodes of the next group have not been tried."""
+    """One level of the search: the remaining domains, and the untried nodes of the group being placed."""
 
     __slots__ = ("domains", "group", "nodes", "open", "room")
 
@@ -56,22 +55,22 @@ class _Branch:
 
 
 class _Problem:
-    """Who looks for a node, and what the rules say about each pair of them.
+    """The groups to place and the constraints between them.
 
-    Where groups that belong together run apart already, whoever is placed joins any of them.
+    If groups that belong together are already running apart, a group being placed may join any of them.
     """
 
-    __slots__ = ("_links", "_most_moved", "_nodes", "_seekers", "looks")
+    __slots__ = ("_links", "_max_moved", "_nodes", "_seekers", "checks")
 
-    def __init__(self, seekers: Sequence[Seeker], nodes: Candidates, most_moved: int) -> None:
+    def __init__(self, seekers: Sequence[Seeker], nodes: Candidates, max_moved: int) -> None:
         self._nodes = nodes
-        self._most_moved = most_moved
-        self.looks = 0
+        self._max_moved = max_moved
+        self.checks = 0
         self._seekers = {seeker.group.name: seeker for seeker in seekers}
         self._links: dict[str, list[tuple[str, Bond]]] = {name: [] for name in self._seekers}
 
     def start(self) -> Domains | None:
-        """The nodes that are left for each group beside the groups that stay where they are; None when one has none."""
+        """Return the initial domains, given the groups that stay put, or None if there is clearly no solution."""
         domains: dict[str, tuple[NodeId, ...]] = {}
         for name, seeker in self._seekers.items():
             left = seeker.nodes
@@ -86,16 +85,16 @@ class _Problem:
                 if not parted:
                     self._links[name] += [(other, bond) for other in bond.others if other in self._seekers]
             domains[name] = tuple(n for n in left if seeker.fits(n, self._nodes.room))
-            self.looks += len(seeker.nodes) + len(self._links[name])
-        return domains if self._may_hold(domains) else None
+            self.checks += len(seeker.nodes) + len(self._links[name])
+        return domains if self._is_feasible(domains) else None
 
     def _taken(self, bond: Bond) -> frozenset[object]:
-        """Where those other groups of a rule run that are not to be placed."""
+        """Return the locations of a bond's other groups that are running and not part of this problem."""
         where, seekers = self._nodes.where, self._seekers
         return frozenset(self._at(where[o], bond) for o in bond.others if o in where and o not in seekers)
 
     def _parted(self, seeker: Seeker, bond: Bond, taken: frozenset[object]) -> frozenset[object]:
-        """All places where groups of a rule run now, if there are several."""
+        """Return the current locations of a bond's groups if there are several, otherwise an empty set."""
         running = (seeker, *(self._seekers[other] for other in bond.others if other in self._seekers))
         places = taken | {self._at(each.here, bond) for each in running if each.here != NO_NODE}
         return places if len(places) > 1 else frozenset()
@@ -103,8 +102,8 @@ class _Problem:
     def _at(self, node: NodeId, bond: Bond) -> object:
         return place_of(node, bond, self._nodes)
 
-    def _may_hold(self, domains: Domains) -> bool:
-        """Whether a placement is possible at a glance: no more groups to keep apart than places, and enough memory."""
+    def _is_feasible(self, domains: Domains) -> bool:
+        """Check quickly that there are enough locations for the groups to keep apart, and enough memory in total."""
         if not all(domains.values()) or not self._few_move(domains):
             return False
         for name, links in self._links.items():
@@ -125,17 +124,17 @@ class _Problem:
 
     def _few_move(self, domains: Domains) -> bool:
         moved = sum(s.here != NO_NODE and s.here not in domains[name] for name, s in self._seekers.items())
-        return moved <= self._most_moved
+        return moved <= self._max_moved
 
     def after(self, branch: _Branch, node: NodeId) -> tuple[Domains, Mapping[NodeId, int]] | None:
-        """What is left once the next group is put on a node; None when another one has nothing left."""
+        """Return the domains and free memory after placing the branch's group on `node`, or None at a dead end."""
         name, domains, room = branch.group, dict(branch.domains), branch.room
-        self.looks += len(domains)
+        self.checks += len(domains)
         here = self._seekers[name].here
         domains[name] = (node,)
         for other, bond in self._links[name]:
             if other in branch.open:
-                self.looks += len(domains[other])
+                self.checks += len(domains[other])
                 place, stays = self._at(node, bond), self._seekers[other].here if node == here else NO_NODE
                 domains[other] = tuple(
                     n for n in domains[other] if (self._at(n, bond) == place) is bond.together or n == stays
@@ -150,76 +149,74 @@ class _Problem:
 
 
 @value
-class Unkept:
-    """Rules that leave groups without a placement; none where it is not for rules. `sure`: every placement was seen."""
+class BlockingRules:
+    """The rules that prevent a placement; empty if rules are not the cause. `sure` means the search was complete."""
 
     rules: tuple[str, ...]
     sure: bool
 
 
 class PlacementSearch:
-    """The searches of a leader, and how often those of one plan may still look.
+    """Runs the leader's searches within a budget of checks per plan.
 
-    A problem without an answer is searched once: as long as nothing about it changes, the answer is known. So what is
-    left over when a plan has looked MOST_LOOKS times has its turn in the next one.
+    An unsolvable problem is remembered and is not searched again until its inputs change. Problems left over when the
+    budget runs out therefore get their turn in the next plan.
     """
 
-    __slots__ = ("_blamed", "_hopeless", "_left", "_most", "_used")
+    __slots__ = ("_blamed", "_budget", "_left", "_unsolvable", "_used")
 
-    def __init__(self, looks: int = MOST_LOOKS) -> None:
-        self._most = self._left = looks
-        self._hopeless: dict[_Key, bool] = {}  # whether all placements were seen
-        self._blamed: dict[_Key, Unkept] = {}
+    def __init__(self, checks: int = MAX_CHECKS) -> None:
+        self._budget = self._left = checks
+        self._unsolvable: dict[_Key, bool] = {}  # the value is True if the search was complete
+        self._blamed: dict[_Key, BlockingRules] = {}
         self._used: set[_Key] = set()
 
     @property
     def exhausted(self) -> bool:
-        """Whether the bound has ended a search of this plan, so that nothing found does not mean that there is none."""
+        """Whether this plan's budget is used up, in which case a failed search proves nothing."""
         return self._left <= 0
 
     def renew(self) -> None:
-        """A new plan begins. What the last one did not ask any more is forgotten."""
-        self._hopeless = {key: seen for key, seen in self._hopeless.items() if key in self._used}
+        """Reset the budget for a new plan, and forget the results that the last plan did not use."""
+        self._unsolvable = {key: seen for key, seen in self._unsolvable.items() if key in self._used}
         self._blamed = {key: names for key, names in self._blamed.items() if key in self._used}
         self._used = set()
-        self._left = self._most
+        self._left = self._budget
 
     def find(self, seekers: Sequence[Seeker], nodes: Candidates) -> dict[str, NodeId] | None:
-        """A node for each, with as few as possible leaving the one where they run; None when none was found."""
+        """Return a node for each group, moving as few running groups as possible, or None if no placement was found."""
         running = sum(seeker.here != NO_NODE for seeker in seekers)
         best = self._any(seekers, nodes, running)
-        for most in range(running if best is not None else 0):
-            fewer = self._search(seekers, nodes, most)
+        for limit in range(running if best is not None else 0):
+            fewer = self._search(seekers, nodes, limit)
             if fewer is not None:
                 return fewer
         return best
 
     def _any(self, seekers: Sequence[Seeker], nodes: Candidates, running: int) -> dict[str, NodeId] | None:
-        """Some placement. It is remembered when there is none, and when a search that had all looks of a plan found
-        none.
-        """
+        """Return any placement. Remember a failure if the search was complete or had the full budget."""
         key = _key(seekers, nodes)
         self._used.add(key)
-        if key in self._hopeless:
+        if key in self._unsolvable:
             return None
-        whole = self._left == self._most
+        whole = self._left == self._budget
         found = self._search(seekers, nodes, running)
         if found is None and (whole or not self.exhausted):
-            self._hopeless[key] = not self.exhausted
+            self._unsolvable[key] = not self.exhausted
         return found
 
-    def _search(self, seekers: Sequence[Seeker], nodes: Candidates, most_moved: int) -> dict[str, NodeId] | None:
+    def _search(self, seekers: Sequence[Seeker], nodes: Candidates, max_moved: int) -> dict[str, NodeId] | None:
         if self.exhausted:
             return None
-        problem = _Problem(seekers, nodes, most_moved)
+        problem = _Problem(seekers, nodes, max_moved)
         domains = problem.start()
         found = None if domains is None else self._descend(problem, _Branch(domains, tuple(domains), nodes.room))
-        self._left -= problem.looks
+        self._left -= problem.checks
         return found
 
     def _descend(self, problem: _Problem, first: _Branch) -> dict[str, NodeId] | None:
         branches = [first]
-        while branches and problem.looks < self._left:
+        while branches and problem.checks < self._left:
             branch = branches[-1]
             node = next(branch.nodes, None)
             if node is None:
@@ -233,11 +230,10 @@ class PlacementSearch:
             branches.append(_Branch(after[0], branch.open, after[1]))
         return None
 
-    def unkept(self, seekers: Sequence[Seeker], nodes: Candidates) -> Unkept | None:
-        """Hard rules that together leave no placement, and none of which can be left out; only after `find` has found
-        none.
+    def blocking_rules(self, seekers: Sequence[Seeker], nodes: Candidates) -> BlockingRules | None:
+        """Return a minimal set of hard rules that prevents a placement, or None if the budget ran out.
 
-        None: this plan has no looks left for that.
+        Call this only after `find` has failed.
         """
         key = _key(seekers, nodes)
         self._used.add(key)
@@ -245,7 +241,7 @@ class PlacementSearch:
             return self._blamed[key]
         if self.exhausted:
             return None
-        whole = self._left == self._most
+        whole = self._left == self._budget
         running = sum(seeker.here != NO_NODE for seeker in seekers)
         blamed = list(dict.fromkeys(b.name for s in seekers for b in nodes.bonds.get(s.group.name, ()) if not b.soft))
         for name in tuple(blamed):
@@ -255,7 +251,7 @@ class PlacementSearch:
         cut_off = self._left <= 0
         if cut_off and not whole:
             return None
-        found = Unkept(tuple(blamed), not cut_off and self._hopeless.get(key, True))
+        found = BlockingRules(tuple(blamed), not cut_off and self._unsolvable.get(key, True))
         self._blamed[key] = found
         return found
 
@@ -264,7 +260,7 @@ _Key: TypeAlias = tuple[object, ...]
 
 
 def _key(seekers: Sequence[Seeker], nodes: Candidates) -> _Key:
-    """All that the answer to a problem depends on."""
+    """Return a cache key with all inputs of a problem."""
     bonds = [nodes.bonds.get(seeker.group.name, ()) for seeker in seekers]
     others = dict.fromkeys(other for each in bonds for bond in each for other in bond.others)
     return (

@@ -14,7 +14,7 @@ from model.cluster.vocabulary import BLOCK_BYTES, Generation, Instant, LunId, Pa
 from model.history.facts import FactKind
 from model.storage.scsi import Capacity, Read, ReadCapacity, Status, Write
 from model.values import value
-from node.core.fencing.reservation import Seen, look, preempt, register, reserve
+from node.core.fencing.reservation import KeyState, preempt, read_keys, register, reserve
 from node.core.interface.messages import Entry
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps, Wait, send_on_any_path, send_scsi
@@ -56,13 +56,13 @@ def hold(
     registered: tuple[PathName, ...] = ()
     challenged: int | None = None
     may_reserve = False
-    reservation: Seen | None = None
+    reservation: KeyState | None = None
     registered, reservation, _ = yield from register(paths, lun, mine)
     for _ in range(ROUNDS):
         if not registered:
             return ArbitrationResult.NO_PATH, registered
         if reservation is None:
-            reservation = yield from look(lambda: registered, lun)
+            reservation = yield from read_keys(lambda: registered, lun)
         if reservation is None:
             return ArbitrationResult.NO_PATH, registered
         if mine not in reservation.keys:
@@ -141,7 +141,7 @@ def defend(
     """
     mine = key.encode()
     checked_at = out.now
-    reservation = yield from look(paths, lun)
+    reservation = yield from read_keys(paths, lun)
     if reservation is None:
         return ArbitrationResult.NO_PATH, checked_at
     if reservation.holder != mine:

@@ -1,1 +1,1 @@
-"""What operators ask for, checked and turned into commands, each with one reply."""
+"""Validate operators' requests and turn them into commands. Each request gets exactly one reply."""

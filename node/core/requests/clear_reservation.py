@@ -1,7 +1,7 @@
-"""Clears a disk on which a host outside the cluster has left its key: Clear-ClusterDiskReservation.
+"""Clear-ClusterDiskReservation: remove the keys that hosts outside the cluster have left on a disk.
 
-Only keys of strangers are removed. The cluster's own stay, so that no running VM loses its disk. A disk that a stranger
-held is held by this node from then on, under a key that any owner may preempt, so it is never open to everybody.
+The cluster's own keys stay, so no running VM loses its disk. If a foreign initiator held the reservation, this node
+takes it over with a placeholder key that any owner may preempt, so the disk is never left unreserved.
 """
 
 from __future__ import annotations
@@ -14,21 +14,21 @@ from model.cluster.vocabulary import Instant, LunId, NodeId, PathName, Reservati
 from model.history.facts import FactKind
 from model.storage.scsi import Registration, ReservationType, Status
 from node.core.fencing.disk_online import SPARE
-from node.core.fencing.reservation import enrol, full_status, is_absent, preempt
+from node.core.fencing.reservation import full_status, is_absent, preempt, register_on_path
 from node.core.interface.effects import Reply
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Procedures, Steps, Wait
 from node.core.owner.volumes import Volumes, procedure_on
 
-from .decision import Outcome
+from .decision import RequestOutcome
 
 ROUNDS = 12
 PAUSE_US = 50_000
-_OF_ALL = (ReservationType.WRITE_EXCLUSIVE_ALL_REGISTRANTS, ReservationType.EXCLUSIVE_ACCESS_ALL_REGISTRANTS)
+_ALL_REGISTRANTS = (ReservationType.WRITE_EXCLUSIVE_ALL_REGISTRANTS, ReservationType.EXCLUSIVE_ACCESS_ALL_REGISTRANTS)
 
 
 class Clearings:
-    """What operators of this node want cleared, a LUN at a time."""
+    """Runs the clear requests sent to this node, one at a time per LUN."""
 
     __slots__ = ("_initiators", "_me", "_name", "_out", "_paths", "_procedures", "_volumes")
 
@@ -50,11 +50,11 @@ class Clearings:
         self._out = out
 
     def requested(self, now: Instant, ticket: int, lun: LunId) -> None:
-        """An operator asks this node to clear a disk; the Reply comes when it is done."""
+        """Start clearing a disk. The Reply is sent when the procedure ends."""
         shared = self._volumes.has(lun)
         name = procedure_on(lun) if shared else f"clear:{lun}"
         if self._procedures.active(name):
-            self._out.add(Reply(ticket, False, "busy", f"this node is changing its own keys on LUN {lun}; ask again"))
+            self._out.add(Reply(ticket, False, "busy", f"this node is changing its own keys on LUN {lun}; try again"))
             return
 
         def idle() -> bool:
@@ -63,11 +63,11 @@ class Clearings:
         steps = clear(self._paths, self._name, self._initiators, lun, self._me, idle, shared=shared)
         self._procedures.start(now, name, steps, partial(self._done, ticket))
 
-    def _done(self, ticket: int, now: Instant, outcome: Outcome) -> None:
+    def _done(self, ticket: int, now: Instant, outcome: RequestOutcome) -> None:
         if outcome.ok:
             self._out.fact(FactKind.REQUEST_DONE, outcome.text, asker=self._me)
         self._out.add(Reply(ticket, outcome.ok, outcome.code, outcome.text))
-        self._volumes.look(now)
+        self._volumes.reconcile(now)
 
 
 def clear(
@@ -79,52 +79,58 @@ def clear(
     idle: Callable[[], bool],
     *,
     shared: bool = False,
-) -> Steps[Outcome]:
-    """Remove every key that no node of the cluster (`ours`) is registered under, and a reservation made with one.
+) -> Steps[RequestOutcome]:
+    """Remove all keys that are not used by the initiators in `ours`, and take over a foreign reservation.
 
-    `idle`: whether nothing runs here on this disk, or comes online. Until then the node is not registered anew: a VM
-    that has lost its disk, and is about to be turned off, could write again.
-    `shared`: it is a volume, where this node's key stands whoever holds the reservation. Elsewhere only a holder's key
-    is sure to stay: any other may be taken back by whatever registered it, and with it what it has come to hold.
+    `idle` returns True if no group on this node is using or acquiring the disk. Until then the node does not register
+    again, because that would let a fenced VM write before it is powered off.
+
+    `shared` is True for a Cluster Shared Volume, where this node's key stays whoever holds the reservation. On other
+    disks only the holder's key is safe to use: any other may be withdrawn by the procedure that registered it, which
+    would release a reservation that the key had acquired.
     """
     spare = ReservationKey(SPARE, me).encode()
     removed: dict[str, None] = {}
     for _ in range(ROUNDS):
-        path, rows = yield from _look(paths, lun)
+        path, rows = yield from _read_registrations(paths, lun)
         if path is None:
             if (yield from is_absent(paths, lun)):
-                return Outcome(False, "unknown-lun", f"the array shows this node no LUN {lun}; see `hvc get luns`")
-            return Outcome(False, "no-path", "the array does not answer this node; ask another one, with --node")
-        strangers = _strangers(rows, ours)
-        of_all = any(row.type in _OF_ALL for row in rows)  # nothing of ours reserves like that
+                return RequestOutcome(
+                    False, "unknown-lun", f"the array does not present LUN {lun} to this node; see `hvc get luns`"
+                )
+            return RequestOutcome(False, "no-path", "this node cannot reach the array; try another node with --node")
+        foreign = _foreign_keys(rows, ours)
+        all_registrants = any(row.type in _ALL_REGISTRANTS for row in rows)  # the cluster never uses these types
         mine = [row for row in rows if row.nexus.initiator == initiator]
-        if not strangers and not of_all:
+        if not foreign and not all_registrants:
             for row in mine:
                 if row.key == spare and not row.holder:
-                    yield from enrol(row.nexus.port, lun, 0, old=spare)
-            return _told(lun, removed)
+                    yield from register_on_path(row.nexus.port, lun, 0, old=spare)
+            return _summary(lun, removed)
         up = paths()
-        sure = (row for row in mine if row.nexus.port in up and row.key not in strangers)
-        own = next((row for row in sure if row.key == spare or shared or (row.holder and not of_all)), None)
+        sure = (row for row in mine if row.nexus.port in up and row.key not in foreign)
+        own = next((row for row in sure if row.key == spare or shared or (row.holder and not all_registrants)), None)
         if own is None and not idle():
             yield Wait(PAUSE_US)
         elif own is None:
             old = next((row.key for row in mine if row.nexus.port == path), 0)
-            if (yield from enrol(path, lun, spare, old=old))[0].status is not Status.GOOD:
+            if (yield from register_on_path(path, lun, spare, old=old))[0].status is not Status.GOOD:
                 yield Wait(PAUSE_US)
-            elif old in strangers:
-                removed[strangers[old]] = None
+            elif old in foreign:
+                removed[foreign[old]] = None
         else:
-            for key in (0,) if of_all else sorted(strangers):
+            for key in (0,) if all_registrants else sorted(foreign):
                 if (yield from preempt(own.nexus.port, lun, own.key, key)) is Status.GOOD:
-                    removed.update(dict.fromkeys(strangers.values() if of_all else (strangers[key],)))
+                    removed.update(dict.fromkeys(foreign.values() if all_registrants else (foreign[key],)))
     if not idle():
-        return Outcome(False, "busy", f"what this node runs on LUN {lun} is not off yet; ask again, or another one")
-    return Outcome(False, "contended", f"others keep registering on LUN {lun}; stop them, then ask again")
+        return RequestOutcome(
+            False, "busy", f"a group on this node is still using LUN {lun}; try again, or use another node"
+        )
+    return RequestOutcome(False, "contended", f"other hosts keep registering on LUN {lun}; stop them and try again")
 
 
-def _look(paths: Paths, lun: LunId) -> Steps[tuple[PathName | None, tuple[Registration, ...]]]:
-    """A path that answers, and who is registered."""
+def _read_registrations(paths: Paths, lun: LunId) -> Steps[tuple[PathName | None, tuple[Registration, ...]]]:
+    """Return the first path that responds, and the registrations read on it."""
     for path in paths():
         status = yield from full_status(path, lun)
         if status is not None:
@@ -132,14 +138,16 @@ def _look(paths: Paths, lun: LunId) -> Steps[tuple[PathName | None, tuple[Regist
     return None, ()
 
 
-def _strangers(rows: tuple[Registration, ...], ours: frozenset[str]) -> dict[int, str]:
-    """Keys that no node of the cluster uses, each with who is registered under it."""
+def _foreign_keys(rows: tuple[Registration, ...], ours: frozenset[str]) -> dict[int, str]:
+    """Return the keys that no cluster node uses, each with a description that names its initiator."""
     used = {row.key for row in rows if row.nexus.initiator in ours and ReservationKey.decode(row.key) is not None}
     return {row.key: f"{row.key:#x} of {row.nexus.initiator}" for row in rows if row.key not in used}
 
 
-def _told(lun: LunId, removed: Iterable[str]) -> Outcome:
+def _summary(lun: LunId, removed: Iterable[str]) -> RequestOutcome:
     what = ", ".join(removed)
     if not what:
-        return Outcome(True, "ok", f"no host outside the cluster is registered on LUN {lun}")
-    return Outcome(True, "ok", f"LUN {lun} is cleared of {what}; a group that failed for it is tried with `hvc online`")
+        return RequestOutcome(True, "ok", f"no host outside the cluster is registered on LUN {lun}")
+    return RequestOutcome(
+        True, "ok", f"cleared LUN {lun} of {what}; use `hvc online` to retry a group that failed because of this"
+    )

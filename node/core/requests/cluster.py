@@ -1,8 +1,8 @@
-"""Operators' requests about the cluster as a whole: its properties, NodeWeight of nodes, and the use of the witness.
+"""Requests that concern the whole cluster: its properties, NodeWeight and the witness.
 
-The leader decides whether such a change may begin; which values fit together is known to `model.cluster.properties`. A
-change of votes is written down as a setting. The votes follow it one at a time, as `model.cluster.votes` orders them,
-so every majority on the way shares a voter with the one before.
+The leader decides whether a change may begin; `model.cluster.properties` validates combinations of values. A quorum
+change is stored as a setting. The votes then change one at a time, in the order given by `model.cluster.votes`, so that
+each majority overlaps the previous one.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from node.core.membership.node_status import NodeStatus
 from node.core.quorum.witness import HoldState, Witness
 from node.core.raft.state import RaftState
 
-from .decision import Decision, Outcome, refused
+from .decision import Decision, RequestOutcome, refused
 
 _WEIGHTS = (0, 1)
 
 
 class QuorumRequests:
-    """The leader's decisions about requests for other votes."""
+    """Decides, on the leader, the requests that change votes."""
 
     __slots__ = ("_database", "_nodes", "_state", "witness")
 
@@ -37,47 +37,47 @@ class QuorumRequests:
         self.witness: Witness | None = None
 
     def weigh(self, now: Instant, request: SetNodeWeight) -> Decision:
-        """A node is to have a vote or none."""
+        """Set a node's NodeWeight, unless that would lose quorum."""
         database, node, weight = self._database(), request.node, request.weight
         if node not in database.members:
             return refused("unknown-node", f"there is no node {node}")
         if weight not in _WEIGHTS:
-            return refused("refused", f"NodeWeight is 0 or 1, and not {weight}")
+            return refused("refused", f"NodeWeight must be 0 or 1, not {weight}")
         if weight == 0 and database.members[node].has_vote:
             why = self.refusal_without(now, node)
             if why is not None:
                 return refused("quorum", why)
 
-        def watch(database: Database) -> Outcome | None:
+        def watch(database: Database) -> RequestOutcome | None:
             member = database.members.get(node)
             if member is None or member.weight != weight:
                 return None
-            return Outcome(True, "ok", f"NodeWeight of node {node} is {weight}")
+            return RequestOutcome(True, "ok", f"NodeWeight of {member.name} is {weight}")
 
         return Decision(None, (SetWeight(node, weight),), watch)
 
     def configure(self, now: Instant, request: SetQuorum) -> Decision:
-        """The witness is to belong to the quorum, or not."""
+        """Change the use of the witness, unless that would lose quorum."""
         database, used, only = self._database(), request.witness, request.witness and request.only
         if self.witness is None:
             if used:
-                return refused("refused", "this cluster was made without a witness; its lab file names one")
+                return refused("refused", "this cluster was created without a witness; add one to the lab file")
         elif database.disk_only and not only and not any(m.up and m.has_vote for m in database.members.values()):
-            return refused("quorum", "no node that is up has NodeWeight 1; give one to a node first")
+            return refused("quorum", "no running node has NodeWeight 1; give a node a vote first")
         elif only and not self.witness.has_copy:
-            return refused("refused", "only a disk can have the only vote, and the witness of this cluster is none")
+            return refused("refused", "disk-only quorum requires a disk witness")
         elif used and (only or not database.has_witness) and not self.witness.usable(now):
-            return refused("refused", "the leader cannot use the witness now; see that it is up and reachable")
+            return refused("refused", "the leader cannot use the witness; check that it is up and reachable")
         elif not used and database.has_witness:
             why = self._forced(database) or self._too_few(now, self._state.log.configuration.with_witness(False))
             if why is not None:
                 return refused("quorum", why)
 
-        def watch(database: Database) -> Outcome | None:
+        def watch(database: Database) -> RequestOutcome | None:
             if (database.has_witness, database.disk_only) != (used, only):
                 return None
-            text = "the witness is used" if used else "the nodes' votes alone are counted"
-            return Outcome(True, "ok", "the disk alone has a vote" if only else text)
+            text = "the witness is used" if used else "only the nodes have votes"
+            return RequestOutcome(True, "ok", "only the disk has a vote" if only else text)
 
         return Decision(None, (UseWitness(used, only),), watch)
 
@@ -93,7 +93,7 @@ class QuorumRequests:
         return Decision(Outcome(True, "ok", f"{resource} is being brought online"))
 
     def refusal_without(self, now: Instant, node: NodeId) -> str | None:
-        """Why a node's vote must not be taken away now, or None."""
+        """Return why a node's vote cannot be removed now, or None if it can."""
         database = self._database()
         return self._forced(database) or self._too_few_without(now, database, node)
 
@@ -101,12 +101,12 @@ class QuorumRequests:
     def _forced(database: Database) -> str | None:
         if not database.forced:
             return None
-        return "quorum is forced, and votes stay as they are until enough nodes have joined"
+        return "quorum is forced; votes cannot change until enough nodes have joined"
 
     def _too_few_without(self, now: Instant, database: Database, node: NodeId) -> str | None:
         others = [Voter(m.id, m.store) for m in database.members.values() if m.id != node and m.has_vote and m.up]
         if not any(map(self._nodes.is_present, others)):
-            return f"node {node} has the last vote; give one to another node that is up first"
+            return f"{database.members[node].name} has the last vote; give a vote to another running node first"
         configuration = self._state.log.configuration
         left = configuration
         for voter in configuration.voters:
@@ -115,9 +115,9 @@ class QuorumRequests:
         return self._too_few(now, left) if left != configuration else None
 
     def _too_few(self, now: Instant, left: Configuration) -> str | None:
-        """Why quorum would be lost with these votes, or None."""
+        """Return a refusal if the configuration `left` would not have quorum, or None."""
         if not left.voters:
-            return None  # the disk has the only vote: those who are up get theirs first
+            return None  # disk-only quorum: the running nodes get their votes first
         witness = self.witness is not None and self.witness.usable(now)
         if left.is_quorum(self._nodes.is_present, witness=witness):
             return None
@@ -126,14 +126,16 @@ class QuorumRequests:
 
 
 def set_property(database: Database, made: Properties, request: SetClusterProperty) -> Decision:
-    """A property is to have another value."""
+    """Change a cluster property, if it can be changed at run time and the value is valid."""
     name, value = request.name, request.value
     if name not in CHANGEABLE:
         known = ", ".join(CHANGEABLE)
-        return refused("refused", f"{name[:64]!r} does not change while the cluster runs; these do: {known}")
+        return refused(
+            "refused", f"{name[:64]!r} cannot be changed while the cluster is running; these properties can: {known}"
+        )
     low, high = LIMITS.get(name, (0, 1))
     if not low <= value <= high:
-        return refused("refused", f"{name} is a value from {low:g} to {high:g}, and not {value}")
+        return refused("refused", f"{name} must be between {low:g} and {high:g}, not {value}")
     if name == "lower_quorum_priority_node_id" and value and value not in database.members:
         return refused("unknown-node", f"there is no node {value}")
     after = database.with_property(name, value)
@@ -141,9 +143,9 @@ def set_property(database: Database, made: Properties, request: SetClusterProper
     if wrong is not None:
         return refused("refused", wrong)
 
-    def watch(database: Database) -> Outcome | None:
+    def watch(database: Database) -> RequestOutcome | None:
         if getattr(with_changes(made, database.changes), name) != value:
             return None
-        return Outcome(True, "ok", f"{name} is {value}")
+        return RequestOutcome(True, "ok", f"{name} is {value}")
 
     return Decision(None, (SetProperty(name, value),), watch)

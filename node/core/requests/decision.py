@@ -1,47 +1,50 @@
-"""What a leader does about an operator's request, and what the operator is told.
-
-Only shapes. The decisions themselves are made in the other modules of this room.
-"""
+"""The types that describe the leader's decision on a request and the reply to the operator."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
+from model.cluster.vocabulary import NodeId
 from model.values import value
 from node.core.database.database import Database, Group
 from node.core.interface.commands import Command
 
 
 @value
-class Outcome:
-    """The answer to a request."""
+class RequestOutcome:
+    """The reply to a request."""
 
     ok: bool
     code: str
     text: str
 
 
-Watch = Callable[[Database], "Outcome | None"]
+Watch = Callable[[Database], "RequestOutcome | None"]
 
 
 @value
 class Decision:
-    """What the leader does about a request: answer at once, or propose and watch.
+    """The leader's decision: reply immediately with `outcome`, or propose `commands` and `watch` for the result.
 
-    `needs_node`: a group that must find a node. The request fails as soon as the leader's plan has none for it.
+    `needs_node` names a group that must be placed. The request fails as soon as the leader's plan has no node for it.
     """
 
-    outcome: Outcome | None
+    outcome: RequestOutcome | None
     commands: tuple[Command, ...] = ()
     watch: Watch | None = None
     needs_node: str = ""
 
 
 def state_of(group: Group) -> str:
-    """The state of a group in lower case."""
+    """Return a group's state in lower case, for messages."""
     return "failed" if group.lacks_memory else group.state.name.lower().replace("_", " ")
 
 
+def name_of(database: Database, node: NodeId) -> str:
+    """Return a node's name for messages."""
+    return database.members[node].name if node in database.members else "no node"
+
+
 def refused(code: str, text: str) -> Decision:
-    """Nothing changes, for this reason."""
-    return Decision(Outcome(False, code, text))
+    """Return a decision that rejects the request and changes nothing."""
+    return Decision(RequestOutcome(False, code, text))

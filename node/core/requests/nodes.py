@@ -1,8 +1,7 @@
-"""Operators' requests about nodes: pause, drain, resume, evict, add, and let a quarantined node in.
+"""Requests that concern nodes: pause, drain, resume, evict, add and clear quarantine.
 
-The leader decides whether such a change may begin. How a drain goes on is decided in `leader/groups.py`, what
-quarantine means in `resiliency`. Votes follow an eviction as they follow any other request, and an evicted node
-goes down once its vote is gone (`planner`).
+The leader decides whether a change may begin. `leader.groups` then runs a drain, and `leader.resiliency` handles
+quarantine. An evicted node loses its vote in the usual way, after which `leader.planner` marks it as down.
 """
 
 from __future__ import annotations
@@ -25,96 +24,99 @@ from node.core.interface.commands import (
 )
 from node.core.interface.operator_requests import AddNode, ClearQuarantine, EvictNode, SetNodePaused
 from node.core.migration.offline import leaving_by
-from node.core.placement.arrangement import moves, rules_that_keep
+from node.core.placement.arrangement import rules_that_keep
+from node.core.placement.joint_moves import moves
 from node.core.placement.placement import MAX_NODES_NAMED, RUNTIME_NEEDS, Candidates, describe_unavailable, obstacle
 
 from .cluster import QuorumRequests
-from .decision import Decision, Outcome, refused
+from .decision import Decision, RequestOutcome, refused
 
 
 def evict(now: Instant, me: NodeId, database: Database, request: EvictNode, votes: QuorumRequests) -> Decision:
-    """A node is to belong to the cluster no more."""
+    """Evict a node, unless that would lose quorum or, without `force`, stop its groups."""
     node = request.node
     member = database.members.get(node)
     if member is None:
         return refused("unknown-node", f"there is no node {node}")
-    last = f"node {node} is the last one that is up; destroy the cluster instead (`hvc down`)"
+    last = f"{member.name} is the last node that is up; destroy the cluster instead (`hvc down`)"
     if not database.has_other_member(node):
         return refused("quorum", last)
     if member.has_vote and (why := votes.refusal_without(now, node)) is not None:
         return refused("quorum", why)
     running = ", ".join(group.name for group in database.owned_by(node) if group.runs)
     if running and not request.force:
-        return refused("refused", f"node {node} has {running}; drain it first, or force it: they are turned off then")
+        return refused(
+            "refused", f"{member.name} is running {running}; drain it first, or force the eviction to turn them off"
+        )
 
-    def watch(database: Database) -> Outcome | None:
+    def watch(database: Database) -> RequestOutcome | None:
         member = database.members.get(node)
         if member is not None and not member.outside and not database.has_other_member(node):
-            return Outcome(False, "quorum", last)  # the others were evicted, or went down, before it came to this one
+            return RequestOutcome(False, "quorum", last)  # the other nodes were evicted or failed first
         if member is None or not member.outside or (member.up and node != me):
-            return None  # who leads hands over, and has to answer before that
-        return Outcome(True, "ok", f"node {node} does not belong to the cluster any more")
+            return None  # an evicted leader replies earlier, before it hands over
+        return RequestOutcome(True, "ok", f"{member.name} is no longer in the cluster")
 
     return Decision(None, (EvictMember(node),), watch)
 
 
 def add(database: Database, request: AddNode) -> Decision:
-    """A node is to belong to the cluster."""
+    """Add a node to the cluster."""
     node = request.node
     if node not in database.members:
         return refused("unknown-node", f"there is no node {node}")
 
-    def watch(database: Database) -> Outcome | None:
+    def watch(database: Database) -> RequestOutcome | None:
         member = database.members.get(node)
         if member is None or member.outside:
             return None
-        return Outcome(True, "ok", f"node {node} belongs to the cluster")
+        return RequestOutcome(True, "ok", f"{member.name} belongs to the cluster")
 
     return Decision(None, (AddMember(node),), watch)
 
 
 def clear_quarantine(database: Database, request: ClearQuarantine) -> Decision:
-    """A node is to be let in again."""
+    """Release a node from quarantine."""
     member = database.members.get(request.node)
     if member is None:
         return refused("unknown-node", f"there is no node {request.node}")
     if not member.quarantined:
-        return Decision(Outcome(True, "ok", f"node {request.node} is not quarantined"))
+        return Decision(RequestOutcome(True, "ok", f"{member.name} is not quarantined"))
 
-    def watch(database: Database) -> Outcome | None:
+    def watch(database: Database) -> RequestOutcome | None:
         member = database.members.get(request.node)
         if member is None or member.quarantined:
             return None
-        return Outcome(True, "ok", f"node {request.node} is quarantined no longer")
+        return RequestOutcome(True, "ok", f"{member.name} is no longer quarantined")
 
-    return Decision(None, (ReleaseNode(request.node, "an operator cleared its quarantine"),), watch)
+    return Decision(None, (ReleaseNode(request.node, "an operator cleared the quarantine"),), watch)
 
 
 def pause(
     database: Database, candidates: Callable[..., Candidates], request: SetNodePaused, made: Properties
 ) -> Decision:
-    """A node is to take no groups any more, and perhaps to lose those it has; or to take them again.
+    """Pause, drain or resume a node.
 
     `candidates` returns the nodes as they will be after the commands that are passed to it.
     """
     member = database.members.get(request.node)
     if member is None:
-        return Decision(Outcome(False, "unknown-node", f"there is no node {request.node}"))
+        return Decision(RequestOutcome(False, "unknown-node", f"there is no node {request.node}"))
     if request.paused and request.drain:
         return _drain(request, database, candidates, made)
     back = [g for g in database.groups.values() if g.home == request.node and not request.paused]
     commands: list[Command] = [PauseNode(request.node, request.paused, failback=request.failback)]
     if request.failback is Failback.IMMEDIATE:
-        nodes, cause = candidates(*commands), f"failback: node {request.node} is resumed"
+        nodes, cause = candidates(*commands), f"failback: {member.name} was resumed"
         returning = _moves_to(request.node, back, cause, database, nodes)
         commands += [_as_one([replace(move, kind=MoveKind.LIVE) for move in begun]) for begun in returning]
         commands += _offline_moves_to(request.node, back, cause, NO_NODE, nodes)
 
-    def watch(database: Database) -> Outcome | None:
+    def watch(database: Database) -> RequestOutcome | None:
         member = database.members.get(request.node)
         if member is None or member.paused != request.paused:
             return None
-        return Outcome(True, "ok", f"node {request.node} is {'paused' if request.paused else 'resumed'}")
+        return RequestOutcome(True, "ok", f"{member.name} is {'paused' if request.paused else 'resumed'}")
 
     return Decision(None, tuple(commands), watch)
 
@@ -124,27 +126,27 @@ def _drain(
 ) -> Decision:
     node, before, nodes = request.node, database.members[request.node].drains, candidates()
     if request.target == node:
-        return Decision(Outcome(False, "refused", f"node {node} is to be drained, and cannot be the target as well"))
+        return Decision(RequestOutcome(False, "refused", f"{nodes.name(node)} cannot be the target of its own drain"))
     if request.target != NO_NODE and request.target not in nodes.groups:
         return refused("no-candidate", describe_unavailable(request.target, nodes))
     runs = [group.name for group in database.owned_by(node) if group.runs]
     if runs and not request.force and all(other == node for other in nodes.groups):
         others = [describe_unavailable(other, nodes) for other in nodes.unavailable if other != node]
         why = f": {', '.join(others[:MAX_NODES_NAMED])}" if others else ""
-        text = f"no other node is able to take {', '.join(runs)}{why}; resume or start one, or drain with force"
-        return Decision(Outcome(False, "no-candidate", text))
+        text = f"no other node can take {', '.join(runs)}{why}; resume or start a node, or force the drain"
+        return Decision(RequestOutcome(False, "no-candidate", text))
 
-    def watch(database: Database) -> Outcome | None:
+    def watch(database: Database) -> RequestOutcome | None:
         member = database.members[node]
         left = ", ".join(group.name for group in database.owned_by(node) if group.runs)
         match member.drain:
             case DrainStatus.COMPLETED if not left:
-                return Outcome(True, "ok", f"node {node} is paused and drained")
+                return RequestOutcome(True, "ok", f"{member.name} is paused and drained")
             case DrainStatus.FAILED if member.drains > before:
                 rules = rules_that_keep(node, candidates(), database.groups)
-                why, remedy = (f", for {rules}", "; change that, or drain with force") if rules else ("", "")
-                text = f"no other node could take {left}{why}; node {node} stays paused{remedy}"
-                return Outcome(False, "drain-failed", text)
+                why, remedy = (f": {rules}", "; resolve that, or force the drain") if rules else ("", "")
+                text = f"no other node could take {left}{why}; {member.name} stays paused{remedy}"
+                return RequestOutcome(False, "drain-failed", text)
             case _:
                 return None
 
@@ -155,15 +157,14 @@ def _drain(
 def _towards(
     request: SetNodePaused, database: Database, nodes: Candidates, properties: Properties
 ) -> Iterator[Command]:
-    """Moves to the node that a drain is to fill: of each group that it can take together with all that rules keep with
-    it.
+    """Yield the moves to a drain's target node, for each group that fits there with those that must accompany it.
 
-    The drain finds a place for the others.
+    The leader's plan places the remaining groups.
     """
     node, target = request.node, request.target
     if target == NO_NODE:
         return
-    cause, owned = f"node {node} is being drained to node {target}", database.owned_by(node)
+    cause, owned = f"{nodes.name(node)} is being drained to {nodes.name(target)}", database.owned_by(node)
     for begun in _moves_to(target, owned, cause, database, nodes):
         mates = [database.groups[move.group] for move in begun]
         yield _as_one(

@@ -1,7 +1,7 @@
-"""Operators' requests: any node takes them, the leader decides, and they are answered when they are carried out.
+"""Route operators' requests: any node accepts them, the leader decides, and the reply follows the result.
 
-Each ticket gets exactly one Reply. The leader turns a request into commands and watches the database until it shows the
-result; nobody waits longer than the deadline.
+Each ticket gets exactly one Reply. The leader turns a request into commands, then watches the database until it shows
+the result or the request times out.
 """
 
 from __future__ import annotations
@@ -46,39 +46,42 @@ from node.core.raft.state import RaftState
 
 from . import groups
 from .cluster import QuorumRequests, set_property
-from .decision import Decision, Outcome, Watch, refused
-from .groups import cancel, move, move_volume, remove_rule, set_group, set_online, set_rule
+from .decision import Decision, RequestOutcome, Watch, refused
+from .groups import move_volume, remove_rule, set_group, set_online, set_rule
+from .moves import NO_MEMORY, cancel, move
 from .nodes import add, clear_quarantine, evict, pause
 
 REQUESTS: tuple[type[Request], ...] = get_args(Request)
 TIMER = "requests"
-CHANGED = Outcome(False, "no-leader", "the leader changed before it was done; look at `hvc status` and ask again")
-MAX_WATCHED = 1000  # more open requests than groups an operator can look at; the next is told to come back
+CHANGED = RequestOutcome(
+    False, "no-leader", "the leader changed before the request finished; check `hvc status` and try again"
+)
+MAX_WATCHED = 1000  # further requests are refused as busy
 
 
 @value
 class _Watched:
-    asker: NodeId
+    requester: NodeId
     ticket: int
     watch: Watch
     until: Instant
 
 
 class Requests:
-    """Requests of this node's operators, and as leader, those of all nodes."""
+    """The requests sent to this node and, on the leader, those forwarded by other nodes."""
 
     __slots__ = (
         "_database",
         "_made",
         "_me",
         "_out",
-        "_patience_us",
         "_quorum",
         "_state",
+        "_timeout_us",
         "_watched",
+        "awaiting_leader",
         "blocked",
         "candidates",
-        "handed_on",
         "leave",
         "may_leave",
     )
@@ -88,7 +91,7 @@ class Requests:
         me: NodeId,
         state: RaftState,
         database: Callable[[], Database],
-        patience_us: int,
+        timeout_us: int,
         out: Outbox,
         quorum: QuorumRequests,
         made: Properties,
@@ -97,11 +100,11 @@ class Requests:
         self._me = me
         self._state = state
         self._database = database
-        self._patience_us = patience_us
+        self._timeout_us = timeout_us
         self._out = out
         self._quorum = quorum
-        self.handed_on: dict[int, tuple[Instant, NodeId]] = {}
-        """What a leader has yet to answer, by ticket: until when this node waits, and for which leader."""
+        self.awaiting_leader: dict[int, tuple[Instant, NodeId]] = {}
+        """The forwarded requests that await a reply, as ticket: (deadline, leader)."""
         self._watched: list[_Watched] = []
         self.candidates: Callable[[Database], Candidates] = lambda _: Candidates.plain({})
         self.blocked: Mapping[str, str] = {}
@@ -110,55 +113,68 @@ class Requests:
         self.leave: Callable[[Instant, int], None] = lambda _now, _ticket: None
 
     def requested(self, now: Instant, ticket: int, request: Request) -> Sequence[Command]:
-        """An operator at this node asks. Returns commands to propose, when we lead."""
+        """Handle a request sent to this node. Return the commands to propose, if this node is the leader."""
         if isinstance(request, StopNode) and request.node != self._me:
-            self._out.add(Reply(ticket, False, "refused", f"ask node {request.node} itself to stop"))
+            self._out.add(
+                Reply(
+                    ticket,
+                    False,
+                    "refused",
+                    f"a request to stop {self._out.name(request.node)} must be sent to that node",
+                )
+            )
             return ()
         if self._state.leads:
             return self._decide(now, self._me, ticket, request)
         if self._state.leader == NO_NODE:
-            text = "no node leads the cluster now: it has no quorum, or an election is under way; see `hvc status`"
+            text = "the cluster has no leader: it has no quorum, or an election is in progress; see `hvc status`"
             self._out.add(Reply(ticket, False, "no-leader", text))
             return ()
-        self.handed_on[ticket] = Instant(now + self._patience_us), self._state.leader
+        self.awaiting_leader[ticket] = Instant(now + self._timeout_us), self._state.leader
         self._out.send(self._state.leader, Forward(ticket, dump_tagged(request)))
-        self._out.timer(TIMER, now + self._patience_us)
+        self._out.timer(TIMER, now + self._timeout_us)
         return ()
 
     def forward(self, now: Instant, sender: NodeId, message: Forward) -> Sequence[Command]:
-        """Another node hands on what its operator asks."""
+        """Handle a request forwarded by another node. Return the commands to propose."""
         try:
             request = load_tagged(REQUESTS, message.command)
         except Malformed as error:
-            self._answer(sender, message.ticket, Outcome(False, "refused", f"not a request: {error}"))
+            self._reply(sender, message.ticket, RequestOutcome(False, "refused", f"malformed request: {error}"))
             return ()
         if not self._state.leads:
-            self._answer(
-                sender, message.ticket, Outcome(False, "no-leader", "this node does not lead any more; ask again")
+            self._reply(
+                sender,
+                message.ticket,
+                RequestOutcome(False, "no-leader", "this node is no longer the leader; try again"),
             )
             return ()
         return self._decide(now, sender, message.ticket, request)
 
     def forwarded(self, now: Instant, message: Forwarded) -> None:
-        """The leader's answer to what we handed on."""
-        if self.handed_on.pop(message.ticket, None) is None:
+        """Handle the leader's reply to a request that this node forwarded."""
+        if self.awaiting_leader.pop(message.ticket, None) is None:
             return
         if message.ok and message.code == "leave":
             self.leave(now, message.ticket)
         else:
             self._out.add(Reply(message.ticket, message.ok, message.code, message.text))
 
-    def _answer(self, asker: NodeId, ticket: int, outcome: Outcome) -> None:
-        if asker != self._me:
-            self._out.send(asker, Forwarded(ticket, outcome.ok, outcome.code, outcome.text))
+    def _reply(self, requester: NodeId, ticket: int, outcome: RequestOutcome) -> None:
+        if requester != self._me:
+            self._out.send(requester, Forwarded(ticket, outcome.ok, outcome.code, outcome.text))
         elif outcome.ok and outcome.code == "leave":
             self.leave(self._out.now, ticket)
         else:
             self._out.add(Reply(ticket, outcome.ok, outcome.code, outcome.text))
 
-    def _decide(self, now: Instant, asker: NodeId, ticket: int, request: Request) -> Sequence[Command]:
+    def _decide(self, now: Instant, requester: NodeId, ticket: int, request: Request) -> Sequence[Command]:
         if len(self._watched) >= MAX_WATCHED:
-            self._answer(asker, ticket, Outcome(False, "busy", f"{MAX_WATCHED} requests are open; try again later"))
+            self._reply(
+                requester,
+                ticket,
+                RequestOutcome(False, "busy", f"{MAX_WATCHED} requests are already pending; try again later"),
+            )
             return ()
         decision: Decision
         match request:
@@ -179,7 +195,7 @@ class Requests:
             case SetNodePaused():
                 decision = pause(self._database(), self._nodes, request, self._made)
             case ClearDiskReservation():
-                decision = refused("refused", "it is for the node itself to do that was asked first")
+                decision = refused("refused", "a request to clear a reservation cannot be forwarded to the leader")
             case ClearQuarantine():
                 decision = clear_quarantine(self._database(), request)
             case SetNodeWeight():
@@ -199,34 +215,34 @@ class Requests:
             case StopNode():
                 refusal = self.may_leave(request.node)
                 decision = Decision(
-                    Outcome(True, "leave", "") if refusal is None else Outcome(False, "quorum", refusal)
+                    RequestOutcome(True, "leave", "") if refusal is None else RequestOutcome(False, "quorum", refusal)
                 )
-        return self._execute(now, asker, ticket, decision)
+        return self._execute(now, requester, ticket, decision)
 
-    def _execute(self, now: Instant, asker: NodeId, ticket: int, decision: Decision) -> Sequence[Command]:
+    def _execute(self, now: Instant, requester: NodeId, ticket: int, decision: Decision) -> Sequence[Command]:
         """Reply now or start watching the database. Return the commands to propose."""
         if decision.outcome is not None:
-            self._answer(asker, ticket, decision.outcome)
+            self._reply(requester, ticket, decision.outcome)
         elif decision.watch is not None:
             already = decision.watch(self._database())
-            if already is not None:  # it is as it should be: nothing will change, and so nobody would look again
-                self._answer(asker, ticket, Outcome(already.ok, already.code, f"{already.text} already"))
+            if already is not None:  # the database will not change, so a watch would never fire
+                self._reply(requester, ticket, RequestOutcome(already.ok, already.code, f"{already.text} already"))
                 return ()
             watch = partial(self._unless_blocked, decision.needs_node, decision.watch)
-            self._watched.append(_Watched(asker, ticket, watch, Instant(now + self._patience_us)))
-            self._out.timer(TIMER, now + self._patience_us)
+            self._watched.append(_Watched(requester, ticket, watch, Instant(now + self._timeout_us)))
+            self._out.timer(TIMER, now + self._timeout_us)
         return decision.commands
 
-    def _unless_blocked(self, name: str, watch: Watch, database: Database) -> Outcome | None:
+    def _unless_blocked(self, name: str, watch: Watch, database: Database) -> RequestOutcome | None:
         outcome = watch(database)
         if outcome is not None or name not in self.blocked or database.groups[name].runs:
             return outcome
         text = f"{name} cannot be brought online: {self.blocked[name]}; it starts as soon as a node can take it"
-        return Outcome(False, "no-candidate", text)
+        return RequestOutcome(False, "no-candidate", text)
 
     def _move(self, request: MoveGroup) -> Decision:
         decision = move(self._database(), self._nodes(), request)
-        if decision.outcome is not None and decision.outcome.code == groups.NO_MEMORY:
+        if decision.outcome is not None and decision.outcome.code == NO_MEMORY:
             self._out.fact(FactKind.VM_MOVE_FAILED, decision.outcome.text, group=request.group)
         return decision
 
@@ -248,7 +264,7 @@ class Requests:
             database.apply(command)
         return database
 
-    def look(self) -> None:
+    def check_watches(self) -> None:
         """Reply to the requests whose result the database or the latest plan now shows."""
         if not self._watched:
             return
@@ -259,31 +275,31 @@ class Requests:
             if outcome is None:
                 still.append(watched)
             else:
-                self._out.fact(FactKind.REQUEST_DONE, outcome.text, asker=watched.asker)
-                self._answer(watched.asker, watched.ticket, outcome)
+                self._out.fact(FactKind.REQUEST_DONE, outcome.text, asker=watched.requester)
+                self._reply(watched.requester, watched.ticket, outcome)
         self._watched = still
 
     def resigned(self) -> None:
-        """We no longer lead: what we watched may still happen, under another leader."""
+        """Fail all watched requests after losing leadership. They may still take effect under the next leader."""
         for watched in self._watched:
-            self._answer(watched.asker, watched.ticket, CHANGED)
+            self._reply(watched.requester, watched.ticket, CHANGED)
         self._watched = []
 
     def leader_changed(self) -> None:
-        """Another node leads than the one we handed questions to, or none does: it may have died with them."""
-        for ticket in [ticket for ticket, (_, leader) in self.handed_on.items() if leader != self._state.leader]:
-            del self.handed_on[ticket]
+        """Fail the requests that were forwarded to a previous leader, which may never reply."""
+        for ticket in [ticket for ticket, (_, leader) in self.awaiting_leader.items() if leader != self._state.leader]:
+            del self.awaiting_leader[ticket]
             self._out.add(Reply(ticket, CHANGED.ok, CHANGED.code, CHANGED.text))
 
     def timer(self, now: Instant) -> None:
-        """Deadlines."""
-        late = Outcome(False, "timeout", "it was not done in time; it may still be carried out")
-        for ticket in [ticket for ticket, (until, _) in self.handed_on.items() if until <= now]:
-            del self.handed_on[ticket]
+        """Fail the requests that have timed out."""
+        late = RequestOutcome(False, "timeout", "the request timed out; it may still take effect")
+        for ticket in [ticket for ticket, (until, _) in self.awaiting_leader.items() if until <= now]:
+            del self.awaiting_leader[ticket]
             self._out.add(Reply(ticket, late.ok, late.code, late.text))
         for watched in [w for w in self._watched if w.until <= now]:
             self._watched.remove(watched)
-            self._answer(watched.asker, watched.ticket, late)
-        pending = [*(until for until, _ in self.handed_on.values()), *(w.until for w in self._watched)]
+            self._reply(watched.requester, watched.ticket, late)
+        pending = [*(until for until, _ in self.awaiting_leader.values()), *(w.until for w in self._watched)]
         if pending:
             self._out.timer(TIMER, min(pending))

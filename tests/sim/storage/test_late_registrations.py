@@ -15,7 +15,7 @@ from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from model.scenario.read_file import parse
 from model.storage.scsi import Nexus, PersistentReserveOut, ReserveOut, TestUnitReady
-from node.core.fencing.reservation import Seen, look
+from node.core.fencing.reservation import KeyState, read_keys
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps
 from node.core.owner import groups
@@ -179,9 +179,9 @@ def test_a_late_key_of_a_node_that_is_a_member_again_is_removed(has_vm: bool) ->
 
 def only_looks(
     _out: Outbox, paths: Paths, _usable: Paths, _group: str, lun: LunId, _key: ReservationKey
-) -> Steps[Seen | None]:
+) -> Steps[KeyState | None]:
     """In place of `disk_online.keep`: an owner that looks at the disk, and leaves other registrations alone."""
-    return (yield from look(paths, lun))
+    return (yield from read_keys(paths, lun))
 
 
 @pytest.mark.parametrize("seed", range(1, 6))

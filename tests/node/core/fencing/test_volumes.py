@@ -16,19 +16,19 @@ from node.core.fencing.volume_extents import (
     GRACE_ROUNDS,
     Adopted,
     Claim,
-    Known,
+    ExtentRequest,
+    KeyKind,
+    KnownPaths,
     VolumeKey,
-    Wanted,
-    Whose,
     adopt,
     bring_extent_online,
     claim_for,
+    classify_key,
     stake,
-    whose,
 )
 from node.core.interface.commands import AssignGroup, AssignVolume, ForceQuorum, NodeUp
 from node.core.interface.procedure import ScsiBatch, Steps
-from node.core.placement.balancer import coordinators
+from node.core.placement.coordinators import coordinators
 from sim.faults.labs import Plan
 from tests.node.core.scsi_steps import (
     Delivery,
@@ -57,8 +57,8 @@ def database(*admissions: int, down: tuple[int, ...] = ()) -> Database:
 
 
 def join(
-    bench: Bench, node: int, number: int, *paths: str, known: Known | None = None, idle: bool = True
-) -> tuple[Adopted, Known]:
+    bench: Bench, node: int, number: int, *paths: str, known: KnownPaths | None = None, idle: bool = True
+) -> tuple[Adopted, KnownPaths]:
     """A node brings its key to the volume."""
     mine = key(number, node).encode()
     known = {} if known is None else known
@@ -71,10 +71,10 @@ def start(bench: Bench, node: int, generation: int, says: Database, *paths: str)
     ports = tuple(PathName(path) for path in paths or ("A",))
     at = VolumeKey(key(says.members[NodeId(node)].admission, node).encode(), ports)
     claim = claim_for("D1", Generation(generation), NodeId(node))
-    wanted = Wanted("D1", key(generation, node), LUN, EXTENT, claim)
+    wanted = ExtentRequest("D1", key(generation, node), LUN, EXTENT, claim)
 
-    def judge(one: int) -> Whose:
-        return whose(says, NodeId(node), one)
+    def judge(one: int) -> KeyKind:
+        return classify_key(says, NodeId(node), one)
 
     def outcome() -> Steps[DiskOutcome]:
         return (yield from bring_extent_online(outbox(node), wanted, initiator(node), lambda: at, judge))[0]
@@ -239,20 +239,20 @@ def test_keys_of_other_software_are_left_alone() -> None:
 @pytest.mark.parametrize(
     ("number", "down", "verdict"),
     [
-        (4, False, Whose.LATE),
-        (5, False, Whose.MEMBER),
-        (6, False, Whose.MEMBER),
-        (5, True, Whose.STALE),
-        (6, True, Whose.MEMBER),
+        (4, False, KeyKind.LATE),
+        (5, False, KeyKind.MEMBER),
+        (6, False, KeyKind.MEMBER),
+        (5, True, KeyKind.STALE),
+        (6, True, KeyKind.MEMBER),
     ],
 )
-def test_a_key_is_judged_by_the_number_that_the_database_has(number: int, down: bool, verdict: Whose) -> None:
+def test_a_key_is_judged_by_the_number_that_the_database_has(number: int, down: bool, verdict: KeyKind) -> None:
     """A higher number is that of a newer database; a node that is down has none that counts."""
     says = database(1, 5, down=(2,) if down else ())
-    assert whose(says, NodeId(1), key(number, 2).encode()) is verdict
-    assert whose(says, NodeId(1), key(1, 1).encode()) is Whose.MINE
-    assert whose(says, NodeId(1), key(0, 1).encode()) is Whose.STALE
-    assert whose(says, NodeId(1), key(1, 9).encode()) is Whose.STALE
+    assert classify_key(says, NodeId(1), key(number, 2).encode()) is verdict
+    assert classify_key(says, NodeId(1), key(1, 1).encode()) is KeyKind.MINE
+    assert classify_key(says, NodeId(1), key(0, 1).encode()) is KeyKind.STALE
+    assert classify_key(says, NodeId(1), key(1, 9).encode()) is KeyKind.STALE
 
 
 def test_an_assignment_and_a_new_life_give_a_node_another_number() -> None:

@@ -106,7 +106,9 @@ def test_clients_of_a_vm_that_is_broken_inside_are_not_served() -> None:
         assert injected.inject_fault(how) == Break(damage)
         assert injected.serves, "until the disk says so"
         injected.damage = damage
-        refused = [answer.code for event in (Append(1, b"x"), Fetch(2, 1, 1)) for answer in injected.filtered(event)[1]]
+        refused = [
+            answer.code for event in (Append(1, b"x"), Fetch(2, 1, 1)) for answer in injected.filter_event(event)[1]
+        ]
         seen[how] = injected.health, refused
         assert injected.serves is (damage is Damage.SYSTEM), "which does not run at all"
     assert seen == {

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from model.cluster.policy import JOURNAL_SERVICE
 from model.cluster.vocabulary import VmHealth
-from node.core.guest.health import MAX_FAILED, MAX_UNHEARD, InjectedFaults
+from node.core.guest.health import MAX_FAILED, MAX_STALLED, InjectedFaults
 from node.core.guest.interface import Append, PowerOff, Refuse
 
 
 def test_only_the_journal_is_missed_by_its_clients() -> None:
     """Another service that fails is heard of, and requests go on to the guest."""
     injected, request = InjectedFaults(), Append(1, b"x")
-    assert (injected.health, injected.filtered(request)) == (VmHealth.WELL, (request, ()))
+    assert (injected.health, injected.filter_event(request)) == (VmHealth.WELL, (request, ()))
     injected.fail("spooler")
-    assert (injected.health, injected.failed, injected.filtered(request)) == (
+    assert (injected.health, injected.failed, injected.filter_event(request)) == (
         VmHealth.CRITICAL,
         ("spooler",),
         (request, ()),
     )
     injected.fail()
     assert injected.failed == (JOURNAL_SERVICE, "spooler")
-    assert injected.filtered(request) == (
+    assert injected.filter_event(request) == (
         None,
         (Refuse(1, "application", "the application in the VM has crashed"),),
     )
@@ -32,12 +32,12 @@ def test_a_guest_that_hangs_says_nothing_of_its_services() -> None:
     injected.fail("spooler")
     injected.hang()
     assert injected.health is VmHealth.SILENT
-    assert [injected.filtered(Append(n, b"x")) for n in range(MAX_UNHEARD)] == [(None, ())] * MAX_UNHEARD
-    taken, refused = injected.filtered(Append(MAX_UNHEARD, b"x"))
+    assert [injected.filter_event(Append(n, b"x")) for n in range(MAX_STALLED)] == [(None, ())] * MAX_STALLED
+    taken, refused = injected.filter_event(Append(MAX_STALLED, b"x"))
     assert (taken, [each.code for each in refused]) == (None, ["busy"])
     off = PowerOff("it is ill", "terminated")
-    taken, refused = injected.filtered(off)
-    assert (taken, len(refused)) == (off, MAX_UNHEARD)
+    taken, refused = injected.filter_event(off)
+    assert (taken, len(refused)) == (off, MAX_STALLED)
 
 
 def test_names_of_services_do_not_fill_the_memory() -> None:

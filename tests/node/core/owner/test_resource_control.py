@@ -99,7 +99,7 @@ class Bench:
             self.up.add(name)
         elif call.entry is EntryPoint.IS_ALIVE and not ok:
             self.up.discard(name)
-        self.work.answered(self.now, ResourceReplied(call.token, ok and newest, "as the test says"))
+        self.work.handle_reply(self.now, ResourceReplied(call.token, ok and newest, "as the test says"))
         self.collect()
 
     def pass_time(self, seconds: float) -> None:
@@ -126,7 +126,7 @@ class Bench:
 
     def states(self) -> dict[str, ResourceState]:
         """Of all resources."""
-        return dict(self.work.told("Shop", Generation(1))[2])
+        return dict(self.work.role_status("Shop", Generation(1))[2])
 
 
 def chain(*names: str, action: RestartAction = RestartAction.RESTART_NOTIFY) -> tuple[ResourceDefinition, ...]:
@@ -323,7 +323,7 @@ def test_a_late_answer_to_a_call_that_was_given_up_changes_nothing() -> None:
     late = bench.calls.pop()
     bench.pass_time(180.0)
     assert bench.states() == {"Web": ResourceState.FAILED}
-    bench.work.answered(bench.now, ResourceReplied(late.token, True))
+    bench.work.handle_reply(bench.now, ResourceReplied(late.token, True))
     assert bench.states() == {"Web": ResourceState.FAILED}
 
 

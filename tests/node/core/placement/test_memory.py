@@ -16,7 +16,7 @@ from model.cluster.vocabulary import NO_NODE, Generation, GroupState, Instant, L
 from node.core.database.records import Group
 from node.core.database.settings import Settings
 from node.core.placement.balancer import Balancer
-from node.core.placement.placement import Candidates, Room, Why, choose, make_room
+from node.core.placement.placement import Candidates, PlacementCause, Preemption, choose, make_room
 
 A, B, C = NodeId(1), NodeId(2), NodeId(3)
 
@@ -42,14 +42,14 @@ def test_a_node_without_room_is_passed_over() -> None:
     """6.5 F: memory is considered; a node of which nobody counts it has always room."""
     wanted = group("D1", C, 3).definition
     for room, chosen in (({A: 2, B: 3}, B), ({A: 2}, B), ({A: 2, B: 2}, None)):
-        choice = choose(wanted, C, Why.NODE_FAILURE, Candidates({A: 0, B: 9}, {}, {}, {}, room), leave=True)
+        choice = choose(wanted, C, PlacementCause.NODE_FAILURE, Candidates({A: 0, B: 9}, {}, {}, {}, room), leave=True)
         assert (choice and choice.owner) == chosen
 
 
 def test_a_group_that_needs_no_memory_waits_for_none() -> None:
     """Nor where more has been promised to others than there is."""
     wanted = group("R1", C, 0).definition
-    choice = choose(wanted, C, Why.NODE_FAILURE, Candidates({A: 0}, {}, {}, {}, {A: -2}), leave=True)
+    choice = choose(wanted, C, PlacementCause.NODE_FAILURE, Candidates({A: 0}, {}, {}, {}, {A: -2}), leave=True)
     assert choice is not None
     assert choice.owner == A
 
@@ -88,7 +88,7 @@ def test_who_is_leaving_already_is_not_asked_twice_and_makes_room() -> None:
     made = make_room(wanted, [A], running, nodes, set())
     assert made is not None
     (first,) = made.preempted
-    assert make_room(wanted, [A], running, nodes, {first.group}) == Room(A, ())
+    assert make_room(wanted, [A], running, nodes, {first.group}) == Preemption(A, ())
 
 
 def balancer(memory: dict[NodeId, int], mode: int = 2, processors: int = 0) -> Balancer:

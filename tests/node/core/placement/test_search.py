@@ -13,7 +13,7 @@ from model.cluster.definition import GroupDefinition
 from model.cluster.policy import AffinityRule, FaultDomain, RuleKind
 from model.cluster.vocabulary import NO_NODE, LunId, NodeId
 from node.core.placement.placement import Candidates, bonds_of
-from node.core.placement.search import MOST_LOOKS, PlacementSearch, Seeker
+from node.core.placement.search import MAX_CHECKS, PlacementSearch, Seeker
 from tests.conftest import amount
 
 NODES = tuple(NodeId(n) for n in range(1, 5))
@@ -131,7 +131,7 @@ def test_the_rules_that_are_blamed_are_to_blame(
     seekers, found_rules, where, room = problem
     if every_placement(seekers, found_rules, where, room):
         return
-    blamed = PlacementSearch().unkept(seekers, candidates(found_rules, where, room))
+    blamed = PlacementSearch().blocking_rules(seekers, candidates(found_rules, where, room))
     assert blamed is not None
     assert blamed.sure
     named = [rule for rule in found_rules if f"affinity rule {rule.name!r}" in blamed.rules]
@@ -157,7 +157,7 @@ def test_a_search_ends_at_its_bound_and_says_so() -> None:
     seekers = [Seeker(GroupDefinition(name, LunId(2), memory_mb=3), NODES) for name in NAMES]
     seekers.append(Seeker(GroupDefinition(FIXED, LunId(2), memory_mb=2), NODES))
     there = candidates((), {}, {NODES[0]: 5, NODES[1]: 4, NODES[2]: 4, NODES[3]: 5})
-    for looks, ended in ((50, True), (MOST_LOOKS, False)):
+    for looks, ended in ((50, True), (MAX_CHECKS, False)):
         search = PlacementSearch(looks)
         assert search.find(seekers, there) is None
         assert search.exhausted == ended
@@ -173,7 +173,7 @@ def test_what_has_no_answer_is_searched_once_and_the_next_plan_has_looks_for_oth
     search = PlacementSearch(100)
     assert search.find(hard, there) is None
     assert search.find(easy, there) is None
-    assert search.unkept(hard, there) is None, "no looks are left to say why"
+    assert search.blocking_rules(hard, there) is None, "no looks are left to say why"
     search.renew()
     assert search.find(hard, there) is None
     assert not search.exhausted

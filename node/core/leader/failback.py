@@ -1,0 +1,85 @@
+"""Decide when a group fails back to a preferred owner, or to the node that it was drained from.
+
+The failback window is in hours of the leader's local day, and is not scaled. The move is planned like any other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from model.cluster.policy import Policy
+from model.cluster.vocabulary import NO_NODE, Instant, NodeId
+from node.core.database.records import Group, Member
+
+US_PER_HOUR: Final = 3_600_000_000
+
+
+class Failbacks:
+    """Tracks which nodes have returned and which groups are waiting to fail back."""
+
+    __slots__ = ("_able", "_pending", "_windows", "midnight")
+
+    def __init__(self) -> None:
+        self.midnight = Instant(0)  # any local midnight, on this node's clock
+        self._able: frozenset[NodeId] | None = None
+        self._pending: set[str] = set()
+        self._windows: dict[str, bool] = {}
+
+    def start(self) -> None:
+        """Reset for a new term. Nodes that are already available do not count as having returned."""
+        self._able = None
+        self._pending = set()
+        self._windows = {}
+
+    def update(self, now: Instant, able: Mapping[NodeId, int], groups: Iterable[Group]) -> None:
+        """Mark groups for failback when a preferred owner has returned or their window has opened."""
+        there = frozenset(able)
+        returned = there - self._able if self._able is not None else frozenset()
+        self._able = there
+        for group in groups:
+            policy = group.definition.policy
+            if not policy.auto_failback:
+                continue
+            is_open = self.is_open(now, policy)
+            opened = is_open and not self._windows.get(group.name, is_open)
+            self._windows[group.name] = is_open
+            if opened or any(node in returned for node in self._better(group)):
+                self._pending.add(group.name)
+
+    def target(
+        self, now: Instant, group: Group, able: Mapping[NodeId, int], home: Member | None
+    ) -> tuple[NodeId, str] | None:
+        """Return the node to fail back to now and the reason, or None. `home` is the node it was drained from."""
+        policy = group.definition.policy
+        if home is not None and home.recalls and home.id != group.owner and home.id in able:
+            return home.id, f"failback: {home.name} was resumed"
+        if not policy.auto_failback or not self.is_open(now, policy):
+            return None
+        if group.home != NO_NODE and group.home != group.owner and group.home in able:
+            return group.home, "failback: the node that the group was drained from is available again"
+        if group.name not in self._pending:
+            return None
+        node = next((node for node in self._better(group) if node in able), None)
+        if node is None:
+            self._pending.discard(group.name)
+            return None
+        return node, "failback: a more preferred owner is available"
+
+    def done(self, group: Group) -> None:
+        """Note that a group's failback has started."""
+        self._pending.discard(group.name)
+
+    def is_open(self, now: Instant, policy: Policy) -> bool:
+        """Return True if the failback window is open. A window may span midnight."""
+        start, end = policy.failback_window_start, policy.failback_window_end
+        if start < 0:
+            return True
+        hour = (now - self.midnight) // US_PER_HOUR % 24
+        return start <= hour < end if start < end else hour >= start or hour < end
+
+    @staticmethod
+    def _better(group: Group) -> tuple[NodeId, ...]:
+        """Return the preferred owners that rank above the current owner."""
+        preferred = group.definition.preferred
+        return preferred[: preferred.index(group.owner)] if group.owner in preferred else preferred

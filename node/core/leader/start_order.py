@@ -1,0 +1,61 @@
+"""Start order of group sets: a group waits until the sets that its own set depends on are online."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from model.cluster.policy import GroupSet
+from model.cluster.properties import Timing
+from model.cluster.vocabulary import GroupState, Instant
+from node.core.database.database import Database
+from node.core.database.records import Group
+
+
+class StartOrder:
+    """Tracks since when each set has been online and each group has been waiting."""
+
+    __slots__ = ("_after", "_online_since", "_sets", "_timing", "_waiting_since")
+
+    def __init__(self, sets: Iterable[GroupSet], timing: Timing) -> None:
+        self._sets = {each.name: each for each in sets}
+        self._timing = timing
+        self._after: dict[str, tuple[str, ...]] = {}
+        for each in self._sets.values():
+            for group in each.groups:
+                known = self._after.get(group, ())
+                self._after[group] = (*known, *(name for name in each.after if name not in known))
+        self._online_since: dict[str, Instant] = {}
+        self._waiting_since: dict[str, Instant] = {}
+
+    def start(self) -> None:
+        """Reset for a new term."""
+        self._online_since = {}
+        self._waiting_since = {}
+
+    def update(self, now: Instant, database: Database) -> None:
+        """Record which sets are online."""
+        for each in self._sets.values():
+            groups = [database.groups.get(name) for name in each.groups]
+            if all(group is None or group.state is GroupState.ONLINE for group in groups):
+                self._online_since.setdefault(each.name, now)
+            else:
+                self._online_since.pop(each.name, None)
+        for name in [name for name in self._waiting_since if database.groups[name].runs]:
+            del self._waiting_since[name]
+
+    def wait(self, now: Instant, group: Group) -> tuple[str, Instant] | None:
+        """Return what a group is waiting for and the latest end of the wait, or None if it may start."""
+        after = self._after.get(group.name)
+        if not after:
+            return None
+        ends = Instant(self._waiting_since.setdefault(group.name, now) + self._timing.group_dependency)
+        if now >= ends:
+            return None
+        for name in after:
+            since = self._online_since.get(name)
+            if since is None:
+                return f"set {name!r} is not online", ends
+            due = Instant(since + self._timing.of_ms(self._sets[name].startup_delay_ms))
+            if self._sets[name].trigger_delay and now < due:
+                return f"waiting for the startup delay of set {name!r}", min(due, ends)
+        return None

@@ -1,0 +1,51 @@
+"""Choose the coordinator node of each Cluster Shared Volume.
+
+An available coordinator keeps its volume unless a move would even out the distribution (2012 R2 and later). A volume
+that an operator placed is never moved for balance.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from model.cluster.vocabulary import NO_NODE, NodeId
+from node.core.database.database import Database, Volume
+from node.core.interface.commands import AssignVolume
+
+
+def coordinators(database: Database, able: Iterable[NodeId], balances: bool) -> list[AssignVolume]:
+    """Assign volumes that lack an available coordinator. If there are none and `balances`, move at most one volume."""
+    counts = dict.fromkeys(sorted(able), 0)
+    for volume in database.volumes.values():
+        if volume.coordinator in counts:
+            counts[volume.coordinator] += 1
+    planned: list[AssignVolume] = []
+    for volume in database.volumes.values():
+        if counts and volume.coordinator not in counts:
+            owner = _least_loaded(counts)
+            counts[owner] += 1
+            planned.append(_assign(volume, owner, _why(volume)))
+    if planned or not balances or not counts:
+        return planned
+    if max(counts.values()) - min(counts.values()) < 2:
+        return []
+    fullest = max(counts, key=lambda node: (counts[node], -node))
+    owner = _least_loaded(counts)
+    movable = [v for v in database.volumes.values() if v.coordinator == fullest and not v.chosen]
+    members = database.members
+    reason = f"{members[fullest].name} coordinates {counts[fullest]} volumes, more than {members[owner].name}"
+    return [_assign(movable[0], owner, reason)] if movable else []
+
+
+def _least_loaded(counts: dict[NodeId, int]) -> NodeId:
+    return min(counts, key=lambda node: (counts[node], node))
+
+
+def _assign(volume: Volume, owner: NodeId, reason: str) -> AssignVolume:
+    return AssignVolume(volume.name, volume.changes, owner, reason)
+
+
+def _why(volume: Volume) -> str:
+    if volume.coordinator == NO_NODE:
+        return "the volume has no coordinator yet"
+    return "the previous coordinator is down, paused or leaving, or has no path to the array"

@@ -1,0 +1,134 @@
+"""Find the groups that rules link to a group, and the moves that must start together with its own."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from model.cluster.definition import GroupDefinition
+from model.cluster.vocabulary import NO_NODE, GroupState, MigrationState, MoveKind, NodeId
+from node.core.database.records import Group
+from node.core.interface.commands import BeginMove
+
+from .placement import (
+    SHARED_LIMITS,
+    Bond,
+    Bonds,
+    Candidates,
+    Obstacle,
+    PlacementCause,
+    choose,
+    conflict,
+    describe_obstacle,
+    has_memory,
+    obstacle,
+    ranked,
+)
+from .search import PlacementSearch, Seeker
+
+
+def bound(name: str, bonds: Bonds, *, together: bool = False) -> list[str]:
+    """Return the groups linked to `name` by hard rules, directly or indirectly. `together` follows only affinity."""
+    found, ahead = {name: None}, [name]
+    while ahead:
+        for bond in bonds.get(ahead.pop(), ()):
+            if not bond.soft and (bond.together or not together):
+                new = [other for other in bond.others if other not in found]
+                ahead.extend(new)
+                found.update(dict.fromkeys(new))
+    return list(found)[1:]
+
+
+def held(group: Group, nodes: Candidates) -> str:
+    """Return why a group cannot move for another group, or "" if it can. A lock applies while its node is available."""
+    if group.leaves:
+        return "is already moving or stopping"
+    if group.state is not GroupState.ONLINE or group.name not in nodes.where:
+        return f"is {group.state.name.lower()}"
+    if group.definition.policy.locked_from_moving and group.owner in nodes.groups:
+        return "is locked from moving"
+    return ""
+
+
+def for_others(group: Group, target: NodeId, cause: str) -> BeginMove:
+    """Return a move that makes way for other groups: a live migration, unless the last one failed."""
+    kind = MoveKind.QUICK if group.migration is MigrationState.FAILURE else MoveKind.LIVE
+    return BeginMove(group.name, group.generation, target, cause, kind=kind)
+
+
+def seeker(group: Group, nodes: Candidates) -> Seeker:
+    """Return the search entry for a running group, which prefers to stay on its owner."""
+    others = ranked(group.definition, group.owner, PlacementCause.MOVE, nodes, leave=True)
+    return Seeker(group.definition, (group.owner, *others), group.owner)
+
+
+def moves(group: Group, move: BeginMove, nodes: Candidates, groups: Mapping[str, Group]) -> tuple[BeginMove, ...]:
+    """Return `move`, followed by the moves of the groups that must accompany it; empty if no node can take them all.
+
+    If `move` has no target, the best node is chosen. Soft affinity rules also keep groups together where possible.
+    """
+    for bonds in (_harden_affinity(nodes.bonds), nodes.bonds):
+        found = _moves(group, move, replace(nodes, bonds=bonds), groups)
+        if found:
+            return found
+    return ()
+
+
+def _harden_affinity(bonds: Bonds) -> Bonds:
+    return {
+        name: tuple(Bond(b.name, b.together, b.level, b.soft and not b.together, b.others) for b in each)
+        for name, each in bonds.items()
+    }
+
+
+def _moves(group: Group, move: BeginMove, nodes: Candidates, groups: Mapping[str, Group]) -> tuple[BeginMove, ...]:
+    definition = group.definition
+    targets = open_targets(definition, (move.target,), nodes)
+    if move.target == NO_NODE:
+        choice = choose(definition, group.owner, PlacementCause.MOVE, nodes, leave=True)
+        targets = (choice.owner,) if choice else ranked(definition, group.owner, PlacementCause.MOVE, nodes, leave=True)
+    mates = [groups[name] for name in bound(group.name, nodes.bonds, together=True) if name in groups]
+    running = [seeker(mate, nodes) for mate in mates if not held(mate, nodes)]
+    found = PlacementSearch().find([Seeker(definition, targets), *running], nodes)
+    if found is None:
+        return ()
+    first = BeginMove(group.name, group.generation, found[group.name], move.cause, move.home, move.kind)
+    along = [groups[each.group.name] for each in running if found[each.group.name] != each.here]
+    return first, *(
+        BeginMove(mate.name, mate.generation, found[mate.name], _with(mate.name, group.name, nodes), kind=move.kind)
+        for mate in along
+    )
+
+
+def open_targets(group: GroupDefinition, targets: Sequence[NodeId], nodes: Candidates) -> tuple[NodeId, ...]:
+    """Return the targets that a search may try. The search applies memory and rules to all its groups together."""
+    return tuple(node for node in targets if obstacle(group, node, nodes, SHARED_LIMITS) is None)
+
+
+def _with(name: str, leader: str, nodes: Candidates) -> str:
+    """Return the cause of an accompanying move: the rule that keeps the group `name` with `leader`."""
+    bonds = [bond for bond in nodes.bonds[name] if bond.together and not bond.soft]
+    direct = next((bond for bond in bonds if leader in bond.others), bonds[0])
+    return f"{direct.name} keeps it with {leader}"
+
+
+def refusal(group: Group, node: NodeId, nodes: Candidates, groups: Mapping[str, Group]) -> str:
+    """Return why a group and the groups that must accompany it cannot move to `node`."""
+    text = f"{conflict(group.name, node, nodes) or 'a rule'} forbids {group.name} on {nodes.name(node)}"
+    for name in bound(group.name, nodes.bonds, together=True):
+        mate = groups.get(name)
+        if mate is None or nodes.where.get(name, node) == node:
+            continue
+        why = held(mate, nodes)
+        found = obstacle(mate.definition, node, nodes, (Obstacle.RULE,))
+        if not why and found is not None:
+            why = f"cannot run there: {describe_obstacle(found, mate.definition, node, nodes)}"
+        if why:
+            return f"{text}: {name} would have to move too but {why}"
+    along = [
+        groups[name] for name in bound(group.name, nodes.bonds, together=True) if nodes.where.get(name, node) != node
+    ]
+    need = sum(each.definition.memory_mb for each in (group, *along))
+    if along and not has_memory(need, node, nodes.room):
+        return f"{text}: the groups that move together need {need} MB of memory, but {nodes.room[node]} MB are free"
+    return text
