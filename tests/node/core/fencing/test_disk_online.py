@@ -1,4 +1,4 @@
-"""Bringing a disk online against the real array: holders, stale and foreign keys, lost answers, crashes, rivals."""
+"""Bringing a disk online on the real array core: holders, stale and foreign keys, lost replies, crashes and races."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ from tests.node.core.scsi_steps import (
 )
 from tests.san.core.array_driver import LUN, Bench, nexus
 
-ENOUGH = 40  # more questions than the longest way through the procedure has
+ENOUGH = 40  # more commands than the procedure ever sends
 
 
 def life(bench: Bench, node: int, generation: int, *paths: str) -> ProcedureRun[DiskOutcome]:
-    """A node on its way to have the LUN under a generation."""
+    """Start the procedure for a node and fencing token."""
 
     def outcome() -> Steps[DiskOutcome]:
         return (yield from bring_online(outbox(node), usable, initiator(node), "D1", LUN, mine, lambda _: True))[0]
@@ -49,12 +49,11 @@ def life(bench: Bench, node: int, generation: int, *paths: str) -> ProcedureRun[
 
 
 def online(bench: Bench, node: int, generation: int, *paths: str) -> None:
-    """The node gets the LUN."""
+    """Bring the LUN online on a node."""
     assert life(bench, node, generation, *paths).run() is DiskOutcome.ONLINE
 
 
-def test_a_free_lun_is_reserved_for_the_node_alone() -> None:
-    """Owner of a VM, steps 2 to 5: afterwards only this node is registered, and it holds the reservation."""
+def test_free_lun_is_reserved_with_the_node_as_only_registrant() -> None:
     bench = Bench()
     online(bench, 1, 1)
     assert registrations(bench) == {("a", "A", key(1, 1).encode())}
@@ -64,8 +63,8 @@ def test_a_free_lun_is_reserved_for_the_node_alone() -> None:
 
 
 @pytest.mark.conforms("disk-arbitration")
-def test_the_array_knows_the_node_by_its_key_and_the_type_by_its_number() -> None:
-    """Key: generation (32 bits), node id (16), 0x734D; type 5: one holder, all registrants write, everyone reads."""
+def test_key_layout_and_reservation_type() -> None:
+    """The key is the fencing token (32 bits), the node id (16 bits) and 0x734D. The reservation is type 5."""
     bench = Bench()
     online(bench, 2, 3)
     reserved = bench.execute(nexus("d"), PersistentReserveIn(ReserveIn.READ_RESERVATION)).payload
@@ -76,7 +75,6 @@ def test_the_array_knows_the_node_by_its_key_and_the_type_by_its_number() -> Non
 
 
 def test_every_path_is_registered() -> None:
-    """Owner of a VM, step 2: REGISTER AND IGNORE EXISTING KEY on every path."""
     bench = Bench()
     online(bench, 1, 1, "A", "B")
     mine = key(1, 1).encode()
@@ -84,8 +82,7 @@ def test_every_path_is_registered() -> None:
 
 
 @pytest.mark.conforms("disk-arbitration", "oracle-20")
-def test_the_older_owner_is_shut_out_when_a_newer_one_is_online() -> None:
-    """Owner of a VM: after step 5 any write from an older owner gets RESERVATION CONFLICT."""
+def test_older_owner_cannot_write_once_a_newer_one_is_online() -> None:
     bench = Bench()
     online(bench, 1, 1, "A", "B")
     online(bench, 2, 2)
@@ -93,8 +90,7 @@ def test_the_older_owner_is_shut_out_when_a_newer_one_is_online() -> None:
     assert may_write(bench, 2)
 
 
-def test_every_stale_key_is_removed_not_only_the_holders() -> None:
-    """Owner of a VM, step 5: PREEMPT every other registered key of a lower generation."""
+def test_all_stale_keys_are_removed() -> None:
     bench = Bench()
     for node, generation in ((1, 1), (2, 2)):
         bench.register(nexus(initiator(node)), key(generation, node).encode())
@@ -102,8 +98,8 @@ def test_every_stale_key_is_removed_not_only_the_holders() -> None:
     assert registrations(bench) == {("c", "A", key(3, 3).encode())}
 
 
-def test_the_holder_is_preempted_by_its_own_key() -> None:
-    """Owner of a VM, step 4: PREEMPT names the holder's key, which makes it a compare-and-swap."""
+def test_preempt_names_the_holders_key() -> None:
+    """This makes PREEMPT a compare-and-swap."""
     bench = Bench()
     online(bench, 1, 1)
     newer = life(bench, 2, 2)
@@ -113,8 +109,7 @@ def test_the_holder_is_preempted_by_its_own_key() -> None:
 
 
 @pytest.mark.parametrize("newer", [(2, 2), (1, 2)], ids=["newer generation", "same generation, other node"])
-def test_a_superseded_node_takes_its_registration_back(newer: tuple[int, int]) -> None:
-    """Owner of a VM, step 3: a key of a newer generation means superseded: unregister, stop, report."""
+def test_superseded_node_unregisters(newer: tuple[int, int]) -> None:
     bench = Bench()
     online(bench, newer[1], newer[0])
     assert life(bench, 1, 1).run() is DiskOutcome.SUPERSEDED
@@ -123,8 +118,7 @@ def test_a_superseded_node_takes_its_registration_back(newer: tuple[int, int]) -
     assert may_write(bench, newer[1])
 
 
-def test_software_that_is_not_this_cluster_is_left_alone() -> None:
-    """A key without the cluster's mark is nobody's to preempt."""
+def test_foreign_key_is_not_preempted() -> None:
     bench = Bench()
     bench.register(nexus("b"), 0xABCD)
     bench.out(nexus("b"), ReserveOut.RESERVE, 0xABCD)
@@ -133,8 +127,7 @@ def test_software_that_is_not_this_cluster_is_left_alone() -> None:
     assert holder(bench) == {0xABCD}
 
 
-def test_without_an_answer_there_is_no_path() -> None:
-    """UNKNOWN everywhere is not ownership."""
+def test_unresponsive_array_gives_no_path() -> None:
     bench = Bench()
     dead = life(bench, 1, 1, "A", "B")
     dead.wire = lambda _: Delivery.LOST
@@ -142,8 +135,7 @@ def test_without_an_answer_there_is_no_path() -> None:
     assert registrations(bench) == set()
 
 
-def test_an_own_key_on_a_dead_path_does_not_stand_in_the_way() -> None:
-    """A path that no longer answers keeps an older key of ours; a new generation drops it."""
+def test_own_old_key_on_a_dead_path_is_removed() -> None:
     bench = Bench()
     online(bench, 1, 1, "A", "B")
     online(bench, 1, 2, "A")
@@ -153,8 +145,7 @@ def test_an_own_key_on_a_dead_path_does_not_stand_in_the_way() -> None:
 @pytest.mark.parametrize("before", ["free", "held", "held on two paths"])
 @pytest.mark.parametrize("fate", [Delivery.LOST, Delivery.RESPONSE_LOST])
 @pytest.mark.parametrize("width", [1, 2, 3])
-def test_answers_lost_at_any_step_never_make_a_false_owner(before: str, fate: Delivery, width: int) -> None:
-    """Owner of a VM: an UNKNOWN answer is resolved by reading again, never by assuming."""
+def test_lost_reply_at_any_step_never_gives_false_ownership(before: str, fate: Delivery, width: int) -> None:
     for lost in range(ENOUGH):
         bench = Bench()
         if before != "free":
@@ -168,15 +159,14 @@ def test_answers_lost_at_any_step_never_make_a_false_owner(before: str, fate: De
             assert not may_write(bench, 1, ("A", "B")), lost
         else:
             assert outcome is DiskOutcome.NO_PATH, lost
-            assert lost <= 1 or width > 1, f"question {lost} was lost once, and the procedure gave up"
+            assert lost <= 1 or width > 1, f"the procedure gave up after command {lost} was lost once"
         if taker.batches <= lost:
             return
     pytest.fail("the procedure asks more questions than this test looks at")
 
 
 @pytest.mark.parametrize("steps", range(1, 4))
-def test_who_registers_meanwhile_is_seen_before_the_vm_starts(steps: int) -> None:
-    """Owner of a VM, step 5: READ FULL STATUS; only X may remain, whenever the other came."""
+def test_concurrent_registration_is_detected_before_the_vm_starts(steps: int) -> None:
     bench = Bench()
     online(bench, 1, 1)
     taker = life(bench, 2, 2)
@@ -189,8 +179,7 @@ def test_who_registers_meanwhile_is_seen_before_the_vm_starts(steps: int) -> Non
     assert status_read or registrations(bench) == {("b", "A", key(2, 2).encode())}
 
 
-def test_a_crash_at_any_step_leaves_the_lun_to_the_next_generation() -> None:
-    """Cores and shells: any step may be the last before a crash; what was done is found again by reading."""
+def test_next_owner_gets_the_lun_after_a_crash_at_any_step() -> None:
     for crash in range(ENOUGH):
         bench = Bench()
         online(bench, 1, 1)
@@ -207,8 +196,8 @@ def test_a_crash_at_any_step_leaves_the_lun_to_the_next_generation() -> None:
     pytest.fail("the procedure has more steps than this test looks at")
 
 
-def test_a_node_that_restarts_at_any_step_gets_the_lun_under_its_next_generation() -> None:
-    """A key of its own earlier life is a stale key like any other."""
+def test_restarted_node_gets_the_lun_after_a_crash_at_any_step() -> None:
+    """The key of its previous incarnation is treated like any other stale key."""
     for crash in range(ENOUGH):
         bench = Bench()
         crashed = life(bench, 1, 1)
@@ -228,10 +217,10 @@ def test_a_node_that_restarts_at_any_step_gets_the_lun_under_its_next_generation
     lost=st.sets(st.tuples(st.integers(0, 2), st.integers(0, 12)), max_size=4),
     executed=st.booleans(),
 )
-def test_of_rivals_under_way_at_once_no_older_one_can_write_once_a_newer_is_online(
+def test_older_rival_cannot_write_once_a_newer_one_is_online(
     order: list[int], lost: set[tuple[int, int]], executed: bool
 ) -> None:
-    """Invariants, one writer: once a generation completed step 5, no VM of an older one can write."""
+    """The single-writer invariant holds when several nodes run the procedure concurrently."""
     bench = Bench()
     fate = Delivery.RESPONSE_LOST if executed else Delivery.LOST
     lives = [life(bench, n + 1, n + 1) for n in range(3)]
@@ -247,8 +236,8 @@ def test_of_rivals_under_way_at_once_no_older_one_can_write_once_a_newer_is_onli
         if one.ended or one.step():
             continue
         if one.result is DiskOutcome.ONLINE:
-            newest = max(newest, turn + 1)  # an older one may learn late that it was alone for a moment
-        # Only who came online has a VM that could write; others may be registered for a moment.
+            newest = max(newest, turn + 1)  # an older owner's ONLINE result may arrive late
+        # Only a node that came online has a VM that could write. Others may be registered briefly.
         owners = [n + 1 for n, other in enumerate(lives) if other.result is DiskOutcome.ONLINE]
         older = [node for node in owners if node < newest]
         assert not any(may_write(bench, node) for node in older), "an older owner can still write"
@@ -256,8 +245,7 @@ def test_of_rivals_under_way_at_once_no_older_one_can_write_once_a_newer_is_onli
     assert lives[2].result in (DiskOutcome.ONLINE, DiskOutcome.NO_PATH)
 
 
-def test_a_path_that_returns_is_used_once_the_key_is_found_there() -> None:
-    """Owner of a VM: one more path is registered while the disk is ours, and never when a newer owner has it."""
+def test_recovered_path_is_used_only_while_we_hold_the_disk() -> None:
     bench = Bench()
     online(bench, 1, 1, "A")
     assert not may_write(bench, 1, ("B",))

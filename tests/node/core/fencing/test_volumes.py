@@ -1,4 +1,4 @@
-"""Keys and claims on a Cluster Shared Volume, against the real array: who gets a key, who loses it, who may start."""
+"""Registrations and extent claims on a Cluster Shared Volume, tested against the real array core."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ EXTENT = Extent(8, 16)
 
 
 def database(*admissions: int, down: tuple[int, ...] = ()) -> Database:
-    """Nodes 1, 2, ... with these numbers."""
+    """Return a database whose nodes 1, 2, ... have the given admission numbers."""
     members = tuple(
         Member(NodeId(n), f"N{n}", 1, StoreId(n), Incarnation(1), n not in down, False, admission=Generation(number))
         for n, number in enumerate(admissions, 1)
@@ -59,7 +59,7 @@ def database(*admissions: int, down: tuple[int, ...] = ()) -> Database:
 def join(
     bench: Bench, node: int, number: int, *paths: str, known: KnownPaths | None = None, idle: bool = True
 ) -> tuple[Adopted, KnownPaths]:
-    """A node brings its key to the volume."""
+    """Register a node's key on the volume."""
     mine = key(number, node).encode()
     known = {} if known is None else known
     steps = adopt(known, paths_up(*(paths or ("A",))), initiator(node), LUN, mine, lambda: idle)
@@ -67,7 +67,7 @@ def join(
 
 
 def start(bench: Bench, node: int, generation: int, says: Database, *paths: str) -> ProcedureRun[DiskOutcome]:
-    """A node on its way to have D1's extent, as its database has it."""
+    """Start bringing D1's extent online on a node, using the given database."""
     ports = tuple(PathName(path) for path in paths or ("A",))
     at = VolumeKey(key(says.members[NodeId(node)].admission, node).encode(), ports)
     claim = claim_for("D1", Generation(generation), NodeId(node))
@@ -83,7 +83,7 @@ def start(bench: Bench, node: int, generation: int, says: Database, *paths: str)
 
 
 def test_every_member_is_registered_and_one_holds_the_volume() -> None:
-    """CSV: all nodes are registrants and write directly; type 5 lets them."""
+    """All nodes write directly, which a type 5 reservation allows for registrants."""
     bench = Bench()
     assert join(bench, 1, 1, "A", "B")[0] is Adopted.DONE
     assert join(bench, 2, 1)[0] is Adopted.DONE
@@ -94,8 +94,8 @@ def test_every_member_is_registered_and_one_holds_the_volume() -> None:
     assert may_write(bench, 2)
 
 
-def test_a_vm_starts_beside_other_members_and_after_the_dead_are_removed() -> None:
-    """Decision 0016: members stay registered; whoever is none is preempted, and a holder's reservation moves."""
+def test_vm_starts_after_non_members_are_preempted() -> None:
+    """Members stay registered, and a preempted holder's reservation is transferred (decision 0016)."""
     bench = Bench()
     for node in (1, 2, 3):
         join(bench, node, 1)
@@ -106,8 +106,8 @@ def test_a_vm_starts_beside_other_members_and_after_the_dead_are_removed() -> No
     assert not may_write(bench, 1)
 
 
-def test_a_member_that_lost_a_vm_has_a_moment_to_change_its_key() -> None:
-    """Its other VMs on the volume must not be fenced along, if it is there to change it."""
+def test_member_that_lost_a_vm_gets_time_to_change_its_key() -> None:
+    """Preempting the key would also fence its other VMs on the volume."""
     bench = Bench()
     _, known = join(bench, 1, 1)
     join(bench, 2, 1)
@@ -121,7 +121,7 @@ def test_a_member_that_lost_a_vm_has_a_moment_to_change_its_key() -> None:
 
 
 def test_a_member_that_does_not_change_its_key_is_fenced() -> None:
-    """It may have a write of the lost VM in hand."""
+    """It may still have a pending write from the VM that it lost."""
     bench = Bench()
     join(bench, 1, 1)
     join(bench, 2, 1)
@@ -131,8 +131,7 @@ def test_a_member_that_does_not_change_its_key_is_fenced() -> None:
     assert not may_write(bench, 1)
 
 
-def test_a_key_that_was_preempted_does_not_come_back_while_vms_run() -> None:
-    """A node that slept through its removal finds out, and registers anew only once its VMs are off."""
+def test_preempted_key_is_not_registered_again_while_vms_run() -> None:
     bench = Bench()
     _, known = join(bench, 1, 1)
     join(bench, 2, 1)
@@ -143,8 +142,8 @@ def test_a_key_that_was_preempted_does_not_come_back_while_vms_run() -> None:
     assert may_write(bench, 1, ("A", "B"))
 
 
-def test_a_path_is_added_only_beside_one_that_never_lost_the_key() -> None:
-    """A registration on a new path alone would prove nothing."""
+def test_path_is_added_only_while_another_is_continuously_registered() -> None:
+    """A registration on the new path alone would not show that the key was never preempted."""
     bench = Bench()
     _, known = join(bench, 1, 1, "A")
     assert join(bench, 1, 1, "A", "B", known=known, idle=False)[0] is Adopted.DONE
@@ -160,8 +159,7 @@ def test_a_path_is_added_only_beside_one_that_never_lost_the_key() -> None:
     assert join(bench, 1, 1, "C", known=known, idle=False)[0] is Adopted.LOST
 
 
-def test_a_swap_without_an_answer_is_resolved_by_reading() -> None:
-    """UNKNOWN is never assumed: the key is the old or the new one, and reading tells which."""
+def test_key_change_without_a_reply_is_resolved_by_reading() -> None:
     for fate in (Delivery.LOST, Delivery.RESPONSE_LOST):
         bench = Bench()
         _, known = join(bench, 1, 1)
@@ -172,8 +170,8 @@ def test_a_swap_without_an_answer_is_resolved_by_reading() -> None:
         assert registrations(bench) == {("a", "A", mine)}
 
 
-def test_no_path_is_given_to_vms_before_the_volume_is_held() -> None:
-    """SPC-4 5.13: without a holder a write is accepted from anybody, whatever answer is lost on the way there."""
+def test_vms_get_no_path_before_the_volume_is_reserved() -> None:
+    """Without a reservation, the array accepts writes from any host (SPC-4 5.13)."""
     given = 0
     for fate in (Delivery.LOST, Delivery.RESPONSE_LOST):
         for lost in range(10):
@@ -181,13 +179,13 @@ def test_no_path_is_given_to_vms_before_the_volume_is_held() -> None:
                 bench = Bench()
                 steps = adopt({}, paths_up("A", "B"), initiator(1), LUN, key(1, 1).encode(), lambda: True)
                 _, paths = ProcedureRun(bench, 1, steps, once(lost, fate, width)).run()
-                assert holder(bench) or not paths, f"{paths} with question {lost} lost ({width}, {fate})"
+                assert holder(bench) or not paths, f"{paths} with command {lost} lost ({width}, {fate})"
                 given += bool(paths)
-    assert given, "some of them do get a path"
+    assert given, "some cases must yield a path"
 
 
-def test_an_older_assignment_starts_nothing() -> None:
-    """Decision 0016: a claim only ever rises, so whoever wakes up with an old database is superseded."""
+def test_older_assignment_is_superseded() -> None:
+    """A claim only increases, so a node with a stale database cannot start the VM (decision 0016)."""
     bench = Bench()
     join(bench, 1, 1)
     join(bench, 2, 1)
@@ -195,8 +193,7 @@ def test_an_older_assignment_starts_nothing() -> None:
     assert start(bench, 1, 1, database(1, 1)).run() is DiskOutcome.SUPERSEDED
 
 
-def test_a_claim_is_written_once_and_found_again() -> None:
-    """COMPARE AND WRITE without an answer: what is there tells whether it was carried out."""
+def test_claim_without_a_reply_is_resolved_by_reading() -> None:
     bench = Bench()
     join(bench, 1, 1)
     claim = claim_for("D1", Generation(1), NodeId(1))
@@ -212,7 +209,7 @@ def test_a_claim_is_written_once_and_found_again() -> None:
 
 
 def test_blocks_of_another_vm_are_not_claimed() -> None:
-    """An extent that holds something else is a mistake in the lab, not a disk to take."""
+    """An extent with other data indicates a configuration error."""
     bench = Bench()
     join(bench, 1, 1)
     assert start(bench, 1, 1, database(1)).run() is DiskOutcome.ONLINE
@@ -220,16 +217,14 @@ def test_blocks_of_another_vm_are_not_claimed() -> None:
     assert ProcedureRun(bench, 1, other).run() == "foreign"
 
 
-def test_a_node_without_a_key_brings_nothing_online() -> None:
-    """The write of its claim is refused already, and it has to register first."""
+def test_unregistered_node_cannot_claim_an_extent() -> None:
     bench = Bench()
     join(bench, 2, 1)
     assert start(bench, 1, 1, database(1, 1)).run() is DiskOutcome.CONTENDED
     assert registrations(bench) == {("b", "A", key(1, 2).encode())}
 
 
-def test_keys_of_other_software_are_left_alone() -> None:
-    """Whatever registered them, this cluster does not know what it does."""
+def test_foreign_keys_are_not_removed() -> None:
     bench = Bench()
     join(bench, 1, 1)
     bench.execute(nexus("c"), PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=0xABCD))
@@ -246,8 +241,8 @@ def test_keys_of_other_software_are_left_alone() -> None:
         (6, True, KeyKind.MEMBER),
     ],
 )
-def test_a_key_is_judged_by_the_number_that_the_database_has(number: int, down: bool, verdict: KeyKind) -> None:
-    """A higher number is that of a newer database; a node that is down has none that counts."""
+def test_key_is_classified_by_admission_number(number: int, down: bool, verdict: KeyKind) -> None:
+    """A higher number comes from a newer database. A node that is down has no valid key."""
     says = database(1, 5, down=(2,) if down else ())
     assert classify_key(says, NodeId(1), key(number, 2).encode()) is verdict
     assert classify_key(says, NodeId(1), key(1, 1).encode()) is KeyKind.MINE
@@ -255,8 +250,8 @@ def test_a_key_is_judged_by_the_number_that_the_database_has(number: int, down: 
     assert classify_key(says, NodeId(1), key(1, 9).encode()) is KeyKind.STALE
 
 
-def test_an_assignment_and_a_new_life_give_a_node_another_number() -> None:
-    """Decision 0016: a key never outlives a VM that wrote under it, nor a life of its node."""
+def test_reassignment_and_restart_change_the_admission_number() -> None:
+    """A key outlives neither a VM that wrote with it nor its node's incarnation (decision 0016)."""
     plan = replace(Plan(nodes=2, vms=2, volumes=1), on_volumes=1)
     world = Database.created(plan.definition())
     world.apply(NodeUp(NodeId(1), Incarnation(1), StoreId(1)))
@@ -266,25 +261,23 @@ def test_an_assignment_and_a_new_life_give_a_node_another_number() -> None:
         return world.apply(AssignGroup(group, Generation(seen), NodeId(1), "", (), "", 0, 0))
 
     assert assign("D1", 0)
-    assert world.members[NodeId(1)].admission == 1, "nobody ran it before"
+    assert world.members[NodeId(1)].admission == 1, "the VM had no previous owner"
     assert assign("D1", 1)
     assert assign("D2", 0)
-    assert world.members[NodeId(1)].admission == 2, "D2 has a LUN of its own"
+    assert world.members[NodeId(1)].admission == 2, "D2 has a dedicated LUN"
     world.apply(NodeUp(NodeId(1), Incarnation(2), StoreId(1)))
     assert world.members[NodeId(1)].admission == 3
     world.apply(ForceQuorum(64, "forced"))
     assert world.members[NodeId(1)].admission > 1 << 18
 
 
-def test_extents_meet_where_they_share_a_block() -> None:
-    """The lab file lays them one behind the other."""
+def test_extents_overlap_only_if_they_share_a_block() -> None:
     assert not Extent(1, 4).overlaps(Extent(5, 4))
     assert Extent(1, 5).overlaps(Extent(5, 4))
     assert (Extent(1, 4).disk_first, Extent(1, 4).disk_blocks, Extent(1, 4).end) == (2, 3, 5)
 
 
-def test_the_bench_knows_what_a_refusal_is() -> None:
-    """A node without a key is refused where somebody holds the volume."""
+def test_bench_rejects_writes_from_an_unregistered_node() -> None:
     bench = Bench()
     join(bench, 1, 1)
     assert not may_write(bench, 2)
@@ -292,24 +285,24 @@ def test_the_bench_knows_what_a_refusal_is() -> None:
 
 
 def planned(made: Database, *able: int, balances: bool = True) -> list[tuple[str, int]]:
-    """What is proposed, carried out."""
+    """Plan the coordinators and apply the commands."""
     commands = coordinators(made, [NodeId(n) for n in able], balances)
     assert all(made.apply(command) for command in commands)
     return [(command.volume, int(command.owner)) for command in commands]
 
 
 @pytest.mark.conforms("csv-distribution")
-def test_coordinators_are_dealt_out_evenly_and_fail_over() -> None:
-    """5.4: one coordinator per volume; spread evenly, and rebalanced when a node joins (2012 R2 and later)."""
+def test_coordinators_are_spread_evenly_and_fail_over() -> None:
+    """From 2012 R2 on, coordinators are also rebalanced when a node joins."""
     volumes = tuple(Volume(f"Volume{n}") for n in range(1, 5))
     made = database(1, 1, 1)
     made.volumes.update({volume.name: volume for volume in volumes})
-    assert planned(made) == [], "nobody is able"
+    assert planned(made) == [], "no node is available"
     assert planned(made, 1, 2) == [("Volume1", 1), ("Volume2", 2), ("Volume3", 1), ("Volume4", 2)]
     assert planned(made, 1, 2) == []
     assert planned(made, 1, 3) == [("Volume2", 3), ("Volume4", 3)]
     assert planned(made, 3) == [("Volume1", 3), ("Volume3", 3)]
-    assert planned(made, 1, 3, balances=False) == [], "2012 and older leave them where they are"
+    assert planned(made, 1, 3, balances=False) == [], "2012 and earlier do not rebalance"
     assert planned(made, 1, 3) == [("Volume1", 1)]
     assert planned(made, 1, 3) == [("Volume2", 1)]
     assert planned(made, 1, 3) == [], "even"
@@ -317,8 +310,8 @@ def test_coordinators_are_dealt_out_evenly_and_fail_over() -> None:
     assert Database.decode(made.encode()).volumes == made.volumes
 
 
-def test_owners_that_remove_the_same_keys_do_not_wear_each_other_out() -> None:
-    """Many hosts have died, and another owner is one step ahead at each of their keys."""
+def test_owners_removing_the_same_keys_do_not_time_out() -> None:
+    """Many hosts have failed, and another owner preempts each of their keys just before we do."""
     dead = tuple(range(3, 5 + ROUNDS))
     bench = Bench([initiator(node) for node in (1, 2, *dead)])
     for node in (1, 2, *dead):

@@ -1,6 +1,6 @@
-"""Drives the core of one guest in a test: a small array, a clock with timers, and a list of all that the guest did.
+"""A test harness for one guest core, with a minimal array, a clock with timers, and a log of the guest's effects.
 
-The array has one LUN and knows no reservations. A test may hold back its answers, or replace them.
+The array has one LUN and no reservations. A test can delay or replace its replies.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ DISK_TIMEOUT_US = 60_000_000
 
 
 class Lun:
-    """Blocks in memory. `limit` ends a write after so many blocks, as a power failure would."""
+    """An in-memory LUN that can truncate a write, as a power failure would."""
 
     def __init__(self, blocks: int = 4096) -> None:
         self.blocks = blocks
@@ -32,7 +32,7 @@ class Lun:
         self.writes: list[Write] = []
 
     def execute(self, command: Command, kept: int | None = None) -> Result:
-        """Do a command; of a WRITE only the first `kept` blocks."""
+        """Execute a command. For a WRITE, store only the first `kept` blocks."""
         match command:
             case ReadCapacity():
                 return Result(Status.GOOD, payload=Capacity(self.blocks))
@@ -40,7 +40,7 @@ class Lun:
                 self.reads.append(command)
                 return Result(Status.GOOD, payload=bytes(self.data[lba * BLOCK_BYTES : (lba + blocks) * BLOCK_BYTES]))
             case Write(lba, data, fua):
-                assert fua, "a guest's writes are on the medium before GOOD"
+                assert fua, "a guest must write with FUA"
                 self.writes.append(command)
                 part = data if kept is None else data[: kept * BLOCK_BYTES]
                 self.data[lba * BLOCK_BYTES : lba * BLOCK_BYTES + len(part)] = part
@@ -49,7 +49,7 @@ class Lun:
                 raise AssertionError(f"a guest has no use for {command}")
 
     def journal(self, vm: str = "D1") -> Chain:
-        """The chain on the disk."""
+        """Return the journal records on the disk."""
         start = JOURNAL_LBA * BLOCK_BYTES
         end = (self.blocks - 1) * BLOCK_BYTES
         blocks = [bytes(self.data[at : at + BLOCK_BYTES]) for at in range(start, end, BLOCK_BYTES)]
@@ -58,7 +58,7 @@ class Lun:
 
 @dataclass
 class Bench:
-    """One guest and its LUN. `answer` may replace what the array says; None means that it says nothing yet."""
+    """One guest and its LUN. `answer` can replace the array's reply, or return None to delay it."""
 
     lun: Lun = field(default_factory=Lun)
     generation: int = 1
@@ -87,19 +87,19 @@ class Bench:
         )
         self.now = 0
         self.timers: dict[str, int] = {}
-        self.open: list[SubmitScsi] = []  # asked and not answered
+        self.open: list[SubmitScsi] = []  # outstanding commands
         self.sent: list[SubmitScsi] = []
-        self.seen: list[GuestEffect] = []  # all but SCSI and timers
+        self.seen: list[GuestEffect] = []  # all effects except SCSI commands and timers
         self._due: list[tuple[int, str]] = []
 
     def feed(self, event: GuestEvent) -> None:
-        """One event, and whatever the array answers to it."""
+        """Deliver one event, followed by the array's replies to the resulting commands."""
         inbox = [event]
         while inbox:
             for effect in self.guest.handle(Instant(self.now), inbox.pop(0)):
                 match effect:
                     case SubmitScsi():
-                        assert not self.stopped, "nothing is sent after the end"
+                        assert not self.stopped, "a stopped guest must not send commands"
                         self.sent.append(effect)
                         result = self.lun.execute(effect.command) if self.answer is None else self.answer(effect)
                         if result is None:
@@ -115,23 +115,23 @@ class Bench:
                         self.seen.append(effect)
 
     def power_on(self) -> Bench:
-        """Boot and run until nothing more happens by itself."""
+        """Boot the guest and run until it is idle."""
         self.feed(Boot())
         return self
 
     def append(self, *payloads: str, first: int = 1) -> None:
-        """Appends with tickets from `first`."""
+        """Send appends with tickets starting at `first`."""
         for number, payload in enumerate(payloads):
             self.feed(Append(first + number, payload.encode()))
 
     def reply(self, result: Result | None = None) -> SubmitScsi:
-        """Answer the oldest open command: with `result`, or by doing it."""
+        """Complete the oldest outstanding command, with `result` or by executing it."""
         asked = self.open.pop(0)
         self.feed(ScsiCompleted(asked.token, result or self.lun.execute(asked.command)))
         return asked
 
     def next_timer(self) -> str | None:
-        """Let time pass until the next timer; its name, or None when none is set."""
+        """Fire the next timer and return its name, or None if no timer is set."""
         while self._due:
             at, name = heapq.heappop(self._due)
             if self.timers.get(name) == at:
@@ -143,22 +143,22 @@ class Bench:
 
     @property
     def online(self) -> bool:
-        """Whether the guest said Online."""
+        """Whether the guest has reported Online."""
         return any(isinstance(effect, Online) for effect in self.seen)
 
     @property
     def stopped(self) -> Stopped | None:
-        """The one Stopped, if any."""
+        """The guest's Stopped effect, if any."""
         ends = [effect for effect in self.seen if isinstance(effect, Stopped)]
         assert len(ends) <= 1
         return ends[0] if ends else None
 
     @property
     def acknowledged(self) -> dict[int, int]:
-        """Ticket -> sequence."""
+        """The sequence number of each acknowledged ticket."""
         return {effect.ticket: effect.sequence for effect in self.seen if isinstance(effect, Acknowledge)}
 
     @property
     def refused(self) -> dict[int, str]:
-        """Ticket -> code."""
+        """The code of each refused ticket."""
         return {effect.ticket: effect.code for effect in self.seen if isinstance(effect, Refuse)}

@@ -1,4 +1,4 @@
-"""What is broken inside a VM and lies on its disk: it goes with the disk, and a restored disk begins anew."""
+"""Damage stored on a VM's disk: it follows the disk to each owner, until the disk is restored from a backup."""
 
 from __future__ import annotations
 
@@ -29,13 +29,12 @@ def harmed(bench: Bench) -> list[int]:
 
 
 def later(lun: Lun, generation: int) -> Bench:
-    """The same disk under another owner."""
+    """Return a bench with the same disk and a later owner."""
     return Bench(lun=lun, generation=generation, node=generation).power_on()
 
 
 @pytest.mark.parametrize("damage", sorted(set(Damage) - {Damage.SYSTEM}))
-def test_what_breaks_on_the_disk_is_broken_under_every_owner(damage: Damage) -> None:
-    """Issue 6: after a failover the fault is still there."""
+def test_disk_damage_survives_failover(damage: Damage) -> None:
     bench = Bench().power_on()
     bench.append("before")
     bench.feed(Break(damage))
@@ -47,8 +46,8 @@ def test_what_breaks_on_the_disk_is_broken_under_every_owner(damage: Damage) -> 
     assert [record.damage for record in bench.lun.journal().records] == [0, 0, damage, damage, damage]
 
 
-def test_a_vm_without_its_operating_system_crashes_and_boots_nowhere() -> None:
-    """It is off before a client hears more of it, and each later start says why, and what helps."""
+def test_vm_with_damaged_system_crashes_and_cannot_boot() -> None:
+    """Each later start reports the cause and the remedy."""
     bench = Bench().power_on()
     bench.answer = lambda asked: None
     bench.append("in flight", "waits")
@@ -62,8 +61,7 @@ def test_a_vm_without_its_operating_system_crashes_and_boots_nowhere() -> None:
     assert "restoring the disk mends it" in describe_damage(Damage.SYSTEM)
 
 
-def test_a_vm_whose_disk_is_anothers_breaks_nothing_on_it() -> None:
-    """The record that says so is fenced like any other write."""
+def test_fenced_vm_cannot_damage_its_disk() -> None:
     bench = Bench().power_on()
     bench.answer = lambda asked: Result(Status.RESERVATION_CONFLICT)
     bench.feed(Break(Damage.VIRUS))
@@ -71,8 +69,8 @@ def test_a_vm_whose_disk_is_anothers_breaks_nothing_on_it() -> None:
     assert (bench.stopped.cause, harmed(bench), kinds(bench.lun)) == ("fenced", [], [RecordKind.BOOT])
 
 
-def test_what_breaks_while_a_vm_migrates_waits_until_it_goes_on() -> None:
-    """A paused VM writes nothing; its memory must fit its disk."""
+def test_damage_during_migration_is_deferred_until_resume() -> None:
+    """A paused VM must not write, because its memory has to match its disk."""
     bench = Bench().power_on()
     bench.feed(Pause(7))
     bench.feed(Break(Damage.DISK_FULL))
@@ -80,7 +78,7 @@ def test_what_breaks_while_a_vm_migrates_waits_until_it_goes_on() -> None:
     bench.feed(Continue())
     bench.feed(Pause(8))
     images = [effect.image for effect in bench.seen if isinstance(effect, Paused)]
-    image = canonical_json.load(GuestImage, canonical_json.dump(images[-1]))  # as it travels
+    image = canonical_json.load(GuestImage, canonical_json.dump(images[-1]))  # as sent to the target
     target = Bench(lun=bench.lun, generation=2, node=2, image=image).power_on()
     assert (kinds(bench.lun), harmed(target)) == (
         [RecordKind.BOOT, RecordKind.DAMAGE, RecordKind.RESUME],
@@ -88,8 +86,8 @@ def test_what_breaks_while_a_vm_migrates_waits_until_it_goes_on() -> None:
     )
 
 
-def test_a_disk_without_room_for_it_stays_as_it_is() -> None:
-    """The footer behind the journal is never written over, however much breaks."""
+def test_damage_is_not_written_to_a_full_disk() -> None:
+    """The VHD footer after the journal is never overwritten."""
     bench = Bench(lun=Lun(64 + 3)).power_on()
     footer = bytes(bench.lun.data[-BLOCK_BYTES:])
     for damage in (Damage.VIRUS, Damage.DISK_FULL, Damage.APPLICATION):
@@ -98,19 +96,19 @@ def test_a_disk_without_room_for_it_stays_as_it_is() -> None:
     assert bytes(bench.lun.data[-BLOCK_BYTES:]) == footer
 
 
-def test_clients_of_a_vm_that_is_broken_inside_are_not_served() -> None:
-    """Only a corrupted application is critical for the host; a virus and a full disk are the clients' trouble alone."""
+def test_damaged_vm_refuses_clients() -> None:
+    """Only a corrupted application is critical for the host. A virus or a full disk affects only the clients."""
     seen = {}
     for how, damage in DAMAGES.items():
         injected = InjectedFaults()
         assert injected.inject_fault(how) == Break(damage)
-        assert injected.serves, "until the disk says so"
+        assert injected.serves, "damage takes effect once it is on the disk"
         injected.damage = damage
         refused = [
             answer.code for event in (Append(1, b"x"), Fetch(2, 1, 1)) for answer in injected.filter_event(event)[1]
         ]
         seen[how] = injected.health, refused
-        assert injected.serves is (damage is Damage.SYSTEM), "which does not run at all"
+        assert injected.serves is (damage is Damage.SYSTEM), "such a VM does not run at all"
     assert seen == {
         "os-corruption": (VmHealth.WELL, []),
         "app-corruption": (VmHealth.CRITICAL, ["application", "application"]),
@@ -123,8 +121,7 @@ def test_clients_of_a_vm_that_is_broken_inside_are_not_served() -> None:
     assert set(DESCRIPTIONS) == set(DAMAGES.values()) == set(Damage)
 
 
-def test_no_record_says_by_the_way_that_something_broke_or_was_mended() -> None:
-    """The chain alone says what is broken; whoever changes that without saying so has damaged it."""
+def test_only_a_damage_record_may_change_the_damage() -> None:
     _, booted = encode(genesis("D1"), RecordKind.BOOT, Generation(1), NodeId(1))
     _, broken = encode(booted, RecordKind.DAMAGE, Generation(1), NodeId(1), b"virus", Damage.VIRUS)
     for tail, damage in ((booted, Damage.VIRUS), (broken, 0)):
@@ -134,8 +131,8 @@ def test_no_record_says_by_the_way_that_something_broke_or_was_mended() -> None:
         assert "other things are broken" in str(follow_problem(tail, record))
 
 
-def test_a_restored_disk_begins_anew_whatever_generations_it_has_seen() -> None:
-    """Another cluster has counted further: its generations say nothing here, and the chain goes on all the same."""
+def test_restored_disk_boots_despite_higher_fencing_tokens() -> None:
+    """Fencing tokens from another cluster are meaningless here, but the journal continues."""
     old = Bench(generation=900, node=7, format_blank=True).power_on()
     old.append("kept")
     refused = later(old.lun, 2)
@@ -155,11 +152,10 @@ def test_a_restored_disk_begins_anew_whatever_generations_it_has_seen() -> None:
     assert (is_restored(footer), footer_problem(footer, old.lun.blocks)) == (False, None)
     stale = later(old.lun, 1)
     assert stale.stopped is not None
-    assert stale.stopped.cause == "fenced", "it began anew once, not for everybody"
+    assert stale.stopped.cause == "fenced", "the fencing token is reset only once"
 
 
-def test_a_start_that_ends_between_record_and_footer_is_made_again() -> None:
-    """A host may die at every step of it: the next owner begins anew as well."""
+def test_interrupted_first_boot_of_a_restored_disk_is_repeated() -> None:
     old = Bench(generation=900, node=7, format_blank=True).power_on()
     old.feed(Save("checkpoint", 0))
     old.next_timer()

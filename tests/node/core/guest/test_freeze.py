@@ -1,7 +1,4 @@
-"""A VM that has lost its disk is frozen (Paused-Critical), and later goes on or is turned off.
-
-Runs the guest core alone, against a disk that the test switches off and on.
-"""
+"""A guest that loses its disk becomes Paused-Critical, and later resumes or is powered off."""
 
 from __future__ import annotations
 
@@ -16,7 +13,7 @@ HALF_HOUR_US = 1_800_000_000
 
 
 def lost(bench: Bench) -> None:
-    """From now on the disk does not answer."""
+    """Make the disk stop responding."""
 
     def silent(_: SubmitScsi) -> Result:
         return Result(Status.UNKNOWN)
@@ -25,12 +22,12 @@ def lost(bench: Bench) -> None:
 
 
 def changes(bench: Bench) -> list[type]:
-    """The guest's freezes and thaws, in order."""
+    """Return the guest's Frozen and Thawed effects, in order."""
     return [type(effect) for effect in bench.seen if isinstance(effect, Frozen | Thawed)]
 
 
 def until_frozen(freeze_us: int = HALF_HOUR_US) -> Bench:
-    """A guest that has an append on its way when it loses its disk for longer than the disk timeout."""
+    """Return a guest whose disk timeout has expired with an append outstanding."""
     bench = Bench(freeze_us=freeze_us).power_on()
     lost(bench)
     bench.append("kept")
@@ -40,8 +37,7 @@ def until_frozen(freeze_us: int = HALF_HOUR_US) -> Bench:
 
 
 @pytest.mark.conforms("storage-resiliency")
-def test_a_frozen_guest_goes_on_when_its_disk_is_back_and_has_lost_nothing() -> None:
-    """The append that was on its way is acknowledged after all, and the next one is too."""
+def test_frozen_guest_resumes_without_losing_appends() -> None:
     bench = until_frozen()
     assert changes(bench) == [Frozen]
     bench.feed(Append(2, b"meanwhile"))
@@ -53,8 +49,7 @@ def test_a_frozen_guest_goes_on_when_its_disk_is_back_and_has_lost_nothing() -> 
 
 
 @pytest.mark.conforms("storage-resiliency")
-def test_a_guest_whose_disk_stays_away_is_turned_off_after_half_an_hour() -> None:
-    """It stops once, and the reason says how long it has waited."""
+def test_frozen_guest_is_powered_off_after_half_an_hour() -> None:
     bench = until_frozen()
     while bench.stopped is None:
         assert bench.next_timer() is not None
@@ -65,15 +60,15 @@ def test_a_guest_whose_disk_stays_away_is_turned_off_after_half_an_hour() -> Non
 
 @pytest.mark.conforms("storage-resiliency")
 def test_without_storage_resiliency_the_disk_timeout_turns_a_guest_off() -> None:
-    """As before 2016: nothing is frozen."""
+    """This is the behavior before Windows Server 2016."""
     bench = until_frozen(freeze_us=0)
     assert changes(bench) == []
     assert bench.stopped is not None
     assert bench.stopped.cause == "disk"
 
 
-def test_a_frozen_guest_thaws_when_all_its_commands_are_done_and_can_freeze_again() -> None:
-    """A client's read waits as well as the write; the second loss has the whole time again."""
+def test_guest_thaws_after_all_commands_complete_and_can_freeze_again() -> None:
+    """A read and a write are both waiting. The second outage gets the full timeout again."""
     bench = Bench(freeze_us=HALF_HOUR_US).power_on()
     bench.append("kept")
     lost(bench)
@@ -97,7 +92,7 @@ def test_a_frozen_guest_thaws_when_all_its_commands_are_done_and_can_freeze_agai
 
 @pytest.mark.parametrize(("event", "cause"), [(ShutDown("moved"), "shutdown"), (PowerOff("moved"), "terminated")])
 def test_a_frozen_guest_can_be_turned_off(event: ShutDown | PowerOff, cause: str) -> None:
-    """It cannot finish its writes: whoever waits hears that the record may or may not be on the disk."""
+    """Its waiting clients are told that their records may or may not be on the disk."""
     bench = until_frozen()
     bench.feed(event)
     assert bench.stopped is not None

@@ -1,4 +1,4 @@
-"""A VM's life: it boots from its disk alone, acknowledges what is written, and stops when the disk is not its own."""
+"""The guest core: booting from disk, acknowledging durable writes, and stopping when fenced."""
 
 from __future__ import annotations
 
@@ -18,16 +18,15 @@ BUSY = Result(Status.BUSY)
 
 
 def held(bench: Bench) -> Bench:
-    """From now on the array answers only when told to."""
+    """Make the array reply only when the test asks it to."""
     bench.answer = lambda _: None
     return bench
 
 
-# -- boot --------------------------------------------------------------------------------------------------
+# Booting
 
 
-def test_the_first_generation_formats_a_blank_disk_and_leaves_a_boot_record() -> None:
-    """Owner of a VM: a VM's disk is a fixed VHD on its LUN; each generation is visible in its journal."""
+def test_first_run_formats_a_blank_disk_and_writes_a_boot_record() -> None:
     bench = Bench().power_on()
     assert bench.online
     ((kind, generation, payload),) = [(r.kind, r.generation, r.payload) for r in bench.lun.journal().records]
@@ -38,23 +37,23 @@ def test_the_first_generation_formats_a_blank_disk_and_leaves_a_boot_record() ->
     assert bench.lun.journal().broken is None
 
 
-def test_a_later_generation_never_formats() -> None:
-    """A blank disk under a later generation may be a disk with data that was replaced: people must see that."""
+def test_later_run_does_not_format_a_blank_disk() -> None:
+    """A disk with data may have been replaced, which the operator must notice."""
     bench = Bench(generation=2).power_on()
     assert bench.stopped is not None
     assert bench.stopped.cause == "boot"
     assert bench.lun.writes == []
 
 
-def test_who_knows_better_may_let_a_later_generation_format() -> None:
-    """When the first generation died before it could format, the cluster database may know that and say so."""
+def test_later_run_formats_when_explicitly_allowed() -> None:
+    """The cluster database knows whether the first run failed before it could format the disk."""
     assert Bench(generation=3, format_blank=True).power_on().online
     assert Bench(generation=1, format_blank=False).power_on().stopped is not None
 
 
 @pytest.mark.parametrize("blocks", [0, 1, JOURNAL_LBA + 1, 1 << 32])
-def test_a_lun_of_an_impossible_size_ends_the_boot(blocks: int) -> None:
-    """Cores and shells, contract 1: a core never raises for anything the array can send; a VHD ends at 2040 GiB."""
+def test_lun_of_invalid_size_fails_the_boot(blocks: int) -> None:
+    """A VHD is limited to 2040 GiB. No reply from the array may make the core raise."""
     bench = Bench(answer=lambda _: Result(Status.GOOD, payload=Capacity(blocks))).power_on()
     assert bench.stopped is not None
     assert bench.stopped.cause == "boot"
@@ -62,7 +61,7 @@ def test_a_lun_of_an_impossible_size_ends_the_boot(blocks: int) -> None:
 
 
 def test_a_disk_that_lost_only_its_footer_is_not_formatted() -> None:
-    """Formatting is for blank disks: a journal without a footer is data."""
+    """A journal without a footer is still data."""
     lun = Bench().power_on().lun
     lun.data[-BLOCK_BYTES:] = bytes(BLOCK_BYTES)
     bench = Bench(lun, generation=1).power_on()
@@ -70,8 +69,7 @@ def test_a_disk_that_lost_only_its_footer_is_not_formatted() -> None:
     assert bench.stopped.cause == "boot"
 
 
-def test_a_damaged_journal_is_never_built_upon() -> None:
-    """Invariants, one chain: a VM must not continue behind a damaged record as if nothing had happened."""
+def test_damaged_journal_fails_the_boot() -> None:
     bench = Bench().power_on()
     bench.append("a", "b")
     bench.lun.data[(JOURNAL_LBA + 1) * BLOCK_BYTES + 99] ^= 1
@@ -81,8 +79,7 @@ def test_a_damaged_journal_is_never_built_upon() -> None:
     assert f"block {JOURNAL_LBA + 1} is damaged" in again.stopped.reason
 
 
-def test_a_late_start_of_an_older_generation_ends_itself() -> None:
-    """Owner of a VM: a newer owner's record on the disk means that this VM is superseded."""
+def test_older_run_stops_on_finding_a_newer_owners_record() -> None:
     lun = Bench().power_on().lun
     assert Bench(lun, generation=7, node=3).power_on().online
     late = Bench(lun, generation=5, node=2).power_on()
@@ -92,7 +89,7 @@ def test_a_late_start_of_an_older_generation_ends_itself() -> None:
 
 
 def test_online_waits_for_both_disk_and_boot_delay() -> None:
-    """The boot delay is how long the operating system takes; the disk is read meanwhile."""
+    """The disk is read while the boot delay runs."""
     bench = Bench(boot_delay_us=1_000_000).power_on()
     assert not bench.online
     assert bench.next_timer() == "boot"
@@ -101,7 +98,7 @@ def test_online_waits_for_both_disk_and_boot_delay() -> None:
 
 @pytest.mark.parametrize("records", [0, 1, 126, 127, 128, 129, 255, 256, 257, 1000, 5001])
 def test_a_journal_of_any_length_boots_with_few_reads(records: int) -> None:
-    """A long journal boots fast: doubling and halving, no read above 64 KiB. The dumb twin reads all of it."""
+    """The search doubles and bisects, with no read above 64 KiB. Its result is compared with a full scan."""
     lun = Lun(8192)
     first = Bench(lun).power_on()
     for number in range(records):
@@ -119,7 +116,7 @@ def test_a_journal_of_any_length_boots_with_few_reads(records: int) -> None:
 @pytest.mark.parametrize("before", [0, 60, 100, 126, 127, 128, 129, 190, 400])
 @pytest.mark.parametrize("missing", [0, 1, MAX_GROUP - 1])
 def test_remains_of_a_torn_write_do_not_hide_the_end(before: int, missing: int) -> None:
-    """A group write cut short by a power failure leaves records behind a hole; the next boot record fills the hole."""
+    """A power failure can leave records after a gap. The next boot record fills the gap."""
     lun = Lun()
     bench = Bench(lun).power_on()
     for number in range(before):
@@ -141,11 +138,10 @@ def test_remains_of_a_torn_write_do_not_hide_the_end(before: int, missing: int) 
     assert found.records[-1].payload == b"on"
 
 
-# -- appends -----------------------------------------------------------------------------------------------
+# Appends
 
 
-def test_a_client_is_acknowledged_only_after_the_array_said_good() -> None:
-    """Owner of a VM: acknowledges a client's write only after the LUN has it."""
+def test_append_is_acknowledged_only_after_good_status() -> None:
     bench = held(Bench().power_on())
     bench.append("a")
     assert bench.acknowledged == {}
@@ -154,8 +150,8 @@ def test_a_client_is_acknowledged_only_after_the_array_said_good() -> None:
     assert bench.lun.journal().records[-1].payload == b"a"
 
 
-def test_waiting_appends_share_one_write_in_their_order() -> None:
-    """One WRITE in flight at a time, several records in it when several wait, never more than its limit."""
+def test_queued_appends_are_batched_in_order() -> None:
+    """Only one WRITE is outstanding at a time, and its size is limited."""
     bench = held(Bench().power_on())
     bench.append(*(f"r{n}" for n in range(MAX_GROUP + 10)))
     sizes = []
@@ -171,7 +167,7 @@ def test_waiting_appends_share_one_write_in_their_order() -> None:
 
 
 def test_a_full_journal_refuses_but_still_boots() -> None:
-    """Every queue has a limit; a full disk must not keep a VM from failing over."""
+    """A full disk must not prevent a failover."""
     lun = Lun(JOURNAL_LBA + 81)
     bench = Bench(lun).power_on()
     bench.append(*["x"] * 100)
@@ -187,25 +183,24 @@ def test_a_full_journal_refuses_but_still_boots() -> None:
 
 @pytest.mark.parametrize(("payload", "code"), [(b"", "size"), (b"x" * 401, "size")])
 def test_a_record_has_one_to_400_bytes(payload: bytes, code: str) -> None:
-    """Message sizes are limited: a record is one block."""
+    """A record must fit in one block."""
     bench = Bench().power_on()
     bench.feed(Append(1, payload))
     assert bench.refused == {1: code}
 
 
 def test_more_waiting_appends_than_the_limit_are_refused() -> None:
-    """Every queue has a named limit."""
     bench = held(Bench(Lun(20_000)).power_on())
     bench.append(*["x"] * (limits.MAX_WAITING + 2))
     assert bench.refused == {limits.MAX_WAITING + 2: "busy"}
 
 
-# -- what can go wrong -------------------------------------------------------------------------------------
+# Disk failures
 
 
 @pytest.mark.parametrize("applied", [False, True])
-def test_unknown_is_retried_with_the_same_blocks_and_never_taken_for_good(applied: bool) -> None:
-    """Owner of a VM: an UNKNOWN answer is resolved, never assumed; a late duplicate of a write is harmless."""
+def test_unknown_status_is_retried_with_the_same_blocks(applied: bool) -> None:
+    """This makes a late duplicate of the write harmless."""
     bench = held(Bench(paths=(A, B)).power_on())
     bench.append("a", "b")
     first = bench.open[0]
@@ -224,8 +219,7 @@ def test_unknown_is_retried_with_the_same_blocks_and_never_taken_for_good(applie
     assert bench.timers == {}
 
 
-def test_a_late_answer_to_a_forgotten_command_changes_nothing() -> None:
-    """Every question has one answer; a second one for an old token is ignored."""
+def test_late_reply_with_an_old_token_is_ignored() -> None:
     bench = held(Bench().power_on())
     bench.append("a")
     old = bench.open[0]
@@ -235,8 +229,7 @@ def test_a_late_answer_to_a_forgotten_command_changes_nothing() -> None:
     assert bench.acknowledged == {}
 
 
-def test_a_conflict_ends_the_vm_at_once_and_nothing_is_sent_after_it() -> None:
-    """Owner of a VM: a VM that gets RESERVATION CONFLICT turns itself off."""
+def test_reservation_conflict_stops_the_vm_immediately() -> None:
     bench = held(Bench().power_on())
     bench.append("a", "b")
     bench.feed(Fetch(9, 1, 1))
@@ -254,7 +247,7 @@ def test_a_conflict_ends_the_vm_at_once_and_nothing_is_sent_after_it() -> None:
 
 
 def test_a_unit_attention_after_a_preempt_leads_to_the_conflict() -> None:
-    """SPC-4: whoever was preempted hears REGISTRATIONS PREEMPTED first; the retry then meets the conflict."""
+    """A preempted initiator first gets REGISTRATIONS PREEMPTED, and the conflict on its retry (SPC-4)."""
     bench = held(Bench().power_on())
     bench.append("a")
     bench.reply(PREEMPTED)
@@ -265,8 +258,8 @@ def test_a_unit_attention_after_a_preempt_leads_to_the_conflict() -> None:
 
 
 @pytest.mark.parametrize("failure", [UNKNOWN, BUSY, PREEMPTED])
-def test_a_disk_that_stays_away_ends_the_vm_after_its_timeout_and_not_before(failure: Result) -> None:
-    """Failure table: when the array is away VMs stall and retry within the guest timeout, with pauses between."""
+def test_unresponsive_disk_stops_the_vm_at_the_disk_timeout(failure: Result) -> None:
+    """Until then the guest retries with backoff."""
     bench = Bench().power_on()
     bench.answer = lambda _: failure
     bench.append("a")
@@ -279,8 +272,7 @@ def test_a_disk_that_stays_away_ends_the_vm_after_its_timeout_and_not_before(fai
     assert bench.refused == {1: "unknown"}
 
 
-def test_an_array_that_comes_back_in_time_is_used_again() -> None:
-    """Failure table, SAN killed and restarted: writes are retried within the guest timeout."""
+def test_write_succeeds_if_the_array_returns_in_time() -> None:
     bench = Bench().power_on()
     bench.answer = lambda asked: UNKNOWN if bench.now < 30_000_000 else bench.lun.execute(asked.command)
     bench.append("a")
@@ -290,8 +282,7 @@ def test_an_array_that_comes_back_in_time_is_used_again() -> None:
     assert bench.timers == {}
 
 
-def test_without_a_path_the_vm_waits_for_one_without_asking() -> None:
-    """No busy loop: while no path is up nothing is sent, and a path that comes back goes on at once."""
+def test_vm_without_a_path_sends_nothing_until_one_comes_up() -> None:
     bench = Bench().power_on()
     sent = len(bench.sent)
     bench.feed(PathChanged(A, False))
@@ -305,15 +296,13 @@ def test_without_a_path_the_vm_waits_for_one_without_asking() -> None:
 
 
 def test_a_vm_that_never_sees_a_path_gives_up() -> None:
-    """Every wait has an end: the guest's disk timeout."""
     bench = Bench(paths=()).power_on()
     assert bench.next_timer() == "disk.main"
     assert bench.stopped is not None
     assert bench.stopped.cause == "disk"
 
 
-def test_a_lun_that_is_gone_is_not_waited_for() -> None:
-    """ILLEGAL REQUEST (LOGICAL UNIT NOT SUPPORTED) does not change by asking again."""
+def test_missing_lun_fails_without_retries() -> None:
     bench = Bench(answer=lambda _: Result(Status.CHECK_CONDITION, Sense(SenseKey.ILLEGAL_REQUEST, 0x25, 0)))
     bench.power_on()
     assert bench.stopped is not None
@@ -321,19 +310,17 @@ def test_a_lun_that_is_gone_is_not_waited_for() -> None:
     assert "25h/00h" in bench.stopped.reason
 
 
-def test_data_of_another_form_than_asked_for_never_raises() -> None:
-    """Cores and shells, contract 1: a core never raises for anything the array can send."""
+def test_malformed_data_does_not_raise() -> None:
     bench = Bench(answer=lambda _: GOOD).power_on()
     while bench.stopped is None:
         bench.next_timer()
     assert bench.stopped.cause == "disk"
 
 
-# -- the end -----------------------------------------------------------------------------------------------
+# Stopping
 
 
-def test_a_polite_shutdown_finishes_what_was_taken_and_takes_no_more() -> None:
-    """Owner of a VM: planned offline; the guest may finish its writes."""
+def test_graceful_shutdown_finishes_accepted_appends_and_refuses_new_ones() -> None:
     bench = held(Bench().power_on())
     bench.append("a", "b", "c")
     bench.feed(ShutDown("moved"))
@@ -346,15 +333,13 @@ def test_a_polite_shutdown_finishes_what_was_taken_and_takes_no_more() -> None:
     assert bench.refused == {4: "stopping"}
 
 
-def test_an_idle_vm_shuts_down_at_once() -> None:
-    """Nothing in flight, nothing to wait for."""
+def test_idle_vm_shuts_down_immediately() -> None:
     bench = Bench().power_on()
     bench.feed(ShutDown("moved"))
     assert bench.stopped == Stopped("shutdown", "moved")
 
 
 def test_power_off_is_immediate_and_final() -> None:
-    """Terminate: the VM is off when the command returns, whatever is in flight."""
     bench = held(Bench().power_on())
     bench.append("a", "b")
     bench.feed(PowerOff("killed"))
@@ -365,11 +350,10 @@ def test_power_off_is_immediate_and_final() -> None:
     assert bench.open == []
 
 
-# -- reading back ------------------------------------------------------------------------------------------
+# Reading
 
 
-def test_records_are_read_from_the_disk_and_only_those_that_are_surely_there() -> None:
-    """`GET /records` shows the LUN, not memory."""
+def test_fetch_reads_only_durable_records_from_the_disk() -> None:
     bench = Bench().power_on()
     bench.append("a", "b", "c")
     held(bench)
@@ -383,7 +367,6 @@ def test_records_are_read_from_the_disk_and_only_those_that_are_surely_there() -
 
 
 def test_a_record_that_was_damaged_on_the_disk_is_reported() -> None:
-    """A block that is not the record asked for is never left out silently."""
     bench = Bench().power_on()
     bench.append("a", "b")
     bench.lun.data[(JOURNAL_LBA + 1) * BLOCK_BYTES + 50] ^= 1
@@ -394,11 +377,11 @@ def test_a_record_that_was_damaged_on_the_disk_is_reported() -> None:
     assert Fetched(51, ()) in bench.seen
 
 
-# -- a crash at every step ---------------------------------------------------------------------------------
+# Crashes
 
 
 def run_until_crash(lun: Lun, generation: int, crash_at: int, kept: int | None) -> Bench:
-    """A life with ten appends in bursts; at command number `crash_at` the machine dies, `kept` blocks being written."""
+    """Run ten appends in bursts, and crash at command `crash_at` after writing `kept` of its blocks."""
     steps = 0
 
     def answer(asked: SubmitScsi) -> Result | None:
@@ -426,7 +409,6 @@ def run_until_crash(lun: Lun, generation: int, crash_at: int, kept: int | None) 
 
 @pytest.mark.parametrize("kept", [0, 1, 3, None], ids=["nothing", "one block", "some blocks", "everything"])
 def test_every_acknowledged_record_survives_a_crash_at_every_step(kept: int | None) -> None:
-    """Invariants, one chain: each journal is one unbroken chain, and every acknowledged write is in it."""
     for crash_at in range(16):
         lun = Lun(600)
         promised: dict[int, bytes] = {}

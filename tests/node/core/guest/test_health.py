@@ -1,4 +1,4 @@
-"""What is wrong inside a VM: who still gets an answer, and what the host hears."""
+"""Faults inside a VM: their effect on clients and on the health that the host sees."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ from node.core.guest.health import MAX_FAILED, MAX_STALLED, InjectedFaults
 from node.core.guest.interface import Append, PowerOff, Refuse
 
 
-def test_only_the_journal_is_missed_by_its_clients() -> None:
-    """Another service that fails is heard of, and requests go on to the guest."""
+def test_failure_of_another_service_is_reported_but_clients_are_served() -> None:
     injected, request = InjectedFaults(), Append(1, b"x")
     assert (injected.health, injected.filter_event(request)) == (VmHealth.WELL, (request, ()))
     injected.fail("spooler")
@@ -26,8 +25,7 @@ def test_only_the_journal_is_missed_by_its_clients() -> None:
     )
 
 
-def test_a_guest_that_hangs_says_nothing_of_its_services() -> None:
-    """Its clients wait until it is turned off, as many as may."""
+def test_hung_guest_reports_no_services_and_stalls_clients() -> None:
     injected = InjectedFaults()
     injected.fail("spooler")
     injected.hang()
@@ -40,8 +38,7 @@ def test_a_guest_that_hangs_says_nothing_of_its_services() -> None:
     assert (taken, len(refused)) == (off, MAX_STALLED)
 
 
-def test_names_of_services_do_not_fill_the_memory() -> None:
-    """Whoever breaks a VM over and over is heard of some of it."""
+def test_number_of_tracked_failed_services_is_limited() -> None:
     injected = InjectedFaults()
     for number in range(2 * MAX_FAILED):
         injected.fail(f"service {number}")

@@ -1,4 +1,4 @@
-"""A VM that is saved on its disk, step by step: what counts as a saved state, and that it is used once or never."""
+"""Saving a VM to its disk: when a saved state is valid, and that it is used at most once."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def kinds(lun: Lun) -> list[RecordKind]:
 
 
 def saved() -> Lun:
-    """The disk of a VM that was saved with one record of a client on it."""
+    """Return the disk of a VM that was saved after one client record."""
     bench = Bench().power_on()
     bench.append("before")
     bench.feed(SAVE)
@@ -47,8 +47,7 @@ def how(bench: Bench) -> list[tuple[bool, bool]]:
 
 
 @pytest.mark.conforms("quick-migration")
-def test_a_saved_vm_goes_on_without_a_boot() -> None:
-    """8 Quick migration: save to shared disk, move ownership, restore."""
+def test_saved_vm_is_restored_without_booting() -> None:
     target = again(saved(), 2)
     while target.next_timer():
         pass
@@ -64,8 +63,8 @@ def test_a_saved_vm_goes_on_without_a_boot() -> None:
     assert {record.boots for record in target.lun.journal().records} == {1}
 
 
-def test_a_saved_state_is_used_up_by_the_vm_that_goes_on_from_it() -> None:
-    """One that crashes right after it went on has no memory any more: it boots."""
+def test_saved_state_is_consumed_by_the_restore() -> None:
+    """A VM that crashes right after being restored boots the next time."""
     lun = saved()
     first = again(lun, 2)
     while first.next_timer():
@@ -76,8 +75,7 @@ def test_a_saved_state_is_used_up_by_the_vm_that_goes_on_from_it() -> None:
     assert kinds(lun) == [RecordKind.BOOT, RecordKind.DATA, RecordKind.SAVED, RecordKind.RESTORED, RecordKind.BOOT]
 
 
-def test_a_host_that_dies_before_the_vm_goes_on_costs_no_saved_state() -> None:
-    """Reading a saved state changes nothing: the next owner finds it as it was."""
+def test_saved_state_survives_a_host_failure_during_the_restore() -> None:
     lun = saved()
     first = again(lun, 2, restore_us=LASTS_US)
     assert not first.online
@@ -88,8 +86,8 @@ def test_a_host_that_dies_before_the_vm_goes_on_costs_no_saved_state() -> None:
     assert how(second) == [(False, True)]
 
 
-def test_a_host_that_dies_while_it_saves_leaves_no_saved_state() -> None:
-    """What is there by halves does not count: the VM boots from its disk, on which everything acknowledged is."""
+def test_host_failure_during_save_leaves_no_saved_state() -> None:
+    """The VM boots from its disk, which has every acknowledged record."""
     bench = Bench().power_on()
     bench.append("before")
     bench.feed(SAVE)
@@ -97,8 +95,7 @@ def test_a_host_that_dies_while_it_saves_leaves_no_saved_state() -> None:
     assert how(again(bench.lun, 2)) == [(False, False)]
 
 
-def test_saving_waits_for_the_write_under_way_and_takes_nothing_more() -> None:
-    """Nothing acknowledged may be missing in the saved state, and nothing may come behind it."""
+def test_save_waits_for_the_outstanding_write_and_refuses_new_ones() -> None:
     bench = Bench().power_on()
     bench.answer = lambda asked: None
     bench.append("in flight", "waits")
@@ -114,8 +111,7 @@ def test_saving_waits_for_the_write_under_way_and_takes_nothing_more() -> None:
     assert kinds(bench.lun) == [RecordKind.BOOT, RecordKind.DATA, RecordKind.SAVED]
 
 
-def test_reading_a_saved_state_takes_its_time_and_no_boot_delay() -> None:
-    """Downtime is proportional to memory: as long as reading lasts, and not as long as a boot."""
+def test_restore_time_replaces_the_boot_delay() -> None:
     target = again(saved(), 2, restore_us=7_000_000, boot_delay_us=60_000_000)
     begun = target.now
     while not target.online:
@@ -124,7 +120,7 @@ def test_reading_a_saved_state_takes_its_time_and_no_boot_delay() -> None:
 
 
 def test_a_vm_that_is_paused_for_a_migration_can_be_saved() -> None:
-    """An operator takes it offline while it migrates: what it held is refused, not lost and not written twice."""
+    """Its queued requests are refused, rather than lost or written twice."""
     bench = Bench().power_on()
     bench.feed(Pause(7))
     bench.append("held")
@@ -135,8 +131,8 @@ def test_a_vm_that_is_paused_for_a_migration_can_be_saved() -> None:
     assert kinds(bench.lun) == [RecordKind.BOOT, RecordKind.SAVED]
 
 
-def test_a_disk_without_room_for_a_saved_state_is_shut_down() -> None:
-    """The record that a VM goes on with needs a block as well."""
+def test_vm_shuts_down_if_the_saved_state_does_not_fit() -> None:
+    """The record for the restore also needs a block."""
     bench = Bench(lun=Lun(64 + 3)).power_on()
     bench.feed(SAVE)
     assert bench.stopped is not None
@@ -144,8 +140,7 @@ def test_a_disk_without_room_for_a_saved_state_is_shut_down() -> None:
     assert kinds(bench.lun) == [RecordKind.BOOT]
 
 
-def test_a_forced_shutdown_does_not_do_what_waits() -> None:
-    """Shut Down (Forced): the write under way is finished, and nothing else."""
+def test_forced_shutdown_finishes_only_the_outstanding_write() -> None:
     bench = Bench().power_on()
     bench.answer = lambda asked: None
     bench.append("in flight", "waits")
@@ -156,8 +151,7 @@ def test_a_forced_shutdown_does_not_do_what_waits() -> None:
     assert bench.stopped is not None
 
 
-def test_a_chain_tells_who_may_follow_a_saved_state() -> None:
-    """One chain: behind a saved state comes the VM that goes on from it, or one that boots, and nobody else."""
+def test_only_a_restore_or_boot_record_may_follow_a_saved_state() -> None:
     _, booted = encode(genesis("D1"), RecordKind.BOOT, Generation(1), NodeId(1))
     _, end = encode(booted, RecordKind.SAVED, Generation(1), NodeId(1))
 
@@ -175,7 +169,7 @@ def test_a_chain_tells_who_may_follow_a_saved_state() -> None:
     assert not fits(RecordKind.SAVED, 1, behind=True)
     assert not fits(RecordKind.RESUME, 2, behind=True)
     assert not fits(RecordKind.RESTORED, 2, behind=False)
-    assert not is_sane(GuestImage(end, 4096)), "a saved VM does not run, so nobody has its memory"
+    assert not is_sane(GuestImage(end, 4096)), "a saved VM is not running, so it cannot be live-migrated"
 
 
 def group(action: OfflineAction = OfflineAction.SAVE, target: int = 0, kind: MoveKind = MoveKind.LIVE) -> Group:
@@ -196,8 +190,8 @@ def group(action: OfflineAction = OfflineAction.SAVE, target: int = 0, kind: Mov
         (OfflineAction.SHUTDOWN_FORCE, Ending(True, forced=True)),
     ],
 )
-def test_a_vm_is_taken_offline_as_its_offline_action_says(action: OfflineAction, ending: Ending) -> None:
-    """8 Terminate vs Offline: TurnOff 0, Save 1 (default), Shutdown 2, ForcedShutdown 3; not used by moves."""
+def test_offline_action_determines_how_a_vm_stops(action: OfflineAction, ending: Ending) -> None:
+    """The values are TurnOff 0, Save 1 (the default), Shutdown 2 and ForcedShutdown 3. Moves ignore it."""
     assert Policy().offline_action is OfflineAction.SAVE
     assert ending_of(group(action), 1.0) == ending
     assert ending_of(group(action, 2, MoveKind.SHUTDOWN), 1.0) == Ending(True)
@@ -216,13 +210,12 @@ def test_a_vm_is_taken_offline_as_its_offline_action_says(action: OfflineAction,
         (Properties(move_type_threshold=3001), (MoveKind.QUICK, MoveKind.QUICK, MoveKind.QUICK)),
     ],
 )
-def test_who_is_saved_for_a_drain_depends_on_its_priority(properties: Properties, kinds: tuple[MoveKind, ...]) -> None:
-    """7.1 MoveTypeThreshold: 2000 in 2012, 1000 later; 3001 is quick for all."""
+def test_priority_determines_the_move_type_in_a_drain(properties: Properties, kinds: tuple[MoveKind, ...]) -> None:
+    """MoveTypeThreshold is 2000 in 2012 and 1000 later. A value of 3001 makes all moves quick."""
     priorities = (Priority.HIGH, Priority.MEDIUM, Priority.LOW)
     assert tuple(leaving_by(Policy(priority=priority), properties) for priority in priorities) == kinds
 
 
 def test_a_default_move_type_outranks_the_threshold() -> None:
-    """7.1 DefaultMoveType of one VM."""
     policy = Policy(priority=Priority.LOW, default_move_type=MoveKind.SHUTDOWN)
     assert leaving_by(policy, defaults("ws2012")) is MoveKind.SHUTDOWN

@@ -1,4 +1,4 @@
-"""Live migration, step by step: what the database lets through, what a paused guest does, whose turn it is."""
+"""Live migration: the handover in the database, the queue of migrations, and pausing and resuming the guest."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ LIFE = Incarnation(1)
 
 
 def database(groups: int = 1) -> Database:
-    """Three nodes that are up; every group is online on node 1, under generation 1."""
+    """Return a database with three nodes up and every group online on node 1 with fencing token 1."""
     names = [f"D{n}" for n in range(1, groups + 1)]
     definition = ClusterDefinition(
         "LAB", "lab", tuple(NodeDefinition(node, f"HyperV-{node}") for node in (ONE, TWO, THREE)),
@@ -54,8 +54,8 @@ def handed(move: int, holder: Incarnation = LIFE) -> AssignGroup:
     return AssignGroup("D1", Generation(1), TWO, "asked for", (TWO,), "it has the memory", 0, 0, move, holder)
 
 
-def test_a_hand_over_gives_the_next_generation_to_the_target() -> None:
-    """The database is the only arbiter of ownership: the assignment names the move whose memory it goes on with."""
+def test_handover_assigns_the_next_fencing_token_to_the_target() -> None:
+    """The assignment names the move whose memory the VM resumes from."""
     made = database()
     assert made.apply(live())
     group = made.groups["D1"]
@@ -66,8 +66,8 @@ def test_a_hand_over_gives_the_next_generation_to_the_target() -> None:
     assert (after.migrates, after.migration) == (False, MigrationState.NO_MIGRATION)
 
 
-def test_a_cancelled_move_is_not_handed_over_any_more() -> None:
-    """The source may go on once the database says that the move is over; nothing may hand its VM over afterwards."""
+def test_cancelled_move_cannot_be_handed_over() -> None:
+    """The source resumes the VM once the database shows that the move has ended."""
     made = database()
     made.apply(live())
     move = made.groups["D1"].moves
@@ -75,12 +75,11 @@ def test_a_cancelled_move_is_not_handed_over_any_more() -> None:
     assert made.groups["D1"].migration is MigrationState.CANCELED
     assert not made.apply(handed(move))
     made.apply(live())
-    assert not made.apply(handed(move)), "the hand-over of an older move is none of this one"
+    assert not made.apply(handed(move)), "the handover belongs to an older move"
     assert made.apply(handed(made.groups["D1"].moves))
 
 
-def test_a_handed_over_vm_cannot_be_cancelled_any_more() -> None:
-    """Whichever is committed first counts, the hand-over or the end of the move."""
+def test_move_cannot_be_cancelled_after_the_handover() -> None:
     made = database()
     made.apply(live())
     move = made.groups["D1"].moves
@@ -90,15 +89,14 @@ def test_a_handed_over_vm_cannot_be_cancelled_any_more() -> None:
 
 
 @pytest.mark.parametrize("holder", [Incarnation(0), Incarnation(2)])
-def test_memory_of_another_life_of_the_target_is_no_hand_over(holder: Incarnation) -> None:
-    """A target that has restarted since has lost the memory."""
+def test_handover_is_rejected_if_the_target_restarted(holder: Incarnation) -> None:
+    """The restart has discarded the VM's memory."""
     made = database()
     made.apply(live())
     assert not made.apply(handed(made.groups["D1"].moves, holder))
 
 
-def test_a_vm_that_is_to_be_offline_is_not_handed_over() -> None:
-    """What an operator wants offline is shut down by its owner; it does not run elsewhere first."""
+def test_vm_set_offline_is_not_handed_over() -> None:
     made = database()
     made.apply(live())
     made.apply(SetDesired("D1", False))
@@ -110,8 +108,8 @@ def names(made: Database, properties: Properties) -> set[str]:
     return set(admitted(made.groups, properties))
 
 
-def test_migrations_take_their_turn_by_age() -> None:
-    """Excess live migrations are queued: two per host by default, one in the whole cluster from 2022 on."""
+def test_migrations_are_admitted_oldest_first() -> None:
+    """The default limit is two per host and, from 2022 on, one in the whole cluster."""
     made = database(4)
     for name in ("D3", "D1", "D2", "D4"):
         made.apply(live(name, TWO if name != "D4" else THREE))
@@ -123,7 +121,7 @@ def test_migrations_take_their_turn_by_age() -> None:
 
 
 def test_2008_r2_migrates_one_vm_between_two_hosts() -> None:
-    """That version: one between a pair of nodes, in either direction; another pair has a turn of its own."""
+    """The limit applies to each pair of nodes, in either direction."""
     made = database(3)
     made.apply(live("D1", TWO))
     made.apply(live("D2", TWO))
@@ -136,8 +134,7 @@ def image_of(bench: Bench) -> GuestImage:
     return paused.image
 
 
-def test_a_paused_guest_has_nothing_under_way() -> None:
-    """The pause waits for the write in flight, and holds what comes later."""
+def test_pause_waits_for_the_outstanding_write_and_queues_new_ones() -> None:
     bench = Bench().power_on()
     bench.answer = lambda asked: None
     bench.append("in flight")
@@ -150,8 +147,8 @@ def test_a_paused_guest_has_nothing_under_way() -> None:
     assert bench.open == []
 
 
-def test_a_guest_that_goes_on_writes_what_it_held() -> None:
-    """A migration that came to nothing costs its clients a wait, not an error."""
+def test_resumed_guest_writes_its_queued_appends() -> None:
+    """An aborted migration delays clients but causes no errors."""
     bench = Bench().power_on()
     bench.feed(Pause(7))
     bench.append("held")
@@ -161,8 +158,7 @@ def test_a_guest_that_goes_on_writes_what_it_held() -> None:
     assert bench.acknowledged == {1: 2}
 
 
-def test_a_guest_that_has_moved_gives_back_what_it_held() -> None:
-    """What was never begun here can be passed on; nobody is told that it failed."""
+def test_migrated_guest_returns_queued_requests_for_redirection() -> None:
     bench = Bench().power_on()
     bench.feed(Pause(7))
     bench.append("held")
@@ -175,8 +171,7 @@ def moved(lun: Lun, image: GuestImage) -> Bench:
     return Bench(lun=lun, generation=2, node=2, image=image).power_on()
 
 
-def test_a_guest_goes_on_from_its_memory_without_a_boot() -> None:
-    """The first record of the new generation follows the last one of the old, and counts no boot."""
+def test_guest_resumes_from_memory_without_booting() -> None:
     source = Bench().power_on()
     source.append("before")
     source.feed(Pause(1))
@@ -188,8 +183,7 @@ def test_a_guest_goes_on_from_its_memory_without_a_boot() -> None:
     assert [e.resumed for e in target.seen if isinstance(e, Online)] == [True]
 
 
-def test_memory_of_an_older_disk_is_thrown_away() -> None:
-    """Whoever wrote behind the end that the memory knows has made it worthless: the VM boots."""
+def test_guest_boots_if_the_disk_is_newer_than_its_memory() -> None:
     source = Bench().power_on()
     source.feed(Pause(1))
     image = image_of(source)

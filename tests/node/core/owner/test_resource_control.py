@@ -1,6 +1,6 @@
-"""Resource control of one role: order, restarts and time limits hold whatever a resource monitor answers.
+"""Resource control of one role: dependency order, restarts and timeouts, for any replies from the resource monitor.
 
-Runs the real `ResourceControl` inside `Workloads`. The test plays the resource monitor, with a list of calls that wait.
+The tests run the real `ResourceControl` inside `Workloads`, and act as the monitor.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ DISK = disk_name(LunId(2))
 
 
 def role(*resources: ResourceDefinition) -> Group:
-    """A group of these resources, assigned to node 1."""
+    """Return a group with these resources, assigned to node 1."""
     definition = GroupDefinition("Shop", LunId(2), resources=resources)
     return Group(
         definition, NodeId(1), Generation(1), GroupState.PENDING, True, NO_NODE, False, False, "", "",
@@ -40,7 +40,7 @@ def role(*resources: ResourceDefinition) -> Group:
 
 
 class Bench:
-    """A node that brings one role online, and the monitor it speaks with."""
+    """A node that runs one role, and a scripted resource monitor."""
 
     def __init__(self, group: Group) -> None:
         self.group = group
@@ -61,15 +61,15 @@ class Bench:
         self.collect()
 
     def collect(self) -> None:
-        """Take in what was asked for; each call is judged when it is made."""
+        """Collect the new effects, checking the order of each call."""
         self.out.now = self.now
         for effect in self.out.take():
             match effect:
                 case CallResource():
-                    self.judge(effect)
+                    self.check_order(effect)
                     self.calls.append(effect)
                     if effect.entry is EntryPoint.TERMINATE:
-                        self.terminated[effect.resource.name] = effect.token  # earlier calls take no effect any more
+                        self.terminated[effect.resource.name] = effect.token  # earlier calls no longer take effect
                 case RestartMonitor():
                     self.restarts += 1
                 case Record(fact):
@@ -77,8 +77,8 @@ class Bench:
                 case _:
                     pass
 
-    def judge(self, call: CallResource) -> None:
-        """A resource goes online only when what it needs is, and offline only when none that stays online needs it."""
+    def check_order(self, call: CallResource) -> None:
+        """Assert that a resource starts only after its providers, and stops only after its dependents."""
         online = {DISK, *self.up}
         if call.entry is EntryPoint.ONLINE:
             assert is_satisfied(call.resource.needs(), online), call.resource.name
@@ -89,7 +89,7 @@ class Bench:
                     assert is_satisfied(other.needs(), left), f"{call.resource.name} before {other.name}"
 
     def answer(self, at: int, ok: bool) -> None:
-        """The monitor answers one of the calls that wait."""
+        """Reply to one outstanding call."""
         call = self.calls.pop(at % len(self.calls))
         name = call.resource.name
         newest = call.token > self.terminated.get(name, 0)
@@ -103,20 +103,20 @@ class Bench:
         self.collect()
 
     def pass_time(self, seconds: float) -> None:
-        """Let time pass, and the timer fire."""
+        """Advance the clock and fire the timer."""
         self.now = Instant(self.now + int(seconds * US_PER_S))
         self.out.now = self.now
         self.work.timer(self.now)
         self.collect()
 
     def wish(self, command: SetResource | FailNow) -> None:
-        """The database says what an administrator asked."""
+        """Apply an administrator's request, as if it came from the database."""
         self.group = self.group.with_resource_request(command)
         self.work.follow(self.now, self.group)
         self.collect()
 
     def calm(self) -> None:
-        """Answer every call with success, until none waits and none comes within a second."""
+        """Reply to every call with success until there is none for a second."""
         for _ in range(200):
             if not self.calls:
                 self.pass_time(1.0)
@@ -125,12 +125,12 @@ class Bench:
             self.answer(0, True)
 
     def states(self) -> dict[str, ResourceState]:
-        """Of all resources."""
+        """Return the states of all resources."""
         return dict(self.work.role_status("Shop", Generation(1))[2])
 
 
 def chain(*names: str, action: RestartAction = RestartAction.RESTART_NOTIFY) -> tuple[ResourceDefinition, ...]:
-    """Resources of which each needs the one before it, and the first needs the disk."""
+    """Return resources that each depend on the previous one; the first depends on the disk."""
     policy = ResourcePolicy(restart_action=action)
     before = (DISK, *names)
     return tuple(
@@ -140,7 +140,7 @@ def chain(*names: str, action: RestartAction = RestartAction.RESTART_NOTIFY) -> 
 
 @st.composite
 def roles(draw: st.DrawFn) -> tuple[ResourceDefinition, ...]:
-    """Up to five resources, each needing some of those before it by AND or OR."""
+    """Generate up to five resources, each depending on earlier ones with AND or OR."""
     names = "ABCDE"[: draw(st.integers(1, 5))]
     made: list[ResourceDefinition] = []
     for at, name in enumerate(names):
@@ -166,10 +166,10 @@ steps = st.lists(
 @pytest.mark.conforms("dependencies")
 @settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(roles(), steps, st.booleans())
-def test_order_holds_whatever_happens_and_a_stop_ends_everything(
+def test_dependency_order_holds_under_faults_and_stop_ends_everything(
     resources: tuple[ResourceDefinition, ...], happens: list[tuple[str, float | str, bool]], polite: bool
 ) -> None:
-    """Failures, late answers, wishes, a monitor that dies: calls keep the order, and after a stop nothing is up."""
+    """The faults are resource failures, late replies, operator requests and monitor exits."""
     bench = Bench(role(*resources))
     for what, which, well in happens:
         if bench.ended:
@@ -193,7 +193,7 @@ def test_order_holds_whatever_happens_and_a_stop_ends_everything(
         bench.calm()
     assert len(bench.ended) == 1
     assert not bench.up
-    late = [call for call in bench.calls if call.entry is EntryPoint.ONLINE]  # that nobody waits for any more
+    late = [call for call in bench.calls if call.entry is EntryPoint.ONLINE]  # abandoned calls
     assert all(call.token < bench.terminated.get(call.resource.name, 0) for call in late)
     bench.pass_time(600)
     assert [call for call in bench.calls if call.entry is EntryPoint.ONLINE] == late
@@ -202,7 +202,7 @@ def test_order_holds_whatever_happens_and_a_stop_ends_everything(
 @settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(roles())
 def test_a_role_whose_resources_all_work_comes_online(resources: tuple[ResourceDefinition, ...]) -> None:
-    """Every order of answers ends with everything online, reported once it is."""
+    """This holds for every order of replies."""
     bench = Bench(role(*resources))
     while bench.calls:
         bench.answer(len(bench.calls) - 1, True)
@@ -211,7 +211,7 @@ def test_a_role_whose_resources_all_work_comes_online(resources: tuple[ResourceD
 
 
 def test_looks_alive_is_followed_by_is_alive_before_a_resource_counts_as_failed() -> None:
-    """After a failed LooksAlive comes IsAlive at once. If that fails too, the resource is terminated and restarted."""
+    """If IsAlive also fails, the resource is terminated and restarted."""
     bench = Bench(role(*chain("Web")))
     bench.answer(0, True)
     bench.pass_time(5.0)
@@ -231,8 +231,8 @@ def test_looks_alive_is_followed_by_is_alive_before_a_resource_counts_as_failed(
     assert [call.entry for call in bench.calls] == [EntryPoint.ONLINE]
 
 
-def test_is_alive_is_asked_at_its_own_interval() -> None:
-    """LooksAlive every 5 s, IsAlive every 60 s, as the product's resource types have it."""
+def test_is_alive_is_polled_at_its_own_interval() -> None:
+    """As in Windows Server, LooksAlive runs every 5 s and IsAlive every 60 s."""
     bench = Bench(role(*chain("Web")))
     bench.answer(0, True)
     asked: list[EntryPoint] = []
@@ -243,8 +243,7 @@ def test_is_alive_is_asked_at_its_own_interval() -> None:
     assert asked == [*[EntryPoint.LOOKS_ALIVE] * 11, EntryPoint.IS_ALIVE]
 
 
-def test_a_role_that_fails_ends_in_order_and_says_which_resource_it_was() -> None:
-    """Once restarts are spent, dependents go offline before their providers; then the whole group fails."""
+def test_failed_role_stops_in_order_and_names_the_resource() -> None:
     bench = Bench(role(*chain("Address", "Name", "Web")))
     bench.calm()
     for _ in range(2):
@@ -255,8 +254,7 @@ def test_a_role_that_fails_ends_in_order_and_says_which_resource_it_was() -> Non
     assert FactKind.RESTARTS_SPENT in bench.facts
 
 
-def test_an_array_that_was_away_costs_a_resource_no_restart() -> None:
-    """A resource that fails while the array is away, or right after, is tried again, and that counts as no restart."""
+def test_failure_caused_by_an_array_outage_uses_no_restart() -> None:
     bench = Bench(role(*chain("Web")))
     bench.calm()
     for _ in range(5):
@@ -266,7 +264,7 @@ def test_an_array_that_was_away_costs_a_resource_no_restart() -> None:
         assert not bench.calls, "RestartDelay is 500 ms"
         bench.work.array_back(bench.now, gone)
         bench.collect()
-        assert [call.entry for call in bench.calls] == [EntryPoint.ONLINE], "at once"
+        assert [call.entry for call in bench.calls] == [EntryPoint.ONLINE], "restarted immediately"
         bench.calm()
         bench.work.array_back(bench.now, bench.now)
         bench.wish(FailNow("Shop", "Web"))
@@ -276,11 +274,10 @@ def test_an_array_that_was_away_costs_a_resource_no_restart() -> None:
     for _ in range(2):
         bench.wish(FailNow("Shop", "Web"))
         bench.calm()
-    assert [cause for cause, _ in bench.ended] == ["resource"], "its own failures count as before"
+    assert [cause for cause, _ in bench.ended] == ["resource"], "later failures count normally"
 
 
-def test_a_resource_that_has_failed_says_why_and_until_when() -> None:
-    """`hvc status` shows the reason, and when the resource is tried again; None when it is not."""
+def test_failed_resource_reports_its_reason_and_retry_time() -> None:
     bench = Bench(role(*chain("Web", action=RestartAction.DONT_RESTART)))
     bench.calm()
     bench.wish(FailNow("Shop", "Web"))
@@ -291,8 +288,8 @@ def test_a_resource_that_has_failed_says_why_and_until_when() -> None:
     assert bench.work.problems("Shop", Generation(1))["Web"][1] == bench.now + US_PER_S // 2
 
 
-def test_nothing_begins_on_what_is_about_to_leave() -> None:
-    """Two resources need one that is taken offline: the first to leave does not return while the other is leaving."""
+def test_resource_does_not_start_on_a_provider_that_is_stopping() -> None:
+    """The first of two dependents to stop must not restart while the second is still stopping."""
     address, web = chain("Address", "Web")
     bench = Bench(role(address, web, replace(web, name="Shop")))
     bench.calm()
@@ -305,7 +302,7 @@ def test_nothing_begins_on_what_is_about_to_leave() -> None:
 
 
 def test_a_call_that_never_returns_ends_the_monitor_once() -> None:
-    """DeadlockTimeout: the monitor is restarted 300 s after the call, and not a second time before it has ended."""
+    """DeadlockTimeout restarts the monitor 300 s after the call."""
     bench = Bench(role(*chain("Web")))
     bench.answer(0, True)
     bench.pass_time(5.0)
@@ -317,8 +314,7 @@ def test_a_call_that_never_returns_ends_the_monitor_once() -> None:
     assert bench.restarts == 1
 
 
-def test_a_late_answer_to_a_call_that_was_given_up_changes_nothing() -> None:
-    """PendingTimeout: what comes online after it has been terminated is not taken for online."""
+def test_reply_after_pending_timeout_is_ignored() -> None:
     bench = Bench(role(*chain("Web")))
     late = bench.calls.pop()
     bench.pass_time(180.0)
@@ -327,8 +323,8 @@ def test_a_late_answer_to_a_call_that_was_given_up_changes_nothing() -> None:
     assert bench.states() == {"Web": ResourceState.FAILED}
 
 
-def test_a_report_that_is_older_than_what_is_known_changes_nothing() -> None:
-    """Reports may be doubled and late: `revision` says which is the newest; PENDING never follows ONLINE."""
+def test_stale_report_is_ignored() -> None:
+    """Reports can be duplicated or delayed. `revision` orders them, and PENDING never follows ONLINE."""
     group = replace(role(*chain("Web")), state=GroupState.ONLINE, revision=5)
     old = ReportGroup("Shop", Generation(1), GroupState.ONLINE, "", "", 4, (("Web", ResourceState.FAILED),))
     assert not group.is_new_report(old)

@@ -1,4 +1,4 @@
-"""Memory of nodes: who finds room, who gives up his place, who leaves a node that is too full (wsfc.md 6.7, 8)."""
+"""Placement by memory: admission, preemption and load balancing."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ A, B, C = NodeId(1), NodeId(2), NodeId(3)
 
 
 def group(name: str, owner: NodeId, memory_mb: int, priority: Priority = Priority.MEDIUM) -> Group:
-    """A group that is online."""
+    """Return an online group."""
     definition = GroupDefinition(name, LunId(2), policy=Policy(priority), memory_mb=memory_mb)
     return Group(definition, owner, Generation(1), GroupState.ONLINE, True, NO_NODE, False, True, "", "")
 
@@ -33,13 +33,13 @@ groups_of_nodes = st.lists(
 
 
 def candidates(groups: list[Group], memory: dict[NodeId, int]) -> Candidates:
-    """Nodes with what is left of their memory."""
+    """Return candidates with the given free memory."""
     room = {n: mb - sum(g.definition.memory_mb for g in groups if g.owner == n) for n, mb in memory.items()}
     return Candidates(dict.fromkeys(memory, 0), {}, {}, {}, room)
 
 
-def test_a_node_without_room_is_passed_over() -> None:
-    """6.5 F: memory is considered; a node of which nobody counts it has always room."""
+def test_node_without_enough_memory_is_skipped() -> None:
+    """A node without a configured memory size always has enough."""
     wanted = group("D1", C, 3).definition
     for room, chosen in (({A: 2, B: 3}, B), ({A: 2}, B), ({A: 2, B: 2}, None)):
         choice = choose(wanted, C, PlacementCause.NODE_FAILURE, Candidates({A: 0, B: 9}, {}, {}, {}, room), leave=True)
@@ -47,7 +47,7 @@ def test_a_node_without_room_is_passed_over() -> None:
 
 
 def test_a_group_that_needs_no_memory_waits_for_none() -> None:
-    """Nor where more has been promised to others than there is."""
+    """This holds even on a node that is overcommitted."""
     wanted = group("R1", C, 0).definition
     choice = choose(wanted, C, PlacementCause.NODE_FAILURE, Candidates({A: 0}, {}, {}, {}, {A: -2}), leave=True)
     assert choice is not None
@@ -55,8 +55,8 @@ def test_a_group_that_needs_no_memory_waits_for_none() -> None:
 
 
 @given(groups_of_nodes, st.integers(1, 5), st.sampled_from(Priority))
-def test_as_few_groups_as_will_do_give_up_their_places(running: list[Group], need: int, mine: Priority) -> None:
-    """6.7 preemption, against every choice of victims: lower priority only, never High, room enough."""
+def test_preemption_picks_the_fewest_victims(running: list[Group], need: int, mine: Priority) -> None:
+    """Compared with all sets of victims. Only lower priorities are preempted, and never High."""
     memory = {A: 6, B: 6}
     nodes = candidates(running, memory)
     full = [node for node in (A, B) if nodes.room[node] < need]
@@ -80,8 +80,8 @@ def test_as_few_groups_as_will_do_give_up_their_places(running: list[Group], nee
         assert nodes.room[node] + sum(g.definition.memory_mb for g in chosen) >= need
 
 
-def test_who_is_leaving_already_is_not_asked_twice_and_makes_room() -> None:
-    """Two groups of high priority in one plan: the second one does not count on the first one's room for nothing."""
+def test_group_already_being_preempted_counts_as_free_memory() -> None:
+    """It is not preempted a second time."""
     running = [group("D1", A, 2, Priority.LOW), group("D2", A, 2, Priority.LOW)]
     nodes = candidates(running, {A: 4})
     wanted = group("D3", C, 2, Priority.HIGH)
@@ -92,7 +92,7 @@ def test_who_is_leaving_already_is_not_asked_twice_and_makes_room() -> None:
 
 
 def balancer(memory: dict[NodeId, int], mode: int = 2, processors: int = 0) -> Balancer:
-    """At the first level: 80 %."""
+    """Return a balancer with AutoBalancerLevel 1 (80%)."""
     properties = Properties(auto_balancer_mode=mode)
     nodes = [NodeDefinition(node, f"HyperV-{node}", memory_mb=mb, processors=processors) for node, mb in memory.items()]
     made = Balancer(nodes, Settings(properties), Timing.of(properties))
@@ -101,13 +101,12 @@ def balancer(memory: dict[NodeId, int], mode: int = 2, processors: int = 0) -> B
 
 
 @given(groups_of_nodes)
-def test_balancing_fills_no_node_beyond_the_level_and_helps(running: list[Group]) -> None:
-    """8, load balancing: targets stay at or below 80 %, and only nodes above it are relieved."""
+def test_balancing_relieves_overloaded_nodes_without_overloading_others(running: list[Group]) -> None:
     memory = {A: 10, B: 10, C: 10}
     nodes = candidates(running, memory)
     after = dict(nodes.room)
     for moved, target in balancer(memory).moves(running, nodes, running):
-        assert 10 - after[moved.owner] > 8, "it was too full"
+        assert 10 - after[moved.owner] > 8, "the source was overloaded"
         after[moved.owner] += moved.definition.memory_mb
         after[target] -= moved.definition.memory_mb
         assert 10 - after[target] <= 8
@@ -116,8 +115,8 @@ def test_balancing_fills_no_node_beyond_the_level_and_helps(running: list[Group]
 
 @pytest.mark.conforms("load-balancing")
 @given(st.lists(st.tuples(st.sampled_from((A, B, C)), st.integers(0, 3), st.integers(0, 400)), max_size=12))
-def test_a_node_is_too_full_when_its_memory_or_its_processors_are(drawn: list[tuple[NodeId, int, int]]) -> None:
-    """The fuller of the two counts, on the node that is relieved and on the one that takes a VM; each move helps."""
+def test_load_is_the_higher_of_memory_and_processor_usage(drawn: list[tuple[NodeId, int, int]]) -> None:
+    """This applies to both the source and the target of a move."""
     memory, processors = {A: 10, B: 10, C: 10}, 4
     running = [
         replace(each, definition=replace(each.definition, processor_load=load))
@@ -143,8 +142,8 @@ def test_a_node_is_too_full_when_its_memory_or_its_processors_are(drawn: list[tu
 
 
 @pytest.mark.conforms("load-balancing")
-def test_a_node_whose_processors_are_busy_gives_away_what_keeps_them_busy() -> None:
-    """Memory has room everywhere; a VM that computes nothing would not help and stays."""
+def test_balancing_moves_busy_vms_off_a_node_with_high_cpu_load() -> None:
+    """An idle VM stays, because moving it would not help."""
     loads = {"D1": 0, "D2": 200, "D3": 180}
     running = [
         replace(each, definition=replace(each.definition, processor_load=loads[each.name]))
@@ -158,8 +157,8 @@ NO, YES = False, True
 
 
 @pytest.mark.parametrize(("mode", "turns"), [(0, [NO, NO, NO]), (1, [NO, NO, YES]), (2, [NO, YES, YES])])
-def test_it_is_time_every_half_hour_and_when_a_node_joins(mode: int, turns: list[bool]) -> None:
-    """8, AutoBalancerMode 0 off, 1 on join, 2 both."""
+def test_balancing_is_due_every_half_hour_and_when_a_node_joins(mode: int, turns: list[bool]) -> None:
+    """AutoBalancerMode is 0 for off, 1 for on join, and 2 for both."""
     made = balancer({A: 10, B: 10}, mode)
     one, both = Candidates.plain({A: 0}), Candidates.plain({A: 0, B: 0})
     minute = 60_000_000

@@ -1,4 +1,4 @@
-"""Where a group goes, rule by rule (reference/wsfc.md 6.5)."""
+"""The rules that choose a group's owner."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ A, B, C, D, E, F = (NodeId(n) for n in range(1, 7))
 
 
 def group(*preferred: NodeId, possible: tuple[NodeId, ...] = ()) -> GroupDefinition:
-    """A group with these preferred owners."""
+    """Return a group with these preferred owners."""
     return GroupDefinition("D1", LunId(2), preferred=preferred, possible=possible)
 
 
 def nodes(*able: NodeId, **counts: int) -> Candidates:
-    """Nodes that are able, with how many groups each has (none, unless told: A=3)."""
+    """Return available nodes. Keywords such as A=3 set their group counts, which default to 0."""
     names = dict(zip("ABCDEF", (A, B, C, D, E, F), strict=True))
     return Candidates(
         {node: next((c for n, c in counts.items() if names[n] == node), 0) for node in able}, {}, {}, {}, {}
@@ -27,14 +27,14 @@ def nodes(*able: NodeId, **counts: int) -> Candidates:
 
 
 def owner(choice: Choice | None) -> NodeId:
-    """The node that was chosen."""
+    """Return the chosen node."""
     assert choice is not None
     return choice.owner
 
 
 @pytest.mark.conforms("preferred-owners")
-def test_after_a_failure_the_list_goes_on_from_the_current_owner() -> None:
-    """6.5 A, scenario 1: with the list A, C, E, B, D, F a failure on C goes to E, and one on E to B."""
+def test_failover_picks_the_next_preferred_owner() -> None:
+    """With the list A, C, E, B, D, F, a failure on C goes to E, and one on E goes to B."""
     listed = group(A, C, E, B, D, F)
     for why in (PlacementCause.NODE_FAILURE, PlacementCause.RESOURCE_FAILURE):
         assert owner(choose(listed, C, why, nodes(A, B, D, E, F), leave=True)) == E
@@ -43,7 +43,6 @@ def test_after_a_failure_the_list_goes_on_from_the_current_owner() -> None:
 
 @pytest.mark.conforms("preferred-owners")
 def test_nodes_that_are_not_listed_follow_by_id() -> None:
-    """6.5 A: the preferred owners in order, then the rest by node id, and round again."""
     listed = group(C, A)
     assert owner(choose(listed, A, PlacementCause.NODE_FAILURE, nodes(B, D, E), leave=True)) == B
     assert owner(choose(listed, B, PlacementCause.NODE_FAILURE, nodes(C, D, E), leave=True)) in (C, D)
@@ -51,31 +50,28 @@ def test_nodes_that_are_not_listed_follow_by_id() -> None:
 
 
 def test_a_failed_resource_without_a_list_goes_to_the_next_node_by_id() -> None:
-    """6.5 B: next in order of node id, wrapping at the end."""
+    """The order wraps around after the highest id."""
     assert owner(choose(group(), B, PlacementCause.RESOURCE_FAILURE, nodes(A, C, D, C=9), leave=True)) == C
     assert owner(choose(group(), D, PlacementCause.RESOURCE_FAILURE, nodes(A, B, C, A=9), leave=True)) == A
 
 
-def test_a_failed_node_without_a_list_gives_to_the_one_with_fewest_groups() -> None:
-    """6.5 C: the node that owns the fewest groups; the lowest id among equals, so that all nodes agree."""
+def test_node_failure_without_a_list_picks_the_node_with_fewest_groups() -> None:
+    """The lowest id breaks ties."""
     assert owner(choose(group(), A, PlacementCause.NODE_FAILURE, nodes(B, C, D, B=2, C=1, D=1), leave=True)) == C
 
 
 @pytest.mark.conforms("preferred-owners")
 def test_best_possible_node_is_always_from_the_top_of_the_list() -> None:
-    """6.5 D: a move to the best possible node starts from the top."""
     assert owner(choose(group(A, C, E), C, PlacementCause.MOVE, nodes(A, B, E), leave=True)) == A
 
 
 def test_a_forming_cluster_gives_a_group_back_to_its_last_owner() -> None:
-    """Failure table, all nodes killed: VMs return to their last owner when it is there."""
     assert owner(choose(group(A, B), C, PlacementCause.START, nodes(A, B, C, C=9), leave=False)) == C
     assert owner(choose(group(), C, PlacementCause.START, nodes(A, B, A=1), leave=False)) == B
 
 
 @pytest.mark.conforms("possible-owners")
-def test_without_a_node_that_may_there_is_no_choice() -> None:
-    """6.5: a group that nobody may own waits."""
+def test_no_choice_without_an_available_possible_owner() -> None:
     assert choose(group(), A, PlacementCause.NODE_FAILURE, nodes(), leave=True) is None
     assert choose(group(), A, PlacementCause.NODE_FAILURE, nodes(A), leave=True) is None
     assert choose(group(possible=(B,)), A, PlacementCause.NODE_FAILURE, nodes(A, C), leave=False) is None
@@ -87,10 +83,9 @@ lists = st.lists(st.sampled_from((A, B, C, D, E, F)), unique=True)
 
 @given(lists, sets, st.sampled_from((NO_NODE, A, B, C, D)), st.sampled_from(PlacementCause), sets, st.booleans())
 @pytest.mark.conforms("possible-owners")
-def test_any_choice_is_a_node_that_may_and_is_explained(
+def test_choice_is_eligible_explained_and_deterministic(
     preferred: list[NodeId], possible: set[NodeId], current: NodeId, why: PlacementCause, able: set[NodeId], leave: bool
 ) -> None:
-    """Filter: up and a possible owner; Invariants, reasons: candidates and rule are named, and it is repeatable."""
     wanted = group(*preferred, possible=tuple(sorted(possible)))
     choice = choose(wanted, current, why, nodes(*sorted(able)), leave)
     may = {n for n in able if (not possible or n in possible) and not (leave and n == current)}

@@ -1,4 +1,4 @@
-"""Groups that are placed together: against a search without any wit, which tries every placement there is."""
+"""The joint placement search, compared with a brute-force search of all placements."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ rules = st.lists(
 
 
 def place(rule: AffinityRule, node: NodeId) -> object:
-    """What a rule compares."""
+    """Return the node or fault domain that a rule compares."""
     if "domain" not in rule.kind.value:
         return node
     site, rack, _ = PLACES.get(node, ("", "", ""))
@@ -44,9 +44,9 @@ def place(rule: AffinityRule, node: NodeId) -> object:
 
 
 def allowed(rule: AffinityRule, where: Mapping[str, NodeId], before: Mapping[str, NodeId]) -> bool:
-    """Whether a placement keeps a rule; two groups that both stay where they run do not break it anew.
+    """Return True if a placement satisfies a rule. Two groups that both stay put do not violate it.
 
-    Where groups that belong together run apart already, the others join any of them.
+    If groups that belong together are already running apart, the others may join any of them.
     """
     members = [name for name in rule.groups if name in where]
     ran = {place(rule, before[name]) for name in members if name in before}
@@ -64,7 +64,7 @@ def allowed(rule: AffinityRule, where: Mapping[str, NodeId], before: Mapping[str
 def every_placement(
     seekers: Sequence[Seeker], found: Sequence[AffinityRule], where: Mapping[str, NodeId], room: Mapping[NodeId, int]
 ) -> list[dict[str, NodeId]]:
-    """All placements that keep the hard rules and the memory of nodes."""
+    """Enumerate the placements that satisfy the hard rules and memory limits."""
     good: list[dict[str, NodeId]] = []
     before = {**where, **{s.group.name: s.here for s in seekers if s.here != NO_NODE}}
     for nodes in product(*(seeker.nodes for seeker in seekers)):
@@ -81,13 +81,13 @@ def every_placement(
 
 
 def moved(seekers: Sequence[Seeker], found: Mapping[str, NodeId]) -> int:
-    """How many leave the node where they run."""
+    """Count the running groups that change node."""
     return sum(seeker.here not in (NO_NODE, found[seeker.group.name]) for seeker in seekers)
 
 
 @st.composite
 def problems(draw: st.DrawFn) -> tuple[list[Seeker], list[AffinityRule], dict[str, NodeId], dict[NodeId, int]]:
-    """Up to five groups that look for a node, some of which run; one more that stays; rules and memory."""
+    """Generate up to five groups to place (some running), one fixed group, rules and memory sizes."""
     seekers: list[Seeker] = []
     for name in draw(st.lists(st.sampled_from(NAMES), min_size=1, max_size=5, unique=True)):
         nodes = tuple(draw(st.permutations(NODES)))[: draw(st.integers(1, 4))]
@@ -99,7 +99,7 @@ def problems(draw: st.DrawFn) -> tuple[list[Seeker], list[AffinityRule], dict[st
 
 
 def candidates(found: Sequence[AffinityRule], where: Mapping[str, NodeId], room: Mapping[NodeId, int]) -> Candidates:
-    """Four nodes, of which three have a site."""
+    """Return four nodes, three of which have a site."""
     groups = [GroupDefinition(name, LunId(2)) for name in (*NAMES, FIXED)]
     return Candidates(dict.fromkeys(NODES, 0), where, bonds_of(groups, found, enforced=False), PLACES, room)
 
@@ -107,10 +107,9 @@ def candidates(found: Sequence[AffinityRule], where: Mapping[str, NodeId], room:
 @pytest.mark.conforms("affinity-rules")
 @settings(max_examples=amount(200, 1000), deadline=None)
 @given(problems())
-def test_a_placement_is_found_wherever_there_is_one_and_moves_as_few_as_possible(
+def test_search_finds_a_placement_with_fewest_moves_whenever_one_exists(
     problem: tuple[list[Seeker], list[AffinityRule], dict[str, NodeId], dict[NodeId, int]],
 ) -> None:
-    """Same and different node, same and different domain, possible owners, memory: the same as trying them all."""
     seekers, found_rules, where, room = problem
     search = PlacementSearch()
     found = search.find(seekers, candidates(found_rules, where, room))
@@ -124,10 +123,10 @@ def test_a_placement_is_found_wherever_there_is_one_and_moves_as_few_as_possible
 
 @settings(max_examples=200, deadline=None)
 @given(problems())
-def test_the_rules_that_are_blamed_are_to_blame(
+def test_blocking_rules_are_a_minimal_set(
     problem: tuple[list[Seeker], list[AffinityRule], dict[str, NodeId], dict[NodeId, int]],
 ) -> None:
-    """They alone leave no placement, and without any one of them there is one."""
+    """Together they prevent a placement, and removing any one of them allows it."""
     seekers, found_rules, where, room = problem
     if every_placement(seekers, found_rules, where, room):
         return
@@ -141,8 +140,8 @@ def test_the_rules_that_are_blamed_are_to_blame(
         assert every_placement(seekers, [each for each in named if each != rule], where, room)
 
 
-def test_more_groups_to_keep_apart_than_nodes_are_no_reason_to_search() -> None:
-    """Twelve on eleven nodes: 11! ways to fail, and none of them is tried."""
+def test_more_anti_affine_groups_than_nodes_fails_without_searching() -> None:
+    """Twelve groups on eleven nodes would otherwise take 11! attempts."""
     nodes = tuple(NodeId(n) for n in range(1, 12))
     groups = [GroupDefinition(f"D{n}", LunId(2)) for n in range(1, 13)]
     apart = AffinityRule("apart", RuleKind.DIFFERENT_NODE, tuple(group.name for group in groups))
@@ -152,8 +151,8 @@ def test_more_groups_to_keep_apart_than_nodes_are_no_reason_to_search() -> None:
     assert not search.exhausted
 
 
-def test_a_search_ends_at_its_bound_and_says_so() -> None:
-    """Memory that is enough as a whole and not for any placement: within the bound it is known, before it is not."""
+def test_search_reports_an_exhausted_budget() -> None:
+    """The total memory is sufficient but no placement fits, which only a complete search can show."""
     seekers = [Seeker(GroupDefinition(name, LunId(2), memory_mb=3), NODES) for name in NAMES]
     seekers.append(Seeker(GroupDefinition(FIXED, LunId(2), memory_mb=2), NODES))
     there = candidates((), {}, {NODES[0]: 5, NODES[1]: 4, NODES[2]: 4, NODES[3]: 5})
@@ -163,8 +162,8 @@ def test_a_search_ends_at_its_bound_and_says_so() -> None:
         assert search.exhausted == ended
 
 
-def test_what_has_no_answer_is_searched_once_and_the_next_plan_has_looks_for_others() -> None:
-    """The first problem takes all looks of a plan; the second one has its turn in the next, and an answer."""
+def test_unsolvable_problem_is_not_searched_again_in_the_next_plan() -> None:
+    """The first problem uses up one plan's budget, so the second is solved in the next plan."""
     names = (*NAMES, FIXED)
     hard = [Seeker(GroupDefinition(name, LunId(2), memory_mb=3), NODES) for name in names[:5]]
     hard.append(Seeker(GroupDefinition(FIXED, LunId(2), memory_mb=2), NODES))
@@ -173,11 +172,11 @@ def test_what_has_no_answer_is_searched_once_and_the_next_plan_has_looks_for_oth
     search = PlacementSearch(100)
     assert search.find(hard, there) is None
     assert search.find(easy, there) is None
-    assert search.blocking_rules(hard, there) is None, "no looks are left to say why"
+    assert search.blocking_rules(hard, there) is None, "no budget is left to find the reason"
     search.renew()
     assert search.find(hard, there) is None
     assert not search.exhausted
     assert search.find(easy, there) == {"D1": NODES[0]}
     search.renew()
     more = candidates((), {}, {NODES[0]: 6, NODES[1]: 4, NODES[2]: 4, NODES[3]: 5})
-    assert search.find(hard, more) is not None, "a node has more memory: it is another problem"
+    assert search.find(hard, more) is not None, "more memory makes it a different problem"

@@ -1,4 +1,4 @@
-"""Clear-ClusterDiskReservation against the real array: what goes, what stays, and that a disk is never open to all."""
+"""Clear-ClusterDiskReservation on the real array core: which keys are removed, and that the disk stays reserved."""
 
 from __future__ import annotations
 
@@ -40,22 +40,22 @@ def clearing(
     shared: bool = False,
     idle: Callable[[], bool] = lambda: True,
 ) -> ProcedureRun[RequestOutcome]:
-    """An operator asks a node to clear the disk."""
+    """Start clearing the disk on a node."""
     usable = paths_up(*(paths or ("A",)))
     return ProcedureRun(bench, node, clear(usable, initiator(node), OURS, lun, NodeId(node), idle, shared=shared))
 
 
 def starting(bench: Bench, node: int, generation: int, *paths: str) -> ProcedureRun[tuple[DiskOutcome, object]]:
-    """A node on its way to have the disk."""
+    """Start bringing the disk online on a node."""
     usable = paths_up(*(paths or ("A",)))
     steps = bring_online(outbox(node), usable, initiator(node), "D1", LUN, key(generation, node), lambda _: True)
     return ProcedureRun(bench, node, steps)
 
 
 def taken(bench: Bench, type: ReservationType = ReservationType.WRITE_EXCLUSIVE_REGISTRANTS_ONLY) -> None:
-    """A stranger registers, and takes the disk from whoever has it."""
+    """Register a foreign initiator and have it take the reservation."""
     while bench.register(STRANGER, ITS_KEY).status is not Status.GOOD:
-        pass  # it hears first that it was preempted
+        pass  # the first attempt gets a unit attention
     for victim in holder(bench) - {ITS_KEY}:
         assert bench.out(STRANGER, ReserveOut.PREEMPT, ITS_KEY, victim, type).status is Status.GOOD
     if not holder(bench):
@@ -65,8 +65,8 @@ def taken(bench: Bench, type: ReservationType = ReservationType.WRITE_EXCLUSIVE_
 @pytest.mark.conforms("clear-disk-reservation")
 @pytest.mark.parametrize("type", TYPES)
 @pytest.mark.parametrize("by", [1, 2], ids=["by its last owner", "by another node"])
-def test_a_disk_that_a_stranger_took_comes_online_again(type: ReservationType, by: int) -> None:
-    """Every node refuses while its key is there; cleared, the disk is the next owner's, whatever type was reserved."""
+def test_disk_taken_by_a_foreign_initiator_comes_online_after_clearing(type: ReservationType, by: int) -> None:
+    """This holds for every reservation type."""
     bench = Bench("abcde")
     assert starting(bench, 1, 1, "A", "B").run()[0] is DiskOutcome.ONLINE
     taken(bench, type)
@@ -82,7 +82,7 @@ def test_a_disk_that_a_stranger_took_comes_online_again(type: ReservationType, b
 
 @pytest.mark.parametrize("by", [1, 2], ids=["by its owner", "by another node"])
 def test_a_running_vm_keeps_its_disk(by: int) -> None:
-    """A stranger that only registered goes; the owner's keys and reservation are as they were, and nothing is left."""
+    """Only the foreign key is removed. The owner's keys and reservation are unchanged."""
     bench = Bench("abcde")
     assert starting(bench, 1, 1, "A", "B").run()[0] is DiskOutcome.ONLINE
     before = registrations(bench)
@@ -92,8 +92,7 @@ def test_a_running_vm_keeps_its_disk(by: int) -> None:
     assert may_write(bench, 1)
 
 
-def test_a_disk_without_strangers_stays_as_it_is() -> None:
-    """And the operator is told so."""
+def test_disk_without_foreign_keys_is_unchanged() -> None:
     bench = Bench("abcde")
     assert starting(bench, 1, 1).run()[0] is DiskOutcome.ONLINE
     before = registrations(bench)
@@ -103,8 +102,8 @@ def test_a_disk_without_strangers_stays_as_it_is() -> None:
     assert not any(isinstance(command, PersistentReserveOut) for command in life.commands)
 
 
-def test_a_host_of_another_cluster_is_a_stranger_too() -> None:
-    """Its keys look like ours; who is registered under them tells."""
+def test_host_of_another_cluster_is_foreign() -> None:
+    """Its keys have our format, so only the initiator name identifies it."""
     bench = Bench("abcde")
     bench.register(STRANGER, key(9, 1).encode())
     assert starting(bench, 1, 1).run()[0] is DiskOutcome.SUPERSEDED
@@ -112,8 +111,8 @@ def test_a_host_of_another_cluster_is_a_stranger_too() -> None:
     assert starting(bench, 1, 2).run()[0] is DiskOutcome.ONLINE
 
 
-def test_a_key_that_somebody_registered_in_a_nodes_name_goes_too() -> None:
-    """A tool run on the host itself logs in as the host does."""
+def test_foreign_key_under_a_nodes_initiator_name_is_removed() -> None:
+    """A tool that runs on the host logs in with the host's name."""
     bench = Bench("abcde")
     bench.register(nexus("a"), 0x77)
     assert bench.out(nexus("a"), ReserveOut.RESERVE, 0x77).status is Status.GOOD
@@ -123,7 +122,7 @@ def test_a_key_that_somebody_registered_in_a_nodes_name_goes_too() -> None:
 
 
 def test_on_a_volume_all_members_stay_registered() -> None:
-    """The node removes the stranger under the key that its VMs write with."""
+    """The node preempts the foreign key with the key that its VMs use."""
     bench = Bench("abcde")
     members = {(initiator(node), "A", key(5, node).encode()) for node in (1, 2, 3)}
     for node in (1, 2, 3):
@@ -135,8 +134,7 @@ def test_on_a_volume_all_members_stay_registered() -> None:
     assert holder(bench) == {key(5, 1).encode()}
 
 
-def test_what_cannot_be_cleared_is_refused_with_a_way_out() -> None:
-    """No path, and no such LUN."""
+def test_missing_path_or_lun_is_refused_with_a_remedy() -> None:
     bench = Bench("abcde")
     nowhere = ProcedureRun(bench, 1, clear(tuple, "a", OURS, LUN, NodeId(1), lambda: True))
     assert "--node" in nowhere.run().text
@@ -144,8 +142,8 @@ def test_what_cannot_be_cleared_is_refused_with_a_way_out() -> None:
     assert (missing.ok, missing.code) == (False, "unknown-lun")
 
 
-def test_a_vm_that_lost_its_disk_writes_no_more_while_it_is_turned_off() -> None:
-    """The node that is to clear the disk has it still: it does not register anew before it is off."""
+def test_clearing_does_not_let_a_fenced_vm_write_again() -> None:
+    """The clearing node does not register until its fenced VM is off."""
     bench = Bench("abcde")
     assert starting(bench, 1, 1).run()[0] is DiskOutcome.ONLINE
     taken(bench)
@@ -154,18 +152,18 @@ def test_a_vm_that_lost_its_disk_writes_no_more_while_it_is_turned_off() -> None
         assert life.step()
         assert not may_write(bench, 1)
     assert life.run().ok
-    assert clearing(bench, 1, idle=lambda: False).run().ok, "there is nothing to clear any more"
+    assert clearing(bench, 1, idle=lambda: False).run().ok, "there is nothing left to clear"
     taken(bench)
     assert clearing(bench, 1, idle=lambda: False).run().code == "busy"
 
 
 @given(st.data())
 @settings(max_examples=60, deadline=None)
-def test_a_held_disk_is_never_open_whatever_runs_beside_and_whatever_is_lost(data: st.DataObject) -> None:
-    """Owners start, operators clear on two nodes and a stranger interferes, in any order, over wires that lose.
+def test_disk_stays_reserved_under_races_and_lost_replies(data: st.DataObject) -> None:
+    """Owners start, two nodes clear and a foreign initiator interferes, in any order and over lossy links.
 
-    Somebody holds the disk at any time. When an owner is online, no key of an older one is left that ever wrote. An
-    older one may hear late that it was online before: it writes nothing any more.
+    The disk always has a holder. Once an owner is online, no older owner that ever wrote is still registered. An older
+    owner's ONLINE result may arrive late, but it can no longer write.
     """
     bench = Bench("abcde")
     assert starting(bench, 1, 1).run()[0] is DiskOutcome.ONLINE
@@ -198,4 +196,4 @@ def test_a_held_disk_is_never_open_whatever_runs_beside_and_whatever_is_lost(dat
                 wrote.add(newest)
                 left = {ReservationKey.decode(row[2]) for row in registrations(bench)}
                 assert not [key for key in left if key and SPARE < key.generation < newest and key.node in wrote]
-        assert holder(bench), "anybody may write"
+        assert holder(bench), "the disk is unreserved"
