@@ -11,6 +11,7 @@ from typing import Final
 from model.cluster.policy import Policy
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from node.core.database.records import Group, Member
+from node.core.placement.placement import Candidates
 
 US_PER_HOUR: Final = 3_600_000_000
 
@@ -47,24 +48,22 @@ class Failbacks:
             if opened or any(node in returned for node in self._better(group)):
                 self._pending.add(group.name)
 
-    def target(
-        self, now: Instant, group: Group, able: Mapping[NodeId, int], home: Member | None
-    ) -> tuple[NodeId, str] | None:
+    def target(self, now: Instant, group: Group, nodes: Candidates, home: Member | None) -> tuple[NodeId, str] | None:
         """Return the node to fail back to now and the reason, or None. `home` is the node it was drained from."""
-        policy = group.definition.policy
+        policy, able = group.definition.policy, nodes.groups
         if home is not None and home.recalls and home.id != group.owner and home.id in able:
             return home.id, f"failback: {home.name} was resumed"
         if not policy.auto_failback or not self.is_open(now, policy):
             return None
         if group.home != NO_NODE and group.home != group.owner and group.home in able:
-            return group.home, "failback: the node that the group was drained from is available again"
+            return group.home, f"failback: {nodes.name(group.home)} is available again after its drain"
         if group.name not in self._pending:
             return None
         node = next((node for node in self._better(group) if node in able), None)
         if node is None:
             self._pending.discard(group.name)
             return None
-        return node, "failback: a more preferred owner is available"
+        return node, f"failback: {nodes.name(node)} comes before {nodes.name(group.owner)} in the preferred owners list"
 
     def done(self, group: Group) -> None:
         """Note that a group's failback has started."""

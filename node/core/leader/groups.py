@@ -334,7 +334,7 @@ class GroupPlanner:
             self.failbacks.done(group)
             return None
         home = self._database().members.get(group.home)
-        found = self.failbacks.target(now, group, self._candidates.groups, home)
+        found = self.failbacks.target(now, group, self._candidates, home)
         if found is None or self._plan.lead(group, found[:1]) is None:
             return None
         self.failbacks.done(group)

@@ -305,12 +305,12 @@ def choose(
     if why is PlacementCause.START and current in able:
         return Choice(current, able, f"the last owner is up{clauses}")
     if group.preferred:
-        return _by_list(group, current, why, able, clauses)
+        return _by_list(group, current, why, able, clauses, nodes)
     able, domain = _nearest(current, able, nodes)
     clauses += domain
     if why is PlacementCause.RESOURCE_FAILURE:
         owner = next((node for node in able if node > current), able[0])
-        return Choice(owner, able, f"next node by id after the current owner{clauses}")
+        return Choice(owner, able, f"next node by id after {nodes.name(current)}{clauses}")
     owner = min(able, key=lambda node: (nodes.groups[node], node))
     return Choice(owner, able, f"fewest groups ({nodes.groups[owner]}), then lowest id{clauses}")
 
@@ -367,7 +367,12 @@ def _listed(group: GroupDefinition, able: tuple[NodeId, ...]) -> tuple[NodeId, .
 
 
 def _by_list(
-    group: GroupDefinition, current: NodeId, why: PlacementCause, able: tuple[NodeId, ...], clauses: str
+    group: GroupDefinition,
+    current: NodeId,
+    why: PlacementCause,
+    able: tuple[NodeId, ...],
+    clauses: str,
+    nodes: Candidates,
 ) -> Choice:
     """Choose the first available preferred owner or, after a failure, the one after the current owner (cyclically)."""
     order = _listed(group, able)
@@ -376,4 +381,4 @@ def _by_list(
         return Choice(owner, able, f"first available node in the preferred owners list{clauses}")
     at = order.index(current)
     owner = next(node for node in (*order[at + 1 :], *order[: at + 1]) if node in able)
-    return Choice(owner, able, f"next in the preferred owners list after the current owner{clauses}")
+    return Choice(owner, able, f"next in the preferred owners list after {nodes.name(current)}{clauses}")

@@ -90,7 +90,7 @@ class QuorumRequests:
         """Retry a failed witness now instead of after WitnessRestartInterval (Start-ClusterResource)."""
         if self.witness is not None and self.witness.hold is HoldState.NONE:
             self.witness.timer(now)
-        return Decision(Outcome(True, "ok", f"{resource} is being brought online"))
+        return Decision(RequestOutcome(True, "ok", f"{resource} is being brought online"))
 
     def refusal_without(self, now: Instant, node: NodeId) -> str | None:
         """Return why a node's vote cannot be removed now, or None if it can."""
