@@ -486,7 +486,7 @@ def test_a_node_leaves_the_cluster_for_good_and_another_joins_it(lab: Lab) -> No
     assert lab.run("remove", "config", "HyperV-3").returncode == Exit.REFUSED, "it belongs to the cluster"
     evicted = lab.run("Remove-ClusterNode", "HyperV-3", "-Force")
     assert (evicted.returncode, evicted.stdout) == (Exit.OK, "")
-    assert "does not belong to the cluster any more" in evicted.stderr
+    assert "is no longer in the cluster" in evicted.stderr
 
     def listed() -> list[str]:
         return [row["Name"] for row in json.loads(lab.ok("get", "node", "-o", "json"))]

@@ -53,8 +53,8 @@ def test_every_node_has_a_change_and_keeps_it() -> None:
 @pytest.mark.parametrize(
     ("name", "value", "word"),
     [
-        ("same_subnet_delay_ms", 500, "does not change while the cluster runs"),
-        ("no_such_thing", 1, "does not change while the cluster runs"),
+        ("same_subnet_delay_ms", 500, "cannot be changed while the cluster is running"),
+        ("no_such_thing", 1, "cannot be changed while the cluster is running"),
         ("auto_balancer_mode", 3, "from 0 to 2"),
         ("cluster_enforced_anti_affinity", 2, "from 0 to 1"),
         ("failover_threshold", -2, "from -1 to"),

@@ -483,7 +483,7 @@ def _by_priority(groups: list[Group]) -> list[Group]:
 
 
 def _awaits_memory(group: Group, cause: str) -> Unplaced:
-    return Unplaced((FactKind.GROUP_WAITING,), f"{cause}; no node has {group.definition.memory_mb} MB left")
+    return Unplaced((FactKind.GROUP_WAITING,), f"{cause}; no node has {group.definition.memory_mb} MB free")
 
 
 def offline_moves(database: Database, member: Member, planned: Sequence[Command], nodes: Candidates) -> list[Command]:

@@ -73,11 +73,11 @@ def unplug(world: Lab) -> None:
 @pytest.mark.parametrize(
     ("block", "reason"),
     [
-        (fill, "node 2 has 476 MB of free memory and D1 needs 1024 MB (0x8007000E)"),
-        (forbid_owner, "node 2 is not among the possible owners of D1"),
-        (pause, "node 2 is paused"),
-        (kill, "node 2 is down"),
-        (unplug, "network 'Production' has no link on node 2"),
+        (fill, "HyperV-2 has 476 MB of free memory and D1 needs 1024 MB (0x8007000E)"),
+        (forbid_owner, "HyperV-2 is not among the possible owners of D1"),
+        (pause, "HyperV-2 is paused"),
+        (kill, "HyperV-2 is down"),
+        (unplug, "network 'Production' has no link on HyperV-2"),
     ],
 )
 def test_moves_and_drains_are_refused_for_the_same_reason(block: Callable[[Lab], None], reason: str) -> None:
@@ -161,14 +161,14 @@ def test_group_without_an_available_owner_logs_event_1205() -> None:
     world.machines[ONE].kill()
     wait(world, 60)
     assert events(world, began, "D1") == [1205]
-    assert "node 2 is paused" in asked(world, ev.SetGroupOnline("D1", True), seconds=PROMPT_S).text
+    assert "HyperV-2 is paused" in asked(world, ev.SetGroupOnline("D1", True), seconds=PROMPT_S).text
 
 
 @pytest.mark.parametrize("target", [TWO, NO_NODE])
 def test_offline_vm_moves_to_a_full_host_and_stays_offline(target: NodeId) -> None:
     world = lab(1, 2)
     assert asked(world, ev.SetGroupOnline("D1", False), seconds=20).ok
-    assert asked(world, ev.MoveGroup("D1", target), seconds=20).text == "D1 is offline on node 2"
+    assert asked(world, ev.MoveGroup("D1", target), seconds=20).text == "D1 is offline on HyperV-2"
     assert shown(world, "D1") == (GroupState.OFFLINE, TWO)
     assert asked(world, ev.SetGroupOnline("D2", False), seconds=20).ok
     assert asked(world, ev.SetGroupOnline("D1", True), seconds=30).ok
@@ -178,7 +178,7 @@ def test_offline_vm_moves_to_a_full_host_and_stays_offline(target: NodeId) -> No
 def test_failed_vm_moves_and_stays_failed() -> None:
     world = lab(1, 2)
     kill(world)
-    assert asked(world, ev.MoveGroup("D2", ONE), seconds=10).text == "D2 is failed on node 1"
+    assert asked(world, ev.MoveGroup("D2", ONE), seconds=10).text == "D2 is failed on HyperV-1"
     assert shown(world, "D2") == (GroupState.FAILED, ONE)
 
 

@@ -46,7 +46,7 @@ def test_a_drained_node_gets_its_groups_back_when_the_operator_says_so() -> None
     """7.1 Resume -Failback Immediate: what the drain moved away returns; what was moved by hand meanwhile does not."""
     world = lab(1, 1, 2)
     reply = asked(world, ev.SetNodePaused(ONE, True, drain=True))
-    assert (reply.ok, reply.text) == (True, "node 1 is paused and drained")
+    assert (reply.ok, reply.text) == (True, "HyperV-1 is paused and drained")
     assert leader(world).core.replica.database.members[ONE].drain is DrainStatus.COMPLETED
     assert owners(world)["D1"] != ONE != owners(world)["D2"]
     target = THREE if owners(world)["D2"] == TWO else TWO

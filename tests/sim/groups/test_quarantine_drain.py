@@ -33,7 +33,7 @@ def test_vms_of_a_quarantined_node_are_live_migrated_off() -> None:
     world.network.heal()
     wait(world, 60)
     (moving,) = [fact for fact in since(world, begun) if fact.kind is FactKind.GROUP_MOVING]
-    assert (moving.get("type"), moving.reason) == ("live", "node 3 is quarantined")
+    assert (moving.get("type"), moving.reason) == ("live", "HyperV-3 is quarantined")
     assert owners(world)["D1"] != THREE
     assert boots(world, "D1") == before
     member = leader(world).core.replica.database.members[THREE]

@@ -57,7 +57,7 @@ def test_vms_of_one_node_move_together_when_one_is_moved_by_hand() -> None:
     reply = asked(world, ev.MoveGroup("D1", THREE, MoveKind.QUICK))
     assert (reply.ok, reply.text) == (
         True,
-        "D1 is online on node 3, generation 2; D2 went along to node 3: affinity rule 'pair' keeps it with D1",
+        "D1 is online on HyperV-3 with fencing token 2; D2 also moved to HyperV-3: affinity rule 'pair' keeps it with D1",
     )
     assert owners(world) == {"D1": THREE, "D2": THREE, "D3": TWO}
     moving = since(world, began, FactKind.GROUP_MOVING)
@@ -71,7 +71,7 @@ def test_nobody_is_moved_without_those_who_cannot_go_along() -> None:
     reply = asked(world, ev.MoveGroup("D1", THREE), seconds=5)
     assert (reply.ok, reply.code) == (False, "refused")
     assert reply.text == (
-        "affinity rule 'pair' forbids D1 on node 3, for D2 would have to go along and is locked from moving"
+        "affinity rule 'pair' forbids D1 on HyperV-3: D2 would have to move too but is locked from moving"
     )
     assert not asked(world, ev.MoveGroup("D1", NO_NODE), seconds=5).ok
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": TWO}
@@ -183,7 +183,7 @@ def test_a_vm_that_waits_for_its_node_keeps_its_place_there() -> None:
     assert owners(world) == {"D1": TWO, "D2": THREE, "D3": ONE}
     assert len(since(world, began, FactKind.GROUP_PREEMPTED)) == 1
     waited = [fact.reason for fact in since(world, began, FactKind.GROUP_WAITING)]
-    assert "D2 leaves node 2 first, for affinity rule 'apart'" in waited
+    assert "D2 must leave HyperV-2 first because of affinity rule 'apart'" in waited
 
 
 @pytest.mark.conforms("affinity-rules")
@@ -191,11 +191,11 @@ def test_who_asks_for_what_a_rule_forbids_is_told_the_rule() -> None:
     """Only one node may have both VMs: a move, a drain and a polite stop of it are answered with the rule's name."""
     world = bound(1, 1, 3, rules=(PAIR,), D1=(1, 2), D2=(1, 3))
     reply = asked(world, ev.MoveGroup("D1", NO_NODE), seconds=5)
-    assert reply.text == "no other node is able to take D1, D2 together, for affinity rule 'pair'"
+    assert reply.text == "no other node can take D1, D2 together: blocked by affinity rule 'pair'"
     reply = asked(world, ev.SetNodePaused(ONE, True, drain=True))
     assert reply.text == (
-        "no other node could take D1, D2, for affinity rule 'pair'; node 1 stays paused; "
-        "change that, or drain with force"
+        "no other node could take D1, D2: blocked by affinity rule 'pair'; HyperV-1 stays paused; "
+        "resolve that, or force the drain"
     )
     assert asked(world, ev.SetNodePaused(ONE, False)).ok
     reply = asked(world, ev.StopNode(ONE), node=ONE, seconds=20)

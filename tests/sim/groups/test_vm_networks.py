@@ -58,7 +58,7 @@ def test_a_vm_whose_network_has_no_link_is_live_migrated_to_a_host_that_has_it()
     assert machines[NodeId(3)].guests["D1"].guest.boots == boots, "it has not booted"
     (critical,) = since(world, began, FactKind.NETWORK_CRITICAL)
     assert critical.kind.event_id == 1255
-    assert "'Production' has no link on node 1; the VM is live-migrated to node 3" in critical.reason
+    assert "'Production' has no link on HyperV-1; live-migrating the VM to HyperV-3" in critical.reason
     assert world.checker.problems() == []
 
 
@@ -74,7 +74,7 @@ def test_a_vm_stays_where_no_host_has_its_link_until_one_has() -> None:
     assert world.machines[NodeId(1)].cables.append("D1", world.clients.serving["D1"][0], 10**6, b"x") is False
     assert world.clients.acknowledged_count > served, "D2 is on another network"
     (critical,) = since(world, began, FactKind.NETWORK_CRITICAL)
-    assert critical.reason.endswith("so it stays")
+    assert critical.reason.endswith("no other eligible node has that link")
     inject(world, HEAL, 2)
     wait(world, 10)
     assert owners(world)["D1"] == 2
@@ -115,7 +115,7 @@ def test_what_may_not_leave_stays_and_says_so() -> None:
     """A VM that is locked from moving, and one that no other node may own."""
     for world, words in (
         (running(policy=Policy(locked_from_moving=True)), "locked from moving"),
-        (running(possible=(1, 2)), "no other node that may take"),
+        (running(possible=(1, 2)), "no other eligible node"),
     ):
         began = inject(world, PULL, 1, 2)
         wait(world, 30)

@@ -40,7 +40,7 @@ def test_a_workgroup_saves_and_moves_vms_before_2025(drain: bool) -> None:
     """Live migration there needs the certificates of 2025; the reason is told with the move."""
     saved, (reason,) = moved("ws2016", workgroup=True, drain=drain)
     assert saved
-    assert reason.endswith("; quick, for ws2016 migrates nobody live in a workgroup")
+    assert reason.endswith("; using quick migration because ws2016 does not support live migration in a workgroup")
     for profile, workgroup in (("ws2025", True), ("ws2016", False)):
         saved, (reason,) = moved(profile, workgroup=workgroup, drain=drain)
         assert not saved, profile

@@ -28,7 +28,7 @@ def test_while_the_array_is_away_its_vms_wait_for_it_and_say_so() -> None:
     injector, began = FaultInjector(world), world.now
     injector.inject(Fault(FaultKind.SAN_KILL))
     wait(world, 90)
-    assert problem(world, "D1") == ProblemView("no node that may have it sees the array", 0)
+    assert problem(world, "D1") == ProblemView("no possible owner can reach the array", 0)
     injector.inject(Fault(FaultKind.SAN_START))
     wait(world, 20)
     assert owners(world) == {"D1": 1, "D2": 2, "D3": 3}

@@ -106,7 +106,7 @@ def test_nobody_writes_beside_anybody_and_what_is_cleared_comes_online(volumes: 
     cleared = 0
     for seed in range(SEEDS):
         world = struck(seed, volumes=volumes)
-        cleared += sum("is cleared of" in fact.reason for fact in world.facts)
+        cleared += sum("cleared LUN" in fact.reason for fact in world.facts)
         assert world.checker.problems() == [], f"seed {seed}"
         for group in world.definition.groups:
             assert ITS_KEY not in [key for _, key in world.array.core.image_of(group.lun).registrations]

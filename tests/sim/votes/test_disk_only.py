@@ -26,7 +26,7 @@ def disk_only(nodes: int, *, static: bool = False) -> Lab:
     """A healthy lab whose disk has the only vote."""
     world = lab(nodes, witness=True, static=static)
     reply = asked(world, ONLY)
-    assert (reply.ok, reply.text) == (True, "the disk alone has a vote")
+    assert (reply.ok, reply.text) == (True, "only the disk has a vote")
     wait(world, 5)
     assert votes(world) == ALONE
     return world
@@ -177,7 +177,7 @@ def test_a_disk_that_cannot_be_used_does_not_get_the_only_vote() -> None:
     wait(world, 20)
     reply = asked(world, ONLY)
     assert (reply.ok, reply.code) == (False, "refused")
-    assert "see that it is up and reachable" in reply.text
+    assert "check that it is up and reachable" in reply.text
     assert votes(world) == before
 
 

@@ -38,7 +38,7 @@ def test_a_node_loses_its_vote_and_gets_it_back() -> None:
     began, before = world.now, owners(world)
     assert votes(world) == ({1, 2, 3}, False)
     reply = asked(world, ev.SetNodeWeight(THREE, 0))
-    assert (reply.ok, reply.text) == (True, "NodeWeight of node 3 is 0")
+    assert (reply.ok, reply.text) == (True, "NodeWeight of HyperV-3 is 0")
     assert votes(world) == ({1, 2}, True)
     assert owners(world) == before
     (fact,) = since(world, began, FactKind.QUORUM_CHANGED)
@@ -139,7 +139,7 @@ def test_the_witness_is_given_up_and_used_again(static: bool) -> None:
     before = owners(world)
     assert votes(world) == ({1, 2, 3, 4}, True)
     reply = asked(world, ev.SetQuorum(witness=False))
-    assert (reply.ok, reply.text) == (True, "the nodes' votes alone are counted")
+    assert (reply.ok, reply.text) == (True, "only the nodes have votes")
     nodes, witness = votes(world)
     assert (len(nodes), witness) == (4 if static else 3, False)
     assert asked(world, ev.SetQuorum(witness=True)).ok

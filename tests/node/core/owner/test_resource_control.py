@@ -281,7 +281,7 @@ def test_failed_resource_reports_its_reason_and_retry_time() -> None:
     bench = Bench(role(*chain("Web", action=RestartAction.DONT_RESTART)))
     bench.calm()
     bench.wish(FailNow("Shop", "Web"))
-    assert bench.work.problems("Shop", Generation(1)) == {"Web": ("an administrator had it fail", None)}
+    assert bench.work.problems("Shop", Generation(1)) == {"Web": ("an administrator simulated a failure", None)}
     bench = Bench(role(*chain("Web")))
     bench.calm()
     bench.wish(FailNow("Shop", "Web"))
