@@ -55,9 +55,9 @@ def test_every_node_has_a_change_and_keeps_it() -> None:
     [
         ("same_subnet_delay_ms", 500, "cannot be changed while the cluster is running"),
         ("no_such_thing", 1, "cannot be changed while the cluster is running"),
-        ("auto_balancer_mode", 3, "from 0 to 2"),
-        ("cluster_enforced_anti_affinity", 2, "from 0 to 1"),
-        ("failover_threshold", -2, "from -1 to"),
+        ("auto_balancer_mode", 3, "between 0 and 2"),
+        ("cluster_enforced_anti_affinity", 2, "between 0 and 1"),
+        ("failover_threshold", -2, "between -1 and"),
         ("lower_quorum_priority_node_id", 9, "no node 9"),
     ],
 )

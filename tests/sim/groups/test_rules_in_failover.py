@@ -57,7 +57,8 @@ def test_vms_of_one_node_move_together_when_one_is_moved_by_hand() -> None:
     reply = asked(world, ev.MoveGroup("D1", THREE, MoveKind.QUICK))
     assert (reply.ok, reply.text) == (
         True,
-        "D1 is online on HyperV-3 with fencing token 2; D2 also moved to HyperV-3: affinity rule 'pair' keeps it with D1",
+        "D1 is online on HyperV-3 with fencing token 2; "
+        "D2 also moved to HyperV-3: affinity rule 'pair' keeps it with D1",
     )
     assert owners(world) == {"D1": THREE, "D2": THREE, "D3": TWO}
     moving = since(world, began, FactKind.GROUP_MOVING)
@@ -199,7 +200,7 @@ def test_who_asks_for_what_a_rule_forbids_is_told_the_rule() -> None:
     )
     assert asked(world, ev.SetNodePaused(ONE, False)).ok
     reply = asked(world, ev.StopNode(ONE), node=ONE, seconds=20)
-    assert reply.text == "no other node can take D1, D2 because of affinity rule 'pair'; HyperV-1 stays in the cluster"
+    assert reply.text == "no other node can take D1, D2: blocked by affinity rule 'pair'; HyperV-1 stays in the cluster"
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": THREE}
 
 
