@@ -342,7 +342,7 @@ def test_candidate_arbitrates_again_when_a_witness_write_times_out() -> None:
     assert witness.arbitrating
 
 
-@fails_with(Planner, "_votes", "steady.keeps_its_vote()", "pass")
+@fails_with(Planner, "_votes", "steady.mark_healthy()", "pass")
 def test_witness_that_returns_with_its_vote_starts_with_a_clean_record() -> None:
     """Its earlier failure still counted, so one slow answer cost it its vote."""
     world = running(Plan(nodes=2, vms=0, properties=STATIC))
