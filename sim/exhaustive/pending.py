@@ -60,8 +60,8 @@ def idle(world: Lab, entry: Due) -> bool:
     run, arguments = entry.run, entry.arguments
     name, owner = run.__name__, _owner(run)
     if name == "_due" and isinstance(owner, Machine):
-        life, timer, at = arguments
-        return bool(life != owner.run_id or owner._pending.get(timer) != at)
+        run_id, timer, at = arguments
+        return bool(run_id != owner.run_id or owner._pending.get(timer) != at)
     if name == "_due" and isinstance(owner, SimGuest):
         timer, at = arguments
         return owner._over or owner.timers.get(timer) != at

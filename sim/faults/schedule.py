@@ -413,8 +413,8 @@ class _Draw:
 
     def _cut(self, at: int, kind: FaultKind, links: tuple[str, ...]) -> None:
         direction = tuple(Direction)[self._random.randrange(len(Direction))]
-        wire = links[self._random.randrange(len(links))] if links and self._random.random() < 0.4 else ""
-        self._add(at, Fault(kind, self._target(), direction, link=wire))
+        link = links[self._random.randrange(len(links))] if links and self._random.random() < 0.4 else ""
+        self._add(at, Fault(kind, self._target(), direction, link=link))
 
     def _cut_peers(self, at: int) -> None:
         direction = tuple(Direction)[self._random.randrange(len(Direction))]
@@ -424,9 +424,9 @@ class _Draw:
     def _hold_path(self, at: int) -> None:
         """Stall a path, sometimes beyond the command timeout, and sometimes for new logins too."""
         direction = Direction.BOTH if self._random.random() < 0.5 else Direction.OUT
-        wire = self._paths[self._random.randrange(len(self._paths))] if self._paths else ""
+        link = self._paths[self._random.randrange(len(self._paths))] if self._paths else ""
         amount = float(self._random.randrange(1, 40))
-        scheduled = ScheduledFault(at, Fault(FaultKind.HOLD_PATH, self._target(), direction, amount=amount, link=wire))
+        scheduled = ScheduledFault(at, Fault(FaultKind.HOLD_PATH, self._target(), direction, amount=amount, link=link))
         self._schedule.append(scheduled)
 
     def _partition(self, at: int) -> None:

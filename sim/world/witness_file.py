@@ -70,14 +70,14 @@ class SimShare:
             self._world.after(self._latency(), self._returns, machine.node, self.run_id, call, ACCESS_DENIED)
             return
         before = self.file
-        self.file, answer = execute_request(before, request)
+        self.file, reply = execute_request(before, request)
         if self.file is not before:
             self._world.watcher.tag_written(self.file.data)
-        self._world.after(self._latency(), self._returns, machine.node, self.run_id, call, answer)
+        self._world.after(self._latency(), self._returns, machine.node, self.run_id, call, reply)
 
-    def _returns(self, node: NodeId, run_id: int, call: _PendingCall, answer: ShareReply) -> None:
+    def _returns(self, node: NodeId, run_id: int, call: _PendingCall, reply: ShareReply) -> None:
         if run_id == self.run_id and node not in self.cut_in:
-            call.complete(answer)
+            call.complete(reply)
 
 
 class _PendingCall:
@@ -90,8 +90,8 @@ class _PendingCall:
         self._token = token
         self._open = True
 
-    def complete(self, answer: ShareReply) -> None:
+    def complete(self, reply: ShareReply) -> None:
         """Deliver the reply or the timeout."""
         if self._open and self._machine.run_id == self._run_id:
             self._open = False
-            self._machine.deliver(ev.WitnessReplied(self._token, answer))
+            self._machine.deliver(ev.WitnessReplied(self._token, reply))
