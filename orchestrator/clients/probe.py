@@ -54,7 +54,7 @@ class Gap:
 
 
 @dataclass(slots=True)
-class Seen:
+class ClientStats:
     """What a client saw of one VM. `acknowledged`: payload -> sequence number, for the writes not yet forgotten.
 
     `sequence`: that of the VM's last record, as last reported to a client that only reads. `stall_s`: a successful
@@ -64,7 +64,7 @@ class Seen:
 
     vm: str
     stall_s: float = math.inf
-    answers: int = 0
+    successes: int = 0
     failures: int = 0
     acknowledged: dict[str, int] = field(default_factory=dict)
     gaps: deque[Gap] = field(default_factory=lambda: deque(maxlen=MAX_GAPS))
@@ -87,12 +87,12 @@ class Seen:
         """Record that a request was sent."""
         self._sent_s = now_s
 
-    def answer(self, now_s: float) -> None:
+    def success(self, now_s: float) -> None:
         """Record that the request succeeded."""
         if (gap := self._gap_until(now_s)) is not None:
             self.gaps.append(gap)
             self._longest = _longer(self._longest, gap)
-        self.answers += 1
+        self.successes += 1
         self.last_s = self._served_s = now_s
         self._sent_s = None
         self.failed_since = False
@@ -136,7 +136,7 @@ class Probe:
         self._interval_s = interval_s
         self._write = write
         self._run = secrets.token_hex(4)
-        self.seen = {vm: Seen(vm, stall_s) for vm in vms}
+        self.stats = {vm: ClientStats(vm, stall_s) for vm in vms}
         self._verified: dict[str, tuple[Verdict, RecordJson | None]] = {
             vm: (Verdict(vm, 0, 0, (), ()), None) for vm in vms
         }
@@ -159,7 +159,7 @@ class Probe:
 
     async def pause(self) -> None:
         """Stop asking; what was seen stays."""
-        for seen in self.seen.values() if self._tasks else ():
+        for seen in self.stats.values() if self._tasks else ():
             seen.stopped(time.monotonic())
         for task in self._tasks:
             task.cancel()
@@ -170,17 +170,17 @@ class Probe:
         """Ask again after a pause."""
         if self._tasks:
             return
-        for seen in self.seen.values():
+        for seen in self.stats.values():
             seen.started(time.monotonic())
         self._tasks = [asyncio.create_task(self._client(vm), name=f"client of {vm}") for vm in self._vms]
 
     async def until_acknowledged(self, vm: str, after_s: float, deadline_s: float) -> bool:
         """Wait until an append that was answered later than the instant `after_s`; False if the deadline passes."""
-        return await self._until(lambda: (self.seen[vm].last_s or 0.0) > after_s, deadline_s)
+        return await self._until(lambda: (self.stats[vm].last_s or 0.0) > after_s, deadline_s)
 
-    async def until_unanswered(self, vm: str, deadline_s: float) -> bool:
+    async def until_failure(self, vm: str, deadline_s: float) -> bool:
         """Wait until an append has no answer, so that none from before is on its way; False if the deadline passes."""
-        return await self._until(lambda: bool(self.seen[vm].failed_since), deadline_s)
+        return await self._until(lambda: bool(self.stats[vm].failed_since), deadline_s)
 
     async def _until(self, holds: Callable[[], bool], deadline_s: float) -> bool:
         try:
@@ -192,14 +192,14 @@ class Probe:
 
     async def _client(self, vm: str) -> None:
         loop = asyncio.get_running_loop()
-        seen = self.seen[vm]
+        seen = self.stats[vm]
         while True:
             due = loop.time() + self._interval_s
             seen.sent(time.monotonic())
             if error := await self._request(vm, f"probe-{self._run}-{next(self._numbers)}"):
                 seen.failure(error)
             else:
-                seen.answer(time.monotonic())
+                seen.success(time.monotonic())
             async with self._changed:
                 self._changed.notify_all()
             await asyncio.sleep(max(0.0, due - loop.time()))
@@ -215,9 +215,9 @@ class Probe:
             if response.status != 200 or "sequence" not in body:
                 return f"HTTP {response.status}: {body['reason']}"
             if self._write:
-                self.seen[vm].acknowledged[payload] = int(body["sequence"])
+                self.stats[vm].acknowledged[payload] = int(body["sequence"])
             else:
-                self.seen[vm].sequence = int(body["sequence"])
+                self.stats[vm].sequence = int(body["sequence"])
         except NO_REPLY as error:
             return _error_text(error)
         return ""
@@ -241,13 +241,13 @@ class Probe:
             async with asyncio.timeout(seconds):
                 while True:
                     await asyncio.sleep(ASKED_S)
-                    for vm, seen in self.seen.items():
+                    for vm, seen in self.stats.items():
                         if len(seen.acknowledged) >= WINDOW:
                             await self._verify_and_forget(vm)
         await self.pause()
 
     async def _verify_and_forget(self, vm: str) -> None:
-        pending = self.seen[vm].acknowledged
+        pending = self.stats[vm].acknowledged
         batch = dict(pending)
         verdict, last = await self._check(vm, batch)
         if not verdict.complete and len(batch) < 2 * WINDOW:
@@ -258,7 +258,7 @@ class Probe:
 
     async def verify(self, vm: str) -> Verdict:
         """Read the journal back, from HISTORY records before the first acknowledged write, and check it."""
-        return (await self._check(vm, dict(self.seen[vm].acknowledged)))[0]
+        return (await self._check(vm, dict(self.stats[vm].acknowledged)))[0]
 
     async def _check(self, vm: str, acknowledged: Mapping[str, int]) -> tuple[Verdict, RecordJson | None]:
         """Return the result for the records since the last pass, and the last record read."""

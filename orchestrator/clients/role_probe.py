@@ -20,7 +20,7 @@ import aiohttp
 from aiohttp import ClientSession
 
 from .journal_check import Verdict
-from .probe import INTERVAL_S, REQUEST_S, Seen
+from .probe import INTERVAL_S, REQUEST_S, ClientStats
 
 FOLDER: Final = "probe"
 _IPP: Final = {"Content-Type": "application/ipp"}
@@ -189,12 +189,12 @@ class RoleProbe:
         self._changed = asyncio.Condition()
         self._task: asyncio.Task[None] | None = None
         self._asked: set[str] = set()
-        self.seen = Seen(name)
+        self.stats = ClientStats(name)
 
     async def __aenter__(self) -> RoleProbe:
         self._session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=REQUEST_S))
-        self.seen.started(time.monotonic())
-        self._task = asyncio.create_task(self._write(), name=f"client of {self.seen.vm}")
+        self.stats.started(time.monotonic())
+        self._task = asyncio.create_task(self._write(), name=f"client of {self.stats.vm}")
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -204,34 +204,34 @@ class RoleProbe:
     async def pause(self) -> None:
         """Write no more; what was seen stays."""
         if self._task is not None and not self._task.done():
-            self.seen.stopped(time.monotonic())
+            self.stats.stopped(time.monotonic())
             self._task.cancel()
             await asyncio.wait((self._task,))
 
     async def until_acknowledged(self, count: int, deadline_s: float) -> bool:
         """Wait until so many words more are acknowledged; False if the deadline passes."""
-        wanted = self.seen.answers + count
+        wanted = self.stats.successes + count
         try:
             async with asyncio.timeout(deadline_s), self._changed:
-                await self._changed.wait_for(lambda: self.seen.answers >= wanted)
+                await self._changed.wait_for(lambda: self.stats.successes >= wanted)
         except TimeoutError:
             return False
         return True
 
     async def verify(self) -> Verdict:
         """Read everything back and compare it with what was acknowledged."""
-        promised = self.seen.acknowledged
+        promised = self.stats.acknowledged
         try:
             found = await self._client.read(self._session, self._url)
         except NO_ANSWER as error:
-            return Verdict(self.seen.vm, 0, len(promised), (), (f"it cannot be read: {error!r}",), complete=False)
+            return Verdict(self.stats.vm, 0, len(promised), (), (f"it cannot be read: {error!r}",), complete=False)
         lost = frozenset(promised.keys() - found)
         problems = [f"acknowledged word {word} is lost" for word in promised if word in lost]
         ours = [word for word in found if word.startswith(self._run)]
         if len(ours) != len(set(ours)):
             problems.append("a word is there twice")
         problems += [f"{word} is there, and nobody wrote it" for word in ours if word not in self._asked]
-        return Verdict(self.seen.vm, len(found), len(promised), (), tuple(problems), lost)
+        return Verdict(self.stats.vm, len(found), len(promised), (), tuple(problems), lost)
 
     async def _write(self) -> None:
         loop = asyncio.get_running_loop()
@@ -244,10 +244,10 @@ class RoleProbe:
             except NO_ANSWER:
                 done = False
             if done:
-                self.seen.acknowledged[word] = number
-                self.seen.answer(time.monotonic())
+                self.stats.acknowledged[word] = number
+                self.stats.success(time.monotonic())
                 async with self._changed:
                     self._changed.notify_all()
             else:
-                self.seen.failure()
+                self.stats.failure()
             await asyncio.sleep(max(0.0, due - loop.time()))

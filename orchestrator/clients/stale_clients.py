@@ -77,15 +77,15 @@ class StaleClients:
     """The late writers of all frozen hosts. There are none unless `wanted`."""
 
     def __init__(self, driver: Driver, observer: Observer) -> None:
-        self.wanted = False
+        self.enabled = False
         self._driver = driver
         self._observer = observer
         self._stack = contextlib.AsyncExitStack()
         self._of: dict[NodeId, list[LateWriter]] = {}
 
-    async def come(self, node: NodeId) -> None:
+    async def connect(self, node: NodeId) -> None:
         """Connect to the VMs of a host that is about to freeze. Raises Failure if it does not say which it has."""
-        if not self.wanted:
+        if not self.enabled:
             return
         snapshot = await self._observer.until(lambda seen: node in seen.replies, "a reply from the host", ANSWER_S)
         answer = snapshot.replies[node]
@@ -102,6 +102,6 @@ class StaleClients:
         for writer in self._of.pop(node, ()):
             await writer.replay_writes()
 
-    async def end(self) -> None:
+    async def close(self) -> None:
         """Close all connections."""
         await self._stack.aclose()

@@ -8,7 +8,7 @@ from typing import Final
 from model.cluster.definition import GroupDefinition, NodeDefinition
 from model.cluster.vocabulary import US_PER_S
 from orchestrator.driver.driver import Member
-from orchestrator.driver.state import Life
+from orchestrator.driver.state import ProcessState
 from orchestrator.errors import Failure
 from orchestrator.operate import faults, groups
 
@@ -183,7 +183,7 @@ async def kill_host(stage: Stage) -> AsyncGenerator[Plan, None]:
 async def _dead_host(stage: Stage) -> Member | None:
     """Return a host whose process is dead, if any."""
     members = await stage.hosts.driver.members()
-    return next((each for each in members if each.node and each.life is Life.DEAD), None)
+    return next((each for each in members if each.node and each.state is ProcessState.DEAD), None)
 
 
 async def restart_host(stage: Stage) -> AsyncGenerator[Plan, None]:
@@ -227,7 +227,7 @@ class OnlyHost:
 
     async def kill(self, stage: Stage) -> AsyncGenerator[Plan, None]:
         """Kill the host, and check that the role is down."""
-        narrator, seen, host = stage.narrator, stage.probe.seen[ROLE], self._host(stage).name
+        narrator, seen, host = stage.narrator, stage.probe.stats[ROLE], self._host(stage).name
         yield Plan(
             f"Kill {host}",
             f"`hvc kill {host}` simulates a power failure. This stops both VMs.",
@@ -236,11 +236,11 @@ class OnlyHost:
         self._generation = (await stage.owner(ROLE)).generation
         async with stage.narrating() as self._died_us:
             narrator.action((await faults.kill(stage.hosts.driver, host)).text)
-            await stage.probe.until_unanswered(ROLE, OUTAGE_S)  # a reply may still be in flight
-            replies = seen.answers
+            await stage.probe.until_failure(ROLE, OUTAGE_S)  # a reply may still be in flight
+            replies = seen.successes
             await stage.probe.until_acknowledged(ROLE, narrator.now_us() / US_PER_S, OUTAGE_S)
         narrator.check(
-            seen.answers == replies,
+            seen.successes == replies,
             f"{ROLE} does not respond: both VMs died with {host}",
             f"{ROLE} responded although its host is dead",
         )

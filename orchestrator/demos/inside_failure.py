@@ -86,7 +86,7 @@ class BrokenVm:
             f"The file is a complete copy of {vm}. Later writes exist only on the live disk.",
         )
         await stage.warm(vm)
-        self._checkpointed = frozenset(stage.probe.seen[vm].acknowledged)
+        self._checkpointed = frozenset(stage.probe.stats[vm].acknowledged)
         size, absence = await checkpoint.checkpoint(stage.hosts, vm, self._file(stage), lambda _: None, force=True)
         away = "" if absence.seconds is None else f"; {vm} was offline for {absence.seconds:.1f} s"
         stage.narrator.note(

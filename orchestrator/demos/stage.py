@@ -94,7 +94,7 @@ class Stage:
     async def warm(self, *groups: str) -> None:
         """Check that the client of each group gets WARM_WRITES more appends acknowledged."""
         for group in groups:
-            seen = self.probe.seen[group]
+            seen = self.probe.stats[group]
             before = len(seen.acknowledged)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(WARM_S):
@@ -156,7 +156,7 @@ class Stage:
 
     def longest_outage(self, group: str, fault_us: int) -> Gap | None:
         """Return the client's longest outage that ended after `fault_us`, if any."""
-        gaps = [gap for gap in self.probe.seen[group].gaps if gap.end_s > fault_us / US_PER_S]
+        gaps = [gap for gap in self.probe.stats[group].gaps if gap.end_s > fault_us / US_PER_S]
         return max(gaps, key=lambda gap: gap.seconds, default=None)
 
     async def verify(self, group: str) -> Verdict:

@@ -17,7 +17,7 @@ from rich.text import Text
 
 from model.cluster.definition import GroupDefinition, initiator_name
 from model.cluster.vocabulary import NodeId
-from orchestrator.driver.state import Life
+from orchestrator.driver.state import ProcessState
 from orchestrator.observe.json_views import lun_use
 from orchestrator.observe.snapshot import Snapshot
 
@@ -79,10 +79,10 @@ def scene(hosts: Snapshot, guests: Snapshot | None = None) -> Scene:
 
 
 def _state(snapshot: Snapshot, node: NodeId) -> str:
-    life = next((m.life for m in snapshot.members if m.node == node), Life.DEAD)
+    life = next((m.state for m in snapshot.members if m.node == node), ProcessState.DEAD)
     reply, best = snapshot.replies.get(node), snapshot.best
-    if life is not Life.RUNNING or reply is None:
-        return life.value if life is not Life.RUNNING else "not responding"
+    if life is not ProcessState.RUNNING or reply is None:
+        return life.value if life is not ProcessState.RUNNING else "not responding"
     leads = best is not None and best.leader == node and best.quorum
     return reply.service.lower() + (", leader" if leads else "")
 

@@ -39,7 +39,7 @@ Percent = Callable[[int], None]
 
 
 @dataclass(slots=True)
-class Absence:
+class Downtime:
     """What a client saw of a VM that was offline for a while. `online`: whether it was brought online again.
 
     `seconds`: how long it was without the VM; None: it was so before, or still is. `before`, `after`: how many records
@@ -53,7 +53,7 @@ class Absence:
     after: int | None = None
 
 
-async def checkpoint(observer: Observer, vm: str, file: Path, percent: Percent, *, force: bool) -> tuple[int, Absence]:
+async def checkpoint(observer: Observer, vm: str, file: Path, percent: Percent, *, force: bool) -> tuple[int, Downtime]:
     """Write the disk of a VM to a file, whole or not at all; returns its bytes. `force`: over one that is there.
 
     Raises Failure: no such VM, a file that cannot be made, an array or a cluster that does not answer.
@@ -75,7 +75,7 @@ async def checkpoint(observer: Observer, vm: str, file: Path, percent: Percent, 
     return size, absence
 
 
-async def restore(observer: Observer, vm: str, file: Path, percent: Percent) -> tuple[int, Absence]:
+async def restore(observer: Observer, vm: str, file: Path, percent: Percent) -> tuple[int, Downtime]:
     """Replace the disk of a VM by that of a file, and bring it online; returns the bytes of the disk.
 
     What was written since is gone. If it fails while the disk is written, the VM stays offline.
@@ -130,17 +130,17 @@ def _start_problem(image: Image, vm: str) -> str | None:
 @contextlib.asynccontextmanager
 async def _away(
     observer: Observer, vm: str, intact: Callable[[], bool] = lambda: True, *, starts: bool = False
-) -> AsyncIterator[Absence]:
+) -> AsyncIterator[Downtime]:
     """Have a VM offline for a while. One that was offline or has failed stays so, unless it `starts` afterwards.
 
     `intact`: whether it can be brought back if what is done meanwhile fails. Raises Failure.
     """
     given_up = not starts and await _given_up(observer, vm)
     wanted = (await state(observer, vm)).desired_online
-    absence = Absence(online=(wanted and not given_up) or starts)
+    absence = Downtime(online=(wanted and not given_up) or starts)
     addresses = (await observer.driver.addresses()).vms
     async with Probe({name: there for name, there in addresses.items() if name == vm}, write=False) as client:
-        seen = client.seen.get(vm)
+        seen = client.stats.get(vm)
         served = seen is not None and wanted and await client.until_acknowledged(vm, 0.0, FIRST_ANSWER_S)
         leaving = asyncio.create_task(take_offline(observer, vm) if wanted else asyncio.sleep(0), name="offline")
         try:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from orchestrator.errors import Exit, Failure
 
-from .driver import Address, Cut, Quality, Way, Wire
+from .driver import Address, Cut, CutDirection, LinkKind, LinkQuality
 
 if TYPE_CHECKING:
     from hvcluster.v1 import chaos_pb2
@@ -24,11 +24,11 @@ async def cut(address: Address, node: str, what: Cut) -> None:
     from runtime.rpc import channels
 
     way = {
-        Way.BOTH: chaos_pb2.DIRECTION_BOTH,
-        Way.OUT: chaos_pb2.DIRECTION_OUT,
-        Way.IN: chaos_pb2.DIRECTION_IN,
-    }[what.way]
-    request = chaos_pb2.CutRequest(wire=_wire(what.wire), name=what.name, direction=way)
+        CutDirection.BOTH: chaos_pb2.DIRECTION_BOTH,
+        CutDirection.OUT: chaos_pb2.DIRECTION_OUT,
+        CutDirection.IN: chaos_pb2.DIRECTION_IN,
+    }[what.direction]
+    request = chaos_pb2.CutRequest(wire=_wire(what.link), name=what.name, direction=way)
     async with channels.channel(address.host, address.port) as channel:
         stub: chaos_pb2_grpc.ChaosAsyncStub = chaos_pb2_grpc.ChaosStub(channel)
         _judge(node, await channels.unary(stub.Cut, request, DEADLINE_S))
@@ -41,20 +41,20 @@ async def heal(address: Address, node: str, what: Cut | None) -> None:
 
     request = chaos_pb2.HealRequest()
     if what is not None:
-        request = chaos_pb2.HealRequest(wire=_wire(what.wire), name=what.name)
+        request = chaos_pb2.HealRequest(wire=_wire(what.link), name=what.name)
     async with channels.channel(address.host, address.port) as channel:
         stub: chaos_pb2_grpc.ChaosAsyncStub = chaos_pb2_grpc.ChaosStub(channel)
         _judge(node, await channels.unary(stub.Heal, request, DEADLINE_S))
 
 
-async def degrade(address: Address, node: str, quality: Quality) -> None:
+async def degrade(address: Address, node: str, quality: LinkQuality) -> None:
     """Let the wires of the node at `address` work that well. Raises Failure."""
     from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
     from runtime.rpc import channels
 
     wanted = chaos_pb2.Quality(
         loss=quality.loss,
-        doubling=quality.doubling,
+        doubling=quality.duplication,
         message_delay_us=quality.message_delay_us,
         array_delay_us=quality.array_delay_us,
         witness_delay_us=quality.witness_delay_us,
@@ -74,15 +74,15 @@ async def break_vm(address: Address, node: str, vm: str, how: str) -> None:
         _judge(node, await channels.unary(stub.BreakVm, chaos_pb2.BreakVmRequest(group=vm, how=how), DEADLINE_S))
 
 
-def _wire(wire: Wire) -> chaos_pb2.Wire.ValueType:
+def _wire(wire: LinkKind) -> chaos_pb2.Wire.ValueType:
     from hvcluster.v1 import chaos_pb2
 
     return {
-        Wire.BUS: chaos_pb2.WIRE_BUS,
-        Wire.PEERS: chaos_pb2.WIRE_PEER,
-        Wire.ARRAY: chaos_pb2.WIRE_ARRAY,
-        Wire.WITNESS: chaos_pb2.WIRE_WITNESS,
-        Wire.NETWORK: chaos_pb2.WIRE_NETWORK,
+        LinkKind.BUS: chaos_pb2.WIRE_BUS,
+        LinkKind.PEERS: chaos_pb2.WIRE_PEER,
+        LinkKind.ARRAY: chaos_pb2.WIRE_ARRAY,
+        LinkKind.WITNESS: chaos_pb2.WIRE_WITNESS,
+        LinkKind.NETWORK: chaos_pb2.WIRE_NETWORK,
     }[wire]
 
 

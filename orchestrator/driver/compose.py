@@ -28,9 +28,9 @@ from orchestrator.lab import lab_file
 from orchestrator.lab.lab import BUS_NAMES, Lab
 
 from . import chaos, engine
-from .driver import Address, Addresses, Cut, Driver, How, Member, Quality, Way, Wire
+from .driver import Address, Addresses, Cut, CutDirection, Driver, LinkKind, LinkQuality, Member, StartMode
 from .engine import PROJECT, SERVICE, Container, ContainerEngine, Engine
-from .state import Life, Role
+from .state import ProcessState, Role
 
 BUS_PORT: Final = 1883
 NODE_PORT: Final = 7100
@@ -79,13 +79,13 @@ def processes_of(definition: ClusterDefinition) -> tuple[tuple[str, Role, int], 
     return (*buses, ("san", Role.SAN, 0), *witness, *nodes, ("switch", Role.SWITCH, 0))
 
 
-def networks_of(wire: Wire, name: str) -> tuple[str, ...]:
+def networks_of(wire: LinkKind, name: str) -> tuple[str, ...]:
     """The networks that carry a wire; empty where no network carries it alone (one peer, one path)."""
-    if wire is Wire.BUS:
+    if wire is LinkKind.BUS:
         return (f"heartbeat-{name.lower()}",) if name else ("heartbeat-a", "heartbeat-b")
-    if name or wire in (Wire.WITNESS, Wire.NETWORK):
+    if name or wire in (LinkKind.WITNESS, LinkKind.NETWORK):
         return ()  # the array and the witness share a network
-    return ("cluster",) if wire is Wire.PEERS else ("storage",)
+    return ("cluster",) if wire is LinkKind.PEERS else ("storage",)
 
 
 COMMAND_S: Final = 60.0
@@ -138,9 +138,9 @@ class Compose:
         """Every process with its life now."""
         processes = processes_of(self.definition)
         known = await self._engine.containers(self.project)
-        lives = {service: found.life for service, found in known.items()}
+        lives = {service: found.state for service, found in known.items()}
         return tuple(
-            Member(name, role, lives.get(service_of(name, role), Life.DEAD), NodeId(node))
+            Member(name, role, lives.get(service_of(name, role), ProcessState.DEAD), NodeId(node))
             for name, role, node in processes
         )
 
@@ -166,24 +166,24 @@ class Compose:
             vms={vm: address for vm, address in vms.items() if address is not None},
         )
 
-    def kept(self, name: str) -> Path | None:
+    def data_directory(self, name: str) -> Path | None:
         """Nothing: a container's volume is not read from here."""
         return None
 
     async def kill(self, name: str) -> None:
         """`docker kill`; a paused container is let go first, which the engine demands."""
         found = await self._container(name)
-        if found.life is Life.FROZEN:
+        if found.state is ProcessState.FROZEN:
             await self._engine.control(found.id, "unpause")
         await self._engine.control(found.id, "kill")
 
-    async def start(self, name: str, how: How = How.NORMAL) -> None:
+    async def start(self, name: str, how: StartMode = StartMode.NORMAL) -> None:
         """`docker start`, then wait until it accepts connections."""
-        if how is How.REJOIN_EMPTY:
+        if how is StartMode.REJOIN_EMPTY:
             raise Failure(
                 Exit.REFUSED, "a container's command line is in compose.yaml", "use `hvc wipe` before `hvc start`"
             )
-        if how is not How.NORMAL:
+        if how is not StartMode.NORMAL:
             option = how.value[0]
             raise Failure(
                 Exit.REFUSED, "a container's command line is in compose.yaml", f"add {option} there, and start it anew"
@@ -225,13 +225,13 @@ class Compose:
     async def wipe(self, name: str) -> None:
         """Empty the node's data volume; the volume of its genesis marker stays."""
         found = await self._container(name)
-        if found.life is not Life.DEAD:
+        if found.state is not ProcessState.DEAD:
             raise Failure(Exit.REFUSED, f"{name} runs", f"kill it first: `hvc kill {name}`")
         await self._engine.wipe(self.project, found)
 
     async def cut(self, name: str, cut: Cut) -> None:
         """A whole wire both ways is a network disconnected; anything finer is asked of the node itself."""
-        networks = networks_of(cut.wire, cut.name) if cut.way is Way.BOTH else ()
+        networks = networks_of(cut.link, cut.name) if cut.direction is CutDirection.BOTH else ()
         found = await self._container(name)
         async with self._wiring:
             for network in networks:
@@ -243,17 +243,17 @@ class Compose:
     async def heal(self, name: str, cut: Cut | None) -> None:
         """Connect the networks again, with the names peers know, and heal what the node itself cut."""
         found = await self._container(name)
-        networks = NETWORKS if cut is None else networks_of(cut.wire, cut.name)
+        networks = NETWORKS if cut is None else networks_of(cut.link, cut.name)
         async with self._wiring:
             for network in networks:
                 if network not in found.networks:
                     peers = [f"{found.service}.{network}"] if network == NODE_ALIAS else []
                     await self._engine.connect(f"{self.project}_{network}", found.id, [found.service, *peers])
-        if found.life is Life.RUNNING:
+        if found.state is ProcessState.RUNNING:
             with contextlib.suppress(Failure):  # no cut of its own to heal, or no chaos service
                 await chaos.heal(self._admin(await self._container(name)), name, cut)
 
-    async def degrade(self, name: str, quality: Quality) -> None:
+    async def degrade(self, name: str, quality: LinkQuality) -> None:
         """Through the node's own chaos service."""
         await chaos.degrade(self._admin(await self._container(name)), name, quality)
 
@@ -390,7 +390,7 @@ class Inside:
         services = [service_of(name, role) for name, role, _ in processes]
         alive = await asyncio.gather(*(accepts(Address(each, port_of(each))) for each in services))
         return tuple(
-            Member(name, role, Life.RUNNING if ok else Life.DEAD, NodeId(node))
+            Member(name, role, ProcessState.RUNNING if ok else ProcessState.DEAD, NodeId(node))
             for (name, role, node), ok in zip(processes, alive, strict=True)
         )
 
@@ -409,7 +409,7 @@ class Inside:
     def _refuse(self) -> NoReturn:
         raise Failure(Exit.REFUSED, "no Docker engine can be asked from in here", REMEDY)
 
-    def kept(self, name: str) -> Path | None:
+    def data_directory(self, name: str) -> Path | None:
         """Nothing: a container's volume is not read from here."""
         return None
 
@@ -417,7 +417,7 @@ class Inside:
         """Refused."""
         self._refuse()
 
-    async def start(self, name: str, how: How = How.NORMAL) -> None:
+    async def start(self, name: str, how: StartMode = StartMode.NORMAL) -> None:
         """Refused."""
         self._refuse()
 
@@ -445,6 +445,6 @@ class Inside:
         """Through the node's own chaos service."""
         await chaos.heal(node_address(name), name, cut)
 
-    async def degrade(self, name: str, quality: Quality) -> None:
+    async def degrade(self, name: str, quality: LinkQuality) -> None:
         """Through the node's own chaos service."""
         await chaos.degrade(node_address(name), name, quality)

@@ -16,7 +16,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from orchestrator.errors import Exit, Failure
 
-from .state import Life, Role
+from .state import ProcessState, Role
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class Addresses:
         return None if found is None else str(found)
 
 
-class Wire(Enum):
+class LinkKind(Enum):
     """What a node can be cut from."""
 
     BUS = "bus"
@@ -58,7 +58,7 @@ class Wire(Enum):
     NETWORK = "network"
 
 
-class Way(Enum):
+class CutDirection(Enum):
     """Which way a cut works."""
 
     BOTH = "both"
@@ -70,23 +70,23 @@ class Way(Enum):
 class Cut:
     """One wire of one node. `name`: the bus, the peer's node id, the path or the network; empty for all."""
 
-    wire: Wire
+    link: LinkKind
     name: str = ""
-    way: Way = Way.BOTH
+    direction: CutDirection = CutDirection.BOTH
 
 
 @dataclass(frozen=True, slots=True)
-class Quality:
+class LinkQuality:
     """How well a node's wires work. Shares are 0 to 0.9, delays 0 to 60 s; what the delays mean is in chaos.proto."""
 
     loss: float = 0.0
-    doubling: float = 0.0
+    duplication: float = 0.0
     message_delay_us: int = 0
     array_delay_us: int = 0
     witness_delay_us: int = 0
 
 
-class How(Enum):
+class StartMode(Enum):
     """How a process is started: the argument that its command line gets for this once, and what it is for."""
 
     NORMAL = ("", "as it was started first")
@@ -107,7 +107,7 @@ class Member:
 
     name: str
     role: Role
-    life: Life
+    state: ProcessState
     node: NodeId
     pid: int = 0
     reason: str = ""
@@ -116,7 +116,7 @@ class Member:
     @property
     def condition(self) -> str:
         """Its state, with the reason if there is one: "dead (No space left on device)"."""
-        return f"{self.life.value} ({self.reason})" if self.reason else self.life.value
+        return f"{self.state.value} ({self.reason})" if self.reason else self.state.value
 
 
 class Driver(Protocol):
@@ -135,7 +135,7 @@ class Driver(Protocol):
         """Where to ask now."""
         ...
 
-    def kept(self, name: str) -> Path | None:
+    def data_directory(self, name: str) -> Path | None:
         """The folder in which a process keeps its data, if it can be read from here."""
         ...
 
@@ -143,7 +143,7 @@ class Driver(Protocol):
         """End it at once (SIGKILL). Nothing happens if it is dead."""
         ...
 
-    async def start(self, name: str, how: How = How.NORMAL) -> None:
+    async def start(self, name: str, how: StartMode = StartMode.NORMAL) -> None:
         """Start it again and wait until it serves. Nothing happens if it runs."""
         ...
 
@@ -171,7 +171,7 @@ class Driver(Protocol):
         """Heal one wire of a node, or all."""
         ...
 
-    async def degrade(self, name: str, quality: Quality) -> None:
+    async def degrade(self, name: str, quality: LinkQuality) -> None:
         """Let a node's wires work that well from now on, as long as its process lives."""
         ...
 

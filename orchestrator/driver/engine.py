@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, Literal, Protocol
 
 from orchestrator.errors import Exit, Failure
 
-from .state import Life
+from .state import ProcessState
 
 if TYPE_CHECKING:
     import aiodocker
@@ -36,7 +36,7 @@ PROXY_SOCKET: Final = "/run/engine-proxy/socket"
 """Where `engine-proxy` listens, in a volume that it shares with the console."""
 _NO_CONNECTION: Final = 900
 """The status that aiodocker gives an engine that it does not reach."""
-_LIVES: Final = {"running": Life.RUNNING, "paused": Life.FROZEN}
+_LIVES: Final = {"running": ProcessState.RUNNING, "paused": ProcessState.FROZEN}
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class Container:
     id: str
     service: str
     image: str
-    life: Life
+    state: ProcessState
     networks: Mapping[str, str]
 
     def address(self) -> str | None:
@@ -96,7 +96,7 @@ class Engine:
                 each.id,
                 each["Labels"][SERVICE],
                 each["Image"],
-                _LIVES.get(each["State"], Life.DEAD),
+                _LIVES.get(each["State"], ProcessState.DEAD),
                 {
                     name.removeprefix(f"{project}_"): endpoint["IPAddress"]
                     for name, endpoint in each["NetworkSettings"]["Networks"].items()

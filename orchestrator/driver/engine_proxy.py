@@ -21,7 +21,7 @@ from aiohttp import web
 from orchestrator.errors import Exit, Failure
 
 from .engine import Container, ContainerAction, ContainerEngine
-from .state import Life
+from .state import ProcessState
 
 
 class EngineProxy:
@@ -67,7 +67,7 @@ class EngineProxy:
 
         match request.match_info["operation"], arguments:
             case "containers", {"project": self._project}:
-                return [{**dataclasses.asdict(each), "life": each.life.value} for each in containers.values()]
+                return [{**dataclasses.asdict(each), "state": each.state.value} for each in containers.values()]
             case "control", {"id": str(container_id), "action": action} if action in get_args(ContainerAction):
                 await self._engine.control(own(container_id).id, action)
             case "disconnect", {"id": str(container_id), "network": network} if network in self._networks:
@@ -92,7 +92,7 @@ class ProxiedEngine:
     async def containers(self, project: str) -> dict[str, Container]:
         """Return the containers of the project by service."""
         rows = await self._call("containers", project=project)
-        return {row["service"]: Container(**{**row, "life": Life(row["life"])}) for row in rows}
+        return {row["service"]: Container(**{**row, "state": ProcessState(row["state"])}) for row in rows}
 
     async def control(self, number: str, action: ContainerAction) -> None:
         """Kill, start, stop, pause or unpause a container."""

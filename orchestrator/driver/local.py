@@ -19,9 +19,9 @@ from runtime.process import ports, termination
 from runtime.process.durable_files import boot_id
 
 from . import chaos, processes, stored
-from .driver import Address, Addresses, Cut, How, Member, Quality
+from .driver import Address, Addresses, Cut, LinkQuality, Member, StartMode
 from .processes import NO_TIE, Child, Tie
-from .state import LabDir, Life, ProcessRecord, Role, Runtime, life, remove_tree, start_time
+from .state import LabDir, ProcessRecord, ProcessState, Role, Runtime, process_state, remove_tree, start_time
 
 
 class Local:
@@ -53,11 +53,11 @@ class Local:
     async def members(self) -> tuple[Member, ...]:
         """Every process with its life now."""
         runtime = self.runtime
-        return tuple(self._member(record, life(record, runtime.boot)) for record in runtime.processes)
+        return tuple(self._member(record, process_state(record, runtime.boot)) for record in runtime.processes)
 
-    def _member(self, record: ProcessRecord, state: Life) -> Member:
+    def _member(self, record: ProcessRecord, state: ProcessState) -> Member:
         spec = record.spec
-        reason = termination.read(self.directory.termination(spec.name)) if state is Life.DEAD else ""
+        reason = termination.read(self.directory.termination(spec.name)) if state is ProcessState.DEAD else ""
         return Member(spec.name, spec.role, state, NodeId(spec.node), record.pid, reason)
 
     async def addresses(self) -> Addresses:
@@ -71,7 +71,7 @@ class Local:
             services={role.vm: Address(role.host, role.port) for role in runtime.services},
         )
 
-    def kept(self, name: str) -> Path | None:
+    def data_directory(self, name: str) -> Path | None:
         """From the record; the folder may be gone."""
         record = self.runtime.process(name)
         return Path(record.spec.data) if record is not None and record.spec.data else None
@@ -86,7 +86,7 @@ class Local:
         """SIGKILL."""
         runtime, record = self._record(name)
         processes.send(record, runtime.boot, signal.SIGKILL)
-        await processes.gone(record, runtime.boot, processes.STOP_S)
+        await processes.wait_for_exit(record, runtime.boot, processes.STOP_S)
 
     async def freeze(self, name: str) -> None:
         """SIGSTOP, and wait until the kernel shows it stopped."""
@@ -94,7 +94,7 @@ class Local:
         if not processes.send(record, runtime.boot, signal.SIGSTOP):
             raise Failure(Exit.REFUSED, f"{name} does not run", f"start it with `hvc start {name}`")
         for _ in range(200):
-            if life(record, runtime.boot) is not Life.RUNNING:
+            if process_state(record, runtime.boot) is not ProcessState.RUNNING:
                 return
             await asyncio.sleep(0.005)
 
@@ -110,13 +110,13 @@ class Local:
         if pid in (0, record.pid):
             await processes.end([record], runtime.boot)
 
-    async def start(self, name: str, how: How = How.NORMAL) -> None:
+    async def start(self, name: str, how: StartMode = StartMode.NORMAL) -> None:
         """Start again with the command line of the record."""
         with await self.directory.lock() as lock:
             runtime, record = self._record(name)
-            if not self.directory.runs:
+            if not self.directory.is_started:
                 raise Failure(Exit.NOT_FOUND, f"lab {self.directory.name!r} is not running", "start it with `hvc up`")
-            if life(record, runtime.boot) is not Life.DEAD:
+            if process_state(record, runtime.boot) is not ProcessState.DEAD:
                 return
             if runtime.boot != boot_id():  # the record could not identify the new process
                 text = f"the machine has restarted since lab {self.directory.name!r} was started"
@@ -150,7 +150,7 @@ class Local:
         """Remove what the node saved; the marker that it was part of the cluster stays."""
         with await self.directory.lock():
             runtime, record = self._record(name)
-            if life(record, runtime.boot) is not Life.DEAD:
+            if process_state(record, runtime.boot) is not ProcessState.DEAD:
                 raise Failure(Exit.REFUSED, f"{name} runs", f"kill it first: `hvc kill {name}`")
             data = self.directory.data(record.spec.name)
             remove_tree(data)
@@ -166,7 +166,7 @@ class Local:
         _, record = self._record(name)
         await chaos.heal(Address(record.spec.host, record.spec.port), name, cut)
 
-    async def degrade(self, name: str, quality: Quality) -> None:
+    async def degrade(self, name: str, quality: LinkQuality) -> None:
         """Through the node's own chaos service."""
         _, record = self._record(name)
         await chaos.degrade(Address(record.spec.host, record.spec.port), name, quality)

@@ -20,7 +20,7 @@ from orchestrator.errors import Exit, Failure
 from runtime.process import log_rotation, parent, python_child, ready, termination
 from runtime.process.fork_server import Forked, ForkServer
 
-from .state import MARK, LabDir, Life, ProcessRecord, ProcessSpec, Role, life, marked, start_time
+from .state import MARK, LabDir, ProcessRecord, ProcessSpec, ProcessState, Role, marked, process_state, start_time
 
 READY_S: Final = 20.0
 """Python with grpc takes half a second to start on an idle core, and many nodes start at once."""
@@ -199,7 +199,7 @@ def send(record: ProcessRecord, boot: str, number: signal.Signals) -> bool:
     """Signal the process of a record; False if it is dead. What stops or ends a machine concerns all that runs on it:
     the resource monitor and the applications of a node are of its session.
     """
-    if life(record, boot) is Life.DEAD:
+    if process_state(record, boot) is ProcessState.DEAD:
         return False
     others = session(record.pid) if number in _OF_A_MACHINE else ()
     try:
@@ -224,11 +224,11 @@ def session(leader: int) -> list[int]:
     return found
 
 
-async def gone(record: ProcessRecord, boot: str, deadline_s: float) -> bool:
+async def wait_for_exit(record: ProcessRecord, boot: str, deadline_s: float) -> bool:
     """Wait until the process of a record has ended; False if it has not in time."""
     loop = asyncio.get_running_loop()
     end = loop.time() + deadline_s
-    while life(record, boot) is not Life.DEAD:
+    while process_state(record, boot) is not ProcessState.DEAD:
         if loop.time() >= end:
             return False
         await asyncio.sleep(_POLL_S)
@@ -240,12 +240,12 @@ async def end(records: Sequence[ProcessRecord], boot: str, grace_s: float = STOP
     loop = asyncio.get_running_loop()
     last = loop.time() + grace_s
     for record in records:
-        frozen = life(record, boot) is Life.FROZEN
+        frozen = process_state(record, boot) is ProcessState.FROZEN
         send(record, boot, signal.SIGKILL if frozen or grace_s <= 0 else signal.SIGTERM)
     for record in records:
-        if not await gone(record, boot, last - loop.time()):
+        if not await wait_for_exit(record, boot, last - loop.time()):
             send(record, boot, signal.SIGKILL)
-            await gone(record, boot, STOP_S)
+            await wait_for_exit(record, boot, STOP_S)
 
 
 async def sweep(lab: LabDir) -> int:

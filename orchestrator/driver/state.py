@@ -51,7 +51,7 @@ class Role(Enum):
     SWITCH = "the clients' network"
 
 
-class Life(Enum):
+class ProcessState(Enum):
     """What the kernel says about a process of the record."""
 
     RUNNING = "running"
@@ -185,7 +185,7 @@ class LabDir:
         return self.name if self.hosts is None else f"{self.hosts.name}/{self.name}"
 
     @property
-    def runs(self) -> bool:
+    def is_started(self) -> bool:
         """Whether the lab was started and not ended; its processes may be dead all the same."""
         return (self.path / RECORD).is_file()
 
@@ -335,7 +335,7 @@ def labs(home: Path) -> list[LabDir]:
     return [
         directory
         for directory in found
-        if directory.is_lab and (directory.runs or directory.definition.exists() or directory.has_data)
+        if directory.is_lab and (directory.is_started or directory.definition.exists() or directory.has_data)
     ]
 
 
@@ -350,14 +350,14 @@ def _over(fields: list[str]) -> bool:
     return fields[0] == "X" or (fields[0] == "Z" and int(fields[17]) <= 1)
 
 
-def life(record: ProcessRecord, boot: str) -> Life:
+def process_state(record: ProcessRecord, boot: str) -> ProcessState:
     """Whether the process of a record lives, judged by pid, start time and boot together."""
     if record.pid <= 0 or boot != boot_id():
-        return Life.DEAD
+        return ProcessState.DEAD
     fields = _stat(record.pid)
     if fields is None or _over(fields) or int(fields[19]) != record.started:
-        return Life.DEAD
-    return Life.FROZEN if fields[0] in "Tt" else Life.RUNNING
+        return ProcessState.DEAD
+    return ProcessState.FROZEN if fields[0] in "Tt" else ProcessState.RUNNING
 
 
 def _of_process(pid: int, name: str) -> bytes:

@@ -22,13 +22,13 @@ from model.storage.scsi import Transport
 from orchestrator.driver import compose
 from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.driver.driver import Driver
-from orchestrator.driver.state import Life
+from orchestrator.driver.state import ProcessState
 from orchestrator.errors import Exit, Failure
 from orchestrator.lab import storage
 from orchestrator.lab.lab import BUS_NAMES, Lab, LabNode
 
 from .launcher import Progress, silent
-from .plan import KERNEL_SAVES
+from .plan import NO_FSYNC
 
 IMAGE: Final = "hvcluster:latest"
 """What `docker compose build` makes."""
@@ -69,7 +69,7 @@ SEALED: Final[Service] = {
 LOGGING: Final = {"driver": "json-file", "options": {"max-size": "16m", "max-file": "2"}}
 
 
-class Onlooker:
+class OrchestratorContainer:
     """The orchestrator of a project: it shows the log, and may be killed."""
 
     def __init__(self, driver: Driver) -> None:
@@ -144,7 +144,7 @@ def _bus(name: str, folder: Path) -> Service:
 
 def _array(lab: Lab) -> list[str]:
     return [
-        *("hvc", "--module", "san", "--data=/data", "--bind=0.0.0.0", KERNEL_SAVES),
+        *("hvc", "--module", "san", "--data=/data", "--bind=0.0.0.0", NO_FSYNC),
         *(f"--port={compose.SAN_PORT + at}" for at in range(len(lab.san_ports))),
         *(f"--iscsi-port={compose.ISCSI_PORT + at}" for at in range(len(lab.paths)) if lab.uses_iscsi),
         *(f"--lun={lun.id}:{lun.blocks}" for lun in lab.luns),
@@ -160,7 +160,7 @@ def _array(lab: Lab) -> list[str]:
 def _witness(kind: FileWitnessKind) -> list[str]:
     return [
         *("hvc", "--module", "san.witness", f"--kind={kind.value}"),
-        *("--data=/data", "--bind=0.0.0.0", f"--port={compose.WITNESS_PORT}", KERNEL_SAVES),
+        *("--data=/data", "--bind=0.0.0.0", f"--port={compose.WITNESS_PORT}", NO_FSYNC),
     ]
 
 
@@ -175,7 +175,7 @@ def _node(lab: Lab, node: LabNode) -> list[str]:
         *("hvc", "--module", "node"),
         f"--definition={DEFINITION}",
         *("--data=/data", "--genesis-marker=/genesis/marker", f"--bind=0.0.0.0:{compose.NODE_PORT}"),
-        KERNEL_SAVES,
+        NO_FSYNC,
         *(f"--bus={name}=bus-{name.lower()}:1883" for name in BUS_NAMES),
         *(f"--path={path}={_port(node.transport(at), at)}" for at, path in enumerate(lab.paths)),
         *([f"--witness=witness.storage:{compose.WITNESS_PORT}"] if lab.file_witness is not None else []),
@@ -233,7 +233,7 @@ async def _reachable(driver: Compose, nodes: set[NodeId]) -> None:
     end = loop.time() + STARTED_S
     while True:
         addresses = await driver.addresses()
-        dead = [member.name for member in await driver.members() if member.life is not Life.RUNNING]
+        dead = [member.name for member in await driver.members() if member.state is not ProcessState.RUNNING]
         if nodes == set(addresses.nodes) and addresses.san is not None and not dead:
             return
         if loop.time() >= end:

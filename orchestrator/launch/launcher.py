@@ -21,7 +21,17 @@ from typing import Final
 from orchestrator.driver import processes, stored
 from orchestrator.driver.local import Local
 from orchestrator.driver.processes import NO_TIE, STOP_ORDER, Child, Tie
-from orchestrator.driver.state import LabDir, Life, ProcessRecord, Role, Runtime, Unreadable, life, marked, start_time
+from orchestrator.driver.state import (
+    LabDir,
+    ProcessRecord,
+    ProcessState,
+    Role,
+    Runtime,
+    Unreadable,
+    marked,
+    process_state,
+    start_time,
+)
 from orchestrator.errors import Exit, Failure
 from orchestrator.lab.lab import Lab
 from runtime.broker import launch
@@ -61,7 +71,7 @@ def alive(runtime: Runtime | None) -> tuple[ProcessRecord, ...]:
     """The processes of a record that live."""
     if runtime is None:
         return ()
-    return tuple(p for p in runtime.processes if life(p, runtime.boot) is not Life.DEAD)
+    return tuple(p for p in runtime.processes if process_state(p, runtime.boot) is not ProcessState.DEAD)
 
 
 async def up(lab: Lab, directory: LabDir, options: StartOptions, progress: Progress = silent) -> Local:

@@ -26,7 +26,7 @@ from runtime.broker import launch
 from runtime.process import ports, python_child
 from runtime.process.durable_files import boot_id
 
-KERNEL_SAVES: Final = "--no-power-loss-safe"
+NO_FSYNC: Final = "--no-power-loss-safe"
 """Nodes, arrays and witnesses of a lab leave it to the kernel when their files reach the device.
 
 All processes of a lab die with its machine; but a machine that copies a large file can take seconds to flush, and nodes
@@ -255,7 +255,7 @@ def _san(lab: Lab, directory: LabDir, where: Where, chaos: bool) -> ProcessSpec:
     levels = (lab, *lab.guests)  # a LUN is shown to the nodes of one cluster alone
     argv = python_child.command(
         "san",
-        *("--data", str(data), "--bind", lab.bind, KERNEL_SAVES),
+        *("--data", str(data), "--bind", lab.bind, NO_FSYNC),
         *pairs("--port", [str(port) for port in where.san]),
         *pairs("--iscsi-port", [str(port) for port in where.iscsi]),
         *pairs("--lun", [f"{lun.id}:{lun.blocks}" for level in levels for lun in level.luns]),
@@ -280,7 +280,7 @@ def _witness(lab: Lab, directory: LabDir, where: Where) -> list[ProcessSpec]:
     argv = python_child.command(
         "san.witness",
         *("--kind", lab.own_witness.value, "--data", str(data), "--bind", lab.bind, "--port", str(port)),
-        KERNEL_SAVES,
+        NO_FSYNC,
     )
     return [ProcessSpec("witness", Role.WITNESS, argv, lab.bind, port, str(directory.log("witness")), data=str(data))]
 
@@ -300,7 +300,7 @@ def _nodes(lab: Lab, directory: LabDir, where: Where, chaos: bool) -> list[Proce
         argv = python_child.command(
             "node",
             *("--definition", str(directory.definition), "--node", str(node.id), "--data", str(data)),
-            *("--genesis-marker", str(directory.marker(node.name)), "--bind", f"{lab.bind}:{port}", KERNEL_SAVES),
+            *("--genesis-marker", str(directory.marker(node.name)), "--bind", f"{lab.bind}:{port}", NO_FSYNC),
             *pairs("--peer", peers),
             *pairs("--bus", named(BUS_NAMES, lab.bind, where.buses)),
             *pairs("--path", _paths(lab, node, where)),

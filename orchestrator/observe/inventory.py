@@ -17,7 +17,7 @@ from model.formats import canonical_json
 from model.formats.toml_groups import policy_values
 from model.storage.scsi import Transport
 from orchestrator.driver.driver import Addresses
-from orchestrator.driver.state import Life
+from orchestrator.driver.state import ProcessState
 from orchestrator.lab.lab import BUS_NAMES
 
 from .json_views import Json, group_state, members, node_state, resource_state, witness_holder
@@ -49,7 +49,7 @@ def state_name(state: str) -> str:
 def _nodes(snapshot: Snapshot, _: Addresses) -> list[Row]:
     best = snapshot.best
     rows = {row.id: row for row in best.nodes} if best is not None else {}
-    processes = {member.node: member.life for member in snapshot.members}
+    processes = {member.node: member.state for member in snapshot.members}
     found: list[Row] = []
     for node in members(snapshot):  # members only, as in Windows Server; `hvc status` also shows evicted nodes
         row, reply = rows.get(node.id), snapshot.replies.get(node.id)
@@ -64,7 +64,7 @@ def _nodes(snapshot: Snapshot, _: Addresses) -> list[Row]:
                 "Site": node.site or None,
                 "Incarnation": None if row is None else row.incarnation,
                 "Service": None if reply is None else state_name(reply.service),
-                "Process": processes.get(node.id, Life.DEAD).value,
+                "Process": processes.get(node.id, ProcessState.DEAD).value,
                 "Groups": [] if reply is None else [vm.group for vm in reply.vms],
                 "Transport": [] if reply is None else [*sorted({_transport_name(path) for path in reply.paths})],
             }
@@ -187,13 +187,13 @@ def interface_state(snapshot: Snapshot, node: NodeId, bus: str) -> str:
         return "Unavailable"
     ups = [up for name, _, up in snapshot.routes(node) if name == bus]
     if not ups:
-        return "Up" if _broker(snapshot, bus) is Life.RUNNING else "Unreachable"
+        return "Up" if _broker(snapshot, bus) is ProcessState.RUNNING else "Unreachable"
     return "Up" if any(ups) else "Unreachable"
 
 
-def _broker(snapshot: Snapshot, bus: str) -> Life:
+def _broker(snapshot: Snapshot, bus: str) -> ProcessState:
     """Return the process state of a bus's broker. A broker that the driver does not list counts as running."""
-    return next((m.life for m in snapshot.members if m.name == f"bus-{bus}"), Life.RUNNING)
+    return next((m.state for m in snapshot.members if m.name == f"bus-{bus}"), ProcessState.RUNNING)
 
 
 def network_state(snapshot: Snapshot, bus: str) -> str:
@@ -202,7 +202,7 @@ def network_state(snapshot: Snapshot, bus: str) -> str:
         return "Unavailable"
     ups = [up for node in members(snapshot) for name, _, up in snapshot.routes(node.id) if name == bus]
     if not ups:
-        return "Up" if _broker(snapshot, bus) is Life.RUNNING else "Down"
+        return "Up" if _broker(snapshot, bus) is ProcessState.RUNNING else "Down"
     return "Up" if all(ups) else "Partitioned" if any(ups) else "Down"
 
 

@@ -48,7 +48,7 @@ def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
             {
                 "name": m.name,
                 "role": m.role.name.lower(),
-                "state": m.life.value,
+                "state": m.state.value,
                 "pid": m.pid or None,
                 "reason": m.reason or None,
             }

@@ -18,7 +18,7 @@ import grpc.aio
 from hvcluster.v1 import node_pb2, node_pb2_grpc, san_pb2, san_pb2_grpc
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver.driver import Address, Driver
-from orchestrator.driver.state import Life
+from orchestrator.driver.state import ProcessState
 from orchestrator.errors import Exit, Failure
 from runtime.rpc import channels
 
@@ -115,7 +115,7 @@ class Observer:
         """
         members = await self.driver.members()
         addresses = await self.driver.addresses()
-        running = {m.node for m in members if m.life is Life.RUNNING and m.node}
+        running = {m.node for m in members if m.state is ProcessState.RUNNING and m.node}
         targets = {node: address for node, address in sorted(addresses.nodes.items()) if node in running}
         definition = self.driver.definition
         brief = len(targets) * len(definition.groups) > MAX_GROUP_ROWS
@@ -284,7 +284,7 @@ class Observer:
     async def all_facts(self) -> list[NodeFact]:
         """Return the facts of all responding nodes, ordered by this machine's monotonic clock."""
         addresses = await self.driver.addresses()
-        running = {m.node for m in await self.driver.members() if m.life is Life.RUNNING}
+        running = {m.node for m in await self.driver.members() if m.state is ProcessState.RUNNING}
 
         async def read(node: NodeId, address: Address) -> list[NodeFact]:
             facts: list[NodeFact] = []

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver.driver import Address, Driver, Member
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.state import ProcessState, Role
 
 from . import json_models
 from .json_views import fact_attributes
@@ -131,11 +131,11 @@ def merged(facts: Iterable[RecordedFact]) -> list[RecordedFact]:
 
 
 def _folder(driver: Driver, member: Member | None) -> Path | None:
-    return None if member is None else driver.kept(member.name)
+    return None if member is None else driver.data_directory(member.name)
 
 
 async def _query(observer: Observer, member: Member | None, address: Address | None) -> list[RecordedFact] | None:
-    if member is None or address is None or member.life is not Life.RUNNING:
+    if member is None or address is None or member.state is not ProcessState.RUNNING:
         return None
     node_facts: list[RecordedFact] = []
     async for fact in observer.facts(member.node, address):

@@ -15,7 +15,7 @@ from model.cluster import health
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId, PathName, ReservationKey
 from orchestrator.driver.driver import Member
-from orchestrator.driver.state import Life
+from orchestrator.driver.state import ProcessState
 from orchestrator.lab.lab import BUS_NAMES
 from runtime.iscsi.isid import path_of_port
 
@@ -136,7 +136,7 @@ class Snapshot:
                 )
                 for node, reply in sorted(self.replies.items())
             },
-            stopped={m.name: m.condition for m in self.members if m.life is not Life.RUNNING},
+            stopped={m.name: m.condition for m in self.members if m.state is not ProcessState.RUNNING},
             array_replies=self.luns is not None,
             client_errors=self.client_errors,
         )

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
 from model.formats.suggestions import suggest
 from orchestrator.driver import chaos
-from orchestrator.driver.driver import Cut, Driver, How, Member, Way, Wire, member
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.driver import Cut, CutDirection, Driver, LinkKind, Member, StartMode, member
+from orchestrator.driver.state import ProcessState, Role
 from orchestrator.errors import Exit, Failure, find
 from orchestrator.lab.lab import BUS_NAMES
 
@@ -31,9 +31,9 @@ Fault: TypeAlias = Annotated[
 ]
 
 _START_NOTES: Final = {
-    How.FORCE_QUORUM: " with forced quorum: its copy of the database is now authoritative",
-    How.IGNORE_PERSISTENT_STATE: ": if it forms the cluster, groups stay offline until you run `hvc online`",
-    How.PREVENT_QUORUM: " with quorum prevented: it can only join an existing cluster",
+    StartMode.FORCE_QUORUM: " with forced quorum: its copy of the database is now authoritative",
+    StartMode.IGNORE_PERSISTENT_STATE: ": if it forms the cluster, groups stay offline until you run `hvc online`",
+    StartMode.PREVENT_QUORUM: " with quorum prevented: it can only join an existing cluster",
 }
 
 STOP_S: Final = 60.0
@@ -45,7 +45,7 @@ async def kill(driver: Driver, name: Process) -> Done:
     from .guest_lab import GuestLab
 
     found = await member(driver, name)
-    if found.life is Life.DEAD:
+    if found.state is ProcessState.DEAD:
         raise Failure(Exit.REFUSED, f"{found.name} is already dead", f"start it with `hvc start {found.name}`")
     await driver.kill(found.name)
     text = f"{found.name} killed" + (f" (pid {found.pid})" if found.pid else "")
@@ -54,35 +54,35 @@ async def kill(driver: Driver, name: Process) -> Done:
     return Done(text, "start it again", f"hvc start {found.name}")
 
 
-async def start(driver: Driver, name: Process, mode: How = How.NORMAL) -> Done:
+async def start(driver: Driver, name: Process, mode: StartMode = StartMode.NORMAL) -> Done:
     """Start a dead process and wait until it accepts requests."""
     found = await member(driver, name)
-    if mode is not How.NORMAL and found.role is not Role.NODE:
+    if mode is not StartMode.NORMAL and found.role is not Role.NODE:
         raise Failure(Exit.USAGE, f"{found.name} is not a node", f"start it without {mode.value[0]}")
-    if found.life is not Life.DEAD:
-        remedy = f"resume it with `hvc thaw {found.name}`" if found.life is Life.FROZEN else "see `hvc status`"
-        raise Failure(Exit.REFUSED, f"{found.name} is already {found.life.value}", remedy)
+    if found.state is not ProcessState.DEAD:
+        remedy = f"resume it with `hvc thaw {found.name}`" if found.state is ProcessState.FROZEN else "see `hvc status`"
+        raise Failure(Exit.REFUSED, f"{found.name} is already {found.state.value}", remedy)
     await driver.start(found.name, mode)
     return Done(f"{found.name} started{_START_NOTES.get(mode, '')}")
 
 
-async def clear_quarantine(observer: Observer, name: Node, mode: How = How.NORMAL) -> Done:
+async def clear_quarantine(observer: Observer, name: Node, mode: StartMode = StartMode.NORMAL) -> Done:
     """Clear a node's quarantine so that it can rejoin. Start the node if it is dead."""
     from hvcluster.v1 import node_pb2
 
     found = await member(observer.driver, name, Role.NODE)
-    if found.life is Life.DEAD:
+    if found.state is ProcessState.DEAD:
         await observer.driver.start(found.name, mode)
     request = node_pb2.ClearQuarantineRequest(node=found.node)
     text = (await observer.request_with_retry(node_pb2.OperatorRequest(clear_quarantine=request))).text
-    return Done(f"{found.name} started; {text}" if found.life is Life.DEAD else text)
+    return Done(f"{found.name} started; {text}" if found.state is ProcessState.DEAD else text)
 
 
 async def freeze(driver: Driver, name: Process) -> Done:
     """Freeze a process with SIGSTOP, like a stalled machine."""
     found = await member(driver, name)
-    if found.life is not Life.RUNNING:
-        raise Failure(Exit.REFUSED, f"{found.name} is {found.life.value}", "only a running process can be frozen")
+    if found.state is not ProcessState.RUNNING:
+        raise Failure(Exit.REFUSED, f"{found.name} is {found.state.value}", "only a running process can be frozen")
     await driver.freeze(found.name)
     return Done(f"{found.name} frozen", "resume it", f"hvc thaw {found.name}")
 
@@ -90,8 +90,8 @@ async def freeze(driver: Driver, name: Process) -> Done:
 async def thaw(driver: Driver, name: Process) -> Done:
     """Resume a frozen process with SIGCONT."""
     found = await member(driver, name)
-    if found.life is not Life.FROZEN:
-        raise Failure(Exit.REFUSED, f"{found.name} is {found.life.value}", "only a frozen process can be thawed")
+    if found.state is not ProcessState.FROZEN:
+        raise Failure(Exit.REFUSED, f"{found.name} is {found.state.value}", "only a frozen process can be thawed")
     await driver.thaw(found.name)
     return Done(f"{found.name} thawed")
 
@@ -128,8 +128,8 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
     from hvcluster.v1 import node_pb2
 
     found = await member(observer.driver, name, Role.NODE)
-    if found.life is not Life.RUNNING:
-        raise Failure(Exit.REFUSED, f"{found.name} is {found.life.value}", "only a running node can be stopped")
+    if found.state is not ProcessState.RUNNING:
+        raise Failure(Exit.REFUSED, f"{found.name} is {found.state.value}", "only a running node can be stopped")
     before = await observer.snapshot()
     reply = before.replies.get(found.node)
     if not before.quorum and reply is not None and not any(vm.phase == "RUNNING" for vm in reply.vms):
@@ -142,7 +142,7 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
     while loop.time() < end:
         reply = (await observer.snapshot()).replies.get(found.node)
         now = await member(observer.driver, found.name)
-        if now.life is Life.DEAD or now.pid != found.pid:  # a guest node restarts together with its VM
+        if now.state is ProcessState.DEAD or now.pid != found.pid:  # a guest node restarts together with its VM
             return found
         if reply is not None and reply.service == "STOPPED":
             await observer.driver.end(found.name, found.pid or 0)
@@ -151,12 +151,12 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
     raise Failure(Exit.TIMEOUT, f"{found.name} did not stop within {STOP_S:g} s", f"force it: `hvc kill {found.name}`")
 
 
-async def cut(driver: Driver, name: Node, links: Links, direction: Way = Way.BOTH) -> Done:
+async def cut(driver: Driver, name: Node, links: Links, direction: CutDirection = CutDirection.BOTH) -> Done:
     """Cut links of a node. The direction `out` drops what it sends, and `in` drops what it receives."""
     found = await member(driver, name, Role.NODE)
     for wire in [await parse_link(driver, text, direction) for text in links]:
         await driver.cut(found.name, wire)
-    suffix = "" if direction is Way.BOTH else f" ({direction.value})"
+    suffix = "" if direction is CutDirection.BOTH else f" ({direction.value})"
     return Done(f"{found.name} cut from {', '.join(links)}{suffix}", "repair it", f"hvc heal {found.name}")
 
 
@@ -196,29 +196,29 @@ async def break_on(driver: Driver, name: str, vm: str, how: str) -> Member:
     return found
 
 
-async def parse_link(driver: Driver, text: str, way: Way = Way.BOTH) -> Cut:
+async def parse_link(driver: Driver, text: str, way: CutDirection = CutDirection.BOTH) -> Cut:
     """Parse a link such as `bus:A`, `peers:HyperV-2` or `array`. Raises Failure USAGE or NOT_FOUND."""
     kind, _, name = text.partition(":")
     kinds = {
-        "bus": Wire.BUS,
-        "buses": Wire.BUS,
-        "peer": Wire.PEERS,
-        "peers": Wire.PEERS,
-        "array": Wire.ARRAY,
-        "san": Wire.ARRAY,
-        "witness": Wire.WITNESS,
-        "network": Wire.NETWORK,
+        "bus": LinkKind.BUS,
+        "buses": LinkKind.BUS,
+        "peer": LinkKind.PEERS,
+        "peers": LinkKind.PEERS,
+        "array": LinkKind.ARRAY,
+        "san": LinkKind.ARRAY,
+        "witness": LinkKind.WITNESS,
+        "network": LinkKind.NETWORK,
     }
     wire = kinds.get(kind.lower())
     if wire is None:
         remedy = suggest(kind, kinds) or "use bus[:A], peers[:NODE], array[:PATH], network[:NAME] or witness"
         raise Failure(Exit.USAGE, f"unknown link {text!r}", remedy)
-    if wire is Wire.BUS and name:
+    if wire is LinkKind.BUS and name:
         name = find("bus", name, BUS_NAMES)
-    if wire is Wire.ARRAY and name:
+    if wire is LinkKind.ARRAY and name:
         name = find("path", name, tuple(driver.definition.paths))
-    if wire is Wire.NETWORK and name:
+    if wire is LinkKind.NETWORK and name:
         name = find("network", name, driver.definition.networks)
-    if wire is Wire.PEERS and name:
+    if wire is LinkKind.PEERS and name:
         name = str((await member(driver, name, Role.NODE)).node)
     return Cut(wire, name, way)

@@ -16,9 +16,9 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver import chaos, processes
-from orchestrator.driver.driver import Address, Addresses, Cut, How, Member, Quality
+from orchestrator.driver.driver import Address, Addresses, Cut, LinkQuality, Member, StartMode
 from orchestrator.driver.local import Local
-from orchestrator.driver.state import LabDir, ProcessRecord, Role, Runtime, life, marked, start_time
+from orchestrator.driver.state import LabDir, ProcessRecord, Role, Runtime, marked, process_state, start_time
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.observer import Observer
 
@@ -47,7 +47,7 @@ class GuestLab:
         """Return the host lab's buses and array, the guest nodes, and the guest cluster's switch."""
         programs = self._programs()
         boot = self._runtime.boot
-        found = [Member(p.spec.name, Role.NODE, life(p, boot), NodeId(p.spec.node), p.pid) for p in programs]
+        found = [Member(p.spec.name, Role.NODE, process_state(p, boot), NodeId(p.spec.node), p.pid) for p in programs]
         host_lab = {each.name: each for each in await self.hosts.members()}
         shared = [each for each in host_lab.values() if each.role in (Role.BUS, Role.SAN)]
         return (*shared, *found, replace(host_lab[self._host_lab_name(SWITCH)], name=SWITCH))
@@ -62,7 +62,7 @@ class GuestLab:
         )
         return Addresses(nodes, host_lab.san, vms, services)
 
-    def kept(self, name: str) -> Path | None:
+    def data_directory(self, name: str) -> Path | None:
         """Return the folder of a node's fact log. Its store is on its VM's disk instead."""
         record = self._runtime.process(name)
         return None if record is None else Path(record.spec.data)
@@ -74,13 +74,13 @@ class GuestLab:
             return
         record = self._program(name)
         processes.send(record, self._runtime.boot, signal.SIGKILL)
-        await processes.gone(record, self._runtime.boot, processes.STOP_S)
+        await processes.wait_for_exit(record, self._runtime.boot, processes.STOP_S)
 
-    async def start(self, name: str, how: How = How.NORMAL) -> None:
+    async def start(self, name: str, how: StartMode = StartMode.NORMAL) -> None:
         """Start a process. For a guest node, bring its VM online; start options are not supported."""
         if host_name := self._host_lab_name(name):
             await self.hosts.start(host_name, how)
-        elif how is How.NORMAL:
+        elif how is StartMode.NORMAL:
             async with Observer(self.hosts) as observer:
                 try:
                     await bring_online(observer, name)
@@ -126,7 +126,7 @@ class GuestLab:
         """Heal one link of a guest node, or all of them."""
         await chaos.heal(self._address(name), name, cut)
 
-    async def degrade(self, name: str, quality: Quality) -> None:
+    async def degrade(self, name: str, quality: LinkQuality) -> None:
         """Degrade the links of a guest node."""
         await chaos.degrade(self._address(name), name, quality)
 

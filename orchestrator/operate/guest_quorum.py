@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from orchestrator.driver.local import Local
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.state import ProcessState, Role
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -45,7 +45,7 @@ async def _require_quorum(guests: Observer, vm: str) -> None:
     remedy = f"bring online the nodes that still start ({online}), then restore one node at a time"
     if not others:
         raise Failure(Exit.REFUSED, f"{text}: it has no other node", "start over with `hvc up --fresh`")
-    if not any(each.life is Life.RUNNING for each in nodes if each.name in others):
+    if not any(each.state is ProcessState.RUNNING for each in nodes if each.name in others):
         raise Failure(Exit.REFUSED, f"{text}: none of its other nodes is running", remedy)
     try:
         await guests.until(lambda snapshot: has_quorum_without(snapshot, vm), "quorum", REJOIN_S)

@@ -9,8 +9,8 @@ from typing import Annotated, Literal
 
 from hvcluster.v1 import node_pb2
 from model.cluster.vocabulary import NO_NODE
-from orchestrator.driver.driver import How, member
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.driver import StartMode, member
+from orchestrator.driver.state import ProcessState, Role
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.observer import Observer
 
@@ -93,8 +93,8 @@ async def add(observer: Observer, name: Node) -> Done:
     found = await member(driver, name, Role.NODE)
     request = node_pb2.OperatorRequest(add_node=node_pb2.AddNodeRequest(node=found.node))
     text = (await observer.request(request)).text
-    if found.life is Life.DEAD:
-        await driver.start(found.name, How.NORMAL)
+    if found.state is ProcessState.DEAD:
+        await driver.start(found.name, StartMode.NORMAL)
         text += f"; {found.name} started"
     return Done(text)
 
@@ -134,8 +134,8 @@ async def clear(
     if not has_quorum and not force:
         text = f"cannot confirm that {found.name} was evicted: no node has quorum"
         raise Failure(Exit.REFUSED, text, "try again when the cluster has quorum, or use --force")
-    if found.life is not Life.DEAD:
+    if found.state is not ProcessState.DEAD:
         await driver.kill(found.name)
     await driver.wipe(found.name)
-    await driver.start(found.name, How.REJOIN_EMPTY)
+    await driver.start(found.name, StartMode.REJOIN_EMPTY)
     return Done(f"cleared the cluster configuration of {found.name}; add it again with `hvc add node {found.name}`")

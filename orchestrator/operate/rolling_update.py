@@ -11,7 +11,7 @@ from typing import Annotated, Final
 from model.cluster.definition import NodeDefinition
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver.driver import member
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.state import ProcessState, Role
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.json_views import members
 from orchestrator.observe.observer import Observer
@@ -91,7 +91,9 @@ async def _drain_and_restart(observer: Observer, node: NodeDefinition, progress:
     await drain(observer, node.id)
     progress(f"{node.name}: drained")
     await faults.leave(observer, node.name)
-    if (await member(driver, node.name)).life is Life.DEAD:  # the host cluster may already have restarted a guest node
+    if (
+        await member(driver, node.name)
+    ).state is ProcessState.DEAD:  # the host cluster may already have restarted a guest node
         await driver.start(node.name)
 
     def rejoined(snapshot: Snapshot) -> bool:

@@ -30,7 +30,7 @@ class Checkpoints:
 
         def offline(_: int) -> None:
             if self.clients is not None:
-                self._known[vm] = dict(self.clients.seen[vm].acknowledged)
+                self._known[vm] = dict(self.clients.stats[vm].acknowledged)
 
         await checkpoint.checkpoint(self._observer, vm, Path(self._folder.name) / f"{vm}.vhd", offline, force=True)
 
@@ -41,7 +41,7 @@ class Checkpoints:
 
         def offline(_: int) -> None:
             if self.clients is not None:
-                self.clients.seen[vm].acknowledged = dict(self._known[vm])
+                self.clients.stats[vm].acknowledged = dict(self._known[vm])
 
         await checkpoint.restore(self._observer, vm, Path(self._folder.name) / f"{vm}.vhd", offline)
 

@@ -25,8 +25,8 @@ from model.scenario.faults import (
 )
 from model.scenario.injection import NODE_FAULTS, NodeRoles, OperatorAction, action_of, no_such_role, readmissions
 from orchestrator.clients.stale_clients import StaleClients
-from orchestrator.driver.driver import Cut, Driver, How, Way, Wire
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.driver import Cut, CutDirection, Driver, LinkKind, StartMode
+from orchestrator.driver.state import ProcessState, Role
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -42,13 +42,13 @@ RETRY_S: Final = 0.2
 ROLE_TIMEOUT_S: Final = 5.0
 """How long a step waits for some node to have the role that it targets."""
 
-_WAYS: Final = {Direction.BOTH: Way.BOTH, Direction.OUT: Way.OUT, Direction.IN: Way.IN}
+_WAYS: Final = {Direction.BOTH: CutDirection.BOTH, Direction.OUT: CutDirection.OUT, Direction.IN: CutDirection.IN}
 _CUTS: Final = {
-    FaultKind.CUT_BUSES: Wire.BUS,
-    FaultKind.CUT_PEERS: Wire.PEERS,
-    FaultKind.CUT_ARRAY: Wire.ARRAY,
-    FaultKind.CUT_WITNESS: Wire.WITNESS,
-    FaultKind.CUT_NETWORK: Wire.NETWORK,
+    FaultKind.CUT_BUSES: LinkKind.BUS,
+    FaultKind.CUT_PEERS: LinkKind.PEERS,
+    FaultKind.CUT_ARRAY: LinkKind.ARRAY,
+    FaultKind.CUT_WITNESS: LinkKind.WITNESS,
+    FaultKind.CUT_NETWORK: LinkKind.NETWORK,
 }
 
 
@@ -64,7 +64,7 @@ async def poll_all(observer: Observer) -> Snapshot:
     """Return a snapshot, polling up to POLL_RETRIES more times until every running node has replied."""
     snapshot = await observer.poll()
     for _ in range(POLL_RETRIES):
-        alive = {m.node for m in snapshot.members if m.node and m.life is Life.RUNNING}
+        alive = {m.node for m in snapshot.members if m.node and m.state is ProcessState.RUNNING}
         if alive <= snapshot.replies.keys():
             break
         snapshot = await observer.poll()
@@ -101,7 +101,7 @@ class FaultInjector:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         self.checkpoints.end()
-        await self.stale_clients.end()
+        await self.stale_clients.close()
 
     # Targets
 
@@ -118,9 +118,9 @@ class FaultInjector:
     def _id(self, name: str) -> NodeId:
         return next(node.id for node in self._driver.definition.nodes if node.name == name)
 
-    async def _in_state(self, *states: Life, role: Role | None = None) -> list[str]:
+    async def _in_state(self, *states: ProcessState, role: Role | None = None) -> list[str]:
         members = await self._driver.members()
-        return [m.name for m in members if m.life in states and (role is None or m.role is role)]
+        return [m.name for m in members if m.state in states and (role is None or m.role is role)]
 
     # Faults
 
@@ -197,8 +197,8 @@ class FaultInjector:
             case FaultKind.START | FaultKind.START_FORCED | FaultKind.START_PREVENTED | FaultKind.START_IGNORING:
                 await self._start(name, _START_MODES[fault.kind])
             case FaultKind.FREEZE:
-                if name in await self._in_state(Life.RUNNING):
-                    await self.stale_clients.come(self._id(name))
+                if name in await self._in_state(ProcessState.RUNNING):
+                    await self.stale_clients.connect(self._id(name))
                     await faults.freeze(self._driver, name)
             case FaultKind.THAW:
                 await self._thaw(name)
@@ -217,22 +217,22 @@ class FaultInjector:
                 raise AssertionError(f"{fault.kind} does not apply to a node")
 
     async def _kill(self, name: str) -> None:
-        if name in await self._in_state(Life.RUNNING, Life.FROZEN):
+        if name in await self._in_state(ProcessState.RUNNING, ProcessState.FROZEN):
             await faults.kill(self._driver, name)
 
-    async def _start(self, name: str, how: How = How.NORMAL) -> None:
+    async def _start(self, name: str, how: StartMode = StartMode.NORMAL) -> None:
         if name in self._leaving:
             await asyncio.wait((self._leaving.pop(name),))  # let a pending stop finish first
-        if name in await self._in_state(Life.DEAD):
+        if name in await self._in_state(ProcessState.DEAD):
             await faults.start(self._driver, name, how)
-            if name in await self._in_state(Life.RUNNING, role=Role.NODE):
+            if name in await self._in_state(ProcessState.RUNNING, role=Role.NODE):
                 await self._links.reapply(name)
 
     async def _thaw(self, name: str) -> None:
-        if name in await self._in_state(Life.FROZEN):
+        if name in await self._in_state(ProcessState.FROZEN):
             await self.stale_clients.replay_writes(self._id(name))
             await faults.thaw(self._driver, name)
-            if name in await self._in_state(Life.RUNNING, role=Role.NODE):
+            if name in await self._in_state(ProcessState.RUNNING, role=Role.NODE):
                 await self._links.reapply(name)
 
     # Links
@@ -257,10 +257,10 @@ class FaultInjector:
             raise Failure(Exit.USAGE, "a partition needs nodes on both sides", "name some of them in `side`")
         self.other_side = tuple(node.name for node in there)
         self._progress(f"partition: {', '.join(side)} from {', '.join(self.other_side)}")
-        between = [Cut(Wire.PEERS, str(other.id)) for other in there]
-        cuts = {node.name: [Cut(Wire.BUS), *between] for node in here}
+        between = [Cut(LinkKind.PEERS, str(other.id)) for other in there]
+        cuts = {node.name: [Cut(LinkKind.BUS), *between] for node in here}
         if len(here) > 1:
-            cuts |= {node.name: [Cut(Wire.BUS)] for node in there}
+            cuts |= {node.name: [Cut(LinkKind.BUS)] for node in there}
         await asyncio.gather(*(self._links.cut(name, what) for name, what in cuts.items()))
 
     # Operator requests
@@ -295,9 +295,9 @@ class FaultInjector:
         """Repair all links and thaw every process. With `start`, also start the dead ones."""
         await self._links.heal()
         await self._links.degrade(PERFECT)
-        for name in await self._in_state(Life.FROZEN):
+        for name in await self._in_state(ProcessState.FROZEN):
             await self._thaw(name)
-        starting = {*await self._in_state(Life.DEAD), *self._leaving} if start else ()
+        starting = {*await self._in_state(ProcessState.DEAD), *self._leaving} if start else ()
         await asyncio.gather(*(self._start(name) for name in sorted(starting)))
         self._later(self._readmit_all(), "resume all nodes")
 
@@ -327,10 +327,10 @@ _MONITOR_FAULTS: Final = {
 }
 
 _START_MODES: Final = {
-    FaultKind.START: How.NORMAL,
-    FaultKind.START_FORCED: How.FORCE_QUORUM,
-    FaultKind.START_PREVENTED: How.PREVENT_QUORUM,
-    FaultKind.START_IGNORING: How.IGNORE_PERSISTENT_STATE,
+    FaultKind.START: StartMode.NORMAL,
+    FaultKind.START_FORCED: StartMode.FORCE_QUORUM,
+    FaultKind.START_PREVENTED: StartMode.PREVENT_QUORUM,
+    FaultKind.START_IGNORING: StartMode.IGNORE_PERSISTENT_STATE,
 }
 
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine, Iterable
 
-from orchestrator.driver.driver import Cut, Driver, Quality, Wire
-from orchestrator.driver.state import Life
+from orchestrator.driver.driver import Cut, Driver, LinkKind, LinkQuality
+from orchestrator.driver.state import ProcessState
 from orchestrator.errors import Failure
 
-PERFECT = Quality()
+PERFECT = LinkQuality()
 
 
 class Links:
@@ -44,14 +44,14 @@ class Links:
         """Return the cuts of `owner` that remain once its peer link to `healed` is repaired."""
         left: list[Cut] = []
         for cut in cuts:
-            if cut.wire is not Wire.PEERS:
+            if cut.link is not LinkKind.PEERS:
                 left.append(cut)
                 continue
             names = [cut.name] if cut.name else [number for name, number in self._ids.items() if name != owner]
-            left += [Cut(Wire.PEERS, number, cut.way) for number in names if number != self._ids[healed]]
+            left += [Cut(LinkKind.PEERS, number, cut.direction) for number in names if number != self._ids[healed]]
         return left
 
-    async def degrade(self, quality: Quality) -> None:
+    async def degrade(self, quality: LinkQuality) -> None:
         """Set the quality of all links."""
         if quality == self.quality:
             return
@@ -89,4 +89,4 @@ class Links:
                 raise
 
     async def _running(self) -> list[str]:
-        return [m.name for m in await self._driver.members() if m.node and m.life is Life.RUNNING]
+        return [m.name for m in await self._driver.members() if m.node and m.state is ProcessState.RUNNING]

@@ -145,7 +145,7 @@ async def _play(
     every_s = max(INTERVAL_S, scenario.requests_every_s * hosts.driver.definition.properties.time_scale)
     async with Probe(await _served(levels), every_s) as probe:
         hosts.injector.checkpoints.clients = probe
-        hosts.injector.stale_clients.wanted = any(
+        hosts.injector.stale_clients.enabled = any(
             step.expect is not None and step.expect.refused for step in scenario.steps
         )
         unmet = await runner.run_steps(switched_on)
@@ -180,7 +180,7 @@ async def _start_lab(
         raise Failure(Exit.USAGE, text, "run it without --compose")
     if image is not None:
         async with compose_project.up(lab, name, image, progress) as driver:
-            yield RunningLab(driver, compose_project.Onlooker(driver))
+            yield RunningLab(driver, compose_project.OrchestratorContainer(driver))
     elif FaultKind.ORCHESTRATOR_KILL in fault_kinds(scenario):
         async with detached.started(definition, LabDir(home / name), power, transports) as (driver_alone, orchestrator):
             yield RunningLab(driver_alone, orchestrator)
@@ -194,7 +194,7 @@ async def _start_lab(
 
 
 async def _verify(probe: Probe) -> str:
-    for name in probe.seen:
+    for name in probe.stats:
         verdict = await probe.verify(name)
         if verdict.problems:
             return f"{name}: {'; '.join(verdict.problems[:3])}"

@@ -12,7 +12,7 @@ from model.cluster import properties
 from model.cluster.definition import initiator_name
 from model.cluster.policy import placement_problems
 from model.cluster.vocabulary import NodeId
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.state import ProcessState, Role
 from orchestrator.lab.lab import BUS_NAMES, format_size
 from orchestrator.observe.inventory import NETWORK_PREFIX, network_state
 from orchestrator.observe.json_views import lun_for, lun_use, members, witness_holder
@@ -36,11 +36,11 @@ def processes(snapshot: Snapshot) -> list[Line]:
     lines = []
     for m in snapshot.members:
         if m.role is Role.NODE and m.node in outside:
-            lines.append(skipped(f"{m.name} is not in the cluster: {m.life.value}"))
-        elif m.life is Life.RUNNING:
-            lines.append(ok(f"{m.name}: {m.life.value}"))
+            lines.append(skipped(f"{m.name} is not in the cluster: {m.state.value}"))
+        elif m.state is ProcessState.RUNNING:
+            lines.append(ok(f"{m.name}: {m.state.value}"))
         else:
-            lines.append(failed(f"{m.name} ({m.role.value}) is {m.life.value}"))
+            lines.append(failed(f"{m.name} ({m.role.value}) is {m.state.value}"))
     return lines
 
 
@@ -238,6 +238,8 @@ def settings(snapshot: Snapshot) -> list[Line]:
         for why, count in sorted(reply.rejected_messages.items()):
             lines.append(warning(f"{snapshot.node_name(number)} has rejected {count} messages: {why}"))
     lines += [
-        failed(f"{m.name} is {m.life.value}") for m in snapshot.members if m.role is Role.BUS and m.life is Life.FROZEN
+        failed(f"{m.name} is {m.state.value}")
+        for m in snapshot.members
+        if m.role is Role.BUS and m.state is ProcessState.FROZEN
     ]
     return lines

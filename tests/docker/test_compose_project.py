@@ -25,7 +25,7 @@ from model.history.invariants import one_writer
 from orchestrator.clients.probe import Probe
 from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.driver.engine import Engine
-from orchestrator.driver.state import Life
+from orchestrator.driver.state import ProcessState
 from orchestrator.errors import Exit
 from orchestrator.observe import explanation
 from orchestrator.observe.array_status import accepted, executed, writes
@@ -88,7 +88,7 @@ class Lab:
 
     async def served(self) -> None:
         """The client is answered again."""
-        last = self.probe.seen["D1"].last_s or 0.0
+        last = self.probe.stats["D1"].last_s or 0.0
         assert await self.probe.until_acknowledged("D1", last, WAIT_S)
 
 
@@ -248,8 +248,8 @@ async def _post(console: aiohttp.ClientSession, action: str, **wanted: Any) -> t
         return answer["message"], answer["command"]
 
 
-async def _lives(lab: Lab, name: str) -> Life:
-    return next(member.life for member in await lab.driver.members() if member.name == name)
+async def _lives(lab: Lab, name: str) -> ProcessState:
+    return next(member.state for member in await lab.driver.members() if member.name == name)
 
 
 async def test_the_console_kills_the_owner_and_says_why_its_vm_moved(lab: Lab, console: aiohttp.ClientSession) -> None:
@@ -267,7 +267,7 @@ async def test_the_console_kills_the_owner_and_says_why_its_vm_moved(lab: Lab, c
     docker, compose, execute, *command = again.split()
     assert (docker, compose, execute) == ("docker", "compose", "exec")
     assert engine.compose(PROJECT, execute, "-T", *command) == f"{name} started\n"
-    assert await _lives(lab, name) is Life.RUNNING
+    assert await _lives(lab, name) is ProcessState.RUNNING
 
 
 async def test_the_console_cuts_a_network_and_heals_it(lab: Lab, console: aiohttp.ClientSession) -> None:
@@ -295,10 +295,10 @@ async def test_the_console_freezes_the_owner_and_thaws_it(lab: Lab, console: aio
     """The console in a container: `docker pause` and `unpause`."""
     name, _, generation = await lab.owner()
     await _post(console, "freeze", name=name)
-    assert await _lives(lab, name) is Life.FROZEN
+    assert await _lives(lab, name) is ProcessState.FROZEN
     await lab.moved(generation)
     await _post(console, "thaw", name=name)
-    assert await _lives(lab, name) is Life.RUNNING
+    assert await _lives(lab, name) is ProcessState.RUNNING
 
 
 async def test_a_container_without_the_engines_socket_looks_and_says_what_it_lacks(lab: Lab) -> None:
@@ -371,7 +371,7 @@ async def main():
         proxy.connect(f"{project}_admin", node, []),
         proxy.connect("bridge", node, []),
         proxy.disconnect("bridge", outsider),
-        proxy.wipe(project, engine.Container(outsider, "hyperv-1", "", engine.Life.DEAD, {})),
+        proxy.wipe(project, engine.Container(outsider, "hyperv-1", "", engine.ProcessState.DEAD, {})),
     ):
         try:
             await request

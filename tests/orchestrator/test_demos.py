@@ -15,7 +15,7 @@ from orchestrator.demos import lab_files, outcomes, topology
 from orchestrator.demos.catalogue import DEFAULT, DEMOS, lab_text
 from orchestrator.demos.outcomes import NO_CLUSTER, FaultOutcome
 from orchestrator.driver.driver import Member
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.state import ProcessState, Role
 from orchestrator.errors import Exit
 from orchestrator.lab.lab import Lab
 from orchestrator.observe.snapshot import Snapshot
@@ -37,7 +37,7 @@ def snapshot(lab: Lab, owners: dict[str, int], dead: tuple[int, ...] = (), **hol
     definition = lab.definition("c0ffee")
     groups = [node_pb2.GroupRow(name=name, owner=owner, state="ONLINE") for name, owner in owners.items()]
     members = tuple(
-        Member(node.name, Role.NODE, Life.DEAD if node.id in dead else Life.RUNNING, node.id)
+        Member(node.name, Role.NODE, ProcessState.DEAD if node.id in dead else ProcessState.RUNNING, node.id)
         for node in definition.nodes
     )
     replies = {

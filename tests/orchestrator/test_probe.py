@@ -11,7 +11,7 @@ from aiohttp.test_utils import RawTestServer
 from hvcluster.v1 import node_pb2
 from orchestrator.clients import probe
 from orchestrator.clients.journal_check import JournalCheck, RecordJson, Verdict
-from orchestrator.clients.probe import Gap, Probe, Seen
+from orchestrator.clients.probe import ClientStats, Gap, Probe
 from orchestrator.driver.driver import Address
 from orchestrator.observe.downtime import split_downtime
 
@@ -65,36 +65,36 @@ def test_a_broken_promise_is_named(records: list[RecordJson], acknowledged: dict
 
 def test_a_gap_is_the_time_between_two_answers() -> None:
     """Downtime is what a client saw: from the last answer before it to the first after."""
-    seen = Seen("D1")
+    seen = ClientStats("D1")
     for instant in (1.0, 1.1):
-        seen.answer(instant)
+        seen.success(instant)
     seen.failure()
     seen.failure()
-    seen.answer(3.0)
-    seen.answer(9.0)
+    seen.success(3.0)
+    seen.success(9.0)
     assert [round(gap.seconds, 3) for gap in seen.gaps] == [1.9]
 
 
 def test_a_pause_is_no_downtime_and_does_not_shorten_one() -> None:
     """Who was served before a pause has missed nothing meanwhile; who was not still is not."""
-    served, gone = Seen("D1"), Seen("D2")
+    served, gone = ClientStats("D1"), ClientStats("D2")
     for seen in (served, gone):
-        seen.answer(1.0)
+        seen.success(1.0)
     gone.failure()
     for seen in (served, gone):
         seen.started(60.0)
         seen.failure()
-        seen.answer(61.0)
+        seen.success(61.0)
     assert [gap.seconds for gap in served.gaps] == [1.0]
     assert [gap.seconds for gap in gone.gaps] == [60.0]
 
 
 def test_outages_at_the_start_and_at_the_end_are_gaps() -> None:
     """A gap needs no answer before it or after it."""
-    seen = Seen("D1")
+    seen = ClientStats("D1")
     seen.started(1.0)
     seen.failure()
-    seen.answer(2.0)
+    seen.success(2.0)
     seen.failure()
     seen.stopped(5.0)
     assert (list(seen.gaps), seen.open_gap, seen.longest) == ([Gap(1.0, 2.0)], Gap(2.0, 5.0), Gap(2.0, 5.0))
@@ -102,10 +102,10 @@ def test_outages_at_the_start_and_at_the_end_are_gaps() -> None:
 
 def test_a_stalled_request_is_a_gap_although_it_does_not_fail() -> None:
     """A VM whose array is down, or whose host is frozen, holds requests; a short request in flight is no gap."""
-    seen = Seen("D1", stall_s=0.5)
+    seen = ClientStats("D1", stall_s=0.5)
     seen.started(1.0)
     seen.sent(1.0)
-    seen.answer(4.0)
+    seen.success(4.0)
     seen.sent(4.0)
     seen.stopped(4.1)
     assert (list(seen.gaps), seen.open_gap) == ([Gap(1.0, 4.0)], None)
@@ -160,15 +160,15 @@ async def test_probe_forgets_verified_writes_and_still_finds_a_rollback(
     monkeypatch.setattr(probe, "HISTORY", 200)
     monkeypatch.setattr(probe, "ASKED_S", 0.01)
     async with Probe({"D1": journal.address}, interval_s=0.001) as client:
-        seen = client.seen["D1"]
+        seen = client.stats["D1"]
         for _ in range(300):
             client.resume()
             await client.run(0.2)
-            if seen.answers - len(seen.acknowledged) >= 100:
+            if seen.successes - len(seen.acknowledged) >= 100:
                 break
         verdict = await client.verify("D1")
-        assert seen.answers - len(seen.acknowledged) >= 100
-        assert (verdict.problems, verdict.acknowledged) == ((), seen.answers)
+        assert seen.successes - len(seen.acknowledged) >= 100
+        assert (verdict.problems, verdict.acknowledged) == ((), seen.successes)
         assert journal.read < 10_000
         seen.acknowledged.clear()
         del journal.payloads[10:]

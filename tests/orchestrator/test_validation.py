@@ -17,7 +17,7 @@ from model.cluster.vocabulary import NodeId, PathName
 from model.storage.scsi import GOOD, PersistentReserveOut, ReservationType, ReserveOut
 from orchestrator.driver.driver import Address
 from orchestrator.driver.initiator import Session
-from orchestrator.driver.state import Life
+from orchestrator.driver.state import ProcessState
 from orchestrator.errors import Failure
 from orchestrator.lab import lab_file
 from orchestrator.lab.template import render
@@ -177,7 +177,7 @@ def test_evicted_node_is_not_tested() -> None:
     gone = replace(
         seen,
         replies={n: a for n, a in seen.replies.items() if n != 3},
-        members=tuple(replace(m, life=Life.DEAD) if m.node == 3 else m for m in seen.members),
+        members=tuple(replace(m, life=ProcessState.DEAD) if m.node == 3 else m for m in seen.members),
     )
     for test in (
         configuration.processes,

@@ -142,7 +142,7 @@ def cut_up(told: Sequence[NodeFact], probe: Probe, killed_us: int, victim: NodeI
     decided, reserved, online = (last(told, killed_us, kind) for kind in ("GROUP_ASSIGNED", "DISK_ONLINE", "VM_ONLINE"))
     gaps = [
         gap.end_s - killed_us / 1e6
-        for seen in probe.seen.values()
+        for seen in probe.stats.values()
         for gap in seen.gaps
         if gap.end_s > killed_us / 1e6 and gap.begin_s < online / 1e6
     ]

@@ -17,7 +17,7 @@ from model.storage import scsi
 from model.storage.journal import CHUNK_BLOCKS, JOURNAL_LBA
 from node.array.initiator import Initiator
 from node.core.fencing.reservation import READ_FULL_STATUS, READ_KEYS, READ_RESERVATION, REPORT_CAPABILITIES
-from orchestrator.launch.plan import KERNEL_SAVES
+from orchestrator.launch.plan import NO_FSYNC
 from tools.bench.san import BLOCKS, LUN, NAME, PATH, through_the_wire
 
 CALLS = 3
@@ -72,4 +72,4 @@ async def measure(vms: int) -> dict[str, float]:
     """The median for so many VMs, each on a LUN of its own."""
     luns = [LunId(LUN + at) for at in range(vms)]
     more = [word for lun in luns[1:] for word in ("--lun", f"{lun}:{BLOCKS}", "--unmask", f"{lun}:{NAME}")]
-    return await through_the_wire(partial(_takeovers, luns), [KERNEL_SAVES, *more])
+    return await through_the_wire(partial(_takeovers, luns), [NO_FSYNC, *more])

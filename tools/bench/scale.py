@@ -21,7 +21,7 @@ from model.cluster.definition import EXTENT_BLOCKS, Extent, make_volumes
 from model.cluster.properties import Timing, defaults, with_values
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, LunId, NodeId
 from orchestrator.driver.local import Local
-from orchestrator.driver.state import LabDir, Life
+from orchestrator.driver.state import LabDir, ProcessState
 from orchestrator.lab.lab import Lab, LabLun, LabNode, LabVm
 from orchestrator.launch import launcher
 from orchestrator.launch.launcher import StartOptions
@@ -105,7 +105,7 @@ async def one_host_dies(driver: Local, observer: Observer) -> dict[str, float]:
 async def half_die(driver: Local, observer: Observer) -> dict[str, float]:
     """Start who is dead; then kill half of the hosts at once, the leader among them, and wait for every VM."""
     for member in await driver.members():
-        if member.life is Life.DEAD:
+        if member.state is ProcessState.DEAD:
             await driver.start(member.name)
     await observer.until_healthy(DEADLINE_S)
     await asyncio.sleep(SETTLE_S)  # until it votes again

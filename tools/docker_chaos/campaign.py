@@ -88,7 +88,7 @@ class Campaign:
             await observer.until_healthy(HEALTHY_S)
             await self._containers.learn()
             async with Probe((await self._driver.addresses()).vms, WRITES_EVERY_S) as probe:
-                for vm in probe.seen:
+                for vm in probe.stats:
                     await probe.until_acknowledged(vm, 0.0, HEALTHY_S)
                 began = self._history.began_s = time.monotonic()
                 await self._break(probe, began, seconds)
@@ -124,7 +124,7 @@ class Campaign:
             await asyncio.sleep(max(0.0, began + step.at_s - time.monotonic()))
             if not self._standing.allows(step.act, step.service, step.network):
                 continue  # the engine has refused an earlier step, on which this one depends
-            answered = ", ".join(f"{vm} {_waits(seen.last_s)}" for vm, seen in probe.seen.items())
+            answered = ", ".join(f"{vm} {_waits(seen.last_s)}" for vm, seen in probe.stats.items())
             self._tell(f"{time.monotonic() - began:7.1f} s  {step!s:<50} {answered}")
             await self._do(step.act, step.service, step.network)
         await asyncio.sleep(max(0.0, began + seconds - time.monotonic()))
@@ -157,9 +157,9 @@ class Campaign:
             await asyncio.sleep(LOOK_S)
             now = time.monotonic()
             self.report.longest_stall_s = max(self.report.longest_stall_s, now - due)
-            if any(now - (seen.last_s or 0.0) > BOUND_S for seen in probe.seen.values()):
+            if any(now - (seen.last_s or 0.0) > BOUND_S for seen in probe.stats.values()):
                 self._history.votes = votes_of(await self._facts(), self._services, self._offset_s)
-                for vm, seen in probe.seen.items():
+                for vm, seen in probe.stats.items():
                     missing = down(self._history, [Span(seen.last_s or 0.0, now)], now)
                     if missing is not None and missing.seconds > BOUND_S:
                         self._tell(f"{vm} is down for {missing.seconds:.1f} s although it should be up")
@@ -168,7 +168,7 @@ class Campaign:
     async def _returns(self, probe: Probe) -> None:
         """Watch whether a cluster that is down too long comes back by itself, and tell its last facts."""
         now = time.monotonic()
-        for vm, seen in probe.seen.items():
+        for vm, seen in probe.stats.items():
             back = await probe.until_acknowledged(vm, max(now, seen.last_s or 0.0), RETURNS_S)
             after = time.monotonic() - now
             self._tell(f"{vm} {'came back by itself' if back else 'is still down'} {after:.1f} s later")
@@ -200,7 +200,7 @@ class Campaign:
         report.should_serve_s = sum(span.seconds for span in self._history.should_serve(end))
         late = [fact for fact in facts if fact.wall_us / 1e6 + self._offset_s > began]
         report.failovers = sum(fact.kind == FactKind.GROUP_ASSIGNED.name for fact in late)
-        for vm, seen in probe.seen.items():
+        for vm, seen in probe.stats.items():
             gaps = [Span(gap.begin_s, gap.end_s) for gap in seen.gaps]
             if seen.failed_since:
                 gaps.append(Span(seen.last_s or began, end))

@@ -23,7 +23,7 @@ from frontends.api.live.playback import LIVE_FACTS, FactLog, Playback
 from frontends.api.live.scene import Scene, from_status
 from model.cluster.vocabulary import NO_NODE, NodeId
 from orchestrator.driver.driver import Address, Driver
-from orchestrator.driver.state import Life
+from orchestrator.driver.state import ProcessState
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe import json_models, json_views, records
 from orchestrator.observe.observer import NodeFact, Observer
@@ -65,7 +65,7 @@ class LiveLab:
         self.snapshot: Snapshot | None = None
         self.status: json_models.Status | None = None
         self._live = Playback(self.definition)
-        self._process_states: dict[str, Life] = {}
+        self._process_states: dict[str, ProcessState] = {}
         self._waiting: list[RecordedFact] = []
         self._arrived = asyncio.Event()
         self._stale = asyncio.Event()
@@ -188,12 +188,12 @@ class LiveLab:
         members = await self.driver.members()
         for member in members:
             before = self._process_states.get(member.name)
-            self._process_states[member.name] = member.life
-            if before is not None and before is not member.life:
-                about = {"process": member.name, "state": member.life.value, "node": str(member.node or 0)}
-                text = f"{member.name} is {member.life.value}"
+            self._process_states[member.name] = member.state
+            if before is not None and before is not member.state:
+                about = {"process": member.name, "state": member.state.value, "node": str(member.node or 0)}
+                text = f"{member.name} is {member.state.value}"
                 self._enqueue(_observed(PROCESS, text, about, self._injecting_us or at_us))
-        return any(member.life is not Life.DEAD for member in members)
+        return any(member.state is not ProcessState.DEAD for member in members)
 
     async def _refresh(self) -> None:
         """Take a snapshot after new facts, and at least every SNAPSHOT_INTERVAL_S."""

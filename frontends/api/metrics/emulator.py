@@ -9,7 +9,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 
 from model.cluster.definition import ClusterDefinition
 from model.history.facts import FactKind
-from orchestrator.driver.state import Life
+from orchestrator.driver.state import ProcessState
 from orchestrator.lab.lab import BUS_NAMES
 from orchestrator.observe.inventory import NETWORK_PREFIX
 from orchestrator.observe.json_views import members
@@ -42,7 +42,7 @@ def from_snapshot(snapshot: Snapshot) -> Iterator[Metric]:
     yield from _groups(snapshot)
     running = _gauge("process_running", "1 if the process is running, 0 if it is frozen or dead.", "role")
     for member in snapshot.members:
-        running.add_metric((member.name, member.role.name.lower()), int(member.life is Life.RUNNING))
+        running.add_metric((member.name, member.role.name.lower()), int(member.state is ProcessState.RUNNING))
     yield running
 
 

@@ -17,11 +17,11 @@ from orchestrator.errors import find
 from .vhd import FILE, show_percent
 
 if TYPE_CHECKING:
-    from orchestrator.disks.checkpoint import Absence
+    from orchestrator.disks.checkpoint import Downtime
     from orchestrator.driver.driver import Driver
 
 
-Done = tuple[int, "Absence"]
+Done = tuple[int, "Downtime"]
 
 
 @click.group()
@@ -179,7 +179,7 @@ async def _until_stopped(work: Coroutine[Any, Any, Done]) -> Done:
     return done
 
 
-def _downtime_json(absence: Absence) -> dict[str, object]:
+def _downtime_json(absence: Downtime) -> dict[str, object]:
     wait = None if absence.seconds is None else round(absence.seconds * 1000, 1)
     return {
         "online": absence.online,
@@ -189,7 +189,7 @@ def _downtime_json(absence: Absence) -> dict[str, object]:
     }
 
 
-def _describe_downtime(absence: Absence) -> str:
+def _describe_downtime(absence: Downtime) -> str:
     if not absence.online:
         return "it remains offline"
     if absence.seconds is None:

@@ -13,7 +13,7 @@ from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
     from orchestrator.clients.journal_check import Verdict
-    from orchestrator.clients.probe import Gap, Seen
+    from orchestrator.clients.probe import ClientStats, Gap
 
 
 @click.command()
@@ -57,7 +57,7 @@ def probe(
             await client.run(seconds)
             broken = False
             for name in names:
-                row = _probe_row(client.seen[name], None if read_only else await client.verify(name))
+                row = _probe_row(client.stats[name], None if read_only else await client.verify(name))
                 broken = broken or bool(row["problems"]) or not row["answers"]
                 click.echo(json.dumps(row) if as_json else _probe_line(row))
         return Exit.FAILED if broken else Exit.OK
@@ -65,14 +65,14 @@ def probe(
     return asyncio.run(work())
 
 
-def _probe_row(seen: Seen, verdict: Verdict | None) -> dict[str, Any]:
+def _probe_row(seen: ClientStats, verdict: Verdict | None) -> dict[str, Any]:
     def ms(gap: Gap | None) -> float | None:
         return None if gap is None else round(gap.seconds * 1000, 1)
 
     checked = verdict if verdict is not None and verdict.complete else None
     return {
         "vm": seen.vm,
-        "answers": seen.answers,
+        "answers": seen.successes,
         "failures": seen.failures,
         "acknowledged": 0 if verdict is None else verdict.acknowledged,
         "gaps_ms": [ms(gap) for gap in (*seen.gaps, seen.open_gap) if gap is not None],

@@ -8,8 +8,8 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import LabSelector, lab_options, operate, print_result
-from orchestrator.driver.driver import How, Way
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.driver import CutDirection, StartMode
+from orchestrator.driver.state import ProcessState, Role
 from orchestrator.errors import Exit, Failure
 from orchestrator.operate import faults
 
@@ -60,16 +60,16 @@ def start(
     hvc start HyperV-1 --force-quorum     after losing a majority of the votes
     """
     chosen = {
-        How.REJOIN_EMPTY: rejoin_empty,
-        How.FORCE_QUORUM: force_quorum,
-        How.PREVENT_QUORUM: prevent_quorum,
-        How.IGNORE_PERSISTENT_STATE: ignore_persistent_state,
+        StartMode.REJOIN_EMPTY: rejoin_empty,
+        StartMode.FORCE_QUORUM: force_quorum,
+        StartMode.PREVENT_QUORUM: prevent_quorum,
+        StartMode.IGNORE_PERSISTENT_STATE: ignore_persistent_state,
     }
     wanted = [how for how, given in chosen.items() if given]
     if len(wanted) > 1:
         flags = " and ".join(how.value[0] for how in wanted)
         raise Failure(Exit.USAGE, f"{flags} contradict each other", "use only one")
-    how = wanted[0] if wanted else How.NORMAL
+    how = wanted[0] if wanted else StartMode.NORMAL
     if clear_quarantine:
         operate(selector, lambda observer: faults.clear_quarantine(observer, name, how))
     else:
@@ -145,7 +145,7 @@ _LINKS = "LINK is bus, bus:A, peers, peers:NODE, array, array:PATH, network, net
 @click.argument("links", nargs=-1, required=True, metavar="LINK...")
 @click.option(
     "--way",
-    type=click.Choice([way.value for way in Way]),
+    type=click.Choice([way.value for way in CutDirection]),
     default="both",
     show_default=True,
     help="Direction to cut: out drops what the node sends, in drops what it receives.",
@@ -160,7 +160,7 @@ def cut(node: str, links: tuple[str, ...], way: str, selector: LabSelector) -> N
     hvc cut HyperV-1 array                VMs move, except those on a CSV
     hvc cut HyperV-1 network:Production   VMs on that network migrate away
     """
-    print_result(selector, asyncio.run(faults.cut(selector.driver(), node, links, Way(way))))
+    print_result(selector, asyncio.run(faults.cut(selector.driver(), node, links, CutDirection(way))))
 
 
 @click.command(epilog=_LINKS)
@@ -193,7 +193,7 @@ async def _heal_all(selector: LabSelector) -> None:
         try:
             print_result(selector, await faults.heal(driver, member.name))
         except Failure:
-            if member.life is Life.RUNNING:
+            if member.state is ProcessState.RUNNING:
                 raise
             click.echo(f"{member.name} skipped: it is {member.condition}")
 

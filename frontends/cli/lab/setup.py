@@ -102,7 +102,7 @@ async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, 
             if start.tied and error.status is Exit.REFUSED:  # the lab runs without a node
                 click.echo(f"hvc: {error.text}", err=True)
                 return True
-            if start.tied or not directory.runs:
+            if start.tied or not directory.is_started:
                 raise
             raise Failure(
                 error.status,
@@ -133,7 +133,7 @@ async def wait_until_healthy(driver: Driver, timeout_s: float) -> Snapshot:
     Raises Failure: TIMEOUT; NOT_FOUND if another command stops the lab; REFUSED if a process has failed, as soon as the
     other processes run all groups.
     """
-    from orchestrator.driver.state import Life
+    from orchestrator.driver.state import ProcessState
     from orchestrator.observe.observer import Observer
 
     summary = ""
@@ -145,7 +145,7 @@ async def wait_until_healthy(driver: Driver, timeout_s: float) -> Snapshot:
         if text and text != summary:
             print_progress(f"waiting: {text}")
         summary = text
-        if all(member.life is Life.DEAD for member in snapshot.members):
+        if all(member.state is ProcessState.DEAD for member in snapshot.members):
             raise Failure(Exit.NOT_FOUND, "the lab was stopped before it became healthy", "start it with `hvc up`")
         failed = [f"{member.name} is {member.condition}" for member in snapshot.members if member.reason]
         if failed and _all_groups_served(snapshot):
@@ -216,7 +216,7 @@ def down(purge: bool, keep_data: bool, selector: LabSelector) -> None:
         raise Failure(Exit.REFUSED, f"{directory.name} runs in VMs of lab {directory.hosts.name!r}", remedy)
     if purge and selector.lab is None:
         _require_intended(directory)
-    if not purge and not directory.runs and not marked(directory.path):
+    if not purge and not directory.is_started and not marked(directory.path):
         remedy = "remove its data with `hvc down --purge`, or start it with `hvc up`"
         raise Failure(Exit.NOT_FOUND, f"lab {directory.name!r} is not running", remedy)
     stopped = asyncio.run(launcher.down(directory, purge, print_progress))
@@ -240,7 +240,7 @@ def _require_intended(directory: LabDir) -> None:
     if local_name is not None and LabDir(directory.path.with_name(local_name)).has_data:
         text = f"{DEFAULT_LAB} describes lab {local_name!r}, but the running lab is {directory.name!r}"
         raise Failure(Exit.USAGE, text, "name the lab to remove with --lab NAME")
-    if not directory.runs:
+    if not directory.is_started:
         raise Failure(
             Exit.USAGE,
             "no lab is running",
@@ -265,7 +265,7 @@ def labs(state: Path | None) -> None:
 
 
 def _lab_line(directory: LabDir) -> str:
-    from orchestrator.driver.state import Life, Unreadable, life
+    from orchestrator.driver.state import ProcessState, Unreadable, process_state
 
     try:
         runtime = directory.load()
@@ -273,7 +273,7 @@ def _lab_line(directory: LabDir) -> str:
         return f"unknown  its record is damaged or from another version; data in {directory.path}"
     if runtime is None:
         return f"stopped  data in {directory.path}"
-    alive = sum(life(p, runtime.boot) is not Life.DEAD for p in runtime.processes)
+    alive = sum(process_state(p, runtime.boot) is not ProcessState.DEAD for p in runtime.processes)
     tied = f"  tied to pid {runtime.tied_to}" if runtime.tied_to else ""
     state = "running" if alive else "stopped"
     return f"{state}  {alive} of {len(runtime.processes)} processes  {runtime.lab_file}{tied}"

@@ -78,7 +78,7 @@ class LabSelector:
         from orchestrator.driver.state import labs
 
         known = labs(self.home())
-        running = [directory for directory in known if directory.runs]
+        running = [directory for directory in known if directory.is_started]
         if self.lab is not None:
             return _named(self.lab, [*known, *(guest for hosts in known for guest in hosts.guests())], stopped)
         candidates = [directory for directory in running if _alive(directory)] or running or (known if stopped else [])
@@ -152,7 +152,7 @@ def _named(name: str, known: list[LabDir], stopped: bool) -> LabDir:
             raise Failure(Exit.USAGE, f"several labs match {name!r}", f"write the exact name: {names}")
     elif hosts and stopped:
         return hosts[0]
-    running = [] if stopped else [each for each in found if each.runs]
+    running = [] if stopped else [each for each in found if each.is_started]
     candidates = [each for each in running if _alive(each.hosts or each)] or running or found
     if len(candidates) > 1 and candidates[0].hosts is not None:
         titles = ", ".join(each.title for each in candidates)
@@ -161,13 +161,15 @@ def _named(name: str, known: list[LabDir], stopped: bool) -> LabDir:
 
 
 def _alive(directory: LabDir) -> bool:
-    from orchestrator.driver.state import Life, Unreadable, life
+    from orchestrator.driver.state import ProcessState, Unreadable, process_state
 
     try:
         runtime = directory.load()
     except Unreadable:
         return True
-    return runtime is not None and any(life(p, runtime.boot) is not Life.DEAD for p in runtime.processes)
+    return runtime is not None and any(
+        process_state(p, runtime.boot) is not ProcessState.DEAD for p in runtime.processes
+    )
 
 
 def lab_options(command: F) -> F:

@@ -15,7 +15,7 @@ from rich.text import Text
 from model.cluster import health
 from model.cluster.force_epochs import format_term
 from orchestrator.driver.driver import Addresses
-from orchestrator.driver.state import Life
+from orchestrator.driver.state import ProcessState
 from orchestrator.lab.lab import format_size
 from orchestrator.observe.json_views import (
     group_state,
@@ -153,8 +153,8 @@ def _nodes(snapshot: Snapshot) -> Table:
     for node in snapshot.definition.nodes:
         row = rows.get(node.id)
         reply = snapshot.replies.get(node.id)
-        life = next((m.life for m in snapshot.members if m.node == node.id), Life.DEAD)
-        service = reply.service if reply is not None else ("no reply" if life is Life.RUNNING else life.value)
+        life = next((m.state for m in snapshot.members if m.node == node.id), ProcessState.DEAD)
+        service = reply.service if reply is not None else ("no reply" if life is ProcessState.RUNNING else life.value)
         table.add_row(
             node.name,
             _node_state(snapshot, row),

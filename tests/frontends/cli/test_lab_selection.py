@@ -16,7 +16,7 @@ from model.formats import canonical_json
 from orchestrator.demos import lab_files
 from orchestrator.driver import stored
 from orchestrator.driver.driver import Member
-from orchestrator.driver.state import RECORD, LabDir, Life, Role, labs
+from orchestrator.driver.state import RECORD, LabDir, ProcessState, Role, labs
 from orchestrator.errors import Exit, Failure
 from orchestrator.lab import lab_file
 from orchestrator.lab.lab import count, votes_at_start
@@ -190,7 +190,7 @@ class Fake:
     """A fake driver with one node, on which every operation succeeds."""
 
     async def members(self) -> tuple[Member, ...]:
-        return (Member("HyperV-1", Role.NODE, Life.RUNNING, NodeId(1)),)
+        return (Member("HyperV-1", Role.NODE, ProcessState.RUNNING, NodeId(1)),)
 
     async def kill(self, name: str) -> None:
         return None

@@ -12,7 +12,7 @@ from hvcluster.v1 import node_pb2, san_pb2
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import Generation, NodeId, ReservationKey
 from orchestrator.driver.driver import Address, Addresses, Member
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.state import ProcessState, Role
 from orchestrator.lab import lab_file
 from orchestrator.lab.template import render
 from orchestrator.observe import array_status, json_views
@@ -45,7 +45,7 @@ def answer(node: int, routes: list[tuple[str, int, bool]], down: tuple[int, ...]
 def snapshot(*answers: node_pb2.StatusReply, name: str = "HyperV-1") -> Snapshot:
     """Return a snapshot of the template lab."""
     definition = lab_file.parse(render("HVCLUSTER", "x").replace("HyperV-1", name)).definition("c0ffee")
-    members = tuple(Member(node.name, Role.NODE, Life.RUNNING, node.id) for node in definition.nodes)
+    members = tuple(Member(node.name, Role.NODE, ProcessState.RUNNING, node.id) for node in definition.nodes)
     key = ReservationKey(Generation(2), NodeId(2)).encode()
     holder = san_pb2.ScsiRegistration(
         nexus=san_pb2.ScsiNexus(initiator=initiator_name("HyperV-2"), port="A"), key=key, holder=True

@@ -137,7 +137,7 @@ async def test_what_a_service_acknowledged_is_there_under_its_next_owner(owner: 
                 while (said := await in_thread(partial(injected, first))) == "":
                     pass
             assert said == "the disk has another owner: a write was refused"
-            promised = probe.seen.answers
+            promised = probe.stats.successes
             await in_thread(first.terminate)
 
             second = TYPES[kind]({"disk": successor.lend("Shop", NEW.generation, LUN), "port": port})

@@ -290,7 +290,7 @@ def test_down_during_up_stops_the_whole_lab(hvc: Hvc) -> None:
     directory = directory_of(hvc)
     with ThreadPoolExecutor() as pool:
         starting = pool.submit(hvc, "up")
-        while not directory.runs and not starting.done():
+        while not directory.is_started and not starting.done():
             time.sleep(0.01)
         assert asyncio.run(launcher.down(directory)) >= 7
         assert "Traceback" not in starting.result().stderr
@@ -365,7 +365,7 @@ def test_purge_without_a_name_removes_only_the_lab_of_this_directory(hvc: Hvc) -
     other.make()
     (other.path / RECORD).write_text("")
     assert hvc("down", "--purge").returncode == Exit.USAGE
-    assert other.runs
+    assert other.is_started
     other.forget()
     assert hvc("down", "--purge").returncode == Exit.OK
     assert not directory_of(hvc).path.exists()

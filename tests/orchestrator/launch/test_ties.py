@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from orchestrator.driver import processes
-from orchestrator.driver.state import LabDir, Life, ProcessRecord, ProcessSpec, Role, life, start_time
+from orchestrator.driver.state import LabDir, ProcessRecord, ProcessSpec, ProcessState, Role, process_state, start_time
 from runtime.process import ports
 from runtime.process.durable_files import boot_id
 
@@ -47,18 +47,18 @@ def test_a_reused_pid_is_never_signalled() -> None:
     """A process is the one of the record only if pid, start time and boot agree."""
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as other:
         real = ProcessRecord(SPEC, other.pid, start_time(other.pid))
-        assert life(real, boot_id()) is Life.RUNNING
+        assert process_state(real, boot_id()) is ProcessState.RUNNING
         reused = ProcessRecord(SPEC, other.pid, real.started - 1)
-        assert life(reused, boot_id()) is Life.DEAD
-        assert life(real, "another boot") is Life.DEAD
+        assert process_state(reused, boot_id()) is ProcessState.DEAD
+        assert process_state(real, "another boot") is ProcessState.DEAD
         assert not processes.send(reused, boot_id(), signal.SIGKILL)
         assert other.poll() is None
         assert processes.send(real, boot_id(), signal.SIGSTOP)
         end = time.monotonic() + 30
-        while life(real, boot_id()) is not Life.FROZEN:
+        while process_state(real, boot_id()) is not ProcessState.FROZEN:
             assert time.monotonic() < end
         assert processes.send(real, boot_id(), signal.SIGKILL)
-    assert life(real, boot_id()) is Life.DEAD
+    assert process_state(real, boot_id()) is ProcessState.DEAD
 
 
 THREADS_AND_A_PORT = """
@@ -80,6 +80,6 @@ def test_a_process_is_dead_only_when_its_port_is_free() -> None:
             record = ProcessRecord(SPEC, other.pid, start_time(other.pid))
             assert processes.send(record, boot_id(), signal.SIGKILL)
             end = time.monotonic() + 30
-            while life(record, boot_id()) is not Life.DEAD:
+            while process_state(record, boot_id()) is not ProcessState.DEAD:
                 assert time.monotonic() < end
             assert ports.is_free(port)

@@ -13,7 +13,7 @@ from model.cluster.policy import AffinityRule, GroupSet, RuleKind
 from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver.driver import Address, Addresses, Member
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe.inventory import NOUNS, Row, network_state, state_name
 from orchestrator.observe.snapshot import Snapshot
 from tests.frontends.cli.test_tables import answer, snapshot
@@ -135,7 +135,9 @@ def test_evicted_node_is_not_listed() -> None:
 
 
 def test_network_state_of_a_single_node_follows_the_broker() -> None:
-    alone = replace(snapshot(answer(2, [], down=(1, 3))), members=(Member("bus-A", Role.BUS, Life.DEAD, NodeId(0)),))
+    alone = replace(
+        snapshot(answer(2, [], down=(1, 3))), members=(Member("bus-A", Role.BUS, ProcessState.DEAD, NodeId(0)),)
+    )
     assert network_state(alone, "A") == "Down"
     assert network_state(alone, "B") == "Up"
 

@@ -11,7 +11,16 @@ import pytest
 
 from orchestrator.driver import processes
 from orchestrator.driver.driver import member
-from orchestrator.driver.state import MARK, LabDir, Life, ProcessRecord, ProcessSpec, Role, life, start_time
+from orchestrator.driver.state import (
+    MARK,
+    LabDir,
+    ProcessRecord,
+    ProcessSpec,
+    ProcessState,
+    Role,
+    process_state,
+    start_time,
+)
 from orchestrator.errors import Failure
 from orchestrator.lab import lab_file
 from orchestrator.launch import plan
@@ -57,22 +66,22 @@ def _record(pid: int) -> ProcessRecord:
 async def test_freeze_and_thaw_apply_to_every_process_in_the_vm(guests: GuestLab, machine: list[int]) -> None:
     records = [_record(pid) for pid in machine]
 
-    async def until(wanted: Life) -> None:
+    async def until(wanted: ProcessState) -> None:
         for record in records:
-            while life(record, boot_id()) is not wanted:
-                assert not await processes.gone(record, boot_id(), 0.01)
+            while process_state(record, boot_id()) is not wanted:
+                assert not await processes.wait_for_exit(record, boot_id(), 0.01)
 
     await guests.freeze("G1")
-    await until(Life.FROZEN)
-    assert (await member(guests, "G1")).life is Life.FROZEN
+    await until(ProcessState.FROZEN)
+    assert (await member(guests, "G1")).state is ProcessState.FROZEN
     await guests.thaw("G1")
-    await until(Life.RUNNING)
+    await until(ProcessState.RUNNING)
 
 
 async def test_ending_a_guest_node_does_not_take_its_vm_offline(guests: GuestLab, machine: list[int]) -> None:
     record = _record(machine[0])
     await guests.end("G1")
-    assert life(record, boot_id()) is Life.DEAD
+    assert process_state(record, boot_id()) is ProcessState.DEAD
 
 
 async def test_buses_array_and_switch_are_forwarded_to_the_host_lab(guests: GuestLab) -> None:

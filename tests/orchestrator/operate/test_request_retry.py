@@ -10,7 +10,7 @@ import grpc.aio
 from hvcluster.v1 import node_pb2, node_pb2_grpc
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver.driver import Address, Addresses, Driver, Member
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.state import ProcessState, Role
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.observer import LEADERLESS, RESTARTED, Observer
 from runtime.rpc import servers
@@ -52,7 +52,7 @@ class OneNodeDriver(SimpleNamespace):
     port: int
 
     async def members(self) -> tuple[Member, ...]:
-        return (Member("HyperV-1", Role.NODE, Life.RUNNING, ME),)
+        return (Member("HyperV-1", Role.NODE, ProcessState.RUNNING, ME),)
 
     async def addresses(self) -> Addresses:
         return Addresses({ME: Address("127.0.0.1", self.port)})

@@ -13,7 +13,7 @@ import pytest
 
 from model.scenario.read_file import parse
 from model.scenario.scenario import Scenario
-from orchestrator.driver.state import LabDir, Life, marked, start_time
+from orchestrator.driver.state import LabDir, ProcessState, marked, start_time
 from orchestrator.errors import Exit, Failure
 from orchestrator.scenario import detached
 from orchestrator.scenario.run import run
@@ -37,7 +37,7 @@ async def test_lab_survives_orchestrator_kill_and_is_removed_after_error(tmp_pat
             assert driver.runtime.tied_to == 0, "the lab is not tied to any process"
             await orchestrator.kill()
             assert not start_time(pid)
-            assert [member.life for member in await driver.members()] == [Life.RUNNING] * PROCESSES
+            assert [member.state for member in await driver.members()] == [ProcessState.RUNNING] * PROCESSES
             with pytest.raises(Failure) as raised:
                 await orchestrator.kill()
             assert raised.value.status is Exit.REFUSED
@@ -56,7 +56,7 @@ async def test_start_failure_keeps_its_status_and_leaves_existing_lab_running(tm
             async with detached.started(scenario(KILL).definition, directory):
                 pass
         assert raised.value.status is Exit.REFUSED
-        assert [member.life for member in await driver.members()] == [Life.RUNNING] * PROCESSES
+        assert [member.state for member in await driver.members()] == [ProcessState.RUNNING] * PROCESSES
 
 
 async def test_unmet_expectation_after_orchestrator_kill_removes_lab(tmp_path: Path) -> None:

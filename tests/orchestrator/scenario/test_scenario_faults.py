@@ -15,8 +15,8 @@ from model.scenario.injection import action_of
 from model.scenario.read_file import parse
 from model.storage.scsi import Transport
 from node.admin import request_of as decode_request
-from orchestrator.driver.driver import Cut, Driver, How, Member, Quality, Way, Wire
-from orchestrator.driver.state import Life, Role
+from orchestrator.driver.driver import Cut, CutDirection, Driver, LinkKind, LinkQuality, Member, StartMode
+from orchestrator.driver.state import ProcessState, Role
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -35,10 +35,10 @@ class FakeLab:
         self.definition: ClusterDefinition = lab_of(parse("x", LAB + "[[step]]\nwait_s = 1\n").definition).definition(
             "x"
         )
-        self.states = {node.name: Life.RUNNING for node in self.definition.nodes}
-        self.states |= {"san": Life.RUNNING, "bus-A": Life.RUNNING}
+        self.states = {node.name: ProcessState.RUNNING for node in self.definition.nodes}
+        self.states |= {"san": ProcessState.RUNNING, "bus-A": ProcessState.RUNNING}
         self.cuts: dict[str, set[Cut]] = {name: set() for name in self.states}
-        self.quality: dict[str, Quality] = {}
+        self.quality: dict[str, LinkQuality] = {}
         self.requests: list[tuple[node_pb2.OperatorRequest, NodeId | None]] = []
 
     async def members(self) -> tuple[Member, ...]:
@@ -49,31 +49,31 @@ class FakeLab:
         )
 
     async def kill(self, name: str) -> None:
-        assert self.states[name] is not Life.DEAD
-        self.states[name] = Life.DEAD
+        assert self.states[name] is not ProcessState.DEAD
+        self.states[name] = ProcessState.DEAD
 
-    async def start(self, name: str, how: How = How.NORMAL) -> None:
-        assert self.states[name] is Life.DEAD
-        self.states[name] = Life.RUNNING
+    async def start(self, name: str, how: StartMode = StartMode.NORMAL) -> None:
+        assert self.states[name] is ProcessState.DEAD
+        self.states[name] = ProcessState.RUNNING
         self.cuts[name].clear()
         self.quality.pop(name, None)
 
     async def freeze(self, name: str) -> None:
-        self.states[name] = Life.FROZEN
+        self.states[name] = ProcessState.FROZEN
 
     async def thaw(self, name: str) -> None:
-        self.states[name] = Life.RUNNING
+        self.states[name] = ProcessState.RUNNING
 
     async def cut(self, name: str, cut: Cut) -> None:
-        assert self.states[name] is Life.RUNNING, "only a running process can be reached"
+        assert self.states[name] is ProcessState.RUNNING, "only a running process can be reached"
         self.cuts[name].add(cut)
 
     async def heal(self, name: str, cut: Cut | None) -> None:
-        assert self.states[name] is Life.RUNNING, "only a running process can be reached"
+        assert self.states[name] is ProcessState.RUNNING, "only a running process can be reached"
         assert cut is None
         self.cuts[name].clear()
 
-    async def degrade(self, name: str, quality: Quality) -> None:
+    async def degrade(self, name: str, quality: LinkQuality) -> None:
         self.quality[name] = quality
 
     async def poll(self) -> Snapshot:
@@ -82,7 +82,7 @@ class FakeLab:
                 node=node.id, leader=1, quorum=True, quorum_row=node_pb2.QuorumRow(witness_held_here=node.id == 2)
             )
             for node in self.definition.nodes
-            if self.states[node.name] is Life.RUNNING
+            if self.states[node.name] is ProcessState.RUNNING
         }
         return Snapshot(self.definition, await self.members(), answers, None)
 
@@ -112,7 +112,7 @@ def injector(lab: FakeLab, output: list[str] | None = None) -> FaultInjector:
 )
 async def test_partition_side_has_one_distinct_node_per_target(lab: FakeLab, side: list[str], nodes: set[str]) -> None:
     await injector(lab).inject(Fault(FaultKind.PARTITION, side=tuple(side)))
-    assert {name for name, cuts in lab.cuts.items() if any(cut.wire is Wire.PEERS for cut in cuts)} == nodes
+    assert {name for name, cuts in lab.cuts.items() if any(cut.link is LinkKind.PEERS for cut in cuts)} == nodes
 
 
 async def test_unfilled_role_is_reported(lab: FakeLab) -> None:
@@ -125,7 +125,7 @@ async def test_crash_faults_kill_the_process_and_are_idempotent(lab: FakeLab, ki
     faults = injector(lab)
     for _ in range(2):
         await faults.inject(Fault(kind, ONE if kind is FaultKind.CRASH else "", amount=7))
-    assert lab.states[ONE if kind is FaultKind.CRASH else "san"] is Life.DEAD
+    assert lab.states[ONE if kind is FaultKind.CRASH else "san"] is ProcessState.DEAD
 
 
 async def test_cut_keeps_its_link_direction_and_side(lab: FakeLab) -> None:
@@ -134,9 +134,9 @@ async def test_cut_keeps_its_link_direction_and_side(lab: FakeLab) -> None:
     await faults.inject(Fault(FaultKind.CUT_ARRAY, ONE, Direction.IN, link="B"))
     await faults.inject(Fault(FaultKind.CUT_PEERS, ONE, side=(ONE, FOUR)))
     assert lab.cuts[ONE] == {
-        Cut(Wire.BUS, "A", Way.OUT),
-        Cut(Wire.ARRAY, "B", Way.IN),
-        Cut(Wire.PEERS, "4", Way.BOTH),
+        Cut(LinkKind.BUS, "A", CutDirection.OUT),
+        Cut(LinkKind.ARRAY, "B", CutDirection.IN),
+        Cut(LinkKind.PEERS, "4", CutDirection.BOTH),
     }
 
 
@@ -146,7 +146,11 @@ async def test_healing_a_node_removes_peer_cuts_at_both_ends(lab: FakeLab) -> No
     await faults.inject(Fault(FaultKind.CUT_BUSES, ONE))
     await faults.inject(Fault(FaultKind.CUT_PEERS, TWO, side=(THREE,)))
     await faults.inject(Fault(FaultKind.HEAL, THREE))
-    assert lab.cuts[ONE] == {Cut(Wire.PEERS, "2", Way.OUT), Cut(Wire.PEERS, "4", Way.OUT), Cut(Wire.BUS)}
+    assert lab.cuts[ONE] == {
+        Cut(LinkKind.PEERS, "2", CutDirection.OUT),
+        Cut(LinkKind.PEERS, "4", CutDirection.OUT),
+        Cut(LinkKind.BUS),
+    }
     assert lab.cuts[TWO] == set()
     await faults.inject(Fault(FaultKind.HEAL))
     assert not any(lab.cuts.values())
@@ -162,9 +166,9 @@ async def test_cuts_and_link_quality_are_reapplied_after_start_or_thaw(lab: Fake
     assert lab.cuts[TWO] == set()
     await faults.inject(Fault(FaultKind.START, ONE))
     await faults.inject(Fault(FaultKind.THAW, TWO))
-    assert lab.cuts[ONE] == {Cut(Wire.BUS)}
-    assert lab.quality[ONE] == Quality(loss=0.25)
-    assert lab.cuts[TWO] == {Cut(Wire.ARRAY)}
+    assert lab.cuts[ONE] == {Cut(LinkKind.BUS)}
+    assert lab.quality[ONE] == LinkQuality(loss=0.25)
+    assert lab.cuts[TWO] == {Cut(LinkKind.ARRAY)}
     await faults.inject(Fault(FaultKind.FREEZE, TWO))
     await faults.inject(Fault(FaultKind.HEAL))
     await faults.inject(Fault(FaultKind.THAW, TWO))
@@ -182,7 +186,7 @@ async def test_degradations_accumulate_and_follow_the_time_scale(lab: FakeLab) -
         await faults.inject(Fault(kind, amount=amount))
     scale = lab.definition.properties.time_scale
     assert set(lab.quality) == {ONE, TWO, THREE, FOUR}
-    assert lab.quality[FOUR] == Quality(0.3, 0.2, int(100 * MESSAGE_US * scale), int(500_000 * scale))
+    assert lab.quality[FOUR] == LinkQuality(0.3, 0.2, int(100 * MESSAGE_US * scale), int(500_000 * scale))
     await faults.inject(Fault(FaultKind.SLOWDOWN, amount=1.0))
     assert lab.quality[FOUR].message_delay_us == 0
 
@@ -199,9 +203,9 @@ async def test_repair_heals_links_and_restores_all_processes(lab: FakeLab) -> No
     ):
         await faults.inject(fault)
     await faults.inject(Fault(FaultKind.REPAIR))
-    assert set(lab.states.values()) == {Life.RUNNING}
+    assert set(lab.states.values()) == {ProcessState.RUNNING}
     assert not any(lab.cuts.values())
-    assert lab.quality[FOUR] == Quality()
+    assert lab.quality[FOUR] == LinkQuality()
     await faults.end()
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from model.scenario.read_file import parse
-from orchestrator.driver.driver import Cut, Wire
+from orchestrator.driver.driver import Cut, LinkKind
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.observe.observer import Observer
@@ -37,7 +37,7 @@ async def test_every_kind_of_expectation_fails_on_processes(tmp_path: Path, monk
 
         # The cluster still reports D2 as Online when its host has lost the clients' network.
         for node in driver.definition.nodes:
-            await driver.cut(node.name, Cut(Wire.NETWORK, "Production"))
+            await driver.cut(node.name, Cut(LinkKind.NETWORK, "Production"))
         addresses = (await driver.addresses()).vms
         assert (await observer.snapshot()).unhealthy() == [
             f"VM D1 does not serve clients: HTTP 500 from {addresses['D1']}",
