@@ -48,13 +48,13 @@ campaign: setup ## 20,000 seeds, another lab for each; goes on where it stopped
 	@$(BIN)/hvc sim explore --random-lab --minutes 3 --seeds 20000 --journal campaign.jsonl $(ARGS)
 
 .PHONY: study
-study: setup-dev ## Run the worked example of docs/studies.md again: its tables and its plot
-	@$(BIN)/hvc study run examples/studies/two-three-four.toml --plot docs/studies.svg --into docs/studies.md $(ARGS)
+study: setup-dev ## Run the worked example of docs/how-to/studies.md again: its tables and its plot
+	@$(BIN)/hvc study run examples/studies/two-three-four.toml --plot docs/how-to/studies.svg --into docs/how-to/studies.md $(ARGS)
 
 .PHONY: comparison
-comparison: setup-dev ## Play the comparison of docs/guest-clusters.md again: its tables and its picture
+comparison: setup-dev ## Play the comparison of docs/explanation/guest-clusters.md again: its tables and its picture
 	@$(BIN)/hvc study compare --expect examples/studies/compare.toml --rates examples/studies/faults.toml \
-		--plot docs/guest-clusters.svg --into docs/guest-clusters.md $(ARGS)
+		--plot docs/explanation/guest-clusters.svg --into docs/explanation/guest-clusters.md $(ARGS)
 
 .PHONY: test
 test: setup-dev ## Run every check and every test
@@ -117,11 +117,11 @@ client: setup-dev ## Write the calls and actions of clients/python/ again, from 
 	$(BIN)/python -m tools.client
 
 .PHONY: cmdlets
-cmdlets: setup-dev ## Write the table of docs/cmdlets.md again: what each cmdlet takes and returns
+cmdlets: setup-dev ## Write the table of docs/reference/cmdlets.md again: what each cmdlet takes and returns
 	$(BIN)/python tools/cmdlets.py
 
 .PHONY: conformance
-conformance: setup-dev ## Write docs/conformance.md again: which test shows what of the product
+conformance: setup-dev ## Write docs/reference/conformance.md again: which test shows what of the product
 	$(BIN)/python tools/conformance.py $(ARGS)
 
 .PHONY: lock

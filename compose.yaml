@@ -226,7 +226,7 @@ services:
       - ${DOCKER_SOCKET:-/var/run/docker.sock}:/var/run/docker.sock
 
   # The console's metrics over time, alerts and a dashboard: docker compose --profile watch up -d, then
-  # http://localhost:9090/alerts and http://localhost:3000 (docs/metrics.md).
+  # http://localhost:9090/alerts and http://localhost:3000 (docs/reference/metrics.md).
   prometheus:
     logging: *logging
     image: prom/prometheus:v3.5.0

@@ -1,4 +1,4 @@
-"""Regenerate the table in docs/cmdlets.md from `CMDLETS`. Run with `make cmdlets`; a test checks that it is current."""
+"""Regenerate the table in docs/reference/cmdlets.md from `CMDLETS`. Run with `make cmdlets`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 from frontends.cli.cmdlets.cmdlets import CMDLETS
 from frontends.cli.cmdlets.help import row
 
-DOCUMENT: Final = Path(__file__).resolve().parents[1] / "docs" / "cmdlets.md"
+DOCUMENT: Final = Path(__file__).resolve().parents[1] / "docs" / "reference" / "cmdlets.md"
 HEAD: Final = "| cmdlet |"
 
 

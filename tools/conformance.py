@@ -1,9 +1,9 @@
-"""`make conformance`: writes docs/conformance.md, which says what of the product is here and what shows it.
+"""`make conformance`: writes docs/reference/conformance.md, which says what of the product is here and what shows it.
 
 Reads and writes text, and runs no test. The rows are in tests/repo/conformance.toml. A test names the rows that it
 shows by the marker `conforms`, which is read from its source. A row is shown by something or says why it is not.
 
-    python tools/conformance.py            write docs/conformance.md again
+    python tools/conformance.py            write docs/reference/conformance.md again
     python tools/conformance.py --check    exit status 1, and what is wrong, when it is not current
 """
 
@@ -22,7 +22,7 @@ from model.cluster.properties import PROFILES
 
 ROOT: Final = Path(__file__).resolve().parents[1]
 ROWS: Final = Path("tests/repo/conformance.toml")
-DOCUMENT: Final = Path("docs/conformance.md")
+DOCUMENT: Final = Path("docs/reference/conformance.md")
 MARKER: Final = "conforms"
 
 #: What a row may say when nothing, or not all of it, is shown; and the word the document uses for it.
@@ -148,16 +148,17 @@ _HEAD: Final = """\
 # What of the product is here, and what shows it
 
 The measure is what public documentation says of Windows Server failover clusters. Each row names the first
-[profile](divergence.md#not-there-yet) that has the behaviour in the product, and what shows it here.
+[profile](../explanation/divergence.md#not-there-yet) that has the behaviour in the product, and what shows it here.
 
 - **shown**: a test or a scenario fails when the behaviour is gone.
 - **partly**: some of it is shown; the row says what is missing.
 - **not emulated yet**: nothing pretends to be it.
 - **not emulated**: what it needs is not part of an emulator of hosts, networks and one array.
 
-Profiles differ here only in the defaults that [divergence](divergence.md#not-there-yet) names, so most of what is
-shown is there in every profile. What of a cluster changes at run time is said in [divergence](divergence.md) for every
-row. How the behaviour differs in detail, and why, is in [divergence](divergence.md) too.
+Profiles differ here only in the defaults that [divergence](../explanation/divergence.md#not-there-yet) names, so most
+of what is shown is there in every profile. What of a cluster changes at run time is said in
+[divergence](../explanation/divergence.md) for every row. How the behaviour differs in detail, and why, is in
+[divergence](../explanation/divergence.md) too.
 
 A scenario is a file in `examples/scenarios/`, run in the simulator (`tests/scenarios/test_in_simulator.py`) and on real
 processes (`make stories`; `make test` tells some).
@@ -168,7 +169,7 @@ _FOOT: Final = """\
 
 
 def document(rows: list[Row]) -> str:
-    """The whole of docs/conformance.md."""
+    """The whole of docs/reference/conformance.md."""
     features, oracles = ([row for row in rows if row.kind == kind] for kind in _KEYS)
     count = [
         "| | " + " | ".join(WORDS) + " | all |",
@@ -224,7 +225,9 @@ def _here(row: Row) -> str:
 
 def main(arguments: list[str]) -> int:
     """Write the document, or say whether it is current."""
-    parser = argparse.ArgumentParser(description="docs/conformance.md from the rows and the markers of the tests")
+    parser = argparse.ArgumentParser(
+        description="docs/reference/conformance.md from the rows and the markers of the tests"
+    )
     parser.add_argument("--check", action="store_true", help="write nothing; exit status 1 when it is not current")
     check = parser.parse_args(arguments).check
     try:

@@ -146,7 +146,7 @@ def format_time(case: Case, event: Event) -> str:
     return f"{event.line.at:%Y-%m-%d %H:%M:%S} {case.log.clock}"
 
 
-# Win32 status codes that appear in cluster logs. Sources: docs/explain.md.
+# Win32 status codes that appear in cluster logs. Sources: docs/how-to/explain.md.
 
 STATUS_DESCRIPTIONS: Final = {
     "5": "access denied",

@@ -1,6 +1,6 @@
 """Rules for causes that remove a node from the cluster or keep it from joining.
 
-Each rule detects one cause and is independent of the others. Sources: docs/explain.md.
+Each rule detects one cause and is independent of the others. Sources: docs/how-to/explain.md.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Rules for causes in a resource, its host process (RHS), its disk or the storage.
 
 Each rule detects one cause and is independent of the others. A rule receives one burst of events, not the whole log.
-Sources: docs/explain.md.
+Sources: docs/how-to/explain.md.
 """
 
 from __future__ import annotations

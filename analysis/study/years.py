@@ -1,7 +1,7 @@
 """The host cluster model of `hvc study`: how failures of hosts, paths, the array and guests affect each VM.
 
 Quorum follows `quorum.Membership`, owners are chosen by the cluster's own placement rules, and recovery times are drawn
-from the samples taken by `measure`. docs/studies.md lists the approximations.
+from the samples taken by `measure`. docs/how-to/studies.md lists the approximations.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 #
 # Up is 0 for a node, online is 0 for a group, 2 for a resource, 3 for a network. On a real cluster every node reports
 # all of it, hence `max by (name)`; what only hvcluster_... tells is not known there, and groups that were taken offline as
-# planned are reported too. docs/metrics.md says what each rule is for; rules.test.yaml tests them.
+# planned are reported too. docs/reference/metrics.md says what each rule is for; rules.test.yaml tests them.
 groups:
   - name: cluster
     rules:

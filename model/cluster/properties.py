@@ -2,7 +2,7 @@
 
 Names are those of Windows in snake case, with a unit. Durations in `Properties` are those before `time_scale` is
 applied; `Timing` holds the scaled ones in microseconds. The figures are the product's documented defaults;
-docs/divergence.md names every value chosen otherwise.
+docs/explanation/divergence.md names every value chosen otherwise.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Writes a scenario as the text of a file, from which `read_file` reads the same scenario.
 
-The order of keys is that of docs/scenarios.md, and defaults are left out.
+The order of keys is that of docs/reference/scenarios.md, and defaults are left out.
 """
 
 from __future__ import annotations

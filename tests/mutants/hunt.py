@@ -70,7 +70,7 @@ BURST_EVERY: Final = 3
 """In every third round of the labs a seed has a burst as well."""
 AFTER_S: Final = 40
 
-DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "mutants.md"
+DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "explanation" / "mutants.md"
 
 ENDLESS_CPU_S: Final = 60.0
 """More than a hundred times what a seed takes: one that needs more counts as endless."""
@@ -116,7 +116,7 @@ def burst_of(seed: int) -> tuple[Plan, int, list[ScheduledFault]]:
 
 
 def known_seeds() -> dict[str, int]:
-    """The seed that found each mutant when docs/mutants.md was written; histories may have changed since."""
+    """Return the seed recorded for each mutant in its document; histories may have changed since."""
     rows = re.findall(r"^\| `(\w+)`.* \| (\d+) \| [\d.]+ \| ", DOCUMENT.read_text(encoding="utf-8"), re.MULTILINE)
     return {name: int(seeds) - 1 for name, seeds in rows}
 

@@ -1,4 +1,4 @@
-"""docs/conformance.md says of the product's features what the tests say, no more and no less."""
+"""docs/reference/conformance.md says of the product's features what the tests say, no more and no less."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_the_document_is_what_the_rows_and_the_tests_say() -> None:
 
 
 def test_all_published_scenarios_have_a_row() -> None:
-    """Twenty scenarios have a published outcome; docs/scenarios.md and docstrings speak of them by number."""
+    """Twenty scenarios have a published outcome; docs/reference/scenarios.md and docstrings speak of them by number."""
     oracles = [row.id for row in conformance.read() if row.kind == "oracle"]
     assert oracles == [f"oracle-{n}" for n in range(1, 21)]
 

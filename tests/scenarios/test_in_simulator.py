@@ -28,8 +28,8 @@ def played(path: Path) -> SimulationResult:
 
 
 def test_every_story_is_listed_and_says_why() -> None:
-    """docs/scenarios.md lists every file once; each has a `why` that a person learns from, not a label."""
-    document = (Path(__file__).parents[2] / "docs" / "scenarios.md").read_text(encoding="utf-8")
+    """docs/reference/scenarios.md lists every file once; each has a `why` that a person learns from, not a label."""
+    document = (Path(__file__).parents[2] / "docs" / "reference" / "scenarios.md").read_text(encoding="utf-8")
     listed = re.findall(r"^\| `([a-z-]+)` \|", document.partition("## The stories")[2], re.MULTILINE)
     assert sorted(listed) == sorted(path.stem for path in SCENARIOS)
     assert len(SCENARIOS) >= 25

@@ -1,8 +1,8 @@
 """Scenarios of Windows clusters whose outcome is published (oracles), where no file in `examples/scenarios/`
 describes them.
 
-A figure that the product publishes is written out here and not read from a property. docs/conformance.md says which
-scenario is which.
+Published figures are written out here, not read from a property. docs/reference/conformance.md says
+which scenario is which.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ examples:
   make mutants                                   all mutants, and the code as it is
   make mutants ARGS=--again                      each under the seed that found it last: a minute
   make mutants ARGS="--only half_is_a_quorum"    one of them (may be repeated)
-  make mutants ARGS="--markdown docs/mutants.md" write the table of the document anew
+  make mutants ARGS="--markdown docs/explanation/mutants.md" write the table of the document anew
 
 Exit status 0: every mutant was found and the unmutated code survived; 1: one survived or no longer fits the code, or
 the code as it is did not survive; 2: usage.

@@ -7,7 +7,7 @@
 
    Bounds: NODES (2 with the witness or 3 without, so three votes and a quorum of 2), TERMS (at most 4; only the first
    three append entries) and LOG (at most 4 entries). Crashes are unbounded.
-   Macros select the faulty variants. check.py lists them and docs/model.md has the results. */
+   Macros select the faulty variants. check.py lists them and docs/explanation/model.md has the results. */
 
 #ifndef NODES
 #define NODES 2

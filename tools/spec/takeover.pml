@@ -5,7 +5,7 @@
    and when it finds out, is nondeterministic.
 
    Bounds: NODES, PATHS from each node to the array (1 or 2) and GENERATIONS (at most 4). Crashes, moves and lost
-   responses are unbounded. Macros select the faulty variants. check.py lists them and docs/model.md has the results. */
+   responses are unbounded. Macros select the faulty variants. check.py lists them and docs/explanation/model.md has the results. */
 
 #ifndef NODES
 #define NODES 3

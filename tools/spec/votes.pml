@@ -6,7 +6,7 @@
    wins it takes over its log and stands with it, which is here the witness that stands.
 
    Bounds: VOTERS (4), TERMS (<= 3), LOG entries, the votes at the start (START, a bit for each voter).
-   The bad variants are macros; check.py says which, docs/model.md what came of them. */
+   The bad variants are macros; check.py says which, docs/explanation/model.md what came of them. */
 
 #ifndef VOTERS
 #define VOTERS 4

@@ -1,7 +1,7 @@
 """Reads events exported as CSV or XML by Event Viewer or `Get-WinEvent | Export-Csv`.
 
 Messages are localised, so events are recognised by id and their fields are taken from the quoted values. CSV times are
-in the exporting computer's local time and format, without an offset. Sources: docs/explain.md.
+in the exporting computer's local time and format, without an offset. Sources: docs/how-to/explain.md.
 """
 
 from __future__ import annotations

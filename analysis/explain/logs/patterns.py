@@ -1,7 +1,7 @@
 """Patterns that map Windows cluster log lines to events.
 
 Log levels are ignored, because the same message can be ERR in one version and WARN in the next. Sources:
-docs/explain.md.
+docs/how-to/explain.md.
 """
 
 from __future__ import annotations

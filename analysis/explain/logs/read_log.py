@@ -1,7 +1,7 @@
 """Splits the output of `Get-ClusterLog`, from any Windows version, into lines with time, component and text.
 
 Edited logs are accepted: ids removed, line numbers added by a viewer, or re-encoded as UTF-8. A log can have millions
-of lines, so it is scanned in blocks, and blocks without a known phrase are skipped. Sources: docs/explain.md.
+of lines, so it is scanned in blocks, and blocks without a known phrase are skipped. Sources: docs/how-to/explain.md.
 """
 
 from __future__ import annotations

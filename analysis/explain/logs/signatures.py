@@ -1,7 +1,7 @@
 """Log lines that identify a cause on their own, each with an explanation and advice.
 
 To support a new one, add a row here and a sample log to the tests. In the texts, braces refer to the pattern's groups,
-and {here} is the node that wrote the log. Sources: docs/explain.md.
+and {here} is the node that wrote the log. Sources: docs/how-to/explain.md.
 """
 
 from __future__ import annotations

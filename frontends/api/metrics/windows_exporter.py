@@ -1,6 +1,6 @@
 """The `windows_mscluster_*` series, with the names, labels and values of windows_exporter.
 
-Follows the `mscluster` collector of version 0.31.8. docs/metrics.md lists the omitted series.
+Follows the `mscluster` collector of version 0.31.8. docs/reference/metrics.md lists the omitted series.
 """
 
 from __future__ import annotations

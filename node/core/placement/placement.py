@@ -2,7 +2,7 @@
 
 `obstacle` decides whether a node can take a group, for all callers: moves, drains, failback, balancing and failover.
 Each choice lists its candidates and describes the rule that selected the owner. Anti-affinity narrows the candidates;
-then preferred owners, fewest groups or next id decides. See docs/divergence.md for the sources of these rules.
+then preferred owners, fewest groups or next id decides. See docs/explanation/divergence.md for the sources.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Ownership is a persistent reservation, with PREEMPT as the compare-and-swap. A challenger registers and waits
 2 x DiskArbInterval + 1 s. A live owner defends by removing the challenger's key, and the challenger fails with status
 170 (ERROR_BUSY). The owner's lease depends on that wait, so a node also waits if it finds that the array has lost the
-reservation. Source: the arbitration model in docs/divergence.md.
+reservation. Source: the arbitration model in docs/explanation/divergence.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Checks the comparison table in docs/guest-clusters.md against the real cores."""
+"""Checks the comparison table in docs/explanation/guest-clusters.md against the real cores."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.conftest import sample
 from tests.repo import tree
 
 EXPECTED = expectations(tree.ROOT / "examples" / "studies" / "compare.toml")
-DOCUMENT = (tree.ROOT / "docs" / "guest-clusters.md").read_text(encoding="utf-8")
+DOCUMENT = (tree.ROOT / "docs" / "explanation" / "guest-clusters.md").read_text(encoding="utf-8")
 CELLS = [(trouble, topology) for trouble in FaultCase for topology in sample(list(ServiceTopology), 2)]
 """Every fault, on a sample of two topologies per run."""
 

@@ -150,7 +150,7 @@ def test_model_downtime_matches_a_replay_in_the_simulator(hosts: int, witness: b
     """Several hours of frequent failures cause about the same downtime in the model and in the full protocol.
 
     With dynamic quorum, the seeds are ones for which both runs give the last vote to the same host. Otherwise single
-    runs are not comparable; docs/studies.md gives totals over many runs.
+    runs are not comparable; docs/how-to/studies.md gives totals over many runs.
     """
     cluster = topology(hosts, witness, dynamic, vms=hosts)
     samples: Samples = {s: measure(cluster, s, 1) + measure(cluster, s, 2) for s in incidents(cluster)}

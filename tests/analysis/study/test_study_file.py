@@ -113,5 +113,5 @@ def test_worked_example_is_valid_and_documented() -> None:
     topologies = read(str(file), file.read_bytes()).topologies
     shapes = {(topology.hosts, topology.witness) for topology in topologies}
     assert {(hosts, witness) for hosts in (2, 3, 4) for witness in (False, True)} <= shapes
-    document = (ROOT / "docs" / "studies.md").read_text(encoding="utf-8")
+    document = (ROOT / "docs" / "how-to" / "studies.md").read_text(encoding="utf-8")
     assert all(f"\n| {topology.name} | " in document for topology in topologies), "make study"

@@ -19,7 +19,7 @@ from frontends.cli.cmdlets.unsupported import NOT_EMULATED
 from orchestrator.errors import Exit, Failure
 from tests.frontends.cli.windows_cmdlets import WINDOWS_CMDLETS
 
-DOCUMENT = Path(__file__).parents[3] / "docs" / "cmdlets.md"
+DOCUMENT = Path(__file__).parents[3] / "docs" / "reference" / "cmdlets.md"
 
 
 def _marked(parameter: Parameter, positional: Sequence[str]) -> str:

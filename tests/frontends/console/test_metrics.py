@@ -224,6 +224,6 @@ def test_missed_heartbeats_count_for_silent_routes_only() -> None:
 
 def test_documented_series_match_the_exported_ones(console: Console) -> None:
     exported = {name for name, _ in scrape(console.address) if name.startswith("hvcluster_")}
-    rows = (Path(__file__).parents[3] / "docs" / "metrics.md").read_text().splitlines()
+    rows = (Path(__file__).parents[3] / "docs" / "reference" / "metrics.md").read_text().splitlines()
     named = {name for row in rows if row.startswith("| `hvcluster_") for name in re.findall(r"`(hvcluster_\w+)`", row)}
     assert {re.sub(r"_(bucket|sum|count)$", "", name) for name in exported} == named

@@ -1,4 +1,4 @@
-"""The Promela models pass, their faulty variants fail, and docs/model.md shows the current results."""
+"""The Promela models pass, their faulty variants fail, and docs/explanation/model.md shows the current results."""
 
 from __future__ import annotations
 
@@ -39,12 +39,12 @@ def _fingerprint() -> str:
 
 @needs_spin
 def test_protocol_passes_and_each_faulty_variant_fails() -> None:
-    """spin gives the expected results and the state counts in docs/model.md.
+    """spin gives the expected results and the state counts in docs/explanation/model.md.
 
     If the models have changed since that page was written, every search runs. Otherwise one faulty variant per
     invariant confirms that spin still detects it.
     """
-    text = (ROOT / "docs" / "model.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs" / "explanation" / "model.md").read_text(encoding="utf-8")
     known = f"`{_fingerprint()}`" in text
     listed = [line.split() for line in _run("--list").stdout.splitlines()]
     names = [name for name, _, expected, *_ in listed if not (known and expected == "holds")]
@@ -61,8 +61,8 @@ def test_protocol_passes_and_each_faulty_variant_fails() -> None:
     rows = {cells[1].strip(" `"): cells for line in text.splitlines() if len(cells := line.split("|")) > 4}
     documented = {name: cells[2].strip().replace(",", "") for name, cells in rows.items()}
     stale = [run["name"] for run in runs if documented.get(run["name"]) != str(run["states"])]
-    assert not stale, f"docs/model.md has outdated state counts for: {stale}"
-    assert known, f"all searches passed; record the new fingerprint in docs/model.md: `{_fingerprint()}`"
+    assert not stale, f"docs/explanation/model.md has outdated state counts for: {stale}"
+    assert known, f"all searches passed; record the new fingerprint in docs/explanation/model.md: `{_fingerprint()}`"
 
 
 def test_missing_tools_are_reported_with_a_remedy(tmp_path: Path) -> None:
