@@ -360,7 +360,7 @@ class Planner:
         return configuration.is_quorum(lambda voter: voter in answered, witness=self._witness_is_usable(now))
 
     def _is_ready(self, now: Instant, voter: Voter) -> bool:
-        """Return True if a voter has caught up and was heard just now. A vote for a dead node could cost quorum."""
+        """Return True if a voter has caught up and was seen recently. A vote for a dead node could cost quorum."""
         if voter.node == self._me:
             return True
         peer = self._beats.peers.get(voter.node)

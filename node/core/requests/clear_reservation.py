@@ -85,7 +85,7 @@ def clear(
     `idle` returns True if no group on this node is using or acquiring the disk. Until then the node does not register
     again, because that would let a fenced VM write before it is powered off.
 
-    `shared` is True for a Cluster Shared Volume, where this node's key stays whoever holds the reservation. On other
+    `shared` is True for a Cluster Shared Volume, where this node's key stays no matter who the holder is. On other
     disks only the holder's key is safe to use: any other may be withdrawn by the procedure that registered it, which
     would release a reservation that the key had acquired.
     """

@@ -38,7 +38,7 @@ from tests.san.core.array_driver import LUN, Bench, nexus
 ENOUGH = 40  # more commands than the procedure ever sends
 
 
-def life(bench: Bench, node: int, generation: int, *paths: str) -> ProcedureRun[DiskOutcome]:
+def start_online(bench: Bench, node: int, generation: int, *paths: str) -> ProcedureRun[DiskOutcome]:
     """Start the procedure for a node and fencing token."""
 
     def outcome() -> Steps[DiskOutcome]:
@@ -50,7 +50,7 @@ def life(bench: Bench, node: int, generation: int, *paths: str) -> ProcedureRun[
 
 def online(bench: Bench, node: int, generation: int, *paths: str) -> None:
     """Bring the LUN online on a node."""
-    assert life(bench, node, generation, *paths).run() is DiskOutcome.ONLINE
+    assert start_online(bench, node, generation, *paths).run() is DiskOutcome.ONLINE
 
 
 def test_free_lun_is_reserved_with_the_node_as_only_registrant() -> None:
@@ -102,7 +102,7 @@ def test_preempt_names_the_holders_key() -> None:
     """This makes PREEMPT a compare-and-swap."""
     bench = Bench()
     online(bench, 1, 1)
-    newer = life(bench, 2, 2)
+    newer = start_online(bench, 2, 2)
     assert newer.run() is DiskOutcome.ONLINE
     preempted = [c for c in newer.commands if isinstance(c, PersistentReserveOut) and c.action is ReserveOut.PREEMPT]
     assert [(c.key, c.service_key) for c in preempted] == [(key(2, 2).encode(), key(1, 1).encode())]
@@ -112,7 +112,7 @@ def test_preempt_names_the_holders_key() -> None:
 def test_superseded_node_unregisters(newer: tuple[int, int]) -> None:
     bench = Bench()
     online(bench, newer[1], newer[0])
-    assert life(bench, 1, 1).run() is DiskOutcome.SUPERSEDED
+    assert start_online(bench, 1, 1).run() is DiskOutcome.SUPERSEDED
     assert registrations(bench) == {(initiator(newer[1]), "A", key(*newer).encode())}
     assert not may_write(bench, 1)
     assert may_write(bench, newer[1])
@@ -122,14 +122,14 @@ def test_foreign_key_is_not_preempted() -> None:
     bench = Bench()
     bench.register(nexus("b"), 0xABCD)
     bench.out(nexus("b"), ReserveOut.RESERVE, 0xABCD)
-    assert life(bench, 1, 9).run() is DiskOutcome.FOREIGN
+    assert start_online(bench, 1, 9).run() is DiskOutcome.FOREIGN
     assert registrations(bench) == {("b", "A", 0xABCD)}
     assert holder(bench) == {0xABCD}
 
 
 def test_unresponsive_array_gives_no_path() -> None:
     bench = Bench()
-    dead = life(bench, 1, 1, "A", "B")
+    dead = start_online(bench, 1, 1, "A", "B")
     dead.wire = lambda _: Delivery.LOST
     assert dead.run() is DiskOutcome.NO_PATH
     assert registrations(bench) == set()
@@ -150,7 +150,7 @@ def test_lost_reply_at_any_step_never_gives_false_ownership(before: str, fate: D
         bench = Bench()
         if before != "free":
             online(bench, 1, 1, *(("A", "B") if before == "held on two paths" else ("A",)))
-        taker = life(bench, 2, 2)
+        taker = start_online(bench, 2, 2)
         taker.wire = once(lost, fate, width)
         outcome = taker.run()
         if outcome is DiskOutcome.ONLINE:
@@ -162,14 +162,14 @@ def test_lost_reply_at_any_step_never_gives_false_ownership(before: str, fate: D
             assert lost <= 1 or width > 1, f"the procedure gave up after command {lost} was lost once"
         if taker.batches <= lost:
             return
-    pytest.fail("the procedure asks more questions than this test looks at")
+    pytest.fail("the procedure sends more commands than this test covers")
 
 
 @pytest.mark.parametrize("steps", range(1, 4))
 def test_concurrent_registration_is_detected_before_the_vm_starts(steps: int) -> None:
     bench = Bench()
     online(bench, 1, 1)
-    taker = life(bench, 2, 2)
+    taker = start_online(bench, 2, 2)
     status_read = False
     for _ in range(steps):
         taker.step()
@@ -183,7 +183,7 @@ def test_next_owner_gets_the_lun_after_a_crash_at_any_step() -> None:
     for crash in range(ENOUGH):
         bench = Bench()
         online(bench, 1, 1)
-        crashed = life(bench, 2, 2)
+        crashed = start_online(bench, 2, 2)
         steps = 0
         while steps < crash and crashed.step():
             steps += 1
@@ -193,14 +193,14 @@ def test_next_owner_gets_the_lun_after_a_crash_at_any_step() -> None:
         assert not may_write(bench, 2)
         if crashed.ended:
             return
-    pytest.fail("the procedure has more steps than this test looks at")
+    pytest.fail("the procedure has more steps than this test covers")
 
 
 def test_restarted_node_gets_the_lun_after_a_crash_at_any_step() -> None:
     """The key of its previous incarnation is treated like any other stale key."""
     for crash in range(ENOUGH):
         bench = Bench()
-        crashed = life(bench, 1, 1)
+        crashed = start_online(bench, 1, 1)
         steps = 0
         while steps < crash and crashed.step():
             steps += 1
@@ -208,7 +208,7 @@ def test_restarted_node_gets_the_lun_after_a_crash_at_any_step() -> None:
         assert registrations(bench) == {("a", "A", key(2, 1).encode())}
         if crashed.ended:
             return
-    pytest.fail("the procedure has more steps than this test looks at")
+    pytest.fail("the procedure has more steps than this test covers")
 
 
 @settings(max_examples=150, deadline=None)
@@ -223,26 +223,26 @@ def test_older_rival_cannot_write_once_a_newer_one_is_online(
     """The single-writer invariant holds when several nodes run the procedure concurrently."""
     bench = Bench()
     fate = Delivery.RESPONSE_LOST if executed else Delivery.LOST
-    lives = [life(bench, n + 1, n + 1) for n in range(3)]
+    runs = [start_online(bench, n + 1, n + 1) for n in range(3)]
 
     def rotten(n: int, at: int) -> Delivery:
         return fate if (n, at) in lost else Delivery.WORKS
 
-    for n, one in enumerate(lives):
+    for n, one in enumerate(runs):
         one.wire = partial(rotten, n)
     newest = 0
     for turn in [*order, *[n for _ in range(300) for n in range(3)]]:
-        one = lives[turn]
+        one = runs[turn]
         if one.ended or one.step():
             continue
         if one.result is DiskOutcome.ONLINE:
             newest = max(newest, turn + 1)  # an older owner's ONLINE result may arrive late
         # Only a node that came online has a VM that could write. Others may be registered briefly.
-        owners = [n + 1 for n, other in enumerate(lives) if other.result is DiskOutcome.ONLINE]
+        owners = [n + 1 for n, other in enumerate(runs) if other.result is DiskOutcome.ONLINE]
         older = [node for node in owners if node < newest]
         assert not any(may_write(bench, node) for node in older), "an older owner can still write"
-    assert all(one.ended for one in lives)
-    assert lives[2].result in (DiskOutcome.ONLINE, DiskOutcome.NO_PATH)
+    assert all(one.ended for one in runs)
+    assert runs[2].result in (DiskOutcome.ONLINE, DiskOutcome.NO_PATH)
 
 
 def test_recovered_path_is_used_only_while_we_hold_the_disk() -> None:

@@ -73,11 +73,11 @@ def start(bench: Bench, node: int, generation: int, says: Database, *paths: str)
     claim = claim_for("D1", Generation(generation), NodeId(node))
     wanted = ExtentRequest("D1", key(generation, node), LUN, EXTENT, claim)
 
-    def judge(one: int) -> KeyKind:
+    def classify(one: int) -> KeyKind:
         return classify_key(says, NodeId(node), one)
 
     def outcome() -> Steps[DiskOutcome]:
-        return (yield from bring_extent_online(outbox(node), wanted, initiator(node), lambda: at, judge))[0]
+        return (yield from bring_extent_online(outbox(node), wanted, initiator(node), lambda: at, classify))[0]
 
     return ProcedureRun(bench, node, outcome())
 

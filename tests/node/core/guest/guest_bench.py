@@ -126,9 +126,9 @@ class Bench:
 
     def reply(self, result: Result | None = None) -> SubmitScsi:
         """Complete the oldest outstanding command, with `result` or by executing it."""
-        asked = self.open.pop(0)
-        self.feed(ScsiCompleted(asked.token, result or self.lun.execute(asked.command)))
-        return asked
+        submit = self.open.pop(0)
+        self.feed(ScsiCompleted(submit.token, result or self.lun.execute(submit.command)))
+        return submit
 
     def next_timer(self) -> str | None:
         """Fire the next timer and return its name, or None if no timer is set."""

@@ -49,7 +49,7 @@ def test_disk_damage_survives_failover(damage: Damage) -> None:
 def test_vm_with_damaged_system_crashes_and_cannot_boot() -> None:
     """Each later start reports the cause and the remedy."""
     bench = Bench().power_on()
-    bench.answer = lambda asked: None
+    bench.answer = lambda submit: None
     bench.append("in flight", "waits")
     bench.feed(Break(Damage.SYSTEM))
     bench.reply()
@@ -63,7 +63,7 @@ def test_vm_with_damaged_system_crashes_and_cannot_boot() -> None:
 
 def test_fenced_vm_cannot_damage_its_disk() -> None:
     bench = Bench().power_on()
-    bench.answer = lambda asked: Result(Status.RESERVATION_CONFLICT)
+    bench.answer = lambda submit: Result(Status.RESERVATION_CONFLICT)
     bench.feed(Break(Damage.VIRUS))
     assert bench.stopped is not None
     assert (bench.stopped.cause, harmed(bench), kinds(bench.lun)) == ("fenced", [], [RecordKind.BOOT])
@@ -161,7 +161,7 @@ def test_interrupted_first_boot_of_a_restored_disk_is_repeated() -> None:
     old.next_timer()
     old.lun.data[-BLOCK_BYTES:] = mark_restored(bytes(old.lun.data[-BLOCK_BYTES:]))
     first = Bench(lun=old.lun, generation=2, node=2)
-    first.answer = lambda asked: None
+    first.answer = lambda submit: None
     first.power_on()
     while kinds(old.lun)[-1] is not RecordKind.RESTORED:
         first.reply() if first.open else first.next_timer()

@@ -92,7 +92,7 @@ def test_guest_thaws_after_all_commands_complete_and_can_freeze_again() -> None:
 
 @pytest.mark.parametrize(("event", "cause"), [(ShutDown("moved"), "shutdown"), (PowerOff("moved"), "terminated")])
 def test_a_frozen_guest_can_be_turned_off(event: ShutDown | PowerOff, cause: str) -> None:
-    """Its waiting clients are told that their records may or may not be on the disk."""
+    """Its waiting clients learn that their records may or may not be on the disk."""
     bench = until_frozen()
     bench.feed(event)
     assert bench.stopped is not None

@@ -157,9 +157,9 @@ def test_queued_appends_are_batched_in_order() -> None:
     sizes = []
     while bench.open:
         assert len(bench.open) == 1
-        asked = bench.reply()
-        assert isinstance(asked.command, Write)
-        sizes.append(len(asked.command.data) // BLOCK_BYTES)
+        submit = bench.reply()
+        assert isinstance(submit.command, Write)
+        sizes.append(len(submit.command.data) // BLOCK_BYTES)
     assert sizes == [1, MAX_GROUP, 9]
     assert [bench.acknowledged[n + 1] for n in range(MAX_GROUP + 10)] == list(range(2, MAX_GROUP + 12))
     payloads = [record.payload.decode() for record in bench.lun.journal().records[1:]]
@@ -274,7 +274,7 @@ def test_unresponsive_disk_stops_the_vm_at_the_disk_timeout(failure: Result) -> 
 
 def test_write_succeeds_if_the_array_returns_in_time() -> None:
     bench = Bench().power_on()
-    bench.answer = lambda asked: UNKNOWN if bench.now < 30_000_000 else bench.lun.execute(asked.command)
+    bench.answer = lambda submit: UNKNOWN if bench.now < 30_000_000 else bench.lun.execute(submit.command)
     bench.append("a")
     while not bench.acknowledged:
         assert bench.next_timer() is not None
@@ -384,13 +384,13 @@ def run_until_crash(lun: Lun, generation: int, crash_at: int, kept: int | None) 
     """Run ten appends in bursts, and crash at command `crash_at` after writing `kept` of its blocks."""
     steps = 0
 
-    def answer(asked: SubmitScsi) -> Result | None:
+    def answer(submit: SubmitScsi) -> Result | None:
         nonlocal steps
         steps += 1
         if steps - 1 < crash_at:
             return None
-        if steps - 1 == crash_at and isinstance(asked.command, Write):
-            lun.execute(asked.command, kept)
+        if steps - 1 == crash_at and isinstance(submit.command, Write):
+            lun.execute(submit.command, kept)
         return None
 
     bench = Bench(lun, generation=generation, node=1 + generation % 3, answer=answer, format_blank=True)

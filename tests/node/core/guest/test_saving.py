@@ -97,7 +97,7 @@ def test_host_failure_during_save_leaves_no_saved_state() -> None:
 
 def test_save_waits_for_the_outstanding_write_and_refuses_new_ones() -> None:
     bench = Bench().power_on()
-    bench.answer = lambda asked: None
+    bench.answer = lambda submit: None
     bench.append("in flight", "waits")
     bench.feed(SAVE)
     bench.append("late", first=3)
@@ -142,7 +142,7 @@ def test_vm_shuts_down_if_the_saved_state_does_not_fit() -> None:
 
 def test_forced_shutdown_finishes_only_the_outstanding_write() -> None:
     bench = Bench().power_on()
-    bench.answer = lambda asked: None
+    bench.answer = lambda submit: None
     bench.append("in flight", "waits")
     bench.feed(ShutDown("offline", forced=True))
     bench.reply()

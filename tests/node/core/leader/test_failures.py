@@ -30,26 +30,26 @@ class FailingGroup:
             definition, NodeId(1), Generation(0), GroupState.FAILED, True, NO_NODE, False, True, "vm", "it died"
         )
 
-    def fails(self, at: int, *, here: bool = True, patience: int = US_PER_S) -> FailureAction:
+    def fails(self, at: int, *, here: bool = True, wait_us: int = US_PER_S) -> FailureAction:
         """Fail the group at the given time, then apply and return the leader's action."""
         self.group = replace(self.group, generation=Generation(self.group.generation + 1))
-        what, due, _ = self.failures.next(Instant(at), self.group, self.nodes, here=here)
-        if what is FailureAction.WAIT and due - at <= patience:
-            what, due, _ = self.failures.next(due, self.group, self.nodes, here=here)
-        if what is FailureAction.GIVE_UP:
+        action, due, _ = self.failures.next(Instant(at), self.group, self.nodes, here=here)
+        if action is FailureAction.WAIT and due - at <= wait_us:
+            action, due, _ = self.failures.next(due, self.group, self.nodes, here=here)
+        if action is FailureAction.GIVE_UP:
             self.failures.gave_up(Instant(at), self.group)
-        elif what is not FailureAction.WAIT:
-            self.failures.acted(Instant(at), self.group, restart=what is FailureAction.RESTART)
+        elif action is not FailureAction.WAIT:
+            self.failures.acted(Instant(at), self.group, restart=action is FailureAction.RESTART)
             restarts, failovers = self.failures.counts(self.group)
             self.group = replace(self.group, restarts=restarts, failovers=failovers)
-        return what
+        return action
 
 
 def test_the_first_failure_is_a_restart_after_half_a_second() -> None:
     """The defaults are RestartThreshold 1 and RestartDelay 500 ms."""
     failing = FailingGroup()
-    what, due, _ = failing.failures.next(Instant(0), failing.group, 3, here=True)
-    assert (what, due) == (FailureAction.WAIT, 500 * US_PER_MS)
+    action, due, _ = failing.failures.next(Instant(0), failing.group, 3, here=True)
+    assert (action, due) == (FailureAction.WAIT, 500 * US_PER_MS)
     assert failing.fails(0) is FailureAction.RESTART
 
 
@@ -130,15 +130,15 @@ class Outage(FailingGroup):
 
     def next(self, at: int) -> FailureAction:
         """Return the leader's action for the failed group at the given time."""
-        what, _, _ = self.failures.next(Instant(at), self.group, self.nodes, here=False, without=self.without)
-        if what in (FailureAction.RESTART, FailureAction.FAILOVER):
+        action, _, _ = self.failures.next(Instant(at), self.group, self.nodes, here=False, without=self.without)
+        if action in (FailureAction.RESTART, FailureAction.FAILOVER):
             self.failures.assigned(Instant(at), self.group.name)
-            self.failures.acted(Instant(at), self.group, restart=what is FailureAction.RESTART)
+            self.failures.acted(Instant(at), self.group, restart=action is FailureAction.RESTART)
             restarts, failovers = self.failures.counts(self.group)
             self.group = replace(self.group, restarts=restarts, failovers=failovers)
-        if what is FailureAction.GIVE_UP:
+        if action is FailureAction.GIVE_UP:
             self.failures.gave_up(Instant(at), self.group)
-        return what
+        return action
 
     def without(self, since: Instant) -> dict[NodeId, Instant | None]:
         """Stand in for `NodeStatus.without_array`."""

@@ -47,11 +47,11 @@ def database(groups: int = 1) -> Database:
 
 
 def live(name: str = "D1", target: NodeId = TWO) -> BeginMove:
-    return BeginMove(name, Generation(1), target, "asked for", kind=MoveKind.LIVE)
+    return BeginMove(name, Generation(1), target, "requested", kind=MoveKind.LIVE)
 
 
 def handed(move: int, holder: Incarnation = LIFE) -> AssignGroup:
-    return AssignGroup("D1", Generation(1), TWO, "asked for", (TWO,), "it has the memory", 0, 0, move, holder)
+    return AssignGroup("D1", Generation(1), TWO, "requested", (TWO,), "it has the memory", 0, 0, move, holder)
 
 
 def test_handover_assigns_the_next_fencing_token_to_the_target() -> None:
@@ -136,7 +136,7 @@ def image_of(bench: Bench) -> GuestImage:
 
 def test_pause_waits_for_the_outstanding_write_and_queues_new_ones() -> None:
     bench = Bench().power_on()
-    bench.answer = lambda asked: None
+    bench.answer = lambda submit: None
     bench.append("in flight")
     bench.feed(Pause(7))
     bench.append("held", first=2)

@@ -167,7 +167,7 @@ steps = st.lists(
 @settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(roles(), steps, st.booleans())
 def test_dependency_order_holds_under_faults_and_stop_ends_everything(
-    resources: tuple[ResourceDefinition, ...], happens: list[tuple[str, float | str, bool]], polite: bool
+    resources: tuple[ResourceDefinition, ...], happens: list[tuple[str, float | str, bool]], graceful: bool
 ) -> None:
     """The faults are resource failures, late replies, operator requests and monitor exits."""
     bench = Bench(role(*resources))
@@ -188,7 +188,7 @@ def test_dependency_order_holds_under_faults_and_stop_ends_everything(
             bench.work.monitor_died(bench.now, "a test")
             bench.collect()
     if not bench.ended:
-        bench.work.stop(bench.now, bench.run, Ending(polite), "the test is over")
+        bench.work.stop(bench.now, bench.run, Ending(graceful), "the test is over")
         bench.collect()
         bench.calm()
     assert len(bench.ended) == 1
@@ -235,12 +235,12 @@ def test_is_alive_is_polled_at_its_own_interval() -> None:
     """As in Windows Server, LooksAlive runs every 5 s and IsAlive every 60 s."""
     bench = Bench(role(*chain("Web")))
     bench.answer(0, True)
-    asked: list[EntryPoint] = []
+    entries: list[EntryPoint] = []
     for _ in range(12):
         bench.pass_time(5.0)
-        asked += [call.entry for call in bench.calls]
+        entries += [call.entry for call in bench.calls]
         bench.answer(0, True)
-    assert asked == [*[EntryPoint.LOOKS_ALIVE] * 11, EntryPoint.IS_ALIVE]
+    assert entries == [*[EntryPoint.LOOKS_ALIVE] * 11, EntryPoint.IS_ALIVE]
 
 
 def test_failed_role_stops_in_order_and_names_the_resource() -> None:

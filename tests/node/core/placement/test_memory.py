@@ -62,8 +62,8 @@ def test_preemption_picks_the_fewest_victims(running: list[Group], need: int, mi
     full = [node for node in (A, B) if nodes.room[node] < need]
     wanted = replace(group("wanted", C, need, mine), state=GroupState.OFFLINE)
     made = make_room(wanted, full, running, nodes, set())
-    asked = {each.group for each in made.preempted} if made is not None else set()
-    chosen = [g for g in running if g.name in asked]
+    victims = {each.group for each in made.preempted} if made is not None else set()
+    chosen = [g for g in running if g.name in victims]
     may_go = [g for g in running if g.definition.policy.priority < min(mine, Priority.HIGH)]
     assert all(g in may_go for g in chosen)
     enough = [
@@ -162,5 +162,5 @@ def test_balancing_is_due_every_half_hour_and_when_a_node_joins(mode: int, turns
     made = balancer({A: 10, B: 10}, mode)
     one, both = Candidates.plain({A: 0}), Candidates.plain({A: 0, B: 0})
     minute = 60_000_000
-    asked = [made.due(Instant(at * minute), nodes) for at, nodes in ((0, one), (31, one), (32, both))]
-    assert asked == turns
+    due = [made.due(Instant(at * minute), nodes) for at, nodes in ((0, one), (31, one), (32, both))]
+    assert due == turns

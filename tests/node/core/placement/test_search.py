@@ -156,8 +156,8 @@ def test_search_reports_an_exhausted_budget() -> None:
     seekers = [Seeker(GroupDefinition(name, LunId(2), memory_mb=3), NODES) for name in NAMES]
     seekers.append(Seeker(GroupDefinition(FIXED, LunId(2), memory_mb=2), NODES))
     there = candidates((), {}, {NODES[0]: 5, NODES[1]: 4, NODES[2]: 4, NODES[3]: 5})
-    for looks, ended in ((50, True), (MAX_CHECKS, False)):
-        search = PlacementSearch(looks)
+    for checks, ended in ((50, True), (MAX_CHECKS, False)):
+        search = PlacementSearch(checks)
         assert search.find(seekers, there) is None
         assert search.exhausted == ended
 

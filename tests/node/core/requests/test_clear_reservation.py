@@ -27,8 +27,8 @@ from tests.node.core.scsi_steps import (
 from tests.san.core.array_driver import LUN, Bench, nexus
 
 OURS = frozenset("abc")
-STRANGER = nexus("e")
-ITS_KEY = 0xBACC
+FOREIGN_HOST = nexus("e")
+FOREIGN_KEY = 0xBACC
 TYPES = tuple(ReservationType)
 
 
@@ -54,12 +54,12 @@ def starting(bench: Bench, node: int, generation: int, *paths: str) -> Procedure
 
 def taken(bench: Bench, type: ReservationType = ReservationType.WRITE_EXCLUSIVE_REGISTRANTS_ONLY) -> None:
     """Register a foreign initiator and have it take the reservation."""
-    while bench.register(STRANGER, ITS_KEY).status is not Status.GOOD:
+    while bench.register(FOREIGN_HOST, FOREIGN_KEY).status is not Status.GOOD:
         pass  # the first attempt gets a unit attention
-    for victim in holder(bench) - {ITS_KEY}:
-        assert bench.out(STRANGER, ReserveOut.PREEMPT, ITS_KEY, victim, type).status is Status.GOOD
+    for victim in holder(bench) - {FOREIGN_KEY}:
+        assert bench.out(FOREIGN_HOST, ReserveOut.PREEMPT, FOREIGN_KEY, victim, type).status is Status.GOOD
     if not holder(bench):
-        assert bench.out(STRANGER, ReserveOut.RESERVE, ITS_KEY, type=type).status is Status.GOOD
+        assert bench.out(FOREIGN_HOST, ReserveOut.RESERVE, FOREIGN_KEY, type=type).status is Status.GOOD
 
 
 @pytest.mark.conforms("clear-disk-reservation")
@@ -75,7 +75,7 @@ def test_disk_taken_by_a_foreign_initiator_comes_online_after_clearing(type: Res
     assert outcome.ok
     assert "0xbacc of e" in outcome.text
     assert holder(bench) == {key(SPARE, by).encode()}
-    assert bench.execute(STRANGER, Write(0, bytes(BLOCK_BYTES))).status is Status.RESERVATION_CONFLICT
+    assert bench.execute(FOREIGN_HOST, Write(0, bytes(BLOCK_BYTES))).status is Status.RESERVATION_CONFLICT
     assert starting(bench, 2, 3, "A", "B").run()[0] is DiskOutcome.ONLINE
     assert {row[0] for row in registrations(bench)} == {"b"}
 
@@ -86,7 +86,7 @@ def test_a_running_vm_keeps_its_disk(by: int) -> None:
     bench = Bench("abcde")
     assert starting(bench, 1, 1, "A", "B").run()[0] is DiskOutcome.ONLINE
     before = registrations(bench)
-    bench.register(STRANGER, ITS_KEY)
+    bench.register(FOREIGN_HOST, FOREIGN_KEY)
     assert clearing(bench, by, "A", "B").run().ok
     assert registrations(bench) == before
     assert may_write(bench, 1)
@@ -96,16 +96,16 @@ def test_disk_without_foreign_keys_is_unchanged() -> None:
     bench = Bench("abcde")
     assert starting(bench, 1, 1).run()[0] is DiskOutcome.ONLINE
     before = registrations(bench)
-    life = clearing(bench, 2)
-    assert life.run() == RequestOutcome(True, "ok", "no host outside the cluster is registered on LUN 2")
+    run = clearing(bench, 2)
+    assert run.run() == RequestOutcome(True, "ok", "no host outside the cluster is registered on LUN 2")
     assert registrations(bench) == before
-    assert not any(isinstance(command, PersistentReserveOut) for command in life.commands)
+    assert not any(isinstance(command, PersistentReserveOut) for command in run.commands)
 
 
 def test_host_of_another_cluster_is_foreign() -> None:
     """Its keys have our format, so only the initiator name identifies it."""
     bench = Bench("abcde")
-    bench.register(STRANGER, key(9, 1).encode())
+    bench.register(FOREIGN_HOST, key(9, 1).encode())
     assert starting(bench, 1, 1).run()[0] is DiskOutcome.SUPERSEDED
     assert clearing(bench, 1).run().ok
     assert starting(bench, 1, 2).run()[0] is DiskOutcome.ONLINE
@@ -128,7 +128,7 @@ def test_on_a_volume_all_members_stay_registered() -> None:
     for node in (1, 2, 3):
         bench.register(nexus(initiator(node)), key(5, node).encode())
     assert bench.out(nexus("a"), ReserveOut.RESERVE, key(5, 1).encode()).status is Status.GOOD
-    bench.register(STRANGER, ITS_KEY)
+    bench.register(FOREIGN_HOST, FOREIGN_KEY)
     assert clearing(bench, 2, shared=True).run().ok
     assert registrations(bench) == members
     assert holder(bench) == {key(5, 1).encode()}
@@ -147,11 +147,11 @@ def test_clearing_does_not_let_a_fenced_vm_write_again() -> None:
     bench = Bench("abcde")
     assert starting(bench, 1, 1).run()[0] is DiskOutcome.ONLINE
     taken(bench)
-    life = clearing(bench, 1, idle=lambda: len(life.waited) > 2)
-    while len(life.waited) < 3:
-        assert life.step()
+    run = clearing(bench, 1, idle=lambda: len(run.waited) > 2)
+    while len(run.waited) < 3:
+        assert run.step()
         assert not may_write(bench, 1)
-    assert life.run().ok
+    assert run.run().ok
     assert clearing(bench, 1, idle=lambda: False).run().ok, "there is nothing left to clear"
     taken(bench)
     assert clearing(bench, 1, idle=lambda: False).run().code == "busy"
