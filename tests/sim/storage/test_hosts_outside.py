@@ -32,7 +32,7 @@ class Stranger:
         """The array is gone."""
         self._session = None
 
-    def answer_leaves(self, _: int, result: Result) -> None:
+    def send_result(self, _: int, result: Result) -> None:
         """The array answers."""
         self.results.append(result)
 
