@@ -47,11 +47,11 @@ class ClusterChecker(Watcher):
         """Initiators that got RESERVATION CONFLICT for a write to a group's LUN."""
         self._witness = DiskWitnessChecker(self._violation)
         self._tag_file = FileWitnessChecker(self._violation)
-        self.roles = ResourceChecker(world, self._violation, self.counts)
-        self._disks = DiskChecker(world, self._violation, self.counts, self.refused, self.roles)
+        self.roles = ResourceChecker(world, self.counts)
+        self._disks = DiskChecker(world, self.counts, self.refused, self.roles)
         self.records, self.restored = self._disks.records, self._disks.restored
         witness = self._witness if world.definition.file_witness is None else self._tag_file
-        self._raft = RaftChecker(world, self._violation, self.counts, witness, self._disks, self.roles)
+        self._raft = RaftChecker(world, self.counts, witness, self._disks, self.roles)
 
     # Watcher hooks
 
@@ -139,10 +139,6 @@ class ClusterChecker(Watcher):
                 self._witness.path(self._world.now, links[path].nexus, fact.kind is FactKind.PATH_UP)
 
     # No VMs without quorum
-
-    def isolated(self, node: NodeId, since: int) -> None:
-        """Check that a node that has long been isolated runs nothing, unless it has quorum by itself."""
-        self.cut_off((node,), since, 0)
 
     def cut_off(self, side: tuple[NodeId, ...], since: int, bound: int) -> None:
         """Check that a partition that has outlasted every lease and arbitration runs no VMs without quorum.

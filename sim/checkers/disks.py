@@ -22,10 +22,10 @@ from .disk_state import DiskState
 from .volumes import VolumeChecker
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Mapping
 
     from node.core.database.database import Group, Member
-    from sim.world.interface import InvariantViolation, NodeProcess, Vm
+    from sim.world.interface import NodeProcess, Vm
     from sim.world.world import World
 
     from .resources import ResourceChecker
@@ -39,16 +39,9 @@ _TAKES = frozenset((_OUT + "RESERVE", _OUT + "PREEMPT", _OUT + "PREEMPT AND ABOR
 class DiskChecker:
     """Checks the LUNs of all groups."""
 
-    def __init__(
-        self,
-        world: World,
-        violation: Callable[[str], InvariantViolation],
-        counts: dict[str, int],
-        refused: set[str],
-        roles: ResourceChecker,
-    ) -> None:
+    def __init__(self, world: World, counts: dict[str, int], refused: set[str], roles: ResourceChecker) -> None:
         self._world = world
-        self._violation = violation
+        self._violation = world.violation
         self._counts = counts
         self._refused = refused
         self._roles = roles
@@ -56,8 +49,7 @@ class DiskChecker:
         self._by_group = {group.name: DiskState(group.name, group.extent) for group in groups}
         self._disks = {group.lun: self._by_group[group.name] for group in groups if group.extent is None}
         self._volumes = {
-            volume.lun: VolumeChecker(world, violation, counts, refused, volume.lun)
-            for volume in world.definition.volumes
+            volume.lun: VolumeChecker(world, counts, refused, volume.lun) for volume in world.definition.volumes
         }
         for group in groups:
             if group.extent is not None:

@@ -8,18 +8,16 @@ from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from model.history.facts import Fact
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sim.world.interface import InvariantViolation, NodeProcess
+    from sim.world.interface import NodeProcess
     from sim.world.world import World
 
 
 class PreVoteChecker:
     """Checks when nodes grant pre-votes and when they challenge for the witness."""
 
-    def __init__(self, world: World, violation: Callable[[str], InvariantViolation]) -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
-        self._violation = violation
+        self._violation = world.violation
         self._began: dict[tuple[NodeId, int], Instant] = {}  # start of each run, on the node's own clock
         self._requested: dict[tuple[NodeId, int], tuple[int, int]] = {}  # run -> (term, time) of its last pre-vote
         self._takes_over: dict[NodeId, int] = {}  # target of a leadership transfer -> term

@@ -40,9 +40,7 @@ from .votes import VoteChecker
 from .witness import WitnessContents
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sim.world.interface import InvariantViolation, NodeProcess
+    from sim.world.interface import NodeProcess
     from sim.world.world import World
 
     from .disks import DiskChecker
@@ -70,16 +68,10 @@ class RaftChecker:
     """Checks terms, votes and the log."""
 
     def __init__(
-        self,
-        world: World,
-        violation: Callable[[str], InvariantViolation],
-        counts: dict[str, int],
-        witness: WitnessContents,
-        disks: DiskChecker,
-        roles: ResourceChecker,
+        self, world: World, counts: dict[str, int], witness: WitnessContents, disks: DiskChecker, roles: ResourceChecker
     ) -> None:
         self._world = world
-        self._violation = violation
+        self._violation = world.violation
         self._counts = counts
         self._witness = witness
         self._disks = disks
@@ -88,12 +80,12 @@ class RaftChecker:
         self._newest_term: dict[int, int] = {}  # by force epoch
         self._votes: dict[tuple[int, int], NodeId] = {}
         self._histories = CommittedLogs(Database.created(world.definition).first_configuration())
-        self.votes = VoteChecker(world, violation, counts, witness, self._histories)
+        self.votes = VoteChecker(world, counts, witness, self._histories)
         self._joined_by: dict[tuple[NodeId, int], tuple[int, int]] = {}  # incarnation -> the entry that admitted it
         self._applied: dict[tuple[NodeId, int], int] = {}
         self._prevented_runs: set[tuple[NodeId, int]] = set()
         self._handed_over: dict[tuple[NodeId, int], int] = {}  # (transfer target, term) -> time of TimeoutNow
-        self.pre_votes = PreVoteChecker(world, violation)
+        self.pre_votes = PreVoteChecker(world)
 
     # Saved state and messages
 

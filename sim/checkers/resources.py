@@ -14,21 +14,19 @@ from model.cluster.vocabulary import Generation, GroupState, NodeId, ResourceSta
 from model.history.facts import Fact
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from node.core.database.database import Database, Group
     from node.core.interface.commands import ReportGroup
     from node.core.interface.effects import CallResource
-    from sim.world.interface import InvariantViolation, NodeProcess
+    from sim.world.interface import NodeProcess
     from sim.world.world import World
 
 
 class ResourceChecker:
     """Checks all roles that consist of resources."""
 
-    def __init__(self, world: World, violation: Callable[[str], InvariantViolation], counts: dict[str, int]) -> None:
+    def __init__(self, world: World, counts: dict[str, int]) -> None:
         self._world = world
-        self._violation = violation
+        self._violation = world.violation
         self._counts = counts
         self._roles = {group.name: group for group in world.definition.groups if group.resources}
         self._reserved: set[tuple[str, Generation, NodeId]] = set()

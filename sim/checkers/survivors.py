@@ -17,9 +17,9 @@ from .committed_log import Quorums, after
 from .witness import WitnessContents
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Iterable
 
-    from sim.world.interface import InvariantViolation, NodeProcess
+    from sim.world.interface import NodeProcess
     from sim.world.world import World
 
 
@@ -76,15 +76,9 @@ class SurvivorChecker:
     Whenever a configuration change is saved, it tries every subset of the nodes, with and without the witness.
     """
 
-    def __init__(
-        self,
-        world: World,
-        violation: Callable[[str], InvariantViolation],
-        counts: dict[str, int],
-        witness: WitnessContents,
-    ) -> None:
+    def __init__(self, world: World, counts: dict[str, int], witness: WitnessContents) -> None:
         self._world = world
-        self._violation = violation
+        self._violation = world.violation
         self._counts = counts
         self._witness = witness
         self._last_read: dict[NodeId, _Log] = {}

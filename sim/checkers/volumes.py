@@ -17,9 +17,6 @@ from san.core.interface import JournalEntry
 from .disk_state import DiskState
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sim.world.interface import InvariantViolation
     from sim.world.world import World
 
 
@@ -29,16 +26,9 @@ _ANY_REGISTER = "PERSISTENT RESERVE OUT REGISTER"
 class VolumeChecker:
     """Checks one Cluster Shared Volume and the VM disks on it."""
 
-    def __init__(
-        self,
-        world: World,
-        violation: Callable[[str], InvariantViolation],
-        counts: dict[str, int],
-        refused: set[str],
-        lun: LunId,
-    ) -> None:
+    def __init__(self, world: World, counts: dict[str, int], refused: set[str], lun: LunId) -> None:
         self._world = world
-        self._violation = violation
+        self._violation = world.violation
         self._counts = counts
         self._refused = refused
         self._lun = lun

@@ -16,9 +16,7 @@ from .survivors import SurvivorChecker
 from .witness import WitnessContents
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sim.world.interface import InvariantViolation, NodeProcess
+    from sim.world.interface import NodeProcess
     from sim.world.world import World
 
 
@@ -26,17 +24,12 @@ class VoteChecker:
     """Checks the configuration changes that leaders propose and commit."""
 
     def __init__(
-        self,
-        world: World,
-        violation: Callable[[str], InvariantViolation],
-        counts: dict[str, int],
-        witness: WitnessContents,
-        histories: CommittedLogs,
+        self, world: World, counts: dict[str, int], witness: WitnessContents, histories: CommittedLogs
     ) -> None:
         self._world = world
-        self._violation = violation
+        self._violation = world.violation
         self._histories = histories
-        self._survivors = SurvivorChecker(world, violation, counts, witness)
+        self._survivors = SurvivorChecker(world, counts, witness)
 
     def started(self, machine: NodeProcess) -> None:
         self._survivors.started(machine)

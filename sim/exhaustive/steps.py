@@ -162,11 +162,7 @@ def tidy(world: Lab) -> None:
         if not machine.alive:  # its memory is lost
             machine.core.procedures._running.clear()
             machine.core.procedures._tokens.clear()
-    world._heap = sorted((entry for entry in world._heap if not idle(world, entry)), key=_order)
-
-
-def _order(entry: Due) -> int:
-    return entry.order
+    world._heap = sorted((entry for entry in world._heap if not idle(world, entry)), key=lambda entry: entry.order)
 
 
 def quiet(world: Lab) -> bool:

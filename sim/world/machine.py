@@ -28,7 +28,7 @@ from .interface import Vm
 from .migration_stream import Migrations
 from .redirected_io import Redirection
 from .resource_monitor import SimMonitor
-from .vm import Cables, Datacenter, Host, SimGuest, graceful_stop_event, switched_on
+from .vm import Cables, Datacenter, Host, SimGuest, graceful_stop_event, guest_of
 
 CLOCK_OFFSET_US = (
     1_000_003_000  # offset between the machines' clocks, so that comparing instants across machines fails visibly
@@ -81,7 +81,7 @@ class Machine(Host):
             ef.Record: self._record,
             ef.StartVm: self._start_vm,
             ef.StopVm: self._stop_vm,
-            ef.SubmitScsi: self._submit,
+            ef.SubmitScsi: self.submit,
             **self.migrations.performs(),
             **self.redirection.performs(),
             ef.CheckVm: self._check_vm,
@@ -343,16 +343,13 @@ class Machine(Host):
 
     # Storage
 
-    def submit(self, effect: ef.SubmitScsi, owner: Vm | None) -> None:
+    def submit(self, effect: ef.SubmitScsi, owner: Vm | None = None) -> None:
         """Send a command on its path. On an abandoned path it completes as UNKNOWN."""
         link = self.links.get(effect.path)
         if link is None:
             self._world.after(1, self.scsi_completed, self.run_id, owner, effect.token, UNKNOWN)
         else:
             link.submit(owner, effect.token, effect.lun, effect.command)
-
-    def _submit(self, effect: ef.SubmitScsi) -> None:
-        self.submit(effect, None)
 
     def path_changed(self, path: PathName, up: bool) -> None:
         link = self.links.get(path)
@@ -379,7 +376,7 @@ class Machine(Host):
         sim.handle(gio.Boot())
 
     def _switch_on(self, effect: ef.StartVm) -> SimGuest:
-        return switched_on(self._world, self, effect)
+        return SimGuest(self._world, self, effect.group, effect.generation, guest_of(self, effect))
 
     def _stop_vm(self, effect: ef.StopVm) -> None:
         sim = self.guests.get(effect.group)

@@ -117,10 +117,8 @@ class SimMonitor:
 
     # Faults
 
-    def kill_resource(self, name: str) -> bool:
-        """Make a resource fail silently. Return False if it is not online here."""
+    def kill_resource(self, name: str) -> None:
+        """Make a resource fail silently, if it is online here."""
         for (_, of), hosted in self.hosted.items():
             if of == name and hosted.online:
                 hosted.dead = True
-                return True
-        return False

@@ -65,11 +65,6 @@ class Datacenter(Simulation):
     hosts: Mapping[NodeId, Host]
 
 
-def switched_on(world: Datacenter, machine: Host, effect: ef.StartVm) -> SimGuest:
-    """Create the VM for a `StartVm` effect, without booting it."""
-    return SimGuest(world, machine, effect.group, effect.generation, guest_of(machine, effect))
-
-
 def guest_of(machine: Host, effect: ef.StartVm) -> Guest:
     """Create the guest for a `StartVm` effect, with the paths whose sessions are still valid."""
     links = machine.links
