@@ -6,16 +6,18 @@ All problems in a file are reported together, each with its line number.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
-from model.cluster.properties import DEFAULT_PROFILE, PROFILES, Properties, defaults, problems, with_values
+from model.cluster.properties import Properties, defaults, problems, with_values
 from model.cluster.vocabulary import LunId, NodeId, PathName
-from model.formats.diagnostics import Complaints, TomlSyntaxError, parse_toml, shown
+from model.formats.toml_cluster import MAX_PATHS, PROFILE_KEY
+from model.formats.toml_reader import Key, Report, Schema, Table, TomlSyntaxError, parse_toml
 
 R = TypeVar("R")
 
@@ -26,13 +28,6 @@ MAX_VMS: Final = 64
 MAX_YEARS: Final = 10_000_000.0
 MAX_BOOT_S: Final = 150.0  # bringing a VM online, including its disk, times out after 180 s (pending_timeout_ms)
 MAX_HOURS: Final = 1e9
-
-_FILE_KEYS: Final = ("boot_s", "rates", "repair_crews", "seed", "topology", "vms", "why", "years")
-_QUESTION_KEYS: Final = ("rates", "seed", "why", "years")
-_RATE_KEYS: Final = ("failure", "failure_shape", "mttf_h", *SECONDS, "repair", "repair_shape")
-_TOPOLOGY_KEYS: Final = (
-    "arrays", "buses", "dynamic_quorum", "hosts", "name", "paths", "profile", "vms", "witness",
-)  # fmt: skip
 
 
 class Component(Enum):
@@ -139,185 +134,115 @@ class StudyError(Exception):
         super().__init__(f"{file}: {'; '.join(found)}")
 
 
+_DISTRIBUTION: Final = Key(str, Distribution.EXPONENTIAL, choices={each.value: each for each in Distribution})
+_RATE_KEYS: Final[Schema] = {
+    "mttf_h": Key(float, 1.0, limits=(1e-3, MAX_HOURS), required=True),
+    **{key: Key(float, 1.0, limits=(1e-3 / seconds, MAX_HOURS)) for key, seconds in SECONDS.items()},
+    **dict.fromkeys(("failure", "repair"), _DISTRIBUTION),
+    **dict.fromkeys(("failure_shape", "repair_shape"), Key(float, 1.0, limits=(0.2, 20))),
+}
+_TOPOLOGY_KEYS: Final[Schema] = {
+    "name": Key(
+        str, "", pattern=(re.compile(r"(?=.*\S)[^\n|]{1,60}"), "1 to 60 characters, without `|`"), required=True
+    ),
+    "hosts": Key(int, 1, limits=(1, MAX_HOSTS), required=True),
+    "witness": Key(bool, False, required=True),
+    "arrays": Key(object, 1),
+    "paths": Key(int, 1, limits=(1, MAX_PATHS)),
+    "buses": Key(int, 2, limits=(1, len(BUS_NAMES))),
+    "vms": Key(int, 2, limits=(1, MAX_VMS)),
+    "profile": PROFILE_KEY,
+    "dynamic_quorum": Key(bool),
+}
+_COMMON_KEYS: Final[Schema] = {
+    "why": Key(str, "", pattern=(re.compile(r"(?s)\s*\S.*"), "a sentence that states the question"), required=True),
+    "years": Key(float, 1.0, limits=(1, MAX_YEARS), required=True),
+    "seed": Key(int, 1, limits=(0, 2**63 - 1)),
+    "rates": Key(dict),
+}
+_STUDY_KEYS: Final[Schema] = {
+    **_COMMON_KEYS,
+    "boot_s": Key(float, 30.0, limits=(0.1, MAX_BOOT_S)),
+    "repair_crews": Key(int, limits=(1, 1000)),
+    "vms": _TOPOLOGY_KEYS["vms"],
+    "topology": Key(dict, many=True, keys=_TOPOLOGY_KEYS),
+}
+
+
 def read(file: str, data: bytes) -> Study:
     """Parse `data`, the contents of the study file named `file`. Raises StudyError."""
     name = file.replace("\\", "/").rpartition("/")[2].removesuffix(".toml")
-    return _read(file, data, lambda reader: reader.study(name))
+    return _read(file, data, _STUDY_KEYS, lambda top: _study(top, name))
 
 
 def read_rates(file: str, data: bytes, names: Sequence[str]) -> RatesFile:
     """Parse a file that has a rate for each of `names` and no topologies. Raises StudyError."""
-    return _read(file, data, lambda reader: reader.rates_file(names, _QUESTION_KEYS))
+    return _read(file, data, _COMMON_KEYS, lambda top: _rates_file(top, names))
 
 
-def _read(file: str, data: bytes, parse: Callable[[_Reader], R]) -> R:
+def _read(file: str, data: bytes, keys: Schema, parse: Callable[[Table], R]) -> R:
     try:
         text, document = parse_toml(data)
     except TomlSyntaxError as error:
         raise StudyError(file, [str(error)]) from None
-    errors = Complaints(text)
-    found = parse(_Reader(errors, document))
-    if errors.found:
-        raise StudyError(file, errors.sentences())
+    report = Report(file, text, name_tables=True)
+    found = parse(Table(report, (), document, keys))
+    if report.problems:
+        raise StudyError(file, report.messages())
     return found
 
 
-class _Reader:
-    """Parses a document and collects its errors. The result is only meaningful if there were none."""
+def _study(top: Table, name: str) -> Study:
+    common = _rates_file(top, [component.value for component in Component])
+    rates = {Component(key): rate for key, rate in common.rates.items()}
+    vms, boot_s = top.get("vms"), top.get("boot_s")
+    topologies: list[Topology] = []
+    for table in top.require_tables("topology", "there is nothing to compare"):
+        topology = _topology(table, vms, boot_s)
+        if topology.name and topology.name in [other.name for other in topologies]:
+            table.error("name", f"duplicate topology name {topology.name!r}", "rename one")
+        topologies.append(topology)
+    return Study(name, common.why, common.years, common.seed, rates, tuple(topologies), top.get("repair_crews"))
 
-    def __init__(self, errors: Complaints, document: dict[str, Any]) -> None:
-        self._errors = errors
-        self._document = document
 
-    def study(self, name: str) -> Study:
-        """Parse the whole file."""
-        document = self._document
-        common = self.rates_file([component.value for component in Component], _FILE_KEYS)
-        boot_s = self._number((), document, "boot_s", 30.0, 0.1, MAX_BOOT_S)
-        crews = self._integer((), document, "repair_crews", 1, 1, 1000) if "repair_crews" in document else None
-        vms = self._integer((), document, "vms", 2, 1, MAX_VMS)
-        rates = {Component(name): rate for name, rate in common.rates.items()}
-        return Study(name, common.why, common.years, common.seed, rates, self._topologies(vms, boot_s), crews)
+def _rates_file(top: Table, names: Sequence[str]) -> RatesFile:
+    tables = top.table("rates", dict.fromkeys(names, Key(dict, keys=_RATE_KEYS)))
+    for name in names:
+        if name not in tables:
+            remedy = f"add [rates.{name}] with mttf_h and one of {', '.join(SECONDS)}"
+            tables.error(name, f"the rates of `{name}` are missing", remedy)
+    rates = {name: _rate(tables.table(name)) for name in names if name in tables}
+    return RatesFile(top.get("why").strip(), top.get("years"), top.get("seed"), rates)
 
-    def rates_file(self, names: Sequence[str], keys: Sequence[str]) -> RatesFile:
-        """Parse the common settings and the rates. `keys` lists the allowed top-level keys."""
-        errors, document = self._errors, self._document
-        errors.known((), document, keys)
-        why = document.get("why")
-        if not isinstance(why, str) or not why.strip():
-            errors.add((), "`why` is missing; describe the study's question in one sentence", "why")
-        years = errors.number((), document, "years", 1, MAX_YEARS, "set the number of years to simulate, such as 20000")
-        seed = self._integer((), document, "seed", 1, 0, 2**63 - 1)
-        return RatesFile(str(why).strip(), years or 1.0, seed, self._rates(names))
 
-    def _integer(
-        self, path: tuple[str | int, ...], table: Mapping[str, Any], key: str, default: int, minimum: int, maximum: int
-    ) -> int:
-        value = table.get(key, default)
-        if type(value) is int and minimum <= value <= maximum:
-            return value
-        self._errors.add(path, f"`{key}` is {shown(value)}; use an integer from {minimum} to {maximum}", key)
-        return default
+def _rate(table: Table) -> Rate:
+    mttf_h = math.inf if table.values.get("mttf_h") == math.inf else table.get("mttf_h")
+    given = [key for key in SECONDS if key in table]
+    if len(given) > 1:
+        table.error(given[1], f"{' and '.join(given)} both set the repair time", "keep only one")
+    elif not given:
+        table.error(None, "the mean time to repair is missing", f"set one of {', '.join(SECONDS)}")
+    mttr_s = table.get(given[0]) * SECONDS[given[0]] if given else 1.0
+    return Rate(_duration(table, "failure", mttf_h * 3600), _duration(table, "repair", mttr_s))
 
-    def _number(
-        self,
-        path: tuple[str | int, ...],
-        table: Mapping[str, Any],
-        key: str,
-        default: float,
-        minimum: float,
-        maximum: float,
-    ) -> float:
-        if key not in table:
-            return default
-        value = self._errors.number(path, table, key, minimum, maximum, f"use a number from {minimum:g} to {maximum:g}")
-        return default if value is None else value
 
-    def _rates(self, names: Sequence[str]) -> dict[str, Rate]:
-        errors = self._errors
-        tables = self._document.get("rates", {})
-        if not isinstance(tables, dict):
-            errors.add((), "`rates` must be a table, such as [rates.host]", "rates")
-            return {}
-        errors.known(("rates",), tables, names)
-        found: dict[str, Rate] = {}
-        for name in names:
-            table = tables.get(name)
-            if isinstance(table, dict):
-                found[name] = self._rate(name, table)
-            else:
-                remedy = f"add [rates.{name}] with mttf_h and one of {', '.join(SECONDS)}"
-                errors.add(("rates",), f"the rates of `{name}` are missing; {remedy}", name)
-        return found
+def _duration(table: Table, key: str, mean_s: float) -> RandomDuration:
+    distribution, shape_key = table.get(key), f"{key}_shape"
+    if distribution is Distribution.WEIBULL and shape_key not in table:
+        table.error(key, f"{shape_key} is missing", "Weibull needs a shape (1 is exponential)")
+    elif distribution is not Distribution.WEIBULL and shape_key in table:
+        table.error(shape_key, f'{shape_key} requires {key} = "weibull"', "set that or remove the shape")
+    return RandomDuration(mean_s, distribution, table.get(shape_key))
 
-    def _rate(self, name: str, table: Mapping[str, Any]) -> Rate:
-        errors, path = self._errors, ("rates", name)
-        errors.known(path, table, _RATE_KEYS)
-        if table.get("mttf_h") == math.inf:
-            mttf_h: float | None = math.inf
-        else:
-            remedy = "set the mean time to failure in hours, or inf for never"
-            mttf_h = errors.number(path, table, "mttf_h", 1e-3, MAX_HOURS, remedy)
-        given = [key for key in SECONDS if key in table]
-        mttr_s: float | None = None
-        if len(given) == 1:
-            minimum = 1e-3 / SECONDS[given[0]]
-            mttr = errors.number(path, table, given[0], minimum, MAX_HOURS, "set a mean time to repair above 0")
-            mttr_s = None if mttr is None else mttr * SECONDS[given[0]]
-        elif given:
-            errors.add(path, f"{' and '.join(given)} both set the repair time; keep only one", given[1])
-        else:
-            names = ", ".join(f"`{key}`" for key in SECONDS)
-            errors.add(path, f"the mean time to repair is missing; set one of {names}", "mttr_h")
-        return Rate(
-            self._distribution(path, table, "failure", (mttf_h or 1.0) * 3600),
-            self._distribution(path, table, "repair", mttr_s or 1.0),
-        )
 
-    def _distribution(
-        self, path: tuple[str | int, ...], table: Mapping[str, Any], key: str, mean_s: float
-    ) -> RandomDuration:
-        errors, shape_key = self._errors, f"{key}_shape"
-        value = table.get(key, Distribution.EXPONENTIAL.value)
-        distribution = next((distribution for distribution in Distribution if distribution.value == value), None)
-        if distribution is None:
-            errors.add(
-                path,
-                f"`{key}` is {shown(value)}; use one of {', '.join(d.value for d in Distribution)}",
-                key,
-            )
-            distribution = Distribution.EXPONENTIAL
-        elif distribution is Distribution.WEIBULL and shape_key not in table:
-            errors.add(path, f"`{shape_key}` is missing; Weibull needs a shape (1 is exponential)", key)
-        elif distribution is not Distribution.WEIBULL and shape_key in table:
-            errors.add(path, f'`{shape_key}` requires {key} = "weibull"; set that or remove the shape', shape_key)
-        return RandomDuration(mean_s, distribution, self._number(path, table, shape_key, 1.0, 0.2, 20.0))
-
-    def _topologies(self, vms: int, boot_s: float) -> tuple[Topology, ...]:
-        errors = self._errors
-        tables = self._document.get("topology", [])
-        if not isinstance(tables, list) or not tables or not all(isinstance(table, dict) for table in tables):
-            errors.add((), "there is nothing to compare; add at least one [[topology]] table", "topology")
-            return ()
-        found = tuple(self._topology(at, table, vms, boot_s) for at, table in enumerate(tables))
-        for at, topology in enumerate(found):
-            if topology.name and topology.name in [other.name for other in found[:at]]:
-                errors.add(("topology", at), f"duplicate topology name {topology.name!r}; rename one", "name")
-        return found
-
-    def _topology(self, at: int, table: Mapping[str, Any], vms: int, boot_s: float) -> Topology:
-        errors, path = self._errors, ("topology", at)
-        errors.known(path, table, _TOPOLOGY_KEYS)
-        name = table.get("name")
-        if not isinstance(name, str) or not name.strip() or len(name) > 60 or "\n" in name or "|" in name:
-            errors.add(path, "`name` must be one line of 1 to 60 characters, without `|`", "name")
-            name = ""
-        for key in ("hosts", "witness"):
-            if key not in table:
-                errors.add(path, f"`{key}` is missing; every topology must set it", key)
-        if table.get("arrays", 1) != 1:
-            errors.add(path, "`arrays` can only be 1: the emulator has one shared array and no replication", "arrays")
-        return Topology(
-            name.strip(),
-            self._integer(path, table, "hosts", 1, 1, MAX_HOSTS),
-            errors.truth(path, table, "witness", False),
-            self._properties(path, table),
-            self._integer(path, table, "paths", 1, 1, 4),
-            self._integer(path, table, "buses", 2, 1, len(BUS_NAMES)),
-            self._integer(path, table, "vms", vms, 1, MAX_VMS),
-            boot_s,
-        )
-
-    def _properties(self, path: tuple[str | int, ...], table: Mapping[str, Any]) -> Properties:
-        errors = self._errors
-        profile = table.get("profile", DEFAULT_PROFILE)
-        if profile not in PROFILES:
-            errors.add(path, f"`profile` is {shown(profile)}; use one of {', '.join(PROFILES)}", "profile")
-            profile = DEFAULT_PROFILE
-        properties = defaults(profile)
-        dynamic = errors.truth(path, table, "dynamic_quorum", properties.dynamic_quorum)
-        witness = properties.dynamic_witness and dynamic
-        properties = with_values(properties, {"dynamic_quorum": dynamic, "dynamic_witness": witness})
-        for _, sentence in problems(properties):
-            errors.add(path, sentence, "dynamic_quorum")
-        return properties
+def _topology(table: Table, vms: int, boot_s: float) -> Topology:
+    if table.get("arrays") != 1:
+        table.error("arrays", "arrays can only be 1", "the emulator has one shared array and no replication")
+    properties = defaults(table.get("profile"))
+    dynamic = table.get("dynamic_quorum", default=properties.dynamic_quorum)
+    witness = properties.dynamic_witness and dynamic
+    properties = with_values(properties, {"dynamic_quorum": dynamic, "dynamic_witness": witness})
+    for _, message in problems(properties):
+        table.error("dynamic_quorum", message)
+    name, hosts, paths, buses = table.get("name").strip(), table.get("hosts"), table.get("paths"), table.get("buses")
+    return Topology(name, hosts, table.get("witness"), properties, paths, buses, table.get("vms", default=vms), boot_s)

@@ -178,6 +178,16 @@ class ClusterDefinition:
         return next((n.name for n in self.nodes if n.id == node), f"node {node}")
 
 
+def resource_group(
+    name: str, lun: LunId, resources: tuple[ResourceDefinition, ...], owner: NodeId | None = None
+) -> GroupDefinition:
+    """Return a role made of resources. It uses no memory, is never unmonitored, and only its resources restart."""
+    policy = Policy(restart_threshold=0)
+    return GroupDefinition(
+        name, lun, owner=owner, policy=policy, memory_mb=0, resiliency_period_ms=0, resources=resources
+    )
+
+
 def make_volumes(count: int, first: LunId) -> tuple[VolumeDefinition, ...]:
     """`count` volumes, on LUNs from `first` on."""
     return tuple(VolumeDefinition(f"Volume{n}", LunId(first + n - 1)) for n in range(1, count + 1))

@@ -8,8 +8,8 @@ docs/explanation/divergence.md names every value chosen otherwise.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, fields, replace
-from typing import Final, TypeAlias
+from dataclasses import dataclass, field, fields, replace
+from typing import Any, Final, TypeAlias
 
 from .vocabulary import US_PER_MS
 
@@ -23,52 +23,131 @@ MAX_CLOCK_DRIFT: Final = 0.01
 """Two clocks of one lab may run apart by one part in a hundred; leases are shortened by it."""
 
 
+def _property(default: float, description: str, limits: tuple[float, float] | None = None) -> Any:
+    """Declare a property. Validation and the lab file reference both read this metadata."""
+    return field(default=default, metadata={"description": description, "limits": limits})
+
+
 @dataclass(frozen=True, slots=True)
 class Properties:
     """Common properties of one cluster, before `time_scale` is applied."""
 
     profile: str = DEFAULT_PROFILE
-    time_scale: float = 1.0
-    same_subnet_delay_ms: int = 1000
-    same_subnet_threshold: int = 10
-    regroup_delay_ms: int = 0
-    connection_loss_detection: bool = False
-    dynamic_quorum: bool = True
-    dynamic_witness: bool = True
-    lower_quorum_priority_node_id: int = 0
-    last_node_keeps_disk_witness: bool = True  # a node that leaves keeps the third vote beside a witness
-    disk_arb_interval_ms: int = 3000
-    arbitration_delay_ms: int = 6000
-    witness_restart_interval_ms: int = 900_000
-    looks_alive_poll_interval_ms: int = 5000
-    cluster_group_wait_delay_ms: int = 120_000
-    failover_threshold: int = -1
-    failover_period_ms: int = 6 * 3_600_000
-    retry_period_on_failure_ms: int = 3_600_000
-    pending_timeout_ms: int = 180_000
-    path_loss_grace_ms: int = 5_000
-    scsi_timeout_ms: int = 10_000
-    guest_disk_timeout_ms: int = 60_000
-    concurrent_starts: int = 32
-    cluster_enforced_anti_affinity: bool = False
-    group_dependency_timeout_ms: int = 600_000
-    auto_balancer_mode: int = 0
-    auto_balancer_level: int = 1
-    auto_balancer_interval_ms: int = 1_800_000
-    snapshot_entries: int = 2_000
-    resiliency_level: int = 0
-    resiliency_default_period_ms: int = 0
-    quarantine_threshold: int = 0
-    quarantine_duration_ms: int = 7_200_000
-    quarantine_window_ms: int = 3_600_000
-    storage_resiliency_period_ms: int = 0
-    maximum_virtual_machine_migrations: int = 2
-    maximum_parallel_migrations: int = 0  # 0: no limit for the whole cluster
-    virtual_machine_migration_performance_option: int = 1  # 0: as it is, 1: compressed
-    drain_on_shutdown: bool = True
-    workgroup: bool = False  # its nodes are in no domain
-    shutdown_timeout_ms: int = 1_200_000
-    move_type_threshold: int = 1000  # a drain live-migrates VMs of this priority or above, and saves those below
+    # Below 0.01, heartbeats would be due every 10 ms, which is less than a scheduling delay.
+    time_scale: float = _property(1.0, "Multiplies every duration, including boot delays.", (0.01, 10.0))
+    same_subnet_delay_ms: int = _property(1000, "The interval between heartbeats on each network.", (250, 2000))
+    same_subnet_threshold: int = _property(
+        10, "Missed heartbeats before a route is down. At most 10 in ws2008r2.", (3, 120)
+    )
+    regroup_delay_ms: int = _property(
+        0, "Extra delay before an unreachable node is removed; about 4300 was observed on Windows Server.", (0, 60_000)
+    )
+    connection_loss_detection: bool = _property(
+        False, "Declare a node down as soon as its connection drops and a probe is refused."
+    )
+    dynamic_quorum: bool = _property(True, "Remove the votes of nodes that leave. Not available in ws2008r2.")
+    dynamic_witness: bool = _property(True, "Give the witness a vote only while the number of node votes is even.")
+    lower_quorum_priority_node_id: int = _property(
+        0, "The node that loses its vote first in a tie; 0 for none.", (0, 64)
+    )
+    last_node_keeps_disk_witness: bool = _property(
+        True, "With any witness, the last two nodes keep their votes, so the last node needs the witness for quorum."
+    )
+    disk_arb_interval_ms: int = _property(
+        3000, "How often the disk witness is defended. A challenge takes twice this plus 1 s.", (1000, 60_000)
+    )
+    # The owner polls the witness three times within this delay.
+    arbitration_delay_ms: int = _property(
+        6000, "How long a challenger waits for the owner of a file share or cloud witness.", (2000, 60_000)
+    )
+    witness_restart_interval_ms: int = _property(
+        900_000, "The delay before a failed witness is retried, unless its vote is needed.", (300_000, 86_400_000)
+    )
+    looks_alive_poll_interval_ms: int = _property(
+        5000, "How often the reservation of each online disk is checked.", (1000, 600_000)
+    )
+    cluster_group_wait_delay_ms: int = _property(
+        120_000, "How long a VM waits for its previous owner after the cluster forms.", (0, 3_600_000)
+    )
+    failover_threshold: int = _property(
+        -1, "Failures allowed per `failover_period_ms` before a group stays Failed; -1 means nodes minus 1.", (-1, 1000)
+    )
+    failover_period_ms: int = _property(
+        6 * 3_600_000, "The period over which group failures are counted.", (1, 1193 * 3_600_000)
+    )
+    retry_period_on_failure_ms: int = _property(
+        3_600_000, "The delay before a Failed group is retried.", (1_000, 86_400_000)
+    )
+    pending_timeout_ms: int = _property(180_000, "The time limit for a disk or VM to come online.", (1_000, 3_600_000))
+    path_loss_grace_ms: int = _property(
+        5_000, "How long a node keeps its VMs after losing all paths to the array.", (500, 600_000)
+    )
+    scsi_timeout_ms: int = _property(
+        10_000, "How long to wait for a SCSI command before its outcome counts as unknown.", (500, 600_000)
+    )
+    guest_disk_timeout_ms: int = _property(
+        60_000, "How long a VM tolerates a failing disk before it is turned off or paused.", (1_000, 3_600_000)
+    )
+    concurrent_starts: int = _property(32, "How many VMs a node starts at a time, in priority order.", (1, 1024))
+    cluster_enforced_anti_affinity: bool = _property(
+        False, "Keep a VM offline rather than share a node with a VM of the same anti-affinity class."
+    )
+    group_dependency_timeout_ms: int = _property(
+        600_000, "How long a group set waits for the sets it depends on before starting anyway.", (0, 86_400_000)
+    )
+    auto_balancer_mode: int = _property(
+        0, "Balance VMs never (0), when a node joins (1), or also periodically (2).", (0, 2)
+    )
+    auto_balancer_level: int = _property(
+        1, "Move VMs off a node that is more than 80% (1), 70% (2) or 60% (3) loaded.", (1, 3)
+    )
+    auto_balancer_interval_ms: int = _property(1_800_000, "The interval of periodic balancing.", (1_000, 86_400_000))
+    snapshot_entries: int = _property(
+        2_000, "The log length at which the cluster database is compacted into a snapshot.", (10, 1_000_000)
+    )
+    resiliency_level: int = _property(
+        0, "Wait for an isolated node never (0), only if another node can reach it (1), or always (2).", (0, 2)
+    )
+    resiliency_default_period_ms: int = _property(
+        0, "How long VMs stay on an isolated node before they fail over.", (0, 86_400_000)
+    )
+    quarantine_threshold: int = _property(
+        0,
+        "Unexpected departures within `quarantine_window_ms` that quarantine a node; 0 disables quarantine.",
+        (0, 1000),
+    )
+    quarantine_duration_ms: int = _property(
+        7_200_000, "How long a quarantined node is kept out of the cluster.", (1_000, 86_400_000)
+    )
+    quarantine_window_ms: int = _property(
+        3_600_000, "The period over which unexpected departures are counted.", (1_000, 86_400_000)
+    )
+    storage_resiliency_period_ms: int = _property(
+        0, "How long a VM stays Paused-Critical waiting for its disk; 0 turns it off instead.", (0, 86_400_000)
+    )
+    maximum_virtual_machine_migrations: int = _property(
+        2, "Simultaneous live migrations per host; further ones are queued.", (1, 1024)
+    )
+    maximum_parallel_migrations: int = _property(
+        0, "Simultaneous live migrations in the whole cluster; 0 means no limit.", (0, 1024)
+    )
+    virtual_machine_migration_performance_option: int = _property(
+        1, "Send memory uncompressed (0) or compressed to half its size (1) in a live migration.", (0, 1)
+    )
+    drain_on_shutdown: bool = _property(
+        True, "Drain a node that shuts down or stops. Otherwise its VMs are saved and moved."
+    )
+    workgroup: bool = _property(
+        False, "The nodes are not in a domain (ws2016 and later). Before ws2025, this rules out live migration."
+    )
+    shutdown_timeout_ms: int = _property(
+        1_200_000,
+        "How long a shutting-down host waits before it takes its remaining groups offline.",
+        (1_000, 86_400_000),
+    )
+    move_type_threshold: int = _property(
+        1000, "A drain live-migrates VMs of at least this priority (1000, 2000, 3000) and saves the others.", (0, 3001)
+    )
 
     @property
     def migrates_live(self) -> bool:
@@ -82,40 +161,7 @@ class Properties:
 
 
 LIMITS: Final[dict[str, tuple[float, float]]] = {
-    "time_scale": (0.01, 10.0),  # below 0.01 a heartbeat would be due every 10 ms, less than a scheduling delay
-    "same_subnet_delay_ms": (250, 2000),
-    "same_subnet_threshold": (3, 120),
-    "regroup_delay_ms": (0, 60_000),
-    "lower_quorum_priority_node_id": (0, 64),
-    "disk_arb_interval_ms": (1000, 60_000),
-    "arbitration_delay_ms": (2000, 60_000),  # the owner looks three times within it
-    "witness_restart_interval_ms": (300_000, 86_400_000),
-    "looks_alive_poll_interval_ms": (1000, 600_000),
-    "cluster_group_wait_delay_ms": (0, 3_600_000),
-    "failover_threshold": (-1, 1000),
-    "failover_period_ms": (1, 1193 * 3_600_000),
-    "retry_period_on_failure_ms": (1_000, 86_400_000),
-    "pending_timeout_ms": (1_000, 3_600_000),
-    "path_loss_grace_ms": (500, 600_000),
-    "scsi_timeout_ms": (500, 600_000),
-    "guest_disk_timeout_ms": (1_000, 3_600_000),
-    "concurrent_starts": (1, 1024),
-    "group_dependency_timeout_ms": (0, 86_400_000),
-    "auto_balancer_mode": (0, 2),
-    "auto_balancer_level": (1, 3),
-    "auto_balancer_interval_ms": (1_000, 86_400_000),
-    "snapshot_entries": (10, 1_000_000),
-    "resiliency_level": (0, 2),
-    "resiliency_default_period_ms": (0, 86_400_000),
-    "quarantine_threshold": (0, 1000),
-    "quarantine_duration_ms": (1_000, 86_400_000),
-    "quarantine_window_ms": (1_000, 86_400_000),
-    "storage_resiliency_period_ms": (0, 86_400_000),
-    "maximum_virtual_machine_migrations": (1, 1024),
-    "maximum_parallel_migrations": (0, 1024),
-    "virtual_machine_migration_performance_option": (0, 1),
-    "shutdown_timeout_ms": (1_000, 86_400_000),
-    "move_type_threshold": (0, 3001),
+    each.name: each.metadata["limits"] for each in fields(Properties) if each.metadata.get("limits")
 }
 
 
@@ -320,7 +366,7 @@ def resiliency_us(p: Properties, own_ms: int | None) -> int:
 
 def with_values(properties: Properties, values: Mapping[str, int | float | bool | str]) -> Properties:
     """A copy with some values replaced. Raises KeyError with the first unknown name."""
-    known = {field.name for field in fields(properties)}
+    known = {each.name for each in fields(properties)}
     for name in values:
         if name not in known:
             raise KeyError(name)

@@ -1,196 +1,218 @@
-"""Reads what the TOML of a lab or a scenario says of groups: policies, affinity rules, sets and resources."""
+"""Reads and writes group policies, affinity rules and group sets in lab and scenario files."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+import re
+from collections.abc import Collection, Mapping
+from enum import Enum
 from typing import Any, Final
 
-from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, Priority, RestartAction, RuleKind
-from model.cluster.resources import (
-    SERVICES,
-    VIRTUAL_MACHINE,
-    ResourceDefinition,
-    ResourcePolicy,
-    disk_name,
-    resource_problems,
+from model.cluster.policy import (
+    AffinityRule,
+    FaultDomain,
+    GroupSet,
+    Policy,
+    Priority,
+    RestartAction,
+    RuleKind,
+    placement_problems,
 )
-from model.cluster.vocabulary import LunId, MoveKind, OfflineAction
+from model.cluster.vocabulary import MoveKind, OfflineAction
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Reads policies, affinity rules and sets from the TOML of a lab or a scenario, and says what is wrong with them.
-#
-# Takes single tables; every complaint has its key and a remedy. In which file and on which line a table stands is known
-# to the readers of those files.
+from .toml_reader import Key, Report, Schema, Table
 
-LIMITS: Final[dict[str, tuple[int, int]]] = {
-    "restart_threshold": (0, 1000),
-    "restart_period_ms": (1_000, 86_400_000),
-    "restart_delay_ms": (0, 3_600_000),
-}
-HOURS: Final = 23
-MAX_CLASSES: Final = 16  # one group needs no more names than there are tiers of an application
-MAX_SERVICES: Final = 16
-PRIORITIES: Final = {priority.name.lower().replace("_", "-"): priority for priority in Priority}
-ACTIONS: Final = {action.name.lower().replace("_", "-"): action for action in RestartAction}
-OFFLINE_ACTIONS: Final = {action.name.lower().replace("_", "-"): action for action in OfflineAction}
-MOVE_KINDS: Final = {kind.name.lower().replace("_", "-"): kind for kind in MoveKind}
-LEVELS: Final = {level.value: level for level in FaultDomain}
-KINDS: Final = {kind.value: kind for kind in RuleKind}
-POLICY_KEYS: Final = (
-    "priority", "restart_action", *LIMITS, "auto_failback", "failback_window", "anti_affinity_class_names",
-    "locked_from_moving", "check_heartbeat", "offline_action", "default_move_type", "monitored_services",
-    "protected_network",
-)  # fmt: skip
-RULE_KEYS: Final = ("name", "kind", "groups", "soft", "level")
-SET_KEYS: Final = ("name", "groups", "after", "startup_delay_ms", "trigger")
-TRIGGERS: Final = {"delay": True, "online": False}
+MAX_NAMES: Final = 16
+"""The limit on anti-affinity classes and on monitored services per group."""
+NOT_BLANK: Final = (re.compile(r"\s*\S.*", re.DOTALL), "a non-empty string")
 
 
-class Wrong:
-    """What is wrong with values that a person wrote: (key, sentence with a remedy)."""
-
-    def __init__(self) -> None:
-        self.found: list[tuple[str, str]] = []
-
-    def add(self, key: str, text: str) -> None:
-        """One thing is wrong."""
-        self.found.append((key, text))
-
-    def word(self, values: Mapping[str, Any], key: str, words: Mapping[str, Any], default: Any) -> Any:
-        """One of a few words."""
-        value = values.get(key)
-        if value is None:
-            return default
-        if not isinstance(value, str) or value not in words:
-            self.add(key, f"{key} = {value!r} does not exist; choose one of {', '.join(words)}")
-            return default
-        return words[value]
-
-    def whole(self, values: Mapping[str, Any], key: str, low: int, high: int, default: int) -> int:
-        """A whole number within bounds."""
-        value = values.get(key, default)
-        if type(value) is not int or not low <= value <= high:
-            self.add(key, f"{key} is {value!r}; write a whole number from {low} to {high}")
-            return default
-        return value
-
-    def truth(self, values: Mapping[str, Any], key: str, default: bool) -> bool:
-        """A true or a false."""
-        value = values.get(key, default)
-        if not isinstance(value, bool):
-            self.add(key, f"{key} is {value!r}; write true or false")
-            return default
-        return value
-
-    def names(self, values: Mapping[str, Any], key: str, known: Collection[str] | None = None) -> tuple[str, ...]:
-        """A list of texts, of which each must be known."""
-        value = values.get(key, [])
-        if not isinstance(value, list) or not all(isinstance(item, str) and item for item in value):
-            self.add(key, f'{key} is no list of names; write one such as ["D1", "D2"]')
-            return ()
-        if len(set(value)) != len(value):
-            self.add(key, f"{key} names something twice; name it once")
-        for item in value:
-            if known is not None and item not in known:
-                self.add(key, f"{key} names {item!r}, which does not exist; known: {', '.join(known) or 'none'}")
-        return tuple(item for item in value if known is None or item in known)
-
-
-def read_policy(values: Mapping[str, Any]) -> tuple[Policy, list[tuple[str, str]]]:
-    """The policy in a table of a file, and what is wrong with it. Keys that are not in POLICY_KEYS are ignored."""
-    wrong, usual = Wrong(), Policy()
-    numbers = {key: wrong.whole(values, key, low, high, getattr(usual, key)) for key, (low, high) in LIMITS.items()}
-    window = values.get("failback_window", [-1, -1])
-    if "failback_window" in values and not _is_window(window):
-        wrong.add("failback_window", f"failback_window is {window!r}; write two hours of the day, such as [22, 4]")
-        window = [-1, -1]
-    if "failback_window" in values and values.get("auto_failback") is not True:
-        wrong.add("failback_window", "a window alone lets nothing fail back; add auto_failback = true")
-    classes = wrong.names(values, "anti_affinity_class_names")
-    if len(classes) > MAX_CLASSES:
-        wrong.add("anti_affinity_class_names", f"{len(classes)} names; a group has {MAX_CLASSES} at most")
-    services = wrong.names(values, "monitored_services")
-    if len(services) > MAX_SERVICES:
-        wrong.add("monitored_services", f"{len(services)} names; {MAX_SERVICES} services of a VM are watched at most")
-    policy = Policy(
-        priority=wrong.word(values, "priority", PRIORITIES, usual.priority),
-        restart_action=wrong.word(values, "restart_action", ACTIONS, usual.restart_action),
-        **numbers,
-        auto_failback=wrong.truth(values, "auto_failback", usual.auto_failback),
-        failback_window_start=window[0],
-        failback_window_end=window[1],
-        anti_affinity_class_names=tuple(sorted(classes)),
-        locked_from_moving=wrong.truth(values, "locked_from_moving", usual.locked_from_moving),
-        check_heartbeat=wrong.truth(values, "check_heartbeat", usual.check_heartbeat),
-        offline_action=wrong.word(values, "offline_action", OFFLINE_ACTIONS, usual.offline_action),
-        default_move_type=wrong.word(values, "default_move_type", MOVE_KINDS, usual.default_move_type),
-        monitored_services=tuple(sorted(services)) if "monitored_services" in values else usual.monitored_services,
-        protected_network=wrong.truth(values, "protected_network", usual.protected_network),
-    )
-    return policy, wrong.found
-
-
-def _is_window(window: object) -> bool:
-    return (
-        isinstance(window, list)
-        and len(window) == 2
-        and all(type(hour) is int and 0 <= hour <= HOURS for hour in window)
-        and window[0] != window[1]
-    )
-
-
-def read_rule(values: Mapping[str, Any], groups: Collection[str]) -> tuple[AffinityRule, list[tuple[str, str]]]:
-    """An affinity rule in a table of a file, and what is wrong with it."""
-    wrong = Wrong()
-    name = _name(values, wrong)
-    members = wrong.names(values, "groups", groups)
-    if len(members) < 2 and not wrong.found:
-        wrong.add("groups", "a rule is about two groups or more; name them all")
-    if "kind" not in values:
-        wrong.add("kind", f"kind is missing; choose one of {', '.join(KINDS)}")
-    kind = wrong.word(values, "kind", KINDS, RuleKind.DIFFERENT_NODE)
-    level = wrong.word(values, "level", LEVELS, FaultDomain.SITE)
-    if "level" in values and not kind.by_domain:
-        wrong.add("level", f"level is for fault domains, and the rule is {kind.value}; leave it out")
-    return AffinityRule(name, kind, tuple(sorted(members)), wrong.truth(values, "soft", False), level), wrong.found
-
-
-def read_set(values: Mapping[str, Any], groups: Collection[str]) -> tuple[GroupSet, list[tuple[str, str]]]:
-    """A set in a table of a file, and what is wrong with it. Whether the sets that it names exist is checked in
-    `complaints` of `policy`.
-    """
-    wrong = Wrong()
-    name = _name(values, wrong)
-    members = wrong.names(values, "groups", groups)
-    if not members and not wrong.found:
-        wrong.add("groups", "a set without groups starts nothing; name at least one")
-    delay_ms = wrong.whole(values, "startup_delay_ms", 0, 3_600_000, 20_000)
-    trigger = wrong.word(values, "trigger", TRIGGERS, True)
-    return GroupSet(name, tuple(sorted(members)), wrong.names(values, "after"), delay_ms, trigger), wrong.found
-
-
-def policy_values(policy: Policy) -> dict[str, Any]:
-    """What `read_policy` reads back as this policy; defaults are left out."""
-    usual = Policy()
-    values: dict[str, Any] = {}
-    for key in POLICY_KEYS:
-        if key == "failback_window":
-            window = [policy.failback_window_start, policy.failback_window_end]
-            if window[0] >= 0:
-                values[key] = window
-        elif getattr(policy, key) != getattr(usual, key):
-            values[key] = _written(getattr(policy, key))
-    return values
-
-
-def _written(value: object) -> object:
-    if isinstance(value, Priority | RestartAction | OfflineAction | MoveKind):
+def to_toml(value: object) -> object:
+    """Return a value in its file form: an enum member as its name in kebab case, a tuple as a list."""
+    if isinstance(value, Enum):
         return value.name.lower().replace("_", "-")
     return list(value) if isinstance(value, tuple) else value
 
 
+def enum_choices(kind: type[Enum]) -> dict[str, Any]:
+    """Return the members of an enum by their file form."""
+    return {str(to_toml(member)): member for member in kind}
+
+
+MOVE_KINDS: Final[dict[str, MoveKind]] = enum_choices(MoveKind)
+_DEFAULT: Final = Policy()
+RESTART_KEYS: Final[Schema] = {
+    "restart_action": Key(
+        str,
+        _DEFAULT.restart_action,
+        "After too many restarts, fail over (restart-notify) or stay Failed (restart-no-notify); or never restart.",
+        choices=enum_choices(RestartAction),
+    ),
+    "restart_threshold": Key(
+        int, _DEFAULT.restart_threshold, "Restarts allowed on the same node within `restart_period_ms`.", (0, 1000)
+    ),
+    "restart_period_ms": Key(
+        int, _DEFAULT.restart_period_ms, "The period over which restarts are counted.", (1_000, 86_400_000)
+    ),
+    "restart_delay_ms": Key(int, _DEFAULT.restart_delay_ms, "The delay before each restart.", (0, 3_600_000)),
+}
+POLICY_KEYS: Final[Schema] = {
+    "priority": Key(
+        str,
+        _DEFAULT.priority,
+        "Start and placement priority. Only an operator starts a no-auto-start group.",
+        choices=enum_choices(Priority),
+    ),
+    **RESTART_KEYS,
+    "auto_failback": Key(bool, _DEFAULT.auto_failback, "Move back to a preferred owner when it becomes available."),
+    "failback_window": Key(
+        int,
+        None,
+        "The hours of the day between which failback is allowed, such as `[22, 4]`. Not scaled.",
+        (0, 23),
+        many=True,
+        default_text="any time",
+    ),
+    "anti_affinity_class_names": Key(
+        str,
+        (),
+        "Groups that share a class name run on different nodes where possible.",
+        pattern=NOT_BLANK,
+        many=True,
+        unique=True,
+    ),
+    "locked_from_moving": Key(
+        bool, _DEFAULT.locked_from_moving, "Refuse manual moves. Drains and failovers still apply."
+    ),
+    "check_heartbeat": Key(bool, _DEFAULT.check_heartbeat, "Treat a guest that stops sending heartbeats as failed."),
+    "offline_action": Key(
+        str,
+        _DEFAULT.offline_action,
+        "What happens to the VM when it is taken offline.",
+        choices=enum_choices(OfflineAction),
+    ),
+    "default_move_type": Key(
+        str,
+        None,
+        "How the VM leaves a node that is drained or stopped.",
+        choices=MOVE_KINDS,
+        default_text="set by `move_type_threshold`",
+    ),
+    "monitored_services": Key(
+        str,
+        _DEFAULT.monitored_services,
+        "Guest services whose failure fails the VM (event 1250; ws2012 and later).",
+        pattern=NOT_BLANK,
+        many=True,
+        unique=True,
+    ),
+    "protected_network": Key(
+        bool,
+        _DEFAULT.protected_network,
+        "Live-migrate the VM if its host loses the link to `network` (event 1255; ws2012r2 and later).",
+    ),
+}
+_RULE_KEYS: Final[Schema] = {
+    "name": Key(str, "", "Shown wherever the rule affects a placement.", pattern=NOT_BLANK, required=True),
+    "kind": Key(
+        str,
+        RuleKind.DIFFERENT_NODE,
+        "Whether the groups are kept together or apart.",
+        choices=enum_choices(RuleKind),
+        required=True,
+    ),
+    "groups": Key(str, (), "Two or more VMs or roles.", required=True, many=True, unique=True),
+    "soft": Key(bool, False, "Ignore the rule if no node satisfies it. Otherwise the group stays offline."),
+    "level": Key(
+        str,
+        FaultDomain.SITE,
+        "The fault domain level. A node outside any such domain counts as its own domain.",
+        choices=enum_choices(FaultDomain),
+    ),
+}
+_SET_KEYS: Final[Schema] = {
+    "name": Key(str, "", "The name that `after` refers to.", pattern=NOT_BLANK, required=True),
+    "groups": Key(str, (), "The VMs or roles in the set.", required=True, many=True, unique=True),
+    "after": Key(str, (), "Sets that must be online before this set starts.", many=True, unique=True),
+    "startup_delay_ms": Key(int, 20_000, "How long dependent sets wait after this set is online.", (0, 3_600_000)),
+    "trigger": Key(
+        str, True, "With online, dependent sets skip `startup_delay_ms`.", choices={"delay": True, "online": False}
+    ),
+}
+PLACEMENT_KEYS: Final[Schema] = {
+    "affinity": Key(dict, (), "An affinity rule, which keeps groups together or apart.", many=True, keys=_RULE_KEYS),
+    "set": Key(dict, (), "A group set, which defines start order (New-ClusterGroupSet).", many=True, keys=_SET_KEYS),
+}
+
+
+def table_policy(table: Table) -> Policy:
+    """Read a policy from those of POLICY_KEYS that are in the table's schema."""
+    values = {name: table.get(name) for name in POLICY_KEYS if name in table.keys}
+    window = values.pop("failback_window")
+    if window is not None:
+        if len(window) == len(set(window)) == 2:
+            values["failback_window_start"], values["failback_window_end"] = window
+        elif len(window) == len(table.values["failback_window"]):  # otherwise an hour was already reported
+            table.invalid("failback_window", list(window), "use two different hours of the day, such as [22, 4]")
+        if not values["auto_failback"]:
+            table.error("failback_window", "failback_window has no effect on its own", "add auto_failback = true")
+    for name in ("anti_affinity_class_names", "monitored_services"):
+        values[name] = tuple(sorted(values[name]))
+        if len(values[name]) > MAX_NAMES:
+            table.error(name, f"{name} has {len(values[name])} names", f"use at most {MAX_NAMES}")
+    return Policy(**values)
+
+
+def read_policy(values: Mapping[str, Any]) -> tuple[Policy, list[tuple[str, str]]]:
+    """Validate policy settings that do not come from a file. Return the policy and each problem as (key, message)."""
+    report = Report()
+    policy = table_policy(Table(report, (), values, POLICY_KEYS))
+    return policy, [(problem.key, problem.message) for problem in report.problems]
+
+
+def read_rules_and_sets(
+    parent: Table, groups: Collection[str]
+) -> tuple[tuple[AffinityRule, ...], tuple[GroupSet, ...]]:
+    """Read [[affinity]] and [[set]], and check them against each other. `groups` are the names they may use."""
+    rules = tuple(_read_rule(table, groups) for table in parent.tables("affinity"))
+    sets = tuple(_read_set(table, groups) for table in parent.tables("set"))
+    for key, message in placement_problems(rules, sets):
+        parent.error(key, message)
+    return rules, sets
+
+
+def _read_rule(table: Table, groups: Collection[str]) -> AffinityRule:
+    kind: RuleKind = table.get("kind")
+    if "level" in table and not kind.by_domain:
+        table.error("level", f"level does not apply to a {kind.value} rule", "remove it")
+    return AffinityRule(table.get("name"), kind, _members(table, groups, 2), table.get("soft"), table.get("level"))
+
+
+def _read_set(table: Table, groups: Collection[str]) -> GroupSet:
+    members = _members(table, groups, 1)
+    return GroupSet(table.get("name"), members, table.get("after"), table.get("startup_delay_ms"), table.get("trigger"))
+
+
+def _members(table: Table, groups: Collection[str], minimum: int) -> tuple[str, ...]:
+    listed = table.values.get("groups")
+    if isinstance(listed, list) and len(listed) < minimum:
+        table.error("groups", "groups has too few members", f"list at least {minimum}")
+    return tuple(sorted(table.get("groups", choices=groups)))
+
+
+def policy_values(policy: Policy) -> dict[str, Any]:
+    """Return the keys and values that describe a policy, without defaults."""
+    values: dict[str, Any] = {}
+    for key in POLICY_KEYS:
+        if key == "failback_window":
+            if policy.failback_window_start >= 0:
+                values[key] = [policy.failback_window_start, policy.failback_window_end]
+        elif getattr(policy, key) != getattr(_DEFAULT, key):
+            values[key] = to_toml(getattr(policy, key))
+    return values
+
+
 def rule_values(rule: AffinityRule) -> dict[str, Any]:
-    """What `read_rule` reads back as this rule."""
+    """Return the keys and values of a rule's [[affinity]] table."""
     values: dict[str, Any] = {"name": rule.name, "kind": rule.kind.value, "groups": list(rule.groups)}
     if rule.level is not FaultDomain.SITE:
         values["level"] = rule.level.value
@@ -198,116 +220,9 @@ def rule_values(rule: AffinityRule) -> dict[str, Any]:
 
 
 def set_values(each: GroupSet) -> dict[str, Any]:
-    """What `read_set` reads back as this set."""
+    """Return the keys and values of a group set's [[set]] table."""
     values: dict[str, Any] = {"name": each.name, "groups": list(each.groups)}
     if each.after:
         values["after"] = list(each.after)
     values["startup_delay_ms"] = each.startup_delay_ms
     return values if each.trigger_delay else {**values, "trigger": "online"}
-
-
-def _name(values: Mapping[str, Any], wrong: Wrong) -> str:
-    name = values.get("name")
-    if not isinstance(name, str) or not name.strip():
-        wrong.add("name", 'name is missing; add name = "..."')
-        return ""
-    return name
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# Reads the resources of a group from the TOML of a lab or a scenario, and says what is wrong with them.
-#
-# Takes single tables; every complaint has its key and a remedy. In which file and on which line a table stands is known
-# to the readers of those files.
-
-TYPES: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
-    "IP Address": (("address", "port"), ()),
-    "Network Name": ((), ("name",)),
-    "Generic Application": (("command_line",), ("current_directory",)),
-    "Generic Service": (("command_line",), ("current_directory",)),
-    "Generic Script": (("script_file",), ()),
-    **dict.fromkeys(SERVICES, ((), ("address", "port"))),
-    VIRTUAL_MACHINE: ((), ("image", "memory_mb", "serial_file")),
-}
-"""Resource types: the properties that must be there, and those that may. A Generic Script is given all other properties
-as well."""
-OPEN: Final = ("Generic Script",)
-RESOURCE_LIMITS: Final[dict[str, tuple[int, int]]] = {
-    "restart_threshold": (0, 1000),
-    "restart_period_ms": (1_000, 86_400_000),
-    "restart_delay_ms": (0, 3_600_000),
-    "retry_period_on_failure_ms": (0, 86_400_000),
-    "pending_timeout_ms": (1_000, 86_400_000),
-    "deadlock_timeout_ms": (1_000, 86_400_000),
-    "looks_alive_poll_interval_ms": (100, 86_400_000),
-    "is_alive_poll_interval_ms": (100, 86_400_000),
-}
-RESOURCE_KEYS: Final = ("name", "type", "depends", "properties", "restart_action", *RESOURCE_LIMITS)
-MAX_RESOURCES: Final = 100
-"""Most resources of one group: reports and the database carry the state of each."""
-MAX_NAME: Final = 64
-MAX_VALUE: Final = 4096
-
-
-def read_resource(values: Mapping[str, Any]) -> tuple[ResourceDefinition, list[tuple[str, str]]]:
-    """One resource in a table of a file, and what is wrong with it. Only RESOURCE_KEYS are looked at."""
-    wrong, usual = Wrong(), ResourcePolicy()
-    name = _text(wrong, values, "name")
-    if not name or len(name) > MAX_NAME or any(letter in "[]()" or not letter.isprintable() for letter in name):
-        wrong.add("name", f"{name!r} is no name of a resource; write 1 to {MAX_NAME} characters without brackets")
-    kind = _text(wrong, values, "type")
-    if kind not in TYPES:
-        wrong.add("type", f"there is no resource type {kind!r}; choose one of {', '.join(TYPES)}")
-    numbers = {
-        key: wrong.whole(values, key, low, high, getattr(usual, key)) for key, (low, high) in RESOURCE_LIMITS.items()
-    }
-    action: RestartAction = wrong.word(values, "restart_action", ACTIONS, usual.restart_action)
-    policy = ResourcePolicy(restart_action=action, **numbers)
-    if 0 < policy.retry_period_on_failure_ms < policy.restart_period_ms:
-        text = "retry_period_on_failure_ms is shorter than restart_period_ms; make it as long at least, or 0 for never"
-        wrong.add("retry_period_on_failure_ms", text)
-    depends = _text(wrong, values, "depends")
-    return ResourceDefinition(name, kind, _properties(wrong, values, kind), depends, policy), wrong.found
-
-
-def _text(wrong: Wrong, values: Mapping[str, Any], key: str) -> str:
-    value = values.get(key, "")
-    if not isinstance(value, str):
-        wrong.add(key, f"{key} is {value!r}; write a text in quotes")
-        return ""
-    return value
-
-
-def _properties(wrong: Wrong, values: Mapping[str, Any], kind: str) -> tuple[tuple[str, str], ...]:
-    table = values.get("properties", {})
-    if not isinstance(table, dict) or not all(isinstance(value, str | int) for value in table.values()):
-        text = 'properties is no table of texts and numbers; write one such as { script_file = "/srv/shop.py" }'
-        wrong.add("properties", text)
-        return ()
-    must, may = TYPES.get(kind, ((), ()))
-    missing = [key for key in must if key not in table]
-    if missing:
-        wrong.add("properties", f"a {kind} needs {', '.join(missing)}; add it to properties")
-    unknown = [key for key in table if key not in (*must, *may)] if kind in TYPES and kind not in OPEN else []
-    if unknown:
-        known = ", ".join((*must, *may)) or "none"
-        wrong.add("properties", f"a {kind} has no property {unknown[0]!r}; known: {known}")
-    for key in ("port", "memory_mb"):
-        if kind not in OPEN and not str(table.get(key, 1)).isdigit():
-            wrong.add("properties", f"{key} is {table[key]!r}; write a number")
-    if any(len(str(value)) > MAX_VALUE for value in table.values()):
-        wrong.add("properties", f"a value has more than {MAX_VALUE} characters; write it into a file")
-    return tuple((key, str(value)) for key, value in sorted(table.items()))
-
-
-def together(lun: LunId, resources: Sequence[ResourceDefinition]) -> list[tuple[int, str, str]]:
-    """What is wrong with the resources of one group as a whole: (which one, the key, a sentence with a remedy)."""
-    found: list[tuple[int, str, str]] = []
-    seen = {disk_name(lun): -1}
-    for at, each in enumerate(resources):
-        if each.name in seen:
-            found.append((at, "name", f"there is a resource {each.name!r} already; give each a name of its own"))
-        seen.setdefault(each.name, at)
-    if len(resources) > MAX_RESOURCES:
-        found.append((MAX_RESOURCES, "name", f"{len(resources)} resources; {MAX_RESOURCES} are the most"))
-    return found + resource_problems(lun, resources)

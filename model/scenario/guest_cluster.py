@@ -5,24 +5,19 @@ Makes its definition. Also says which of the two clusters a step is about, for e
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import LunId, NodeId
-from model.formats.diagnostics import Complaints, shown
-from model.formats.suggestions import format_names
 
 from .faults import OWNER_OF, TARGETS, Fault, FaultKind, Target
-from .read_groups import NAME
 from .scenario import Observation
 
 GUEST_CLUSTER: Final = "GUESTS"
 """The name of the guest cluster, and of the anti-affinity class that keeps its VMs on different hosts."""
-MAX_GUESTS: Final = 8
-MAX_ROLES: Final = 16
 BOOT_MS: Final = 15_000
 """How long a guest node boots: an operating system takes longer to boot than a cluster to fail over."""
 
@@ -36,20 +31,6 @@ def as_guest(group: GroupDefinition) -> GroupDefinition:
     """A VM that is a guest node: kept away from the others, where that is possible."""
     classes = tuple(dict.fromkeys((*group.policy.anti_affinity_class_names, GUEST_CLUSTER)))
     return replace(group, policy=replace(group.policy, anti_affinity_class_names=classes))
-
-
-def read_roles(lab: Mapping[str, Any], taken: Collection[str], wrong: Complaints) -> tuple[str, ...]:
-    """The names of the guest cluster's roles. `taken`: whatever has a name already."""
-    roles = lab.get("guest_roles", [])
-    good = isinstance(roles, list) and len(roles) <= MAX_ROLES
-    good = good and all(isinstance(role, str) and NAME.fullmatch(role) and role not in taken for role in roles)
-    if good and len(set(roles)) == len(roles):
-        if roles and not lab.get("guests"):
-            wrong.add(("lab",), "`guest_roles` needs nodes that run them; write guests = 2", "guest_roles")
-        return tuple(roles)
-    text = f'`guest_roles` is {shown(roles)}; write a list such as ["Orders"], without {format_names(sorted(taken))}'
-    wrong.add(("lab",), text, "guest_roles")
-    return ()
 
 
 def guest_cluster(hosts: ClusterDefinition, nodes: tuple[str, ...], roles: tuple[str, ...]) -> ClusterDefinition | None:

@@ -1,340 +1,214 @@
-"""Reads the text of a scenario file: everything that is wrong with it at once, each with its line and a remedy.
+"""Parses a scenario file and reports all its problems, each with a line number and a remedy.
 
-Checks the shapes of values, and that names exist. Nothing is guessed: a file with one problem makes no scenario. Steps
-are read in `read_steps`, roles of resources in `read_groups`.
+This module reads the [lab] table; `read_steps` reads the steps.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import fields, replace
-from typing import Any, Final
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
 
 from model.cluster.definition import (
-    NETWORK_NAME,
     ClusterDefinition,
     FileWitnessKind,
     GroupDefinition,
     NodeDefinition,
     make_volumes,
     on_volume,
+    resource_group,
 )
-from model.cluster.policy import AffinityRule, GroupSet, placement_problems
-from model.cluster.properties import (
-    DEFAULT_PROFILE,
-    PROFILES,
-    Properties,
-    defaults,
-    problems,
-    supports_sites,
-    with_values,
-)
+from model.cluster.properties import defaults, supports_sites
 from model.cluster.vocabulary import MAX_NODES, LunId, NodeId, PathName
-from model.formats.diagnostics import WHOLE_LIMIT, Complaints, Path, TomlSyntaxError, parse_toml, shown
-from model.formats.suggestions import format_names
-from model.formats.toml_groups import POLICY_KEYS, RULE_KEYS, SET_KEYS, read_policy, read_rule, read_set
+from model.formats.toml_cluster import (
+    MAX_MEMORY_MB,
+    MAX_PATHS,
+    MAX_PROCESSORS,
+    PROFILE_KEY,
+    PROPERTY_KEYS,
+    VM_KEYS,
+    VM_SETTING_KEYS,
+    read_properties,
+)
+from model.formats.toml_groups import NOT_BLANK, PLACEMENT_KEYS, read_rules_and_sets, table_policy
+from model.formats.toml_reader import Key, Report, Schema, Table, TomlSyntaxError, parse_toml
+from model.formats.toml_resources import RESOURCE_KEYS, read_resources
 
-from .guest_cluster import BOOT_MS, MAX_GUESTS, as_guest, guest_cluster, guest_names, read_roles
-from .read_groups import read_groups
-from .read_steps import Cast, read_steps
+from .guest_cluster import BOOT_MS, as_guest, guest_cluster, guest_names
+from .read_steps import STEP_KEYS, LabNames, read_steps
 from .scenario import Scenario, ScenarioError
 
 MAX_VMS: Final = 64
-MAX_PATHS: Final = 4
-MAX_MEMORY_MB: Final = 48 << 20
-MAX_PROCESSORS: Final = 2048
-MAX_BOOT_MS: Final = 3_600_000
 MAX_VOLUMES: Final = 16
-MAX_SEED: Final = 2**63 - 1
-
-_FILE_KEYS: Final = ("lab", "requests_every_s", "seed", "step", "why")
-_LAB_KEYS: Final = (
-    "affinity", "aptpl", "group", "guest_roles", "guests", "node_memory_mb", "node_processors", "nodes", "on_volumes",
-    "outside", "owners", "paths", "preferred_site", "profile", "properties", "set", "sites", "racks", "chassis", "vm",
-    "vms", "volumes", "witness",
-)  # fmt: skip
-_VM_KEYS: Final = (
-    *POLICY_KEYS, "active_mb", "boot_delay_ms", "dirty_mb_per_s", "memory_mb", "network", "possible",
-    "preferred", "processor_load",
-)  # fmt: skip
-_LAB: Final = ("lab",)
-_PROPERTIES: Final = ("lab", "properties")
+MAX_GUESTS: Final = 8
+MAX_ROLES: Final = 16
+_NAME: Final = (
+    re.compile(r"[A-Za-z][A-Za-z0-9._-]{0,63}"),
+    "a letter followed by up to 63 letters, digits, '.', '_' or '-'",
+)
+_NODE_IDS: Final = Key(int, (), many=True, unique=True)
+_VM_KEYS: Final[Schema] = {
+    **VM_KEYS,
+    **{name: replace(VM_KEYS[name], limits=(0, MAX_MEMORY_MB)) for name in ("memory_mb", "active_mb")},
+    "preferred": _NODE_IDS,
+    "possible": _NODE_IDS,
+}
+_GROUP_KEYS: Final[Schema] = {
+    "name": Key(str, "", pattern=_NAME, required=True),
+    "owner": Key(int),
+    "resource": Key(dict, many=True, keys=RESOURCE_KEYS),
+}
+_LAB_KEYS: Final[Schema] = {
+    "nodes": Key(int, 3, limits=(1, MAX_NODES)),
+    "vms": Key(int, 2, limits=(0, MAX_VMS)),
+    "paths": Key(int, 1, limits=(0, MAX_PATHS)),
+    "volumes": Key(int, 0, limits=(0, MAX_VOLUMES)),
+    "on_volumes": Key(int, MAX_VMS, limits=(0, MAX_VMS)),
+    "guests": Key(int, 0, limits=(0, MAX_GUESTS)),
+    "guest_roles": Key(str, (), pattern=_NAME, many=True, unique=True),
+    "node_memory_mb": Key(int, 0, limits=(0, MAX_MEMORY_MB)),
+    "node_processors": Key(int, 0, limits=(0, MAX_PROCESSORS)),
+    "owners": Key(int, (), many=True),
+    "outside": _NODE_IDS,
+    **dict.fromkeys(("sites", "racks", "chassis"), Key(str, (), many=True)),
+    "preferred_site": Key(str, ""),
+    "witness": Key(object, True),
+    "aptpl": Key(bool, True),
+    "profile": PROFILE_KEY,
+    "properties": Key(dict, keys=PROPERTY_KEYS),
+    "vm": Key(dict),
+    "group": Key(dict, many=True, keys=_GROUP_KEYS),
+    **PLACEMENT_KEYS,
+}
+_FILE_KEYS: Final[Schema] = {
+    "why": Key(str, "", pattern=(NOT_BLANK[0], "a sentence that says what the scenario shows"), required=True),
+    "seed": Key(int, limits=(0, 2**63 - 1)),
+    "requests_every_s": Key(float, 1.0, limits=(0.01, 3600)),
+    "lab": Key(dict, keys=_LAB_KEYS),
+    "step": Key(dict, many=True, keys=STEP_KEYS),
+}
 
 
 def parse(file: str, data: str | bytes) -> Scenario:
-    """The scenario in the text of `file`, which names it as well. Raises ScenarioError."""
+    """Parse `data`, the contents of `file`. The scenario is named after the file. Raises ScenarioError."""
     try:
         text, document = parse_toml(data)
     except TomlSyntaxError as error:
         raise ScenarioError(file, [str(error)]) from None
-    complaints = Complaints(text)
-    reader = _Reader(file.replace("\\", "/").rpartition("/")[2].removesuffix(".toml"), complaints)
-    scenario = reader.scenario(document)
-    if complaints.found:
-        raise ScenarioError(file, complaints.sentences())
-    return scenario
+    name = file.replace("\\", "/").rpartition("/")[2].removesuffix(".toml")
+    top = Table(Report(file, text, name_tables=True), (), document, _FILE_KEYS)
+    lab = top.table("lab")
+    guest_nodes = guest_names(lab.get("guests"))
+    definition = _read_definition(name, lab, guest_nodes)
+    names = LabNames.of(definition)
+    guests = guest_cluster(definition, guest_nodes, _read_guest_roles(lab, (*names.nodes, *names.vms)))
+    steps = read_steps(top, names, None if guests is None else LabNames.of(guests))
+    why, seed, interval_s = top.get("why").strip(), top.get("seed"), top.get("requests_every_s")
+    if top.report.problems:
+        raise ScenarioError(file, top.report.messages())
+    return Scenario(name, why, definition, steps, seed, interval_s, guests)
 
 
-class _Reader:
-    """Collects everything that is wrong while it reads."""
+def _read_definition(name: str, lab: Table, guests: tuple[str, ...]) -> ClusterDefinition:
+    properties = read_properties(lab.table("properties"), defaults(lab.get("profile")))
+    nodes = _read_nodes(lab, properties.profile)
+    vm_names = (*(f"D{number}" for number in range(1, lab.get("vms") + 1)), *guests)
+    # LUN 1 is the witness. VMs, volumes and roles follow in that order.
+    volumes = make_volumes(lab.get("volumes"), LunId(2 + len(vm_names)))
+    shared = min(lab.get("vms"), lab.get("on_volumes"))
+    vms = _read_vms(lab, vm_names, guests, len(nodes))
+    roles = _read_roles(lab, vm_names, len(nodes), 2 + len(vm_names) + len(volumes))
+    rules, sets = read_rules_and_sets(lab, vm_names)
+    preferred_site = lab.get("preferred_site")
+    if preferred_site and preferred_site not in [node.site for node in nodes]:
+        lab.error("preferred_site", f"no node is in site {preferred_site!r}", "use a name from sites")
+    witness = lab.get("witness")
+    file_witness = next((kind for kind in FileWitnessKind if kind.value == witness), None)
+    if file_witness is None and not isinstance(witness, bool):
+        lab.invalid("witness", witness, 'use true (a disk), false, "file-share" or "cloud"')
+    return ClusterDefinition(
+        name=name[:15],
+        id=name,
+        nodes=nodes,
+        groups=(*(on_volume(vm, index, volumes if index < shared else ()) for index, vm in enumerate(vms)), *roles),
+        witness_lun=LunId(1) if witness and file_witness is None else None,
+        paths=tuple(PathName(chr(ord("A") + number)) for number in range(lab.get("paths"))),
+        properties=properties,
+        rules=rules,
+        sets=sets,
+        preferred_site=preferred_site,
+        file_witness=file_witness,
+        volumes=volumes,
+        aptpl=lab.get("aptpl"),
+    )
 
-    def __init__(self, name: str, wrong: Complaints) -> None:
-        self._name = name
-        self._wrong = wrong
-        self._nodes: tuple[str, ...] = ()
-        self._vms: tuple[str, ...] = ()
-        self._guests: tuple[str, ...] = ()
-        """Those of the VMs that are nodes of a guest cluster."""
 
-    def scenario(self, document: dict[str, Any]) -> Scenario:
-        """The whole file; of no use when something is wrong with it."""
-        wrong = self._wrong
-        wrong.known((), document, _FILE_KEYS)
-        why = document.get("why")
-        if not isinstance(why, str) or not why.strip():
-            wrong.add((), "`why` is missing; say in a sentence what the scenario is for", "why")
-        seed = document.get("seed")
-        if seed is not None and (type(seed) is not int or not 0 <= seed <= MAX_SEED):
-            wrong.add((), f"`seed` is {shown(seed)}; write a whole number, or leave it out", "seed")
-        every_s: float | None = 1.0
-        if "requests_every_s" in document:
-            remedy = "write how many seconds lie between two requests of a client, 0.01 to 3600"
-            every_s = wrong.number((), document, "requests_every_s", 0.01, 3600, remedy)
-        lab = document.get("lab", {})
-        if not isinstance(lab, dict):
-            wrong.add((), "`lab` is no table; write it as [lab]", "lab")
-            lab = {}
-        definition = self._definition(lab)
-        roles = [group for group in definition.groups if group.resources]
-        cast = Cast(
-            self._nodes, (*self._vms, *(role.name for role in roles)), definition.has_witness,
-            definition.file_witness is not None, tuple(each.name for role in roles for each in role.resources),
-            definition.networks,
-        )  # fmt: skip
-        taken = (*cast.nodes, *cast.vms)
-        guests = guest_cluster(definition, self._guests, read_roles(lab, taken, wrong))
-        inside = None if guests is None else Cast(self._guests, tuple(g.name for g in guests.groups), witness=True)
-        paths = tuple(str(path) for path in definition.paths)
-        steps = read_steps(document.get("step", []), cast, paths, wrong, inside)
-        return Scenario(self._name, str(why).strip(), definition, steps, seed, every_s or 1.0, guests)
+def _read_nodes(lab: Table, profile: str) -> tuple[NodeDefinition, ...]:
+    count = lab.get("nodes")
+    outside = lab.get("outside", limits=(1, count))
+    if len(outside) == count:
+        lab.error("outside", "every node is outside the cluster", "remove a node from outside")
+    domains: list[Sequence[str]] = []
+    for key in ("sites", "racks", "chassis"):
+        names = lab.get(key)
+        if names and len(names) != count:
+            lab.error(key, f"{key} has {len(names)} names for {count} nodes", "list one name per node")
+            names = ()
+        elif names and not supports_sites(profile):
+            lab.error(key, f"{profile} does not support fault domains", "use profile ws2016 or later")
+        domains.append(names or [""] * count)
+    memory_mb, processors = lab.get("node_memory_mb"), lab.get("node_processors")
+    return tuple(
+        NodeDefinition(NodeId(n), f"HyperV-{n}", 1, site, memory_mb, processors, rack, chassis, n in outside)
+        for n, (site, rack, chassis) in enumerate(zip(*domains, strict=True), 1)
+    )
 
-    # [lab]
 
-    def _definition(self, lab: Mapping[str, Any]) -> ClusterDefinition:
-        self._wrong.known(_LAB, lab, _LAB_KEYS)
-        nodes = self._count(lab, "nodes", 3, 1, MAX_NODES)
-        vms = self._count(lab, "vms", 2, 0, MAX_VMS)
-        paths = self._count(lab, "paths", 1, 0, MAX_PATHS)
-        self._nodes = tuple(f"HyperV-{number}" for number in range(1, nodes + 1))
-        self._guests = guest_names(self._count(lab, "guests", 0, 0, MAX_GUESTS))
-        self._vms = (*(f"D{number}" for number in range(1, vms + 1)), *self._guests)
-        luns = 2 + len(self._vms)
-        disk, tag = self._witness(lab)
-        owners = self._owners(lab)
-        volumes = make_volumes(self._count(lab, "volumes", 0, 0, MAX_VOLUMES), LunId(luns))
-        roles = read_groups(lab.get("group", []), self._vms, self._nodes, luns + len(volumes), self._wrong)
-        rules, sets = self._rules_and_sets(lab)
-        properties = self._properties(lab)
-        memory_mb = self._count(lab, "node_memory_mb", 0, 0, MAX_MEMORY_MB)
-        processors = self._count(lab, "node_processors", 0, 0, MAX_PROCESSORS)
-        sites, racks, chassis = (self._domains(lab, properties.profile, key) for key in ("sites", "racks", "chassis"))
-        preferred_site = lab.get("preferred_site", "")
-        if preferred_site and preferred_site not in sites:
-            text = f"no node is in site {shown(preferred_site)}; write one of `sites`"
-            self._wrong.add(_LAB, text, "preferred_site")
-        outside = self._ids(_LAB, lab, "outside")
-        if len(outside) == nodes:
-            self._wrong.add(_LAB, "no node is in the cluster; leave one out of `outside`", "outside")
-        shared = min(vms, self._count(lab, "on_volumes", vms, 0, MAX_VMS))
-        return ClusterDefinition(
-            name=self._name[:15],
-            id=self._name,
-            nodes=tuple(
-                NodeDefinition(
-                    NodeId(number),
-                    name,
-                    1,
-                    sites[number - 1],
-                    memory_mb,
-                    processors,
-                    racks[number - 1],
-                    chassis[number - 1],
-                    number in outside,
-                )
-                for number, name in enumerate(self._nodes, 1)
-            ),
-            groups=tuple(
-                on_volume(
-                    replace(each, owner=owners[number]) if number < len(owners) else each,
-                    number,
-                    volumes if number < shared else (),
-                )
-                for number, each in enumerate(self._groups(lab))
-            )
-            + tuple(roles),
-            witness_lun=LunId(1) if disk else None,
-            paths=tuple(PathName(chr(ord("A") + number)) for number in range(paths)),
-            properties=properties,
-            rules=rules,
-            sets=sets,
-            preferred_site=str(preferred_site),
-            file_witness=tag,
-            volumes=volumes,
-            aptpl=self._flag(lab, "aptpl", True),
-        )
+def _read_vms(lab: Table, names: Sequence[str], guests: Sequence[str], nodes: int) -> list[GroupDefinition]:
+    owners = lab.get("owners", limits=(1, nodes))
+    if len(owners) > len(names):
+        lab.error("owners", f"owners has {len(owners)} entries for {len(names)} VMs", "list at most one node id per VM")
+    tables = lab.table("vm", dict.fromkeys(names, Key(dict, keys=_VM_KEYS)))
+    vms: list[GroupDefinition] = []
+    for index, name in enumerate(names):
+        table = tables.table(name)
+        preferred, possible = (table.get(key, limits=(1, nodes)) for key in ("preferred", "possible"))
+        if possible and not set(preferred) <= set(possible):
+            table.error("preferred", "a preferred owner is not a possible owner", "add it to possible")
+        settings = {key: table.get(key) for key in VM_SETTING_KEYS}
+        if name in guests:
+            settings["boot_delay_ms"] = table.get("boot_delay_ms", default=BOOT_MS)
+        owner = owners[index] if index < len(owners) else None
+        vm = GroupDefinition(name, LunId(index + 2), preferred, possible, owner, policy=table_policy(table), **settings)
+        vms.append(as_guest(vm) if name in guests else vm)
+    return vms
 
-    def _flag(self, lab: Mapping[str, Any], key: str, default: bool) -> bool:
-        value = lab.get(key, default)
-        if isinstance(value, bool):
-            return value
-        self._wrong.add(_LAB, f"`{key}` is {shown(value)}; write true or false", key)
-        return default
 
-    def _witness(self, lab: Mapping[str, Any]) -> tuple[bool, FileWitnessKind | None]:
-        """Whether there is a disk witness, and which other kind there is."""
-        value = lab.get("witness", True)
-        if isinstance(value, bool):
-            return value, None
-        for kind in FileWitnessKind:
-            if value == kind.value:
-                return False, kind
-        words = format_names([kind.value for kind in FileWitnessKind])
-        self._wrong.add(_LAB, f"`witness` is {shown(value)}; write true (a disk), false, {words}", "witness")
-        return True, None
+def _read_roles(lab: Table, vms: Sequence[str], nodes: int, first_lun: int) -> list[GroupDefinition]:
+    tables = lab.tables("group")
+    if len(tables) > MAX_ROLES:
+        lab.error("group", f"the lab has {len(tables)} roles", f"use at most {MAX_ROLES}")
+    roles: list[GroupDefinition] = []
+    for lun, table in enumerate(tables[:MAX_ROLES], first_lun):
+        name = table.get("name")
+        if name in (*vms, *(role.name for role in roles)):
+            table.error("name", f"the name {name!r} is already in use", "choose a unique name")
+        resources = read_resources(table, LunId(lun))
+        for each in resources:
+            if any(each.name == other.name for role in roles for other in role.resources):
+                table.error("resource", f"duplicate resource name {each.name!r}", "use a unique name")
+        roles.append(resource_group(name, LunId(lun), resources, table.get("owner", limits=(1, nodes))))
+    return roles
 
-    def _count(self, lab: Mapping[str, Any], key: str, default: int, least: int, most: int) -> int:
-        value = lab.get(key, default)
-        if type(value) is int and least <= value <= most:
-            return value
-        self._wrong.add(_LAB, f"`{key}` is {shown(value)}; write a whole number from {least} to {most}", key)
-        return default
 
-    def _owners(self, lab: Mapping[str, Any]) -> list[NodeId]:
-        owners = lab.get("owners", [])
-        if not isinstance(owners, list) or len(owners) > len(self._vms):
-            self._wrong.add(
-                _LAB, "`owners` is no list of at most one node id per VM; write one such as [1, 2]", "owners"
-            )
-            return []
-        known = [type(owner) is int and 1 <= owner <= len(self._nodes) for owner in owners]
-        for owner, good in zip(owners, known, strict=True):
-            if not good:
-                remedy = f"write ids from 1 to {len(self._nodes)}"
-                self._wrong.add(_LAB, f"`owners` names no node: {shown(owner)}; {remedy}", "owners")
-        return [NodeId(owner) for owner in owners] if all(known) else []
-
-    def _groups(self, lab: Mapping[str, Any]) -> list[GroupDefinition]:
-        tables = self._table(_LAB, lab, "vm")
-        self._wrong.known((*_LAB, "vm"), tables, self._vms)
-        groups: list[GroupDefinition] = []
-        for number, name in enumerate(self._vms, 1):
-            path = (*_LAB, "vm", name)
-            values = self._table((*_LAB, "vm"), tables, name)
-            self._wrong.known(path, values, _VM_KEYS)
-            policy, wrong = read_policy(values)
-            guest = name in self._guests
-            delay_ms = self._whole(path, values, "boot_delay_ms", BOOT_MS if guest else 1000, MAX_BOOT_MS)
-            memory_mb = self._whole(path, values, "memory_mb", 1024, MAX_MEMORY_MB)
-            preferred, possible = self._ids(path, values, "preferred"), self._ids(path, values, "possible")
-            if possible and not set(preferred) <= set(possible):
-                wrong.append(("preferred", "a preferred owner is not a possible one; add it to possible as well"))
-            for key, text in wrong:
-                self._wrong.add(path, text, key)
-            active_mb = self._whole(path, values, "active_mb", 64, MAX_MEMORY_MB)
-            dirty = self._whole(path, values, "dirty_mb_per_s", 8, MAX_MEMORY_MB)
-            lun, memory = LunId(number + 1), (memory_mb, None, active_mb, dirty)
-            load = self._whole(path, values, "processor_load", 0, 100 * MAX_PROCESSORS)
-            group = GroupDefinition(name, lun, preferred, possible, None, delay_ms, policy, *memory)
-            network = values.get("network", "")
-            if not isinstance(network, str) or (network and not NETWORK_NAME.fullmatch(network)):
-                self._wrong.add(path, f'`network` is {shown(network)}; write a name such as "Production"', "network")
-                network = ""
-            group = replace(group, processor_load=load, network=network)
-            groups.append(as_guest(group) if guest else group)
-        return groups
-
-    def _domains(self, lab: Mapping[str, Any], profile: str, key: str) -> list[str]:
-        """The site, rack or chassis of each node, "" for none."""
-        names, none = lab.get(key, []), [""] * len(self._nodes)
-        if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
-            names = ["?"]
-        if names and len(names) != len(none):
-            text = f'`{key}` is no list of one name per node; write one such as ["Paris", "Rome"]'
-            self._wrong.add(_LAB, text, key)
-            return none
-        if names and not supports_sites(profile):
-            self._wrong.add(_LAB, f"{profile} knows no sites; take profile ws2016 or later", key)
-        return names or none
-
-    def _table(self, path: Path, table: Mapping[str, Any], key: str) -> Mapping[str, Any]:
-        value = table.get(key, {})
-        if isinstance(value, dict):
-            return value
-        self._wrong.add(path, f"`{key}` is no table; write [{'.'.join(map(str, path))}.{key}]", key)
-        return {}
-
-    def _whole(self, path: Path, values: Mapping[str, Any], key: str, default: int, most: int) -> int:
-        value = values.get(key, default)
-        if type(value) is int and 0 <= value <= most:
-            return value
-        self._wrong.add(path, f"`{key}` is {shown(value)}; write a whole number from 0 to {most}", key)
-        return default
-
-    def _ids(self, path: Path, values: Mapping[str, Any], key: str) -> tuple[NodeId, ...]:
-        ids = values.get(key, [])
-        known = range(1, len(self._nodes) + 1)
-        good = isinstance(ids, list) and all(type(each) is int and each in known for each in ids)
-        if good and len(set(ids)) == len(ids):
-            return tuple(NodeId(each) for each in ids)
-        self._wrong.add(path, f"`{key}` is {shown(ids)}; write different ids from 1 to {len(self._nodes)}", key)
-        return ()
-
-    def _rules_and_sets(self, lab: Mapping[str, Any]) -> tuple[tuple[AffinityRule, ...], tuple[GroupSet, ...]]:
-        rules: list[AffinityRule] = []
-        sets: list[GroupSet] = []
-        for key, keys in (("affinity", RULE_KEYS), ("set", SET_KEYS)):
-            tables = lab.get(key, [])
-            if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
-                self._wrong.add(_LAB, f"`{key}` is no list of tables; write each as [[lab.{key}]]", key)
-                continue
-            for at, table in enumerate(tables):
-                path: Path = (*_LAB, key, at)
-                self._wrong.known(path, table, keys)
-                if key == "affinity":
-                    rule, wrong = read_rule(table, self._vms)
-                    rules.append(rule)
-                else:
-                    each, wrong = read_set(table, self._vms)
-                    sets.append(each)
-                for name, text in wrong:
-                    self._wrong.add(path, text, name)
-        for key, text in placement_problems(rules, sets):
-            self._wrong.add(_LAB, text, key)
-        return tuple(rules), tuple(sets)
-
-    def _properties(self, lab: Mapping[str, Any]) -> Properties:
-        profile, values = lab.get("profile", DEFAULT_PROFILE), lab.get("properties", {})
-        if profile not in PROFILES:
-            self._wrong.add(_LAB, f"there is no profile {profile!r}; one of {', '.join(PROFILES)}", "profile")
-            profile = DEFAULT_PROFILE
-        if not isinstance(values, dict):
-            self._wrong.add(_LAB, "`properties` is no table; write [lab.properties]", "properties")
-            values = {}
-        kinds = {field.name: type(field.default) for field in fields(Properties) if field.name != "profile"}
-        self._wrong.known(_PROPERTIES, values, tuple(kinds))
-        words = {bool: "true or false", int: "a whole number", float: "a number"}
-        good: dict[str, Any] = {}
-        for key, value in values.items():
-            kind = kinds.get(key)
-            if kind is None:
-                continue
-            fits = type(value) is kind or (kind is float and type(value) is int)
-            if fits and (isinstance(value, float) or abs(value) < WHOLE_LIMIT):
-                good[key] = value
-            else:
-                smaller = "a smaller number" if fits else words[kind]
-                self._wrong.add(_PROPERTIES, f"`{key}` is {shown(value)}; write {smaller}", key)
-        properties = with_values(defaults(profile), good)
-        for key, text in problems(properties):
-            self._wrong.add(_PROPERTIES, text, key)
-        return properties
+def _read_guest_roles(lab: Table, taken: Sequence[str]) -> tuple[str, ...]:
+    roles: tuple[str, ...] = lab.get("guest_roles")
+    if len(roles) > MAX_ROLES:
+        lab.error("guest_roles", f"guest_roles has {len(roles)} names", f"use at most {MAX_ROLES}")
+    if roles and not lab.values.get("guests"):
+        lab.error("guest_roles", "guest_roles requires guest nodes", "add guests = 2")
+    for name in roles:
+        if name in taken:
+            lab.error("guest_roles", f"the name {name!r} is already in use", "choose a unique name")
+    return roles

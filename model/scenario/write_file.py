@@ -13,9 +13,9 @@ from model.cluster.definition import ClusterDefinition, GroupDefinition
 from model.cluster.properties import DEFAULT_PROFILE, Properties, defaults
 from model.cluster.vocabulary import US_PER_S
 from model.formats.toml_groups import policy_values, rule_values, set_values
+from model.formats.toml_resources import resource_values
 
 from .faults import AMOUNTS, TARGETS, Direction, Fault
-from .read_groups import group_values, resource_values
 from .scenario import Expectation, Scenario, ScenarioStep
 
 
@@ -117,9 +117,11 @@ def _policies(definition: ClusterDefinition) -> Iterator[str]:
             yield from ("", f"[lab.vm.{group.name}]", *lines)
     for group in definition.groups:
         if group.resources:
-            yield from ("", "[[lab.group]]", *(f"{key} = {_value(each)}" for key, each in group_values(group).items()))
+            yield from ("", "[[lab.group]]", f"name = {_value(group.name)}")
+            if group.owner is not None:
+                yield f"owner = {group.owner}"
         for resource in group.resources:
-            table = (f"{key} = {_value(each)}" for key, each in resource_values(resource))
+            table = (f"{key} = {_value(each)}" for key, each in resource_values(resource).items())
             yield from ("", "[[lab.group.resource]]", *table)
     for rule in definition.rules:
         yield from ("", "[[lab.affinity]]", *(f"{key} = {_value(each)}" for key, each in rule_values(rule).items()))

@@ -1,147 +1,98 @@
-"""Reads the groups of a lab file: policies of VMs, roles with their resources, affinity rules and sets.
-
-Hands the tables to `model.formats.toml_groups` and `model.formats.toml_groups`, and reports what is wrong with
-them at its line.
-"""
+"""Reads the VMs and roles of a lab file."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
-from typing import Final
 
-from model.cluster.definition import GroupDefinition
-from model.cluster.policy import AffinityRule, GroupSet, Policy, placement_problems
-from model.cluster.resources import ResourceDefinition
-from model.cluster.vocabulary import MAX_LUNS, LunId, NodeId
-from model.formats import toml_groups
+from model.cluster.definition import GroupDefinition, resource_group
+from model.cluster.vocabulary import LunId, NodeId
+from model.formats.suggestions import suggest
+from model.formats.toml_cluster import VM_SETTING_KEYS
+from model.formats.toml_groups import table_policy
+from model.formats.toml_reader import Table
+from model.formats.toml_resources import read_resources
 
-from .lab import VM_NAME, LabVm
-from .toml_reader import Section
-
-
-def policy(section: Section) -> Policy:
-    """The policy in the table of a VM."""
-    found, wrong = toml_groups.read_policy(section.picked(toml_groups.POLICY_KEYS))
-    _complain(section, wrong)
-    return found
+from .lab import LabNode, LabVm
+from .storage import NO_LUN, check_lun_exists, check_unique, vm_noun
 
 
-def rules_and_sets(top: Section, vms: list[str]) -> tuple[tuple[AffinityRule, ...], tuple[GroupSet, ...]]:
-    """The tables [[affinity]] and [[set]], and whether they fit together."""
-    rules: list[AffinityRule] = []
-    sets: list[GroupSet] = []
-    for section in top.sections("affinity"):
-        rule, wrong = toml_groups.read_rule(section.picked(toml_groups.RULE_KEYS), vms)
-        _complain(section, wrong)
-        section.finish()
-        rules.append(rule)
-    for section in top.sections("set"):
-        each, wrong = toml_groups.read_set(section.picked(toml_groups.SET_KEYS), vms)
-        _complain(section, wrong)
-        section.finish()
-        sets.append(each)
-    for key, sentence in placement_problems(rules, sets):
-        text, _, remedy = sentence.partition("; ")
-        top.complain(key, text, remedy)
-    return tuple(rules), tuple(sets)
+def read_vms(top: Table, nodes: Sequence[LabNode]) -> list[LabVm]:
+    """Read [[vm]]. A VM on a volume has NO_LUN until `storage.allocate_extents` places it."""
+    tables = top.tables("vm")
+    check_unique(tables, "name", f"{vm_noun(top)} name")
+    vms: list[LabVm] = []
+    for table in tables:
+        name, lun = table.get("name"), table.get("lun", required="volume" not in table)
+        if "volume" in table and lun is not None:
+            table.error("lun", f"{vm_noun(top)} {name!r} has both a volume and a LUN", "set either volume or lun")
+        settings = {key: table.get(key) for key in ("port", "resiliency_period_ms", *VM_SETTING_KEYS)}
+        owners = _read_owners(table, nodes)
+        vms.append(LabVm(name, NO_LUN if lun is None else lun, *owners, policy=table_policy(table), **settings))
+    return vms
 
 
-GROUP_KEYS: Final = tuple(
-    key
-    for key in toml_groups.POLICY_KEYS
-    if not key.startswith("restart_") and key not in ("check_heartbeat", "protected_network")
-)
-"""The policy keys of a role; those about restarts belong to its resources."""
-
-Owners = Callable[[Section, str], tuple[NodeId, ...]]
-Owner = Callable[[Section], "NodeId | None"]
-
-
-def groups(
-    top: Section,
+def read_roles(
+    top: Table,
+    nodes: Sequence[LabNode],
     luns: Collection[LunId],
     volumes: Collection[LunId],
     vms: Sequence[LabVm],
     witness: LunId | None,
-    owners: Owners,
-    owner: Owner,
 ) -> tuple[GroupDefinition, ...]:
-    """All roles; `luns` are those that exist, `volumes` those that are shared."""
-    taken = {vm.lun: f"{top.machine} {vm.name!r}" for vm in vms} | dict.fromkeys(volumes, "a shared volume")
+    """Read [[group]]. `luns` are all LUNs, and `volumes` the LUNs of Cluster Shared Volumes."""
+    users = {vm.lun: f"{vm_noun(top)} {vm.name!r}" for vm in vms} | dict.fromkeys(volumes, "a shared volume")
     if witness is not None:
-        taken[witness] = "the witness"
-    found: list[GroupDefinition] = []
-    names = {vm.name.lower() for vm in vms}
-    everywhere: dict[str, str] = {}
-    for section in top.sections("group"):
-        name = section.text("name", required=True) or ""
-        if name and not VM_NAME.fullmatch(name):
-            section.complain("name", f"{name!r} is no group name", "use letters, digits, '.', '_' and '-', 64 at most")
-        if name.lower() in names:
-            section.complain("name", f"there is a group or VM {name!r} already", "give each a name of its own")
-        names.add(name.lower())
-        lun = _disk(top, section, name, luns, taken)
-        policy, wrong = toml_groups.read_policy(section.picked(GROUP_KEYS))
-        _complain(section, wrong)
-        preferred, possible, first = owners(section, "preferred"), owners(section, "possible"), owner(section)
-        if possible and not {*preferred, *([first] if first is not None else [])} <= set(possible):
-            section.complain("possible", "a preferred or first owner is not a possible one", "add it to possible")
-        resources = _resources(top, section, lun)
-        for each in resources:
-            other = everywhere.setdefault(each.name, name)
-            if other != name:
-                text = f"group {other!r} has a resource {each.name!r} as well"
-                section.complain("resource", text, "give every resource of the lab a name of its own")
-        section.finish()
-        found.append(
-            GroupDefinition(
-                name,
-                lun,
-                preferred,
-                possible,
-                first,
-                policy=replace(policy, restart_threshold=0),
-                memory_mb=0,
-                resiliency_period_ms=0,
-                resources=resources,
-            )
-        )
-    return tuple(found)
-
-
-def _disk(top: Section, section: Section, group: str, luns: Collection[LunId], taken: dict[LunId, str]) -> LunId:
-    number = section.integer("lun", 0, MAX_LUNS - 1, required=True)
-    if number is None:
-        return LunId(-1)
-    lun = LunId(number)
-    if lun not in luns:
-        text = f"group {group!r} is on LUN {lun}, which does not exist"
-        section.complain("lun", text, f"add {top.header('lun')} with id = {lun}")
-    if lun in taken:
-        remedy = "give every group a LUN of its own: the reservation is per LUN"
-        section.complain("lun", f"LUN {lun} is in use by {taken[lun]}", remedy)
-    taken.setdefault(lun, f"group {group!r}")
-    return lun
-
-
-def _resources(top: Section, section: Section, lun: LunId) -> tuple[ResourceDefinition, ...]:
-    found: list[ResourceDefinition] = []
-    tables = section.sections("resource")
+        users[witness] = "the witness"
+    tables = top.tables("group")
+    check_unique([*top.tables("vm"), *tables], "name", f"{vm_noun(top)} name")
+    roles: list[GroupDefinition] = []
+    group_of: dict[str, str] = {}
     for table in tables:
-        resource, wrong = toml_groups.read_resource(table.picked(toml_groups.RESOURCE_KEYS))
-        _complain(table, wrong)
-        table.finish()
-        found.append(resource)
-    if not found:
-        remedy = f"add {section.header('resource')}, or make it a {top.header('vm')}"
-        section.complain(None, "the group has no resource", remedy)
-    for at, key, sentence in toml_groups.together(lun, found):
-        _complain(tables[at], [(key, sentence)])
+        name, lun = table.get("name"), table.get("lun", default=NO_LUN)
+        if lun != NO_LUN:
+            check_lun_exists(top, table, f"group {name!r}", lun, luns)
+            if lun in users:
+                table.error("lun", f"LUN {lun} is in use by {users[lun]}", "give each group its own LUN")
+            users.setdefault(lun, f"group {name!r}")
+        resources = read_resources(table, lun)
+        for resource in resources:
+            other = group_of.setdefault(resource.name, name)
+            if other != name:
+                text = f"group {other!r} also has a resource {resource.name!r}"
+                table.error("resource", text, "resource names must be unique in the lab")
+        preferred, possible, owner = _read_owners(table, nodes)
+        policy = replace(table_policy(table), restart_threshold=0)
+        role = resource_group(name, lun, resources, owner)
+        roles.append(replace(role, preferred=preferred, possible=possible, policy=policy))
+    return tuple(roles)
+
+
+def _read_owners(
+    table: Table, nodes: Sequence[LabNode]
+) -> tuple[tuple[NodeId, ...], tuple[NodeId, ...], NodeId | None]:
+    """Return the preferred owners, the possible owners and the initial owner."""
+    preferred, possible = (_node_ids(table, key, table.get(key), nodes) for key in ("preferred", "possible"))
+    name = table.get("owner")
+    owner = _node_ids(table, "owner", [] if name is None else [name], nodes)
+    for key, what, ids in (("preferred", "a preferred", preferred), ("owner", "the initial", owner)):
+        if possible and not set(ids) <= set(possible):
+            table.error(key, f"{what} owner is not a possible owner", "add it to possible")
+    return preferred, possible, owner[0] if owner else None
+
+
+def _node_ids(table: Table, key: str, names: Sequence[str], nodes: Sequence[LabNode]) -> tuple[NodeId, ...]:
+    """Look up node names, ignoring case."""
+    ids = {node.name.lower(): node.id for node in nodes}
+    known = [node.name for node in nodes if node.name]
+    found: list[NodeId] = []
+    for index, name in enumerate(names):
+        node = ids.get(name.lower())
+        if node is None:
+            remedy = suggest(name, known) or f"the cluster's nodes are: {', '.join(known[:10]) or 'none'}"
+            table.error(key, f"unknown node {name!r} in {key}", remedy, index)
+        elif node in found:
+            table.error(key, f"{key} lists {name!r} twice", "remove the duplicate", index)
+        else:
+            found.append(node)
     return tuple(found)
-
-
-def _complain(section: Section, wrong: list[tuple[str, str]]) -> None:
-    for key, sentence in wrong:
-        text, _, remedy = sentence.partition("; ")
-        section.complain(key if section.has(key) else None, text, remedy)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from model.cluster.resources import ResourceDefinition
-from model.formats.toml_groups import OPEN
+from model.formats.toml_resources import SCRIPT
 from orchestrator.errors import Exit, Failure
 from runtime.witness import blob_account
 
@@ -73,7 +73,7 @@ def _of_storage(lab: Lab) -> Iterator[HostAccess]:
 def _of_resource(group: str, resource: ResourceDefinition) -> Iterator[HostAccess]:
     source = f"resource {resource.name!r} of {group}"
     for key, value in resource.properties:
-        if resource.type in OPEN and key != "script_file":
+        if resource.type == SCRIPT and key != "script_file":
             yield HostAccess(source, "passes its script", f"{key}={value}")
         elif key not in _HARMLESS_PROPERTIES and not (key == "address" and _is_loopback(value)):
             yield HostAccess(source, _ACTIONS.get(key, f"sets {key} to"), value)

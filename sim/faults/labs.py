@@ -18,12 +18,12 @@ from model.cluster.definition import (
     NodeDefinition,
     make_volumes,
     on_volume,
+    resource_group,
 )
 from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, Priority, RestartAction, RuleKind
 from model.cluster.properties import DEFAULT_PROFILE, PROFILES, defaults, supports_sites, with_values
 from model.cluster.resources import ResourceDefinition, ResourcePolicy, disk_name
 from model.cluster.vocabulary import LunId, MoveKind, NodeId, OfflineAction, PathName
-from model.scenario.read_groups import role as role_of
 
 TYPE: Final = "Network Name"
 MAX_RESOURCES: Final = 5
@@ -48,7 +48,7 @@ def _role(role: int, number: int, lun: LunId) -> GroupDefinition:
         ResourceDefinition(name, TYPE, depends=_depends(draw, (disk_name(lun), *names[:at])), policy=_policy(draw))
         for at, name in enumerate(names)
     )
-    return role_of(f"R{role}", lun, resources)
+    return resource_group(f"R{role}", lun, resources)
 
 
 def _depends(draw: random.Random, known: tuple[str, ...]) -> str:

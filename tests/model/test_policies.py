@@ -11,7 +11,15 @@ from hypothesis import strategies as st
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, Priority, RuleKind, placement_problems
 from model.cluster.vocabulary import LunId, NodeId
-from model.formats.toml_groups import policy_values, read_policy, read_rule, read_set, rule_values, set_values
+from model.formats.toml_groups import (
+    PLACEMENT_KEYS,
+    policy_values,
+    read_policy,
+    read_rules_and_sets,
+    rule_values,
+    set_values,
+)
+from model.formats.toml_reader import Report, Table
 from node.core.placement.placement import Candidates, PlacementCause, blocked, bonds_of, choose, conflict
 from tests.node.core.strategies import policies
 
@@ -55,9 +63,11 @@ def test_what_is_written_of_a_policy_is_read_back(policy: Policy) -> None:
 def test_rules_and_sets_are_read_back_as_well() -> None:
     """The same for affinity rules and sets."""
     rule = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"), soft=True)
-    assert read_rule(rule_values(rule), ("D1", "D2")) == (rule, [])
     each = GroupSet("web", ("D2",), ("database",), 5, trigger_delay=False)
-    assert read_set(set_values(each), ("D1", "D2")) == (each, [])
+    sets = (each, GroupSet("database", ("D1",)))
+    table = Table(Report(), (), {"affinity": [rule_values(rule)], "set": list(map(set_values, sets))}, PLACEMENT_KEYS)
+    assert read_rules_and_sets(table, ("D1", "D2")) == ((rule,), sets)
+    assert not table.report.problems
 
 
 @pytest.mark.parametrize(
@@ -73,7 +83,9 @@ def test_rules_and_sets_are_read_back_as_well() -> None:
 )
 def test_a_rule_that_makes_no_sense_is_refused(values: dict[str, Any], key: str) -> None:
     """Bad input of [[affinity]]."""
-    assert [each for each, _ in read_rule(values, ("D1", "D2"))[1]] == [key]
+    table = Table(Report(), (), {"affinity": [values]}, PLACEMENT_KEYS)
+    read_rules_and_sets(table, ("D1", "D2"))
+    assert [problem.key for problem in table.report.problems] == [key]
 
 
 def test_sets_that_wait_for_each_other_and_rules_that_contradict_are_refused() -> None:

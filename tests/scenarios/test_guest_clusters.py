@@ -29,12 +29,12 @@ def test_a_story_with_guests_can_be_written_and_read() -> None:
 @pytest.mark.parametrize(
     ("step", "problem"),
     [
-        ('do = "stop"\ntarget = "G1"', "`stop` does not hit a guest cluster"),
-        ('do = "cut_peers"\ntarget = "G1"\nside = ["HyperV-1"]', "`side` names no node: 'HyperV-1'"),
-        ('do = "restore_vm"\ntarget = "G1"', "'G1' is no target of `restore_vm`"),
-        ('do = "kill"\ntarget = "G3"', "'G3' is no target of `kill`"),
-        ('do = "move"\ntarget = "Orders"\nvia = "HyperV-1"', "`via` names no node: 'HyperV-1'"),
-        ('expect = { within_s = 1, served = ["G1"] }', "`served` names nothing of this lab: 'G1'"),
+        ('do = "stop"\ntarget = "G1"', "`stop` does not apply to a guest cluster"),
+        ('do = "cut_peers"\ntarget = "G1"\nside = ["HyperV-1"]', "invalid value for side: 'HyperV-1'"),
+        ('do = "restore_vm"\ntarget = "G1"', "invalid value for target: 'G1'"),
+        ('do = "kill"\ntarget = "G3"', "invalid value for target: 'G3'"),
+        ('do = "move"\ntarget = "Orders"\nvia = "HyperV-1"', "invalid value for via: 'HyperV-1'"),
+        ('expect = { within_s = 1, served = ["G1"] }', "invalid value for served: 'G1'"),
     ],
 )
 def test_what_a_guest_cluster_cannot_do_is_refused_with_a_remedy(step: str, problem: str) -> None:
@@ -43,17 +43,17 @@ def test_what_a_guest_cluster_cannot_do_is_refused_with_a_remedy(step: str, prob
         parse("x", f"{LAB}[[step]]\n{step}\n")
     (said,) = caught.value.problems
     assert problem in said
-    assert "; write " in said
+    assert "; use " in said
 
 
 @pytest.mark.parametrize(
     ("lab", "problem"),
     [
-        ('guests = 2\nguest_roles = ["D1"]', "`guest_roles` is ['D1']"),
-        ('guests = 2\nguest_roles = ["G2"]', "`guest_roles` is ['G2']"),
-        ('guests = 2\nguest_roles = ["A", "A"]', "`guest_roles` is ['A', 'A']"),
-        ('guest_roles = ["Orders"]', "`guest_roles` needs nodes"),
-        ("guests = 9", "`guests` is 9; write a whole number from 0 to 8"),
+        ('guests = 2\nguest_roles = ["D1"]', "'D1' is already in use"),
+        ('guests = 2\nguest_roles = ["G2"]', "'G2' is already in use"),
+        ('guests = 2\nguest_roles = ["A", "A"]', "guest_roles lists 'A' twice"),
+        ('guest_roles = ["Orders"]', "guest_roles requires guest nodes"),
+        ("guests = 9", "guests: 9; use an integer from 0 to 8"),
     ],
 )
 def test_names_of_both_clusters_differ(lab: str, problem: str) -> None:

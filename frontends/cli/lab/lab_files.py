@@ -108,7 +108,7 @@ def check(file: Path) -> None:
 
 def _read_scenario_lab(file: Path) -> Lab | None:
     """Return the lab of a scenario file, or None for any other file. Raises Failure for an invalid scenario."""
-    from model.formats.diagnostics import TomlSyntaxError, parse_toml
+    from model.formats.toml_reader import TomlSyntaxError, parse_toml
     from orchestrator.scenario.lab import lab_for
 
     from .scenarios import read_scenario

@@ -18,7 +18,7 @@ from analysis.study.study_file import read_rates
 from analysis.study.worker_pool import WorkersLost, parallel_map
 from frontends.cli.terminal.examples import FileOrExample
 from frontends.cli.terminal.options import json_option
-from model.formats.diagnostics import TomlSyntaxError, parse_toml
+from model.formats.toml_reader import TomlSyntaxError, parse_toml
 from orchestrator.errors import Exit, Failure
 
 from . import workers_option

@@ -76,16 +76,16 @@ def test_all_errors_are_reported_in_line_order() -> None:
     assert lines == sorted(lines)
     report = "\n".join(found)
     for part in (
-        "2: `years` is 'many'",
-        "5: [rates.host]: `repair` is 'slow'",
-        "6: [rates.array]: `mttf_h` is -1",
+        "2: invalid value for years: 'many'",
+        "5: [rates.host]: invalid value for repair: 'slow'",
+        "6: [rates.array]: invalid value for mttf_h: -1",
         "9: [rates.guest_os]: mttr_min and mttr_s both set the repair time",
-        "13: topology 1: `hosts` is 99",
-        "14: topology 1: `colour` is unknown",
+        "13: topology 1: invalid value for hosts: 99",
+        "14: topology 1: unknown key 'colour'",
         "17: topology 1: ws2008r2 has no dynamic quorum",
-        "18: topology 1: `arrays` can only be 1",
-        "`hosts` is missing",
-        "`witness` is missing",
+        "18: topology 1: arrays can only be 1",
+        "hosts is missing",
+        "witness is missing",
         "20: topology 2: duplicate topology name 'pair'",
     ):
         assert part in report, part
@@ -94,12 +94,12 @@ def test_all_errors_are_reported_in_line_order() -> None:
 @pytest.mark.parametrize(
     ("text", "part"),
     [
-        ("years = ", "1: not TOML"),
+        ("years = ", "1: invalid TOML"),
         ("", "there is nothing to compare"),
-        ("rates = 1", "1: `rates` must be a table"),
+        ("rates = 1", "1: rates must be a table"),
         ("topology = 1", "1: there is nothing to compare"),
-        (GOOD.replace("failure_shape = 1.5, ", ""), "5: [rates.host]: `failure_shape` is missing"),
-        (GOOD.replace("repair = ", "repair_shape = 2, repair = "), "`repair_shape` requires"),
+        (GOOD.replace("failure_shape = 1.5, ", ""), "5: [rates.host]: failure_shape is missing"),
+        (GOOD.replace("repair = ", "repair_shape = 2, repair = "), "repair_shape requires"),
     ],
 )
 def test_malformed_file_is_rejected(text: str, part: str) -> None:

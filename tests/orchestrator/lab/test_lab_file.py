@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from model.cluster.definition import ClusterDefinition, Extent, FileWitnessKind
 from model.cluster.vocabulary import LunId
 from model.formats import canonical_json
-from model.formats.diagnostics import Lines
+from model.formats.toml_lines import Lines
 from model.storage.scsi import Transport
 from orchestrator.lab import lab_file, storage
 from orchestrator.lab.lab import LabPortal, format_size, parse_size, votes_at_start
@@ -120,7 +120,7 @@ def test_a_cloud_witness_may_be_an_account_of_a_blob_service(tmp_path: Path) -> 
     [
         (_cloud("port = 1", "ws2012r2"), "ws2012r2 has no cloud witness"),
         (_cloud('account = "nowhere"'), "cannot be read"),
-        (_cloud('account = "nowhere"\nport = 7300'), "says itself where it is"),
+        (_cloud('account = "nowhere"\nport = 7300'), "already specifies the endpoint"),
         (_cloud("").replace('"cloud"', '"file-share"\naccount = "a"'), "only a cloud witness has an account"),
     ],
 )
@@ -153,10 +153,10 @@ def test_the_array_may_have_a_portal_for_others(tmp_path: Path) -> None:
     ]  # fmt: skip
     wrong = problems(GOOD + '[iscsi]\nport = 80\nluns = [3]\ninitiators = [" x"]\nchap = "no"\n[san]\nports = [80]\n')
     assert [text[:17] for _, text in wrong] == [
-        "port 80 of the iS", "there is no LUN 3", "' x' is no initia", "there is no file ",
+        "port 80 of the iS", "the portal uses L", "invalid value for", "there is no file ",
     ]  # fmt: skip
     text = (GOOD + '[iscsi]\nchap = "chap"\n').replace('"A"', '"A"\ntransport = "iscsi"')
-    with pytest.raises(LabInvalid, match="the nodes that use it have none"):
+    with pytest.raises(LabInvalid, match="nodes have no CHAP secret"):
         lab_file.parse(text, str(tmp_path / "lab.toml"))
 
 
@@ -193,50 +193,50 @@ ON = VOLUME + '[[vm]]\nname = "S1"\nvolume = "Volume1"\n'
 BAD = {
     "a volume that is not there": (GOOD + ON.replace('volume = "Volume1"', 'volume = "Volum1"'), 26, "did you mean"),
     "a volume that is full": (GOOD + ON, 26, "does not fit"),
-    "a volume and a LUN": (GOOD + ON + "lun = 2\n", 27, "write either volume or lun"),
+    "a volume and a LUN": (GOOD + ON + "lun = 2\n", 27, "set either volume or lun"),
     "a VM on the LUN of a volume": (GOOD + VOLUME + '[[vm]]\nname = "S1"\nlun = 5\n', 26, "instead"),
     "a volume on no LUN": (GOOD + VOLUME.replace("lun = 5", "lun = 6"), 23, "does not exist"),
-    "a volume on the witness": (GOOD + VOLUME.replace("lun = 5", "lun = 1"), 23, "cannot be a witness"),
-    "two volumes of one name": (GOOD + VOLUME + VOLUME[VOLUME.index("[[volume]]") :], 25, "two volumes"),
+    "a volume on the witness": (GOOD + VOLUME.replace("lun = 5", "lun = 1"), 23, "in use by the witness"),
+    "two volumes of one name": (GOOD + VOLUME + VOLUME[VOLUME.index("[[volume]]") :], 25, "is already used"),
     "a role on a volume": (GOOD + VOLUME + '[[group]]\nname = "R"\nlun = 5\n', 26, "in use by a shared volume"),
-    "a size without a volume": (GOOD + 'size = "1 MiB"\n', 18, "leave size out"),
-    "a size that is none": (GOOD + ON + 'size = "1 MB"\n', 27, "is no size"),
-    "wrong type": (GOOD.replace('name = "C1"', "name = 3"), 2, "name must be a text in quotes, not a whole number"),
+    "a size without a volume": (GOOD + 'size = "1 MiB"\n', 18, "remove size"),
+    "a size that is none": (GOOD + ON + 'size = "1 MB"\n', 27, "a binary unit"),
+    "wrong type": (GOOD.replace('name = "C1"', "name = 3"), 2, "invalid value for name: 3"),
     "unknown key": (GOOD.replace('name = "C1"', 'name = "C1"\nprofil = "x"'), 3, "did you mean 'profile'"),
     "unknown table": (GOOD + "[widness]\n", 18, "did you mean 'witness'"),
-    "duplicate node": (GOOD.replace('"B"', '"a"'), 6, "stands on line 4 already"),
-    "duplicate LUN": (GOOD.replace("id = 2", "id = 1"), 11, "LUN 1 stands on line 8 already"),
+    "duplicate node": (GOOD.replace('"B"', '"a"'), 6, "already used on line 4"),
+    "duplicate LUN": (GOOD.replace("id = 2", "id = 1"), 11, "LUN 1 is already used on line 8"),
     "missing LUN": (GOOD + '[[vm]]\nname = "D2"\nlun = 9\n', 20, "LUN 9, which does not exist"),
-    "two VMs on one LUN": (GOOD + '[[vm]]\nname = "D2"\nlun = 2\n', 20, "and so is 'D1' (line 17)"),
+    "two VMs on one LUN": (GOOD + '[[vm]]\nname = "D2"\nlun = 2\n', 20, "in use by VM 'D1' (line 17)"),
     "witness in use": (GOOD.replace("[witness]\nlun = 1", "[witness]\nlun = 2"), 14, "in use by VM 'D1'"),
     "witness of no kind": (GOOD.replace("lun = 1\n[[vm]]", 'kind = "floppy"\n[[vm]]'), 14, "file-share"),
-    "share on a LUN": (GOOD.replace("lun = 1\n[[vm]]", 'kind = "file-share"\nlun = 1\n[[vm]]'), 15, "is on no LUN"),
+    "share on a LUN": (GOOD.replace("lun = 1\n[[vm]]", 'kind = "file-share"\nlun = 1\n[[vm]]'), 15, "has no LUN"),
     "disk with a port": (GOOD.replace("lun = 1\n[[vm]]", "lun = 1\nport = 5\n[[vm]]"), 15, "has no port"),
     "disk without a LUN": (GOOD.replace("lun = 1\n[[vm]]", 'kind = "disk"\n[[vm]]'), 14, "needs a LUN"),
     "witness missing": (GOOD.replace("[witness]\nlun = 1", "[witness]\nlun = 7"), 14, "does not exist"),
-    "bad size": (GOOD.replace('"64 MiB"', '"64 MB"'), 12, "is no size"),
-    "tiny size": (GOOD.replace('"64 MiB"', '"1 KiB"'), 12, "out of range"),
-    "unknown owner": (GOOD + 'preferred = ["A", "C"]\n', 18, "preferred names no node: 'C'"),
+    "bad size": (GOOD.replace('"64 MiB"', '"64 MB"'), 12, "a binary unit"),
+    "tiny size": (GOOD.replace('"64 MiB"', '"1 KiB"'), 12, "from 1 MiB to 2040 GiB"),
+    "unknown owner": (GOOD + 'preferred = ["A", "C"]\n', 18, "unknown node 'C' in preferred"),
     "near owner": (GOOD.replace('"A"', '"Node-A"') + 'owner = "node-b"\n', 18, "did you mean 'Node-A'"),
     "owner not possible": (GOOD + 'possible = ["A"]\nowner = "B"\n', 19, "add it to possible"),
-    "bad property": (GOOD + "[properties]\nsame_subnet_delay_ms = 5\n", 19, "choose a value from 250 to 2000"),
+    "bad property": (GOOD + "[properties]\nsame_subnet_delay_ms = 5\n", 19, "an integer from 250 to 2000"),
     "unknown property": (GOOD + "[properties]\nsame_subnet_delay = 5\n", 19, "did you mean 'same_subnet_delay_ms'"),
     "two ports alike": (GOOD + "port = 5000\n[san]\nports = [5000]\n", 18, "is taken by the array"),
     "metrics on the port of a VM": (GOOD + "port = 5000\n[san]\nmetrics_port = 5000\n", 18, "by the array's metrics"),
     "three buses": (GOOD + "[buses]\nports = [1, 2, 3]\n", 19, "3 ports for 2 buses"),
     "no vote": (GOOD.replace('"A"', '"A"\nweight = 0').replace('"B"', '"B"\nweight = 0'), 5, "no node has a vote"),
-    "syntax": (GOOD + "lun = \n", 18, "not TOML"),
-    "a table of nodes that is empty": ("node = []\n" + GOOD[: GOOD.index("[[node]]")], 1, "the lab has no node"),
-    "no truth": (GOOD + '[properties]\ndynamic_quorum = "no"\n', 19, "must be true or false, not a text"),
-    "a scale beyond all numbers": (GOOD.replace('"C1"', '"C1"\ntime_scale = 1' + "0" * 400), 3, "a smaller number"),
-    "a time beyond all numbers": (GOOD + "[properties]\nregroup_delay_ms = 1" + "0" * 400, 19, "a smaller number"),
+    "syntax": (GOOD + "lun = \n", 18, "invalid TOML"),
+    "a table of nodes that is empty": ("node = []\n" + GOOD[: GOOD.index("[[node]]")], 1, "the cluster has no nodes"),
+    "no truth": (GOOD + '[properties]\ndynamic_quorum = "no"\n', 19, "use true or false"),
+    "a scale beyond all numbers": (GOOD.replace('"C1"', '"C1"\ntime_scale = 1' + "0" * 400), 3, "from 0.01 to 10"),
+    "a time beyond all numbers": (GOOD + "[properties]\nregroup_delay_ms = 1" + "0" * 400, 19, "from 0 to 60000"),
     "thousands of digits": (GOOD + "port = " + "9" * 5000, 18, "thousands of digits"),
-    "a transport that is none": (GOOD.replace('"A"', '"A"\ntransport = "usb"'), 5, "a physical host reaches"),
-    "a transport without a name": (GOOD.replace('"A"', '"A"\ntransport = ""'), 5, "a physical host reaches"),
+    "a transport that is none": (GOOD.replace('"A"', '"A"\ntransport = "usb"'), 5, "one of fc, sas, iscsi"),
+    "a transport without a name": (GOOD.replace('"A"', '"A"\ntransport = ""'), 5, "one of fc, sas, iscsi"),
     "more transports than paths": (
-        GOOD.replace('"A"', '"A"\ntransport = ["fc", "iscsi"]'), 5, "2 transports for 1 path; write one for all paths",
+        GOOD.replace('"A"', '"A"\ntransport = ["fc", "iscsi"]'), 5, "2 transports for 1 path; give one transport for all paths",
     ),
-    "bad VM name": (GOOD.replace('"D1"', '"a/b"'), 16, "is no VM name"),
+    "bad VM name": (GOOD.replace('"D1"', '"a/b"'), 16, "invalid value for name"),
 }  # fmt: skip
 
 
@@ -256,7 +256,7 @@ def test_all_problems_are_told_at_once() -> None:
 
 def test_an_empty_file_lacks_a_name_and_a_node() -> None:
     """Bad input: what is missing is told at once as well."""
-    assert [said.partition(";")[0] for _, said in problems("")] == ["name is missing", "the lab has no node"]
+    assert [said.partition(";")[0] for _, said in problems("")] == ["name is missing", "the cluster has no nodes"]
 
 
 def test_a_file_of_a_windows_editor_is_read() -> None:

@@ -48,7 +48,7 @@ def test_one_host_for_all_guests_is_allowed_and_said() -> None:
     """Topologies: on a single host a VM's failure is survived and the host's is not, and the lab says so."""
     one = changed('[[node]]\nname = "HyperV-2"\n', "").replace('owner = "HyperV-2"', "")
     assert list(guest_clusters.warnings(lab_file.parse(one))) == [
-        "all nodes of GUESTS run on HyperV-1: it survives the failure of a VM, and not that of HyperV-1"
+        "all nodes of GUESTS run on HyperV-1: the cluster survives a VM failure, but not a host failure"
     ]
     later = changed('name = "HyperV-2"\n', 'name = "HyperV-2"\noutside = true\n').replace('owner = "HyperV-2"', "")
     assert len(list(guest_clusters.warnings(lab_file.parse(later)))) == 1, "a host that is not there yet takes no VM"
@@ -61,43 +61,43 @@ def test_one_host_for_all_guests_is_allowed_and_said() -> None:
 @pytest.mark.parametrize(
     ("old", "new", "blamed", "words"),
     [
-        ('name = "G1"', 'name = "G1"\ntransport = "fc"', 'transport = "fc"', ("Fibre Channel", "over iSCSI alone")),
+        ('name = "G1"', 'name = "G1"\ntransport = "fc"', 'transport = "fc"', ("Fibre Channel", "ws2012 or later")),
         (
             'name = "G1"',
             'name = "G1"\ntransport = "sas"',
             'transport = "sas"',
-            ("asks for SAS", "no VM has a SAS path"),
+            ("cannot use SAS", "iscsi"),
         ),
         (
             'name = "G1"',
             'name = "G1"\ntransport = []',
             "transport = []",
-            ("no path to the shared disks", "iSCSI alone"),
+            ("no path to the shared disks", "iscsi"),
         ),
-        ("id = 11", "id = 3", "id = 3", ("LUN 3 is given to the hosts as well", "presented to them alone")),
+        ("id = 11", "id = 3", "id = 3", ("LUN 3 belongs to the hosts", "cannot share a LUN")),
         (
             'name = "GUESTS"',
             'name = "hosts"',
             'name = "hosts"',
-            ("the cluster of the hosts is called 'hosts'", "--lab"),
+            ("the host cluster is already named 'hosts'", "--lab"),
         ),
         (
             "witness.lun = 10",
             'buses = { kind = "embedded" }',
             'buses = { kind = "embedded" }',
-            ("unknown key 'buses'", "known here"),
+            ("unknown key 'buses'", "valid keys"),
         ),
-        ('name = "G1"', 'name = "HyperV-1"', 'name = "HyperV-1"', ("a host is called 'HyperV-1'", "initiators")),
+        ('name = "G1"', 'name = "HyperV-1"', 'name = "HyperV-1"', ("a host is already named 'HyperV-1'", "initiators")),
         (
             "witness.lun = 10",
             'witness.kind = "file-share"',
             "witness.kind = ",
             ("a file-share witness", "disk witness"),
         ),
-        ("witness.lun = 10", "witness.lun = 14", "witness.lun = 14", ("on LUN 14", "add [[guest_cluster.lun]]")),
-        ("lun = 11", "lun = 13", "lun = 13", ("role 'Orders' is on LUN 13", "add [[guest_cluster.lun]] with id = 13")),
-        ("lun = 11", 'volume = "V"', 'volume = "V"', ("no volume 'V'", "write lun")),
-        ('owner = "G1"', 'owner = "HyperV-1"', 'owner = "HyperV-1"', ("names no node", "there are G1, G2")),
+        ("witness.lun = 10", "witness.lun = 14", "witness.lun = 14", ("uses LUN 14", "add [[guest_cluster.lun]]")),
+        ("lun = 11", "lun = 13", "lun = 13", ("role 'Orders' uses LUN 13", "add [[guest_cluster.lun]] with id = 13")),
+        ("lun = 11", 'volume = "V"', 'volume = "V"', ("no volume 'V'", "set lun")),
+        ('owner = "G1"', 'owner = "HyperV-1"', 'owner = "HyperV-1"', ("unknown node", "nodes are: G1, G2")),
         (
             "lun = 11",
             "lun = 11\nport = 5001",
@@ -130,11 +130,15 @@ def test_what_cannot_work_in_a_guest_is_refused_with_the_rule(
 @pytest.mark.parametrize(
     ("text", "line", "said"),
     [
-        (f"guest_cluster = 5\n{HOSTS}", 1, "guest_cluster must be a list of tables, not a whole number"),
+        (f"guest_cluster = 5\n{HOSTS}", 1, "guest_cluster must be an array of tables"),
         (f"[guest_cluster]\nname = 'GUESTS'\n{HOSTS}", 1, "write each as [[guest_cluster]]"),
         (f"[[guest_cluster]]\nname = 'GUESTS'\n{HOSTS}", 1, "add [[guest_cluster.node]]"),
         (f"[[guest_cluster]]\nname = 'GUESTS'\n[guest_cluster.node]\n{HOSTS}", 3, "each as [[guest_cluster.node]]"),
-        (f"[[guest_cluster]]\nname = 'GUESTS'\n[[guest_cluster.node]]\nname = 5\nlun = 2\n{HOSTS}", 4, "name must be"),
+        (
+            f"[[guest_cluster]]\nname = 'GUESTS'\n[[guest_cluster.node]]\nname = 5\nlun = 2\n{HOSTS}",
+            4,
+            "invalid value for name",
+        ),
     ],
 )
 def test_one_mistake_is_one_problem(text: str, line: int, said: str) -> None:
@@ -178,7 +182,7 @@ def test_all_that_is_wrong_at_both_levels_is_told_at_once() -> None:
     for word in (
         "LUN 99",
         "too small for the disk of guest node 'G1'",
-        "given to the hosts as well",
-        "a host is called 'HyperV-2'",
+        "belongs to the hosts",
+        "a host is already named 'HyperV-2'",
     ):
         assert word in said

@@ -1,0 +1,274 @@
+"""Validates lab, scenario and study files against a schema and collects every problem with its line and a remedy.
+
+A schema maps key names to `Key`s. A `Table` reports its unknown keys when it is created, and checks each value when it
+is read. An invalid value is reported and replaced by its default, so that reading continues and finds the other
+problems. Rules that involve several values belong to the module that reads that kind of file.
+"""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, TypeAlias
+
+from .suggestions import format_names, suggest
+from .toml_lines import KeyPath, Lines
+
+MAX_PROBLEMS: Final = 200  # a file of garbage must not flood the terminal
+_SYNTAX: Final = re.compile(r"^(.*?) \(at line (\d+), column (\d+)\)$")
+_LONG_NUMBER: Final = re.compile(r"[0-9_]{4000,}")
+_TYPE_NAMES: Final[dict[type, tuple[str, str]]] = {
+    bool: ("true or false", "booleans"),
+    int: ("an integer", "integers"),
+    float: ("a number", "numbers"),
+    str: ("a string", "strings"),
+    dict: ("a table", "tables"),
+}
+
+Schema: TypeAlias = "Mapping[str, Key]"
+
+
+@dataclass(frozen=True, slots=True)
+class Key:
+    """The definition of one key, used both for validation and for the generated reference."""
+
+    type: type
+    """bool, int, float, str, dict for a table, or object for a value that the caller checks."""
+    default: Any = None
+    description: str = ""
+    limits: tuple[float, float] | None = None
+    """The inclusive range; required for numbers."""
+    choices: Collection[str] | None = None
+    """The allowed strings. A mapping also gives the value that each string is read as."""
+    pattern: tuple[re.Pattern[str], str] | None = None
+    """A regular expression for strings, and its description."""
+    required: bool = False
+    many: bool = False
+    """The value is a list of `type`, read as a tuple."""
+    or_one: bool = False
+    """A single value may be written in place of a list."""
+    unique: bool = False
+    keys: Schema | None = None
+    """The schema of a table; None allows any key."""
+    default_text: str = ""
+    """How the reference describes a default that is not a fixed value."""
+
+    def describe(self, *, many: bool = False) -> str:
+        """Describe one valid value, such as "an integer from 1 to 64", or with `many` a list of them."""
+        if self.choices is not None:
+            return f"{'a list of' if many else 'one of'} {', '.join(self.choices) or '(none defined)'}"
+        if self.pattern is not None and not many:
+            return self.pattern[1]
+        one, several = _TYPE_NAMES[self.type]
+        limits = "" if self.limits is None else " from {} to {}".format(*map(_format_limit, self.limits))
+        return (f"a list of {several}" if many else one) + limits
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class FileProblem:
+    """One error in a file. `key` is the offending key, if there is one."""
+
+    line: int
+    text: str
+    remedy: str
+    file: str = ""
+    key: str = field(default="", compare=False)
+
+    @property
+    def message(self) -> str:
+        """The problem and its remedy, without the location."""
+        return f"{self.text}; {self.remedy}" if self.remedy else self.text
+
+    def __str__(self) -> str:
+        return f"{self.file}:{self.line}: {self.message}"
+
+
+class TomlSyntaxError(Exception):
+    """The file is not valid TOML."""
+
+    def __init__(self, line: int, text: str, remedy: str) -> None:
+        self.line = line
+        self.text = text
+        self.remedy = remedy
+        super().__init__(f"{line}: {text}; {remedy}")
+
+
+def parse_toml(data: str | bytes) -> tuple[str, dict[str, Any]]:
+    """Return a file's text, without a byte order mark, and its parsed contents. Raises TomlSyntaxError."""
+    try:
+        text = (data if isinstance(data, str) else data.decode()).removeprefix("\ufeff")
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise TomlSyntaxError(line, "the file is not UTF-8", "save it as UTF-8") from None
+    try:
+        return text, tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        match = _SYNTAX.match(str(error))
+        if match is None:
+            raise TomlSyntaxError(text.count("\n") + 1, f"invalid TOML: {error}", "complete the last line") from None
+        raise TomlSyntaxError(int(match[2]), f"invalid TOML: {match[1]}", f"see column {match[3]}") from None
+    except RecursionError:
+        raise TomlSyntaxError(1, "lists or tables are nested too deeply", "remove the extra levels") from None
+    except ValueError:  # Python limits the number of digits in an integer
+        found = _LONG_NUMBER.search(text)
+        line = text.count("\n", 0, found.start()) + 1 if found else 1
+        raise TomlSyntaxError(line, "a number has thousands of digits", "use a smaller number") from None
+
+
+def format_value(value: object) -> str:
+    """Format a TOML value for an error message."""
+    if isinstance(value, list):
+        return f"[{', '.join(map(format_value, value))}]"
+    if isinstance(value, dict):
+        return "a table"
+    return repr(value) if isinstance(value, str) else str(value).lower()
+
+
+class Report:
+    """Collects the problems of one file. With `name_tables`, each starts with its table, such as "step 3, expect: "."""
+
+    def __init__(self, file: str = "", text: str = "", *, name_tables: bool = False) -> None:
+        self.file = file
+        self.name_tables = name_tables
+        self.problems: list[FileProblem] = []
+        self.aliases: dict[KeyPath, KeyPath] = {}
+        """The real paths of tables that are read as if they were elsewhere in the file."""
+        self._lines = Lines(text)
+
+    def add(self, path: KeyPath, text: str, remedy: str) -> None:
+        """Record a problem at `path`. Duplicates are dropped, because some tables are read twice."""
+        key = next((part for part in reversed(path) if isinstance(part, str)), "")
+        problem = FileProblem(self.line(path), text, remedy, self.file, key)
+        if len(self.problems) < MAX_PROBLEMS and problem not in self.problems:
+            self.problems.append(problem)
+
+    def line(self, path: KeyPath) -> int:
+        """Return the line number of `path`."""
+        for end in range(len(path), 0, -1):
+            if path[:end] in self.aliases:
+                return self._lines.of((*self.aliases[path[:end]], *path[end:]))
+        return self._lines.of(path)
+
+    def messages(self) -> list[str]:
+        """Return each problem as "LINE: text; remedy", in file order."""
+        return [f"{each.line}: {each.message}" for each in sorted(self.problems, key=lambda each: each.line)]
+
+
+class Table:
+    """One TOML table and its schema. `values` holds the unchecked contents."""
+
+    def __init__(self, report: Report, path: KeyPath, values: Mapping[str, Any], keys: Schema) -> None:
+        self.report = report
+        self.path = path
+        self.values = values
+        self.keys = keys
+        dotted = ".".join(part for part in path if isinstance(part, str))
+        where = f" in [{dotted}]" if dotted and not report.name_tables else ""
+        for name in values:
+            if name not in keys:
+                remedy = suggest(name, keys) or f"valid keys: {', '.join(keys)}"
+                self.error(name, f"unknown key {name!r}{where}", remedy)
+
+    def __contains__(self, name: str) -> bool:
+        return name in self.values
+
+    def header(self, name: str) -> str:
+        """Return the header of an array of tables inside this table, such as "[[node]]"."""
+        return f"[[{'.'.join([*(part for part in self.path if isinstance(part, str)), name])}]]"
+
+    def error(self, name: str | None, text: str, remedy: str = "", index: int | None = None) -> None:
+        """Report a problem with a key, with element `index` of its list, or (None) with the table itself.
+
+        Without `remedy`, `text` has the form "problem; remedy".
+        """
+        if not remedy:
+            text, _, remedy = text.partition("; ")
+        if self.report.name_tables and self.path:
+            text = f"{_format_path(self.path)}: {text}"
+        self.report.add((*self.path, *(part for part in (name, index) if part is not None)), text, remedy)
+
+    def invalid(self, name: str, value: object, remedy: str, index: int | None = None) -> None:
+        """Report an invalid value."""
+        self.error(name, f"invalid value for {name}: {format_value(value)}", remedy, index)
+
+    def get(self, name: str, **overrides: Any) -> Any:
+        """Return a validated value, or the default if it is absent or invalid. Invalid list elements are dropped.
+
+        `overrides` replace fields of the `Key` that depend on the rest of the file, such as `choices`.
+        """
+        key = replace(self.keys[name], **overrides) if overrides else self.keys[name]
+        if name not in self.values:
+            if key.required:
+                self.error(name, f"{name} is missing", f"set it to {key.describe(many=key.many)}")
+            return key.default
+        value = self.values[name]
+        if not key.many:
+            checked = self._check(name, key, value)
+            return key.default if checked is None else checked
+        if not isinstance(value, list):
+            if not key.or_one:
+                self.invalid(name, value, f"use {key.describe(many=True)}")
+                return key.default
+            value = [value]
+        items: list[Any] = []
+        for index, item in enumerate(value):
+            checked = self._check(name, key, item, index)
+            if key.unique and checked in items:
+                self.error(name, f"{name} lists {format_value(item)} twice", "remove the duplicate", index)
+            elif checked is not None:
+                items.append(checked)
+        return tuple(items)
+
+    def _check(self, name: str, key: Key, value: Any, index: int | None = None) -> Any:
+        """Return the converted value, or report it and return None."""
+        valid = key.type is object or type(value) is key.type or (key.type is float and type(value) is int)
+        if valid and key.limits is not None:
+            valid = key.limits[0] <= value <= key.limits[1]
+        if valid and key.choices is not None and value not in key.choices:
+            names = format_names(key.choices) if key.many else ", ".join(key.choices)
+            self.invalid(name, value, suggest(value, key.choices) or f"use one of {names or '(none defined)'}", index)
+            return None
+        if not valid:
+            self.invalid(name, value, f"use {key.describe()}", index)
+            return None
+        if key.pattern is not None and (value or key.required or key.many) and not key.pattern[0].fullmatch(value):
+            self.invalid(name, value, f"use {key.describe()}", index)  # keep it, so that references to it resolve
+        if isinstance(key.choices, Mapping):
+            return key.choices[value]
+        return float(value) if key.type is float else value
+
+    def table(self, name: str, keys: Schema | None = None) -> Table:
+        """Return a nested table, or an empty one if it is absent or invalid. `keys` overrides its schema."""
+        value = self.values.get(name, {})
+        if not isinstance(value, dict):
+            self.error(name, f"{name} must be a table", f"write it as {self.header(name)[1:-1]}")
+            value = {}
+        return Table(self.report, (*self.path, name), value, keys or self.keys[name].keys or {})
+
+    def tables(self, name: str) -> list[Table]:
+        """Return an array of tables, or an empty list if it is absent or invalid."""
+        value = self.values.get(name, [])
+        if not isinstance(value, list) or not all(isinstance(item, dict) for item in value):
+            self.error(name, f"{name} must be an array of tables", f"write each as {self.header(name)}")
+            return []
+        keys = self.keys[name].keys or {}
+        return [Table(self.report, (*self.path, name, index), item, keys) for index, item in enumerate(value)]
+
+    def require_tables(self, name: str, text: str) -> list[Table]:
+        """Like `tables`, but report `text` if the array is absent or empty."""
+        if self.values.get(name, []) == []:
+            self.error(name, text, f"add {self.header(name)}")
+        return self.tables(name)
+
+
+def _format_limit(limit: float) -> str:
+    return str(int(limit)) if limit == int(limit) else f"{limit:g}"
+
+
+def _format_path(path: KeyPath) -> str:
+    """Return "[lab.properties]" for a table, or "step 3, expect" inside an array of tables."""
+    if all(isinstance(part, str) for part in path):
+        return f"[{'.'.join(map(str, path))}]"
+    return "".join(f" {part + 1}" if isinstance(part, int) else f", {part}" for part in path)[2:]
