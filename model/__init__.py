@@ -1,1 +1,1 @@
-"""What all processes must agree on: names, numbers and pure functions. Standard library only, no I/O, no clock."""
+"""Types and pure rules shared by all processes. Uses only the standard library, with no I/O and no clock."""

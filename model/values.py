@@ -1,9 +1,8 @@
-"""Makes the small dataclasses that are used as values: compared by their fields, and never changed.
+"""A fast alternative to frozen dataclasses for events, effects, messages and commands.
 
-Events, effects, messages and commands are such values, so most of the time of a simulated hour goes into making them. A
-frozen dataclass calls a function for each field that it sets, which makes it two to three times as slow to make. So
-`value` does not freeze its classes: only the type checker sees to it that nothing changes a value. Classes that are
-written as JSON, or copied with another field, are declared with `dataclass` itself.
+Creating these objects dominates simulation time, and a frozen dataclass is two to three times slower to create. So
+`value` classes are immutable only to the type checker. Classes that are serialised as JSON or copied with `replace` use
+`dataclass` directly.
 """
 
 from __future__ import annotations
@@ -17,17 +16,17 @@ T = TypeVar("T")
 
 @dataclass_transform(frozen_default=True)
 def value(kind: type[T]) -> type[T]:
-    """Class decorator: a slotted dataclass that can be a key of a dict. For the type checker it is frozen."""
+    """Make a class a slotted, hashable dataclass that the type checker treats as frozen."""
     made: Any = dataclass(slots=True, eq=False, repr=False)(kind)
     names: tuple[str, ...] = made.__match_args__
     key = attrgetter(*names) if names else lambda _: ()
 
-    # `dataclass` would compile these three for each class, which is a tenth of the start of a node.
+    # `dataclass` would compile these three methods for each class, which costs a tenth of a node's start-up time.
     def equal(self: T, other: object) -> object:
         return key(self) == key(other) if other.__class__ is self.__class__ else NotImplemented
 
-    def shown(self: T) -> str:
+    def represent(self: T) -> str:
         return f"{type(self).__qualname__}({', '.join(f'{name}={getattr(self, name)!r}' for name in names)})"
 
-    made.__eq__, made.__repr__, made.__hash__ = equal, shown, lambda self: hash(key(self))
+    made.__eq__, made.__repr__, made.__hash__ = equal, represent, lambda self: hash(key(self))
     return cast("type[T]", made)

@@ -1,3 +1,1 @@
-"""The nouns of a cluster: definition, properties, votes, resources and policies, with the rules that follow from them
-alone. No state of a running cluster.
-"""
+"""The static description of a cluster: its definition, properties, votes, resources and policies."""

@@ -1,6 +1,6 @@
-"""What a cluster is made of when it is created: the one document that a lab hands to every node and to the judge.
+"""The definition of a cluster at creation, which a lab passes to every node and to the invariant checkers.
 
-Only shapes, which `canonical_json` turns into JSON. Where processes listen is not part of a cluster's definition.
+It is serialised by `canonical_json`. Network addresses are not part of it.
 """
 
 from __future__ import annotations
@@ -17,20 +17,19 @@ from .resources import ResourceDefinition
 from .vocabulary import LunId, NodeId, PathName, StoreId
 
 EXTENT_BLOCKS: Final = 2_049
-"""How many blocks a VM on a volume gets where no size is given: its claim, and 1 MiB for the VHD."""
+"""The default size of a VM on a volume: one claim block plus a 1 MiB VHD."""
 
 NETWORK_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._ -]{0,31}")
-"""What a network of VMs may be called."""
+"""A valid name for a VM network."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeDefinition:
-    """One node of the cluster. `weight` is NodeWeight: 0 takes its vote away for good. `site`, `rack`, `chassis`: its
-    fault domains, "" for none.
+    """A cluster node.
 
-    `memory_mb`: how much memory its VMs may use together; 0: it is not counted. `processors`: how many logical
-    processors it has, for balancing alone; 0: they are not counted. `outside`: its machine is there, but it does not
-    belong to the cluster until it is added.
+    `weight` is NodeWeight; 0 removes its vote. `site`, `rack` and `chassis` are its fault domains, or "". `memory_mb`
+    is the memory available to VMs, and `processors` the logical processors used for balancing; 0 disables either. An
+    `outside` node runs but is not a member until it is added.
     """
 
     id: NodeId
@@ -45,15 +44,15 @@ class NodeDefinition:
 
     @property
     def place(self) -> tuple[str, str, str]:
-        """Its site, rack and chassis: what else fails with it."""
+        """The node's fault domains: site, rack and chassis."""
         return self.site, self.rack, self.chassis
 
 
 @dataclass(frozen=True, slots=True)
 class Extent:
-    """Which blocks of a volume belong to one VM: from `first` on, `blocks` of 512 bytes.
+    """The 512-byte blocks of a volume that belong to one VM.
 
-    The first of them says which generation may use the others; the VHD begins behind it.
+    The first block is the claim, which records the fencing token that may use the extent. The VHD follows it.
     """
 
     first: int
@@ -66,22 +65,22 @@ class Extent:
 
     @property
     def disk_blocks(self) -> int:
-        """How many blocks the VHD has."""
+        """The size of the VHD in blocks."""
         return self.blocks - 1
 
     @property
     def end(self) -> int:
-        """The first block behind it."""
+        """The first block after the extent."""
         return self.first + self.blocks
 
     def overlaps(self, other: Extent) -> bool:
-        """Whether two extents of one volume have a block in common."""
+        """Return True if two extents of the same volume share a block."""
         return self.first < other.end and other.first < self.end
 
 
 @dataclass(frozen=True, slots=True)
 class VolumeDefinition:
-    """A Cluster Shared Volume: a LUN that every node writes to, with the VHDs of several VMs."""
+    """A Cluster Shared Volume: a LUN that holds the VHDs of several VMs and that every node writes to."""
 
     name: str
     lun: LunId
@@ -89,16 +88,14 @@ class VolumeDefinition:
 
 @dataclass(frozen=True, slots=True)
 class GroupDefinition:
-    """One role: its Physical Disk is the LUN. It consists of a VM, whose VHD lies on the LUN, or of `resources`. Empty
-    `possible` means every node.
+    """A clustered role: either a VM whose VHD is on `lun`, or a set of `resources` that use `lun` as their disk.
 
-    `extent`: the LUN is a Cluster Shared Volume, and the VHD lies in these blocks of it; None: the group has the LUN
-    alone.
-
-    `resiliency_period_ms`: ResiliencyPeriod, None for what the cluster says. `active_mb`: how much of its memory the VM
-    uses; empty pages are not migrated. `dirty_mb_per_s`: how much of that it changes in a second, which a live
-    migration has to send again. `processor_load`: how busy it keeps processors, in percent of one logical processor.
-    `network`: what its virtual network card is connected to, "" where no network is named.
+    - `possible`: the possible owners; empty means all nodes.
+    - `extent`: the VM's blocks if `lun` is a Cluster Shared Volume; None if the group has the whole LUN.
+    - `resiliency_period_ms`: ResiliencyPeriod; None uses the cluster default.
+    - `active_mb`, `dirty_mb_per_s`: memory in use, and memory modified per second, for live migration.
+    - `processor_load`: percent of one logical processor.
+    - `network`: the VM network it is connected to, or "".
     """
 
     name: str
@@ -118,18 +115,18 @@ class GroupDefinition:
     network: str = ""
 
     def may_run_on(self, node: NodeId) -> bool:
-        """Whether a node is among the possible owners."""
+        """Return True if `node` is a possible owner."""
         return not self.possible or node in self.possible
 
     def overlaps(self, other: GroupDefinition) -> bool:
-        """Whether two VMs would share a block."""
+        """Return True if the disks of two groups share a block."""
         if self.lun != other.lun:
             return False
         return self.extent is None or other.extent is None or self.extent.overlaps(other.extent)
 
 
 class FileWitnessKind(Enum):
-    """A witness that keeps a tag instead of a database."""
+    """A witness that stores only a tag, not a copy of the cluster database."""
 
     FILE_SHARE = "file-share"
     CLOUD = "cloud"
@@ -142,11 +139,11 @@ class FileWitnessKind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ClusterDefinition:
-    """The cluster as `New-Cluster` makes it. `id` tells two clusters of one name apart on shared wires.
+    """A cluster as `New-Cluster` creates it. `id` distinguishes clusters of the same name on a shared network.
 
-    `preferred_site`: whose nodes keep their votes where votes are even, "" for none. It has a disk witness
-    (`witness_lun`), a file share or cloud witness (`file_witness`), or none. `aptpl`: whether its array can keep
-    reservations through a loss of power; if not, the array refuses commands that ask for that.
+    Nodes in `preferred_site` keep their votes in a tie. The witness is a disk (`witness_lun`), a file share or cloud
+    witness (`file_witness`), or absent. `aptpl` is True if the array can persist reservations through power loss;
+    otherwise it rejects commands that request this.
     """
 
     name: str
@@ -165,16 +162,16 @@ class ClusterDefinition:
 
     @property
     def networks(self) -> tuple[str, ...]:
-        """The networks of its VMs; each node has a cable to every one of them."""
+        """The VM networks. Every node has a link to each of them."""
         return tuple(sorted({group.network for group in self.groups if group.network}))
 
     @property
     def has_witness(self) -> bool:
-        """Whether there is a witness of any kind."""
+        """True if the cluster has a witness of any kind."""
         return self.witness_lun is not None or self.file_witness is not None
 
     def node_name(self, node: NodeId) -> str:
-        """The display name of a node, or its number when it is not of this cluster."""
+        """Return a node's name, or "node N" if it is not in this cluster."""
         return next((n.name for n in self.nodes if n.id == node), f"node {node}")
 
 
@@ -189,13 +186,14 @@ def resource_group(
 
 
 def make_volumes(count: int, first: LunId) -> tuple[VolumeDefinition, ...]:
-    """`count` volumes, on LUNs from `first` on."""
+    """Return `count` volumes on consecutive LUNs, starting at `first`."""
     return tuple(VolumeDefinition(f"Volume{n}", LunId(first + n - 1)) for n in range(1, count + 1))
 
 
 def on_volume(group: GroupDefinition, at: int, volumes: tuple[VolumeDefinition, ...]) -> GroupDefinition:
-    """Puts the `at`-th VM of a lab (from 0) on one of the volumes, which take turns, with 1 MiB. Without volumes the
-    group stays as it was.
+    """Place a lab's VM number `at` (from 0) on one of the volumes, round robin, with a 1 MiB VHD.
+
+    Without volumes, return the group unchanged.
     """
     if not volumes:
         return group
@@ -204,11 +202,11 @@ def on_volume(group: GroupDefinition, at: int, volumes: tuple[VolumeDefinition, 
 
 
 def initial_store_id(cluster_id: str, node: NodeId) -> StoreId:
-    """The identity of the saved state that cluster creation writes for a node: known to all without asking."""
+    """Return the id of the store that a node gets at cluster creation. Every node can compute it."""
     digest = hashlib.sha256(f"{cluster_id}/{node}".encode()).digest()
     return StoreId(int.from_bytes(digest[:8], "big") >> 1)
 
 
 def initiator_name(node_name: str) -> str:
-    """The name a node logs in to the array with, in the form Microsoft's initiator uses (RFC 3721 iqn.)."""
+    """Return a node's iSCSI name, in the form that the Microsoft initiator uses (RFC 3721)."""
     return f"iqn.1991-05.com.microsoft:{node_name.lower()}"

@@ -12,61 +12,60 @@ from functools import lru_cache
 from typing import Final, TypeAlias
 
 MAX_TEXT: Final = 4096
-"""Most characters of one expression: some sixty names of the usual length."""
+"""The maximum length of an expression; enough for about sixty typical names."""
 MAX_DEPTH: Final = 32
-"""Most brackets within brackets; nobody reads so many."""
+"""The maximum nesting of parentheses."""
 
 _TOKEN: Final = re.compile(r"\s*(?:\[([^\[\]]*)\]|([()])|([A-Za-z]+)|(\S))")
 
 
 class ExpressionError(ValueError):
-    """The text is no dependency expression; the message says where, and what to write."""
+    """The text is not a valid dependency expression. The message gives the position."""
 
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """One resource must be online."""
+    """True if the named resource is online."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class All:
-    """Each of these must hold."""
+    """True if all terms are true."""
 
     of: tuple[Expression, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Any:
-    """One of these must hold."""
+    """True if any term is true."""
 
     of: tuple[Expression, ...]
 
 
 Expression: TypeAlias = "Needs | All | Any"
 NO_DEPENDENCIES: Final = All(())
-"""What a resource without dependencies needs."""
 
 
 @lru_cache(maxsize=4096)
 def parse(text: str) -> Expression:
-    """The tree of an expression such as "[A] AND ([B] OR [C])"; AND binds more closely than OR, "" needs nothing.
+    """Parse an expression such as "[A] AND ([B] OR [C])". Raises ExpressionError.
 
-    Raises ExpressionError.
+    AND takes precedence over OR. An empty string means no dependencies.
     """
     if len(text) > MAX_TEXT:
-        raise ExpressionError(f"it has {len(text)} characters; {MAX_TEXT} are the most")
+        raise ExpressionError(f"it has {len(text)} characters; the limit is {MAX_TEXT}")
     if not text.strip():
         return NO_DEPENDENCIES
-    reader = _Reader(text)
-    found = reader.either(0)
-    reader.end()
+    parser = _Parser(text)
+    found = parser.either(0)
+    parser.end()
     return found
 
 
-class _Reader:
-    """Reads one text from the left to the right."""
+class _Parser:
+    """A recursive-descent parser."""
 
     def __init__(self, text: str) -> None:
         self._tokens: list[tuple[str, str, int]] = []
@@ -82,14 +81,14 @@ class _Reader:
             elif word and word.upper() in ("AND", "OR"):
                 self._tokens.append((word.upper(), word, at))
             else:
-                raise ExpressionError(f"{word or other!r} at character {at}; write names in [brackets], AND, OR")
+                raise ExpressionError(f"{word or other!r} at character {at}; expected a [name], AND or OR")
         self._next = 0
 
     def _kind(self) -> str:
         return self._tokens[self._next][0] if self._next < len(self._tokens) else ""
 
     def either(self, depth: int) -> Expression:
-        """Terms with OR between them."""
+        """Parse terms joined by OR."""
         return self._several("OR", Any, lambda: self._both(depth))
 
     def _both(self, depth: int) -> Expression:
@@ -110,11 +109,11 @@ class _Reader:
         if kind != "(":
             raise ExpressionError(f"a name in [brackets] is missing {self._where()}")
         if depth >= MAX_DEPTH:
-            raise ExpressionError(f"there are more than {MAX_DEPTH} brackets within each other")
+            raise ExpressionError(f"there are more than {MAX_DEPTH} nested parentheses")
         self._next += 1
         found = self.either(depth + 1)
         if self._kind() != ")":
-            raise ExpressionError(f"a closing bracket is missing {self._where()}")
+            raise ExpressionError(f"a closing parenthesis is missing {self._where()}")
         self._next += 1
         return found
 
@@ -131,7 +130,7 @@ class _Reader:
 
 
 def is_satisfied(expression: Expression, online: Collection[str]) -> bool:
-    """Whether it is satisfied when these resources, and no others, are online."""
+    """Evaluate an expression, given the names of the online resources."""
     match expression:
         case Needs(name):
             return name in online
@@ -142,14 +141,14 @@ def is_satisfied(expression: Expression, online: Collection[str]) -> bool:
 
 
 def resource_names(expression: Expression) -> tuple[str, ...]:
-    """The resources that an expression names, each once, in the order of the text."""
+    """Return the distinct resource names in an expression, in order of appearance."""
     if isinstance(expression, Needs):
         return (expression.name,)
     return tuple(dict.fromkeys(name for term in expression.of for name in resource_names(term)))
 
 
 def format_expression(expression: Expression) -> str:
-    """The expression as the product prints it; parse(written(e)) says the same as e."""
+    """Format an expression as Windows Server prints it. `parse` reads the result back."""
     match expression:
         case Needs(name):
             return f"[{name}]"
@@ -166,7 +165,7 @@ def format_expression(expression: Expression) -> str:
 
 
 def find_cycle(needs: Mapping[str, Collection[str]]) -> tuple[str, ...]:
-    """Names that depend on each other in a circle, the first one again at the end; () where there is none."""
+    """Return a dependency cycle, with its first name repeated at the end, or () if there is none."""
     done: set[str] = set()
     for start in sorted(needs):
         trail: list[str] = []

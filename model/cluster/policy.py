@@ -1,7 +1,6 @@
-"""Policies of groups: how a group is restarted, where it may go back to, and with which groups it shares a node.
+"""Group policies: restarts, failback, affinity and start order.
 
-Only values, and the checks that need nothing else. Names and defaults are the common properties of groups and resources
-in the product. Durations are those before `time_scale` is applied.
+Names and defaults follow the common properties of groups and resources in Windows Server. Durations are unscaled.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from typing import Final
 from .vocabulary import MoveKind, OfflineAction
 
 JOURNAL_SERVICE: Final = "journal"
-"""What a VM serves its clients with."""
+"""The guest service that serves a VM's clients."""
 
 
 class Priority(IntEnum):
@@ -27,7 +26,7 @@ class Priority(IntEnum):
 
 
 class RestartAction(IntEnum):
-    """What follows from the failure of a VM; numbers as in the product."""
+    """The response to a resource failure; numbers as in Windows Server."""
 
     DONT_RESTART = 0
     RESTART_NO_NOTIFY = 1
@@ -35,14 +34,14 @@ class RestartAction(IntEnum):
 
 
 class FaultDomain(Enum):
-    """What fails together, the widest first: each lies within the one before."""
+    """The levels of fault domain, widest first."""
 
     SITE = "site"
     RACK = "rack"
     CHASSIS = "chassis"
 
     def of(self, place: tuple[str, ...]) -> tuple[str, ...]:
-        """The domain of this level at a place (site, rack, chassis) with those around it; empty where none is."""
+        """Return the path to this level's domain within `place` (site, rack, chassis), or () if it has none."""
         depth = _WIDEST_FIRST.index(self) + 1
         return place[:depth] if len(place) >= depth and place[depth - 1] else ()
 
@@ -51,7 +50,7 @@ _WIDEST_FIRST = tuple(FaultDomain)
 
 
 class RuleKind(Enum):
-    """What an affinity rule asks of its groups."""
+    """The type of an affinity rule."""
 
     SAME_NODE = "same-node"
     DIFFERENT_NODE = "different-node"
@@ -60,27 +59,21 @@ class RuleKind(Enum):
 
     @property
     def together(self) -> bool:
-        """Whether it keeps its groups together."""
+        """True for affinity, False for anti-affinity."""
         return self in (RuleKind.SAME_NODE, RuleKind.SAME_FAULT_DOMAIN)
 
     @property
     def by_domain(self) -> bool:
-        """Whether it is about fault domains, and not about nodes."""
+        """True if the rule applies to fault domains rather than nodes."""
         return self in (RuleKind.SAME_FAULT_DOMAIN, RuleKind.DIFFERENT_FAULT_DOMAIN)
 
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """Common properties of a group and of its VM.
+    """The common properties of a group and its VM. `model.formats.toml_groups.POLICY_KEYS` describes each one.
 
-    Each of the first `restart_threshold` failures within `restart_period_ms` is followed by a restart on the same node,
-    after `restart_delay_ms`; `restart_action` says what follows the next failure. The window of failback is two hours
-    of the day, 0 to 23, or -1 for any time. `check_heartbeat`: a guest that is silent has failed.
-
-    `offline_action`: what becomes of the VM when it is taken offline, other than for a move. `default_move_type`: how
-    it leaves a node that is drained; None: as MoveTypeThreshold says. `monitored_services`: the services in the VM that
-    its host watches; what clients use is the journal. `protected_network`: the VM leaves a host whose cable to its
-    network is out.
+    The first `restart_threshold` failures within `restart_period_ms` cause a restart on the same node; `restart_action`
+    decides what the next failure causes. The failback window is given in hours of the day, 0 to 23, or -1 for any time.
     """
 
     priority: Priority = Priority.MEDIUM
@@ -102,9 +95,9 @@ class Policy:
 
 @dataclass(frozen=True, slots=True)
 class AffinityRule:
-    """Groups that belong on one node or in one fault domain, or in different ones. `level`: which kind of fault domain.
+    """Keeps groups on the same or on different nodes, or fault domains of `level`.
 
-    A `soft` rule gives way where no node fits.
+    A `soft` rule is ignored if no node satisfies it.
     """
 
     name: str
@@ -116,9 +109,9 @@ class AffinityRule:
 
 @dataclass(frozen=True, slots=True)
 class GroupSet:
-    """Groups that start only after those of other sets: once all of them are online, and `startup_delay_ms` later.
+    """Groups that start only when the sets in `after` are online.
 
-    `trigger_delay`: whether that delay counts; without it, Online is enough.
+    With `trigger_delay`, sets that depend on this one wait a further `startup_delay_ms`.
     """
 
     name: str
@@ -129,24 +122,26 @@ class GroupSet:
 
 
 def placement_problems(rules: Collection[AffinityRule], sets: Collection[GroupSet]) -> list[tuple[str, str]]:
-    """What does not fit together: ("affinity" or "set", a sentence with a remedy)."""
+    """Return the conflicts among rules and sets, each as ("affinity" or "set", "problem; remedy")."""
     found: list[tuple[str, str]] = []
     for key, names in (("affinity", [rule.name for rule in rules]), ("set", [each.name for each in sets])):
         twice = sorted({name for name in names if names.count(name) > 1})
-        found += [(key, f"{name!r} stands here twice; give each a name of its own") for name in twice]
+        found += [(key, f"the name {name!r} is used twice; choose a unique name") for name in twice]
     together = [set(rule.groups) for rule in rules if rule.kind is RuleKind.SAME_NODE]
     for rule in rules:
         if rule.kind is RuleKind.DIFFERENT_NODE and any(len(set(rule.groups) & groups) > 1 for groups in together):
-            text = f"rule {rule.name!r} keeps groups apart that another one keeps together; remove one of them"
+            text = f"rule {rule.name!r} separates groups that another rule keeps together; remove one of them"
             found.append(("affinity", text))
     known = {each.name: each for each in sets}
     for each in sets:
         for name in each.after:
             if name not in known:
-                text = f"set {each.name!r} comes after {name!r}, which does not exist; name a set that does"
+                text = (
+                    f"set {each.name!r} comes after {name!r}, which does not exist; define it or remove the reference"
+                )
                 found.append(("set", text))
         if _reaches(known, each.name, each.name):
-            found.append(("set", f"set {each.name!r} waits for itself in the end; break the circle"))
+            found.append(("set", f"set {each.name!r} depends on itself; break the cycle"))
     return found
 
 

@@ -1,8 +1,7 @@
-"""Cluster properties: their names and limits, the defaults of each profile, and checks that the values fit together.
+"""Cluster properties: their limits, the defaults of each profile, and consistency checks.
 
-Names are those of Windows in snake case, with a unit. Durations in `Properties` are those before `time_scale` is
-applied; `Timing` holds the scaled ones in microseconds. The figures are the product's documented defaults;
-docs/explanation/divergence.md names every value chosen otherwise.
+Names are the Windows names in snake case, with a unit. `Properties` holds unscaled durations; `Timing` holds them
+scaled, in microseconds. Defaults are the documented Windows Server values, except as listed in the documentation.
 """
 
 from __future__ import annotations
@@ -17,10 +16,10 @@ PROFILES: Final = ("ws2008r2", "ws2012", "ws2012r2", "ws2016", "ws2019", "ws2022
 DEFAULT_PROFILE: Final = "ws2012r2"
 
 RELOGIN_US: Final = 1_200_000
-"""After an array's restart all nodes log in again within this time, whatever the time scale: their retries are real."""
+"""All nodes log in again within this time after the array restarts. Their retries are not scaled."""
 
 MAX_CLOCK_DRIFT: Final = 0.01
-"""Two clocks of one lab may run apart by one part in a hundred; leases are shortened by it."""
+"""The maximum relative drift between two clocks. Leases are shortened to allow for it."""
 
 
 def _property(default: float, description: str, limits: tuple[float, float] | None = None) -> Any:
@@ -151,12 +150,12 @@ class Properties:
 
     @property
     def migrates_live(self) -> bool:
-        """Whether VMs may be live-migrated: hosts in no domain trust each other by certificates, from ws2025 on."""
+        """True if live migration is available. Workgroup clusters need certificate authentication, added in ws2025."""
         return not self.workgroup or self.profile == "ws2025"
 
     @property
     def force_quorum_resiliency(self) -> bool:
-        """Whether a side with quorum yields to a side that was forced (Windows Server 2012 R2 and later)."""
+        """True if a partition with quorum yields to a forced partition (Windows Server 2012 R2 and later)."""
         return self.profile not in ("ws2008r2", "ws2012")
 
 
@@ -178,48 +177,48 @@ CHANGEABLE: Final = (
     "quarantine_threshold",
     "virtual_machine_migration_performance_option",
 )
-"""Properties that an operator may change while the cluster runs; no proof and no timer rests on any of them."""
+"""The properties that can change at run time. No timer or safety argument depends on them."""
 
 Changes: TypeAlias = tuple[tuple[str, int], ...]
-"""What operators have changed: name and value, in order of names; false and true are 0 and 1, as in the product."""
+"""Run-time changes as (name, value), sorted by name. Booleans are 0 and 1, as in Windows Server."""
 
 
-def with_changes(made: Properties, changes: Changes) -> Properties:
-    """The properties with some changed. Raises KeyError with the first unknown name."""
+def with_changes(base: Properties, changes: Changes) -> Properties:
+    """Return the properties with run-time changes applied."""
     values: dict[str, int | float | bool | str] = dict(changes)
     for name, value in changes:
-        if isinstance(getattr(made, name), bool):
+        if isinstance(getattr(base, name), bool):
             values[name] = bool(value)
-    return with_values(made, values) if values else made
+    return with_values(base, values) if values else base
 
 
 def supports_sites(profile: str) -> bool:
-    """Whether this version knows sites and the other fault domains of nodes (ws2016 and later)."""
+    """Return True if the profile has sites and other fault domains (ws2016 and later)."""
     return PROFILES.index(profile) >= PROFILES.index("ws2016")
 
 
 def supports_vm_monitoring(profile: str) -> bool:
-    """Whether the cluster acts on a critical application inside a VM (ws2012 and later)."""
+    """Return True if the cluster reacts to a failed application inside a VM (ws2012 and later)."""
     return profile != "ws2008r2"
 
 
 def supports_protected_networks(profile: str) -> bool:
-    """Whether a VM leaves a host whose cable to its network is out (ws2012r2 and later)."""
+    """Return True if a VM is moved off a host that loses the VM's network (ws2012r2 and later)."""
     return PROFILES.index(profile) >= PROFILES.index("ws2012r2")
 
 
 def supports_priorities(profile: str) -> bool:
-    """Whether a group of high priority takes the place of a lesser one (ws2012 and later)."""
+    """Return True if a high-priority group preempts groups of lower priority (ws2012 and later)."""
     return profile != "ws2008r2"
 
 
 def spreads_coordinators(profile: str) -> bool:
-    """Whether coordinators of shared volumes are spread over the nodes whenever that is better (ws2012r2 and later)."""
+    """Return True if volume coordinators are rebalanced across nodes (ws2012r2 and later)."""
     return profile not in ("ws2008r2", "ws2012")
 
 
 def defaults(profile: str) -> Properties:
-    """The properties a new cluster of this version starts with. Raises KeyError for a profile that does not exist."""
+    """Return the default properties of a profile. Raises KeyError for an unknown profile."""
     if profile not in PROFILES:
         raise KeyError(profile)
     old = profile in ("ws2008r2", "ws2012")
@@ -242,33 +241,33 @@ def defaults(profile: str) -> Properties:
 
 
 def problems(properties: Properties) -> list[tuple[str, str]]:
-    """Every broken rule as (property, sentence with a remedy); an empty list means the properties fit together."""
+    """Return every violated rule as (property, "problem; remedy")."""
     found: list[tuple[str, str]] = []
     for name, (low, high) in LIMITS.items():
         value = getattr(properties, name)
         if not low <= value <= high:
             found.append((name, f"{name} is {value:g}; choose a value from {low:g} to {high:g}"))
     if properties.profile not in PROFILES:
-        found.append(("profile", f"profile {properties.profile!r} does not exist; one of {', '.join(PROFILES)}"))
+        found.append(("profile", f"profile {properties.profile!r} does not exist; use one of {', '.join(PROFILES)}"))
     p = properties
     if p.profile == "ws2008r2" and p.same_subnet_threshold > 10:
-        found.append(("same_subnet_threshold", "ws2008r2 allows a same_subnet_threshold of 10 at most"))
+        found.append(("same_subnet_threshold", "same_subnet_threshold is too high for ws2008r2; use at most 10"))
     if p.profile == "ws2008r2" and p.dynamic_quorum:
-        found.append(("dynamic_quorum", "ws2008r2 has no dynamic quorum; set it to false or take a later profile"))
+        found.append(("dynamic_quorum", "ws2008r2 has no dynamic quorum; set it to false or use a later profile"))
     if p.profile in ("ws2008r2", "ws2012") and p.virtual_machine_migration_performance_option:
-        text = f"{p.profile} compresses no memory; set it to 0 or take ws2012r2"
+        text = f"{p.profile} has no migration compression; set it to 0 or use ws2012r2"
         found.append(("virtual_machine_migration_performance_option", text))
     if p.profile in ("ws2008r2", "ws2012") and p.drain_on_shutdown:
-        found.append(("drain_on_shutdown", f"{p.profile} has no drain on shutdown; set it to false or take ws2012r2"))
+        found.append(("drain_on_shutdown", f"{p.profile} has no drain on shutdown; set it to false or use ws2012r2"))
     if p.workgroup and not supports_sites(p.profile):
-        found.append(("workgroup", f"{p.profile} needs a domain; set workgroup to false or take ws2016"))
+        found.append(("workgroup", f"{p.profile} needs a domain; set workgroup to false or use ws2016"))
     if p.dynamic_witness and not p.dynamic_quorum:
-        found.append(("dynamic_witness", "a dynamic witness needs dynamic_quorum = true"))
+        found.append(("dynamic_witness", "dynamic_witness requires dynamic quorum; set it to false or enable both"))
     if p.guest_disk_timeout_ms < p.scsi_timeout_ms:
         found.append(
             (
                 "guest_disk_timeout_ms",
-                "a guest would give up before one SCSI command does; raise it to scsi_timeout_ms or more",
+                "guest_disk_timeout_ms is shorter than scsi_timeout_ms; increase it",
             )
         )
     return found
@@ -280,15 +279,15 @@ class Timing:
 
     delay: int
     threshold: int
-    detection: int  # silence after which a route, and a peer, counts as lost
-    sticky: int  # a voter that heard the leader this recently refuses other candidates
-    lease: int  # a leader may count on a voter this long after sending what the voter echoed
-    stagger: int  # gap between the candidacies of voters by rank
+    detection: int  # time without heartbeats after which a route or peer is down
+    sticky: int  # a voter rejects other candidates for this long after contact with the leader
+    lease: int  # how long a leader can rely on a voter, from sending a message that the voter acknowledged
+    stagger: int  # delay between the campaigns of successive voters
     regroup: int
     arbitration: int  # DiskArbInterval
     challenge: int  # 2 x DiskArbInterval + 1 s
-    arbitration_delay: int  # as `challenge`, for a witness that is a file
-    witness_call: int  # a file witness answers within this time or not at all; its owner looks at it that often
+    arbitration_delay: int  # like `challenge`, for a file share or cloud witness
+    witness_call: int  # the request timeout of a file witness, and its owner's polling interval
     witness_restart: int
     looks_alive: int
     group_wait: int
@@ -303,21 +302,21 @@ class Timing:
     scale: float
     quarantine: int
     quarantine_window: int
-    shutdown: int  # a host that shuts down has ended its VMs by then
-    storage_resiliency: int  # 0: a VM whose disk does not answer is turned off
+    shutdown: int  # the deadline for a host that shuts down to stop its VMs
+    storage_resiliency: int  # 0: a VM that loses its disk is turned off
 
     def of_ms(self, ms: int) -> int:
-        """Scale a duration that is not a property of the cluster, such as one of a policy."""
+        """Convert an unscaled duration in milliseconds, such as a policy's, to scaled microseconds."""
         return int(ms * self.scale * US_PER_MS)
 
     @property
     def longest_arbitration(self) -> int:
-        """Whatever the witness is, a challenge for it does not last longer."""
+        """The maximum duration of a challenge, for any kind of witness."""
         return max(self.challenge, self.arbitration_delay)
 
     @staticmethod
     def of(p: Properties) -> Timing:
-        """Scale once, here, so that no core multiplies twice."""
+        """Return the scaled durations of these properties."""
 
         def us(ms: float) -> int:
             return max(1, int(ms * p.time_scale * US_PER_MS))
@@ -356,8 +355,9 @@ class Timing:
 
 
 def resiliency_us(p: Properties, own_ms: int | None) -> int:
-    """How long a VM goes on unmonitored on a node that is isolated, scaled; `own_ms`: its own period, None for the
-    cluster's. 0: it fails over at once.
+    """Return how long a VM runs unmonitored on an isolated node, in scaled microseconds; 0 means it fails over.
+
+    `own_ms` is the VM's ResiliencyPeriod, or None for the cluster default.
     """
     if p.resiliency_level == 0:
         return 0
@@ -365,7 +365,7 @@ def resiliency_us(p: Properties, own_ms: int | None) -> int:
 
 
 def with_values(properties: Properties, values: Mapping[str, int | float | bool | str]) -> Properties:
-    """A copy with some values replaced. Raises KeyError with the first unknown name."""
+    """Return a copy with some values replaced. Raises KeyError for an unknown name."""
     known = {each.name for each in fields(properties)}
     for name in values:
         if name not in known:
@@ -374,8 +374,8 @@ def with_values(properties: Properties, values: Mapping[str, int | float | bool 
 
 
 def timeout_factor(peers: int) -> int:
-    """How many times longer a node with so many peers waits for an answer before it asks again: 1 up to 15, 4 for 63.
+    """Return the multiplier for retry timeouts in a large cluster: 1 for up to 15 peers, 4 for 63.
 
-    A leader or a candidate serves them one after the other. Whoever asked again too soon would add to its work.
+    A leader or candidate serves its peers one at a time, so early retries would only add to its load.
     """
     return 1 + peers // 16

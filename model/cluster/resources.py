@@ -1,7 +1,6 @@
-"""The resources of a group besides its Physical Disk: type, properties, dependencies and policy of each.
+"""The resources of a group, other than its Physical Disk.
 
-Only values, and what is wrong with the resources of one group together (`complaints`). Names and defaults are the
-common properties of the product. Durations are those before `time_scale` is applied.
+Names and defaults follow the common resource properties of Windows Server. Durations are unscaled.
 """
 
 from __future__ import annotations
@@ -18,24 +17,24 @@ from .vocabulary import LunId
 PHYSICAL_DISK: Final = "Physical Disk"
 VIRTUAL_MACHINE: Final = "Virtual Machine"
 SERVICES: Final = ("Database", "File Server", "Print Spooler", "Web Server")
-"""Resource types that serve clients over HTTP and keep what they acknowledge on the disk of their group."""
+"""Resource types that serve clients over HTTP and store acknowledged data on their group's disk."""
 ON_DISK: Final = (*SERVICES, VIRTUAL_MACHINE)
-"""Resource types that use the disk of their group. A group has one such resource at most."""
+"""Resource types that use their group's disk. A group can have at most one."""
 
 
 class EntryPoint(Enum):
-    """The entry points of a resource type. The value is the sentence shown to people."""
+    """The entry points of a resource type. The value is its description."""
 
     ONLINE = "bring it online"
     OFFLINE = "take it offline"
-    TERMINATE = "end it at once"
-    LOOKS_ALIVE = "see whether it looks alive"
-    IS_ALIVE = "make sure that it is alive"
+    TERMINATE = "terminate it"
+    LOOKS_ALIVE = "run its LooksAlive check"
+    IS_ALIVE = "run its IsAlive check"
 
 
 @dataclass(frozen=True, slots=True)
 class ResourcePolicy:
-    """Common properties of a resource. 0xFFFFFFFF of the product's RetryPeriodOnFailure (never) is written as 0."""
+    """The common properties of a resource. A retry period of 0 means never (0xFFFFFFFF in Windows Server)."""
 
     restart_action: RestartAction = RestartAction.RESTART_NOTIFY
     restart_threshold: int = 1
@@ -50,7 +49,7 @@ class ResourcePolicy:
 
 @dataclass(frozen=True, slots=True)
 class ResourceDefinition:
-    """One resource. `depends`: a dependency expression over names of its group, "" for none."""
+    """A resource. `depends` is a dependency expression over the resources of its group, or ""."""
 
     name: str
     type: str
@@ -59,7 +58,7 @@ class ResourceDefinition:
     policy: ResourcePolicy = field(default_factory=ResourcePolicy)
 
     def needs(self) -> Expression:
-        """Its dependencies; one that cannot be read needs nothing, for a core never raises for what it was sent."""
+        """Return the parsed dependencies. An invalid expression counts as none, because cores never raise on input."""
         try:
             return parse(self.depends)
         except ExpressionError:
@@ -71,12 +70,12 @@ HEALTH_PATH: Final = "/.well-known/hvcluster-health"
 
 
 def disk_name(lun: LunId) -> str:
-    """How the Physical Disk of a group is called."""
+    """Return the name of the Physical Disk resource for a LUN."""
     return f"Cluster Disk {lun}"
 
 
 def resource_problems(lun: LunId, resources: Sequence[ResourceDefinition]) -> list[tuple[int, str, str]]:
-    """What is wrong with the resources of one group: (which one, the key, a sentence with a remedy)."""
+    """Check a group's resources against each other. Return each problem as (index, key, "problem; remedy")."""
     found: list[tuple[int, str, str]] = []
     disk = disk_name(lun)
     known = [disk, *(each.name for each in resources)]
@@ -86,22 +85,20 @@ def resource_problems(lun: LunId, resources: Sequence[ResourceDefinition]) -> li
             expression = parse(each.depends)
         except ExpressionError as error:
             found.append(
-                (at, "depends", f'no dependency expression: {error}; write one such as "[A] AND ([B] OR [C])"')
+                (at, "depends", f'invalid dependency expression: {error}; an example is "[A] AND ([B] OR [C])"')
             )
             continue
         needs[each.name] = resource_names(expression)
         for name in needs[each.name]:
             if name not in known:
-                text = (
-                    f"{each.name!r} depends on {name!r}, which is not in its group; a dependency stays inside a group"
-                )
+                text = f"{each.name!r} depends on {name!r}, which is not in its group; use a resource of the same group"
                 found.append((at, "depends", f"{text} ({', '.join(known)})"))
     users = [at for at, each in enumerate(resources) if each.type in ON_DISK]
     for at in users[1:]:
-        text = f"{resources[users[0]].name!r} has the disk for itself; give {resources[at].name!r} a group of its own"
+        text = f"{resources[users[0]].name!r} already uses the disk; move {resources[at].name!r} to its own group"
         found.append((at, "type", text))
-    around = find_cycle({name: [other for other in wanted if other in needs] for name, wanted in needs.items()})
-    if around:
-        at = next(n for n, each in enumerate(resources) if each.name == around[0])
-        found.append((at, "depends", f"{' needs '.join(around)}: a circle never comes online; break it"))
+    cycle = find_cycle({name: [other for other in wanted if other in needs] for name, wanted in needs.items()})
+    if cycle:
+        at = next(n for n, each in enumerate(resources) if each.name == cycle[0])
+        found.append((at, "depends", f"dependency cycle: {' needs '.join(cycle)}; remove one dependency"))
     return found

@@ -1,7 +1,4 @@
-"""The types and states that every process uses, with their limits and the sentence that explains each state.
-
-Plain values only: nothing here decides, remembers or does I/O.
-"""
+"""The basic types, limits and states that every process uses."""
 
 from __future__ import annotations
 
@@ -10,26 +7,27 @@ from enum import Enum, IntEnum
 from typing import Final, NewType
 
 NodeId = NewType("NodeId", int)
-"""1..64, fixed when the node is added; 0 (NO_NODE) stands for no node."""
+"""A node's id, 1 to 64, fixed when the node is added. 0 is NO_NODE."""
 
 Instant = NewType("Instant", int)
-"""Microseconds on a process's own monotonic clock. Instants of two processes are never compared."""
+"""Microseconds on a process's monotonic clock. Instants from different processes are never compared."""
 
 Generation = NewType("Generation", int)
-"""How often a group was assigned to an owner. One generation is one life of its VM on one node."""
+"""A group's fencing token. It increases with every assignment, and identifies one run of the group on one node."""
 
 Incarnation = NewType("Incarnation", int)
-"""Which life of a node's cluster service: rises with every start. A wiped disk goes on from the seconds since 1970."""
+"""Identifies one run of a node's cluster service and increases with every start. After a wipe it restarts from the
+Unix time.
+"""
 
 StoreId = NewType("StoreId", int)
-"""63 bits that name one saved state. A wiped disk comes back with another, so its old votes cannot be repeated.
-"""
+"""A 63-bit id for a node's store. A wiped node gets a new one, so it cannot repeat its old votes."""
 
 LunId = NewType("LunId", int)
 """Logical unit number, 0..255."""
 
 PathName = NewType("PathName", str)
-"""One initiator port of a node, e.g. "A": one path is one I_T nexus with the array."""
+"""An initiator port of a node, such as "A". Each path is one I_T nexus."""
 
 NO_NODE: Final = NodeId(0)
 NO_INCARNATION: Final = Incarnation(0)
@@ -47,18 +45,18 @@ KEY_MARK: Final = 0x734D
 
 @dataclass(frozen=True, slots=True, order=True)
 class ReservationKey:
-    """A registration key taken apart: generation (32 bits) | node id (16) | mark (16)."""
+    """The fields of a reservation key: fencing token (32 bits), node id (16 bits) and KEY_MARK (16 bits)."""
 
     generation: Generation
     node: NodeId
 
     def encode(self) -> int:
-        """The 8-byte key as an unsigned integer, never 0."""
+        """Return the 8-byte key as a non-zero unsigned integer."""
         return (self.generation << 32) | (self.node << 16) | KEY_MARK
 
     @staticmethod
     def decode(key: int) -> ReservationKey | None:
-        """The parts of a key of ours, or None for a key that some other software registered."""
+        """Return the fields of a key, or None if other software registered it."""
         if key & 0xFFFF != KEY_MARK:
             return None
         return ReservationKey(Generation(key >> 32), NodeId((key >> 16) & 0xFFFF))
@@ -69,7 +67,7 @@ IMPORT_KEY: Final = ReservationKey(Generation(0), NodeId(0)).encode()
 
 
 class NodeState(IntEnum):
-    """State of a node as the cluster database has it; numbers as in clusapi.h."""
+    """A node's state in the cluster database; numbers as in clusapi.h."""
 
     UP = 0
     DOWN = 1
@@ -78,7 +76,7 @@ class NodeState(IntEnum):
 
 
 class NodeStatus(IntEnum):
-    """What keeps a node from being simply up or down (2016 and later); numbers as in clusapi.h."""
+    """Additional node status (Windows Server 2016 and later); numbers as in clusapi.h."""
 
     NORMAL = 0
     ISOLATED = 1
@@ -96,7 +94,7 @@ class GroupState(IntEnum):
 
 
 class VolumeState(IntEnum):
-    """How a node reaches a Cluster Shared Volume; numbers as in the product (SharedVolumeStateInfo)."""
+    """How a node reaches a Cluster Shared Volume; numbers as in Windows Server (SharedVolumeStateInfo)."""
 
     UNAVAILABLE = 0
     PAUSED = 1
@@ -115,15 +113,15 @@ class ResourceState(IntEnum):
 
 
 class VmHealth(Enum):
-    """What the host hears of the inside of a VM. The value is the sentence shown to people."""
+    """A VM's health as its host sees it. The value is its description."""
 
-    WELL = "its guest answers, and its services run"
-    SILENT = "its guest gives no heartbeat"
-    CRITICAL = "a service in it has failed for good, and is reported as critical"
+    WELL = "its guest is responding and its services are running"
+    SILENT = "its guest is not sending heartbeats"
+    CRITICAL = "a monitored service in the guest is in a critical state"
 
 
 class MoveKind(IntEnum):
-    """How a VM moves to another node; numbers as in the product (VM migration type)."""
+    """How a VM moves to another node; numbers as in Windows Server (VM migration type)."""
 
     QUICK = 1
     SHUTDOWN = 2
@@ -133,7 +131,7 @@ class MoveKind(IntEnum):
 
 
 class OfflineAction(IntEnum):
-    """What is done to a VM that is taken offline; numbers as in the product."""
+    """The action that takes a VM offline; numbers as in Windows Server."""
 
     TURN_OFF = 0
     SAVE = 1
@@ -142,7 +140,7 @@ class OfflineAction(IntEnum):
 
 
 class MigrationState(IntEnum):
-    """How far the migration of a VM is, or how its last one ended; numbers as in the product (MigrationState)."""
+    """The progress or result of a VM's latest migration; numbers as in Windows Server."""
 
     NO_MIGRATION = 0
     SETUP = 1
@@ -153,7 +151,7 @@ class MigrationState(IntEnum):
 
 
 class DrainStatus(IntEnum):
-    """How far the drain of a paused node is; numbers as in the product (NodeDrainStatus)."""
+    """The progress of a node's drain; numbers as in Windows Server (NodeDrainStatus)."""
 
     NOT_INITIATED = 0
     IN_PROGRESS = 1
@@ -162,18 +160,18 @@ class DrainStatus(IntEnum):
 
 
 class Failback(Enum):
-    """What becomes of groups that a drain moved away once their node is resumed. The value is the sentence shown."""
+    """What happens to drained groups when their node is resumed. The value is its description."""
 
     NO_FAILBACK = "they stay where they are"
-    IMMEDIATE = "they return at once"
-    POLICY = "those with auto_failback return, in their window"
+    IMMEDIATE = "they return immediately"
+    POLICY = "those with auto_failback return during their failback window"
 
 
 class ServiceState(Enum):
-    """Where the cluster service of one node stands. The value is the sentence shown to people."""
+    """The state of a node's cluster service. The value is its description."""
 
-    JOINING = "The service looks for a leader that takes it in."
-    UP = "The node is a member and hears a leader that holds quorum."
-    ISOLATED = "No leader with quorum is heard; VMs stop when the lease ends, or go on unmonitored for their period."
-    STOPPING = "A polite stop was asked for; groups are being moved away."
-    STOPPED = "The node has left the cluster and may end its process."
+    JOINING = "The service is looking for a leader to admit it."
+    UP = "The node is a member and in contact with a leader that has quorum."
+    ISOLATED = "No leader with quorum is reachable; VMs stop when the lease expires, or run on unmonitored."
+    STOPPING = "A graceful stop was requested; groups are being moved off the node."
+    STOPPED = "The node has left the cluster and its process can exit."

@@ -1,12 +1,11 @@
-"""Quorum arithmetic: who votes, how many votes are enough, and which single change of votes comes next.
+"""Quorum arithmetic: which nodes vote, how many votes are needed, and the next change of votes.
 
-Of these values, `Voter` and `Configuration` are written to disk. `next_vote_change` changes one voter
-at a time, so any majority before the change and any majority after it share a voter (Raft section 6; Ongaro's
-dissertation, 4.1).
+`next_vote_change` adds or removes one voter at a time, so a majority before a change always overlaps a majority after
+it (Ongaro's dissertation, 4.1). `Voter` and `Configuration` are stored on disk.
 
 `Configuration.is_quorum` is the only quorum test, and `Configuration.quorum_value` its form for log indexes and times
-(as `VoteResult` and `CommittedIndex` in etcd's raft). Both are given voters, never node ids, because a node whose store
-was wiped cannot cast its old vote. Both make the caller state whether the witness's vote is available.
+(like `VoteResult` and `CommittedIndex` in etcd's raft). Both take voters rather than node ids, because a node whose
+store was wiped cannot cast its old vote. Both make the caller state whether the witness's vote is available.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from .vocabulary import NodeId, StoreId
 
 @dataclass(frozen=True, slots=True, order=True)
 class Voter:
-    """A node whose vote counts, and the saved state that may cast it."""
+    """A voting node, together with the store that may cast its vote."""
 
     node: NodeId
     store: StoreId
@@ -39,14 +38,14 @@ def majority(votes: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """Who votes: nodes with DynamicWeight 1, sorted, and whether the witness counts (WitnessDynamicWeight 1)."""
+    """The voters: the sorted nodes with DynamicWeight 1, and whether the witness votes (WitnessDynamicWeight 1)."""
 
     voters: tuple[Voter, ...]
     witness: bool
 
     @property
     def votes(self) -> int:
-        """All votes there are."""
+        """The total number of votes."""
         return len(self.voters) + self.witness
 
     @property
@@ -74,19 +73,19 @@ class Configuration:
         return values[self.quorum - 1] if values else default
 
     def has(self, node: NodeId, store: StoreId) -> bool:
-        """Whether this saved state of this node votes."""
+        """Return True if this node votes with this store."""
         return any(v.node == node and v.store == store for v in self.voters)
 
     def with_voter(self, voter: Voter) -> Configuration:
-        """The same with one more voter."""
+        """Return a copy with `voter` added."""
         return Configuration(tuple(sorted((*self.voters, voter))), self.witness)
 
     def without(self, voter: Voter) -> Configuration:
-        """The same with one voter less."""
+        """Return a copy with `voter` removed."""
         return Configuration(tuple(v for v in self.voters if v != voter), self.witness)
 
     def with_witness(self, counts: bool) -> Configuration:
-        """The same voters, with or without the witness."""
+        """Return a copy in which the witness does or does not vote."""
         return Configuration(self.voters, counts)
 
 
@@ -123,23 +122,24 @@ __all__ = [
 ]
 
 WITNESS_FAILED: Final = "the witness cannot vote"
-"""Why the witness goes without its vote, if neither the number of nodes that vote nor an operator is the
-reason."""
+"""The reason recorded when the witness loses its vote because it has failed."""
 
 
 @value
 class Electorate:
-    """What the leader knows when it looks at the votes.
+    """The leader's view of the cluster, from which it decides the next change of votes.
 
-    `leader_leaves`: it waits for another voter to hand over to. `entitled`: members that are Up with NodeWeight 1
-    under their present saved state. `ready`: those of them whose log has caught up, so that their vote may be added.
-    `witness_usable`: held by the leader and written not long ago;
-    `witness_ready`: it has caught up as well, so that its vote may be added. `witness_coming`: the leader arbitrates
-    for it or writes its first image, so that nothing is decided for the lack of it yet. `configured`: every node
-    with NodeWeight 1; static votes are given back to those that are away as well. `weightless`:
-    nodes whose NodeWeight is 0. `outside`: nodes that do not belong to the cluster. `silent`: voters that
-    are not heard; of several votes that are to end theirs end first, for the others are needed to end them.
-    `witness_configured`: the witness belongs to the quorum. `disk_only`: its vote is to be the only one.
+    - `entitled`: members that are Up with NodeWeight 1, with their current stores.
+    - `ready`: entitled members whose logs have caught up, so that they can be given a vote.
+    - `leader_leaves`: the leader is waiting to transfer leadership to another voter.
+    - `witness_configured`: the witness is part of the quorum configuration.
+    - `witness_usable`: the leader holds the witness and wrote to it recently.
+    - `witness_ready`: the witness has also caught up, so that it can be given a vote.
+    - `witness_pending`: the leader is arbitrating for the witness or initialising it, so it does not count as failed.
+    - `configured`: all nodes with NodeWeight 1. With static quorum they vote even while they are down.
+    - `weightless`, `outside`: nodes with NodeWeight 0, and nodes that are not members.
+    - `unreachable`: voters that lose their votes first, because the others are needed to commit the change.
+    - `disk_only`: only the disk witness is to vote.
     """
 
     leader: NodeId
@@ -160,36 +160,37 @@ class Electorate:
     disk_only: bool = False
 
     def exclusion_reason(self, node: NodeId) -> str | None:
-        """Why a node may not vote, whether it is there or not; None if nothing bars it."""
+        """Return why a node may not vote even if it is up, or None if it may."""
         if node in self.outside:
             return f"node {node} does not belong to the cluster"
         return f"NodeWeight of node {node} is 0" if node in self.weightless else None
 
     def was_wiped(self, voter: Voter) -> bool:
-        """Whether a node came back with an empty disk: nobody casts its old vote any more, also if it leads."""
+        """Return True if the voter's node has rejoined with a new store, so that its old vote can never be cast."""
         return any(other.node == voter.node and other.store != voter.store for other in self.entitled)
 
     def leader_first(self, voters: tuple[Voter, ...]) -> list[Voter]:
-        """Voters in the order in which they get votes."""
+        """Return voters in the order in which they are given votes."""
         return sorted(voters, key=lambda voter: voter.node != self.leader)
 
     def unreachable_first(self, voters: tuple[Voter, ...]) -> list[Voter]:
-        """Voters in the order in which their votes end."""
+        """Return voters in the order in which they lose their votes."""
         return sorted(voters, key=lambda voter: voter.node not in self.unreachable)
 
 
 @value
 class VoteChange:
-    """One change of votes and why."""
+    """A new configuration that differs by one voter, and the reason for it."""
 
     configuration: Configuration
     reason: str
 
 
 def is_tie(nodes: int, *, dynamic_witness: bool, witness: bool) -> bool:
-    """Whether one of so many nodes goes without a vote, if no witness can help. `witness`: the cluster has one.
+    """Return True if one of `nodes` nodes must lose its vote when no witness is usable.
 
-    Windows Server 2012, which has no dynamic witness, leaves ties alone but for that of the last two without a witness.
+    `witness` is True if one is configured. Windows Server 2012 has no dynamic witness, and breaks a tie only between
+    the last two nodes of a cluster without a witness.
     """
     return nodes % 2 == 0 if dynamic_witness else nodes == 2 and not witness
 
@@ -203,9 +204,9 @@ def keeps_vote(configuration: Configuration, voter: Voter) -> bool:
 
 
 def tie_breaker(configuration: Configuration, electorate: Electorate) -> Voter | None:
-    """The node that goes without a vote while votes would be even and no witness can help; never the leader.
+    """Return the node that loses its vote to break a tie. It is never the leader.
 
-    LowerQuorumPriorityNodeID first; then a node that has no vote now, so that votes do not wander; then the highest id.
+    Prefer LowerQuorumPriorityNodeID, then a node that already has no vote (to keep votes stable), then the highest id.
     """
     others = [v for v in electorate.entitled if v.node != electorate.leader]
     if not others:
@@ -218,20 +219,20 @@ def tie_breaker(configuration: Configuration, electorate: Electorate) -> Voter |
 
 
 def next_vote_change(configuration: Configuration, electorate: Electorate) -> VoteChange | None:
-    """The next single change that brings the votes to where they belong, or None when they are there.
+    """Return the next single change towards the desired votes, or None if none is needed.
 
-    Order: drop what is lost, drop a witness that cannot vote, add nodes, adjust the witness, break the tie.
+    The order is: remove lost nodes, remove a failed witness, add nodes, adjust the witness, break a tie.
     """
     if electorate.disk_only and electorate.witness_ready:
-        return _towards_the_disk(configuration, electorate)
+        return _disk_only_change(configuration, electorate)
     lags = configuration.witness and (electorate.witness_usable or electorate.witness_pending)
     if electorate.disk_only and (lags or not configuration.voters):
-        return None  # the disk is about to catch up; and where it has the only vote, no node's can replace it
+        return None  # the disk is about to catch up, or has the only vote and so cannot be replaced
     if electorate.dynamic_quorum:
-        return _dynamic_step(configuration, electorate)
+        return _dynamic_change(configuration, electorate)
     for voter in electorate.unreachable_first(configuration.voters):
         if electorate.was_wiped(voter) and len(configuration.voters) > 1:
-            return VoteChange(configuration.without(voter), _old_vote_ends(voter))
+            return VoteChange(configuration.without(voter), _wiped_reason(voter))
         why = electorate.exclusion_reason(voter.node)
         if why is not None and voter.node != electorate.leader and len(configuration.voters) > 1:
             return VoteChange(configuration.without(voter), why)
@@ -240,45 +241,45 @@ def next_vote_change(configuration: Configuration, electorate: Electorate) -> Vo
         if voter.node not in voting:
             return VoteChange(configuration.with_voter(voter), f"node {voter.node} votes")
     if configuration.witness and not electorate.witness_configured and configuration.voters:
-        return VoteChange(configuration.with_witness(False), "the witness does not belong to the quorum any more")
+        return VoteChange(configuration.with_witness(False), "the witness was removed from the quorum configuration")
     if electorate.witness_ready and not configuration.witness:
         return VoteChange(configuration.with_witness(True), "the witness votes")
     here = {v.node for v in electorate.entitled}
     for voter in electorate.configured:
         if voter.node not in voting and voter.node not in here:
-            return VoteChange(configuration.with_voter(voter), f"node {voter.node} has a vote, wherever it is")
+            return VoteChange(
+                configuration.with_voter(voter), f"node {voter.node} has a static vote even while it is down"
+            )
     return None
 
 
-def _towards_the_disk(configuration: Configuration, electorate: Electorate) -> VoteChange | None:
-    """Disk Only: the witness votes first, then the votes of nodes end, the leader's own last."""
+def _disk_only_change(configuration: Configuration, electorate: Electorate) -> VoteChange | None:
+    """Move towards Disk Only: add the witness's vote, then remove the nodes' votes, the leader's last."""
     if not configuration.witness:
-        return VoteChange(configuration.with_witness(True), "the witness votes; its vote is to be the only one")
+        return VoteChange(configuration.with_witness(True), "the witness gets its vote for Disk Only quorum")
     others = [v for v in electorate.unreachable_first(configuration.voters) if v.node != electorate.leader]
     for voter in others or configuration.voters:
-        return VoteChange(
-            configuration.without(voter), f"the disk's vote is to be the only one; that of node {voter.node} ends"
-        )
+        return VoteChange(configuration.without(voter), f"node {voter.node} loses its vote for Disk Only quorum")
     return None
 
 
-def _old_vote_ends(voter: Voter) -> str:
-    return f"node {voter.node} came back with an empty disk; its old vote ends"
+def _wiped_reason(voter: Voter) -> str:
+    return f"node {voter.node} came back with an empty disk; its old vote is removed"
 
 
-def _dynamic_step(configuration: Configuration, electorate: Electorate) -> VoteChange | None:
+def _dynamic_change(configuration: Configuration, electorate: Electorate) -> VoteChange | None:
     entitled = electorate.entitled
-    all_vote = entitled == configuration.voters  # as nearly always
-    helped = electorate.witness_usable or electorate.witness_pending
-    if configuration.witness and electorate.witness_configured and not helped and len(configuration.voters) == 2:
+    all_vote = entitled == configuration.voters  # the common case
+    has_witness = electorate.witness_usable or electorate.witness_pending
+    if configuration.witness and electorate.witness_configured and not has_witness and len(configuration.voters) == 2:
         return VoteChange(
             configuration.with_witness(False), WITNESS_FAILED
-        )  # one node and a failed witness are no quorum
+        )  # one node plus a failed witness is not a quorum
     for voter in [] if all_vote else electorate.unreachable_first(configuration.voters):
         if len(configuration.voters) == 1 or voter in entitled:
             continue
         if electorate.was_wiped(voter):
-            return VoteChange(configuration.without(voter), _old_vote_ends(voter))
+            return VoteChange(configuration.without(voter), _wiped_reason(voter))
         if voter.node != electorate.leader:
             why = electorate.exclusion_reason(voter.node) or f"node {voter.node} left"
             return VoteChange(configuration.without(voter), f"{why}; its vote no longer counts")
@@ -292,12 +293,12 @@ def _dynamic_step(configuration: Configuration, electorate: Electorate) -> VoteC
     if configuration.witness and not electorate.witness_configured:
         if missing and len(configuration.voters) == 1:
             return VoteChange(configuration.with_voter(missing[0]), f"node {missing[0].node} votes again")
-        return VoteChange(configuration.with_witness(False), "the witness does not belong to the quorum any more")
-    if configuration.witness and not helped:
+        return VoteChange(configuration.with_witness(False), "the witness was removed from the quorum configuration")
+    if configuration.witness and not has_witness:
         return VoteChange(configuration.with_witness(False), WITNESS_FAILED)
     spare: Voter | None = None
     tie = is_tie(len(entitled), dynamic_witness=electorate.dynamic_witness, witness=electorate.witness_configured)
-    if tie and not helped and not electorate.leader_leaves:
+    if tie and not has_witness and not electorate.leader_leaves:
         spare = tie_breaker(configuration, electorate)
     for voter in missing:
         if voter != spare:
@@ -310,6 +311,6 @@ def _dynamic_step(configuration: Configuration, electorate: Electorate) -> VoteC
         return VoteChange(configuration.with_witness(witness), f"the number of voting nodes is {number}")
     if spare is not None and spare in configuration.voters and even:
         return VoteChange(
-            configuration.without(spare), f"votes are even without a witness; node {spare.node} breaks the tie"
+            configuration.without(spare), f"votes are even and no witness is usable; node {spare.node} loses its vote"
         )
     return None

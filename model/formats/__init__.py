@@ -1,3 +1,1 @@
-"""How values become text and back: canonical JSON, and TOML with all its problems named at once. Nobody opens a file
-here.
-"""
+"""Serialisation and validation: canonical JSON and TOML. No module here opens a file."""

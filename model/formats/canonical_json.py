@@ -1,7 +1,7 @@
-"""Reads and writes frozen dataclasses as JSON: one canonical form for saved state, the witness and the wire.
+"""Converts frozen dataclasses to and from canonical JSON, for node stores, the witness and the wire.
 
-Type annotations alone say what is read. Input is never trusted: whatever does not fit exactly raises `Malformed`, and
-nothing is ever executed or imported by name.
+Decoding is driven by type annotations. Input is untrusted: any mismatch raises `Malformed`, and nothing is executed or
+imported by name.
 """
 
 from __future__ import annotations
@@ -18,31 +18,31 @@ T = TypeVar("T")
 
 
 class Malformed(ValueError):
-    """The bytes are not a value of the expected type. The message says where and what was expected."""
+    """The bytes do not encode the expected type. The message gives the location and what was expected."""
 
 
 _WRITER: Final = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False)
-"""Its dicts are in order already."""
+"""Does not sort keys, because `_plain` already has."""
 
 
 def dump(value: object) -> bytes:
-    """The canonical bytes of a dataclass, tuple, enum or plain value (equal values give equal bytes)."""
+    """Encode a dataclass, tuple, enum or scalar. Equal values give equal bytes."""
     return _WRITER.encode(_plain(value)).encode()
 
 
 def load(kind: type[T], data: bytes) -> T:
-    """Read one value of `kind`. Raises Malformed."""
+    """Decode a value of type `kind`. Raises Malformed."""
     plain = _parsed(data)
     return typing.cast(T, _read(kind, plain))
 
 
 def dump_tagged(value: object) -> bytes:
-    """Like dump, for one of several dataclasses: the name of its class goes with it."""
+    """Encode a dataclass together with its class name."""
     return _WRITER.encode([type(value).__name__, _plain(value)]).encode()
 
 
 def load_tagged(kinds: Iterable[type[T]], data: bytes) -> T:
-    """Read what dump_tagged wrote, if its class is one of `kinds`. Raises Malformed."""
+    """Decode the output of `dump_tagged`. Raises Malformed, also if the class is not one of `kinds`."""
     try:
         tag, plain = _parsed(data)
     except (ValueError, TypeError) as error:
@@ -50,27 +50,27 @@ def load_tagged(kinds: Iterable[type[T]], data: bytes) -> T:
     for kind in kinds:
         if kind.__name__ == tag:
             return typing.cast(T, _read(kind, plain))
-    raise Malformed(f"no such kind of value: {str(tag)[:40]!r}")
+    raise Malformed(f"unknown type tag: {str(tag)[:40]!r}")
 
 
 def _parsed(data: bytes) -> Any:
     try:
         plain = json.loads(data)
-        if b"\\u" in data:  # half of a surrogate pair could never be written again
+        if b"\\u" in data:  # reject lone surrogates, which could not be encoded again
             _WRITER.encode(plain).encode()
     except (ValueError, RecursionError) as error:
         raise Malformed(f"not JSON: {error}") from None
     return plain
 
 
-_AS_THEY_ARE: Final = frozenset({type(None), bool, int, float, str})
+_SCALARS: Final = frozenset({type(None), bool, int, float, str})
 _NAMES: dict[type, tuple[str, ...]] = {}
-"""The fields of each dataclass that was written, in the order of the alphabet."""
+"""A cache of each dataclass's field names, sorted."""
 
 
 def _plain(value: object) -> object:
     kind = type(value)
-    if kind in _AS_THEY_ARE:
+    if kind in _SCALARS:
         return value
     names = _NAMES.get(kind)
     if names is not None:
@@ -88,7 +88,7 @@ def _plain(value: object) -> object:
 
 
 Reader = Callable[[object], object]
-"""Makes a value of what JSON has. Where it does not fit, the message begins behind the place: those around add that."""
+"""Converts parsed JSON to a value. Enclosing readers prepend the location to its error messages."""
 
 
 def _read(kind: type, plain: object) -> object:
@@ -102,7 +102,7 @@ _READERS: dict[object, Reader] = {}
 
 
 def _reader(kind: object) -> Reader:
-    """The reader of a type, made once."""
+    """Return the cached reader for a type."""
     reader = _READERS.get(kind)
     if reader is None:
         reader = _READERS[kind] = _new_reader(kind)
@@ -144,7 +144,7 @@ def _optional(kind: object) -> Reader:
             except Malformed:
                 if reader is readers[-1]:
                     raise
-        raise Malformed(": nothing is allowed here")
+        raise Malformed(": no value is allowed here")
 
     return read
 
@@ -160,7 +160,7 @@ def _tuple(kind: object) -> Reader:
             found: list[object] = []
             try:
                 for item in value:
-                    found.append(each(item))  # noqa: PERF401  its length says which one does not fit
+                    found.append(each(item))  # noqa: PERF401  len(found) locates an error
             except Malformed as error:
                 raise Malformed(f"[{len(found)}]{error}") from None
             return tuple(found)
@@ -228,7 +228,7 @@ def _dataclass(kind: type) -> Reader:
             readers.update({name: _reader(hints[name]) for name in names})
         if value.keys() != readers.keys():
             odd = sorted(map(str, value.keys() ^ readers.keys()))
-            raise Malformed(f": missing or unknown: {', '.join(odd)[:200]}")
+            raise Malformed(f": missing or unknown fields: {', '.join(odd)[:200]}")
         found: list[object] = []
         try:
             for name, reader in readers.items():

@@ -1,3 +1,1 @@
-"""What is recorded: facts with their reasons, the product's event ids, and the invariants that records must keep.
-Nothing is recorded here.
-"""
+"""Types for recorded history: facts, Windows event ids, and invariants over recorded histories."""

@@ -1,7 +1,7 @@
-"""Says how the product's logs show a fact: the level of its line, and the event with its id, level, channel and gist.
+"""The Windows event ids and log levels that facts are shown with.
 
-Data about kinds of facts, never about a particular one. An id is the product's, documented or seen in its published
-event texts; the sentences are ours. `FactKind.event_id` says which event a kind of fact is shown as.
+The ids come from Microsoft's documentation and published event texts; the summaries are our own. `FactKind.event_id`
+maps facts to events.
 """
 
 from __future__ import annotations
@@ -15,42 +15,42 @@ from .facts import FactKind
 
 
 class Level(Enum):
-    """name = (from which cluster log level on it is written, what the cluster log's column shows, what it means)."""
+    """A severity. The value is (minimum cluster log level, text in the log's level column, description)."""
 
-    DEBUG = (4, "DBG", "for whoever looks into the cluster service itself")
-    INFORMATION = (3, "INFO", "something went as it should")
-    WARNING = (2, "WARN", "something is amiss, and the cluster copes with it")
+    DEBUG = (4, "DBG", "internal details of the cluster service")
+    INFORMATION = (3, "INFO", "normal operation")
+    WARNING = (2, "WARN", "a problem that the cluster can tolerate")
     ERROR = (1, "ERR", "something failed")
-    CRITICAL = (1, "ERR", "a node, or its cluster service, is lost")
+    CRITICAL = (1, "ERR", "a node or its cluster service was lost")
 
     @property
     def number(self) -> int:
-        """The lowest cluster log level (0 to 5) at which such a line is written."""
+        """The lowest cluster log level (0 to 5) that includes this severity."""
         return self.value[0]
 
     @property
     def column(self) -> str:
-        """What a line of the cluster log shows."""
+        """The text in the cluster log's level column."""
         return self.value[1]
 
 
 class Channel(Enum):
-    """Where Windows keeps an event of the cluster service."""
+    """A Windows event log channel."""
 
     SYSTEM = "System"
     OPERATIONAL = "Microsoft-Windows-FailoverClustering/Operational"
 
 
 PROVIDER: Final = "Microsoft-Windows-FailoverClustering"
-"""The source of an event, unless the event names another."""
+"""The default event source."""
 HYPER_V_PROVIDER: Final = "Microsoft-Windows-Hyper-V-High-Availability"
 LOG_LEVEL: Final = 3
-"""ClusterLogLevel as the product sets it: errors, warnings and information."""
+"""The default ClusterLogLevel: errors, warnings and information."""
 
 
 @value
 class WindowsEvent:
-    """One kind of event. `gist` is what it says, without the particulars."""
+    """The definition of a Windows event."""
 
     id: int
     level: Level
@@ -69,72 +69,70 @@ _ROWS: Final = (
     WindowsEvent(1069, Level.ERROR, "a resource of a role failed"),
     WindowsEvent(1070, Level.CRITICAL, "a node failed to join the cluster"),
     WindowsEvent(1073, Level.CRITICAL, "the cluster service halted to prevent an inconsistency"),
-    WindowsEvent(1125, Level.WARNING, "a network interface is unreachable for another node"),
+    WindowsEvent(1125, Level.WARNING, "a network interface is unreachable from another node"),
     WindowsEvent(1127, Level.ERROR, "a network interface failed"),
     WindowsEvent(1129, Level.ERROR, "a cluster network is partitioned"),
     WindowsEvent(1130, Level.ERROR, "a cluster network is down"),
     WindowsEvent(1135, Level.CRITICAL, "a node was removed from the active cluster membership"),
-    WindowsEvent(1137, Level.ERROR, "a role could not be moved off a node that is drained"),
-    WindowsEvent(1146, Level.CRITICAL, "the resource hosting subsystem ended and is restarted"),
+    WindowsEvent(1137, Level.ERROR, "a role could not be moved off a node during a drain"),
+    WindowsEvent(1146, Level.CRITICAL, "the resource hosting subsystem exited and will be restarted"),
     WindowsEvent(1155, Level.WARNING, "a pending move of a role did not complete"),
-    WindowsEvent(1177, Level.CRITICAL, "the cluster service stops because quorum was lost"),
+    WindowsEvent(1177, Level.CRITICAL, "the cluster service is stopping because quorum was lost"),
     WindowsEvent(1205, Level.ERROR, "a role could not be brought completely online or offline"),
     WindowsEvent(1230, Level.ERROR, "a resource exceeded its time-out"),
     WindowsEvent(1250, Level.ERROR, "an application in a VM is critical"),
-    WindowsEvent(1251, Level.WARNING, "a role was taken offline for one of higher priority"),
+    WindowsEvent(1251, Level.WARNING, "a role was preempted by a role of higher priority"),
     WindowsEvent(1254, Level.ERROR, "a role has exceeded its failover threshold and stays failed"),
     WindowsEvent(1255, Level.ERROR, "the network of a VM is critical"),
     WindowsEvent(1553, Level.CRITICAL, "this node has no network connectivity"),
     WindowsEvent(1554, Level.CRITICAL, "this node has lost all network connectivity"),
     WindowsEvent(1557, Level.ERROR, "the cluster database on the witness could not be updated"),
-    WindowsEvent(1558, Level.WARNING, "there is a problem with the witness; it is tried on another node"),
-    WindowsEvent(1561, Level.CRITICAL, "this node does not form a cluster: its database is not the newest"),
+    WindowsEvent(1558, Level.WARNING, "there is a problem with the witness; another node will try to bring it online"),
+    WindowsEvent(1561, Level.CRITICAL, "this node cannot form a cluster: its database is out of date"),
     WindowsEvent(1562, Level.WARNING, "the file share witness failed a health check"),
     WindowsEvent(1563, Level.ERROR, "the file share witness failed to come online"),
     WindowsEvent(1564, Level.CRITICAL, "arbitration for the file share witness failed"),
     WindowsEvent(1568, Level.ERROR, "the cloud witness cannot be reached"),
-    WindowsEvent(1569, Level.ERROR, "the cloud witness refuses the account or its key"),
+    WindowsEvent(1569, Level.ERROR, "the cloud witness rejected the account name or key"),
     WindowsEvent(1573, Level.ERROR, "this node failed to form a cluster: the witness cannot be reached"),
-    WindowsEvent(1592, Level.INFORMATION, "communication with a node was lost and has come back"),
+    WindowsEvent(1592, Level.INFORMATION, "communication with a node was lost and has been restored"),
     WindowsEvent(1594, Level.INFORMATION, "the functional level of the cluster was raised"),
     WindowsEvent(1635, Level.INFORMATION, "a resource of a role failed", Channel.OPERATIONAL),
-    WindowsEvent(1637, Level.INFORMATION, "a resource changed its state", Channel.OPERATIONAL),
-    WindowsEvent(1638, Level.INFORMATION, "a resource has used up its restarts", Channel.OPERATIONAL),
+    WindowsEvent(1637, Level.INFORMATION, "a resource changed state", Channel.OPERATIONAL),
+    WindowsEvent(1638, Level.INFORMATION, "a resource has exceeded its restart threshold", Channel.OPERATIONAL),
     WindowsEvent(1639, Level.INFORMATION, "a role stays offline because of anti-affinity", Channel.OPERATIONAL),
-    WindowsEvent(1640, Level.INFORMATION, "roles of low priority wait for others", Channel.OPERATIONAL),
+    WindowsEvent(1640, Level.INFORMATION, "low-priority roles are waiting for other roles", Channel.OPERATIONAL),
     WindowsEvent(1641, Level.INFORMATION, "a role is moving to a node", Channel.OPERATIONAL),
-    WindowsEvent(1648, Level.INFORMATION, "the cluster service waits for the witness", Channel.OPERATIONAL),
-    WindowsEvent(1649, Level.INFORMATION, "a control code takes long", Channel.OPERATIONAL),
-    WindowsEvent(1650, Level.INFORMATION, "the heartbeats of a route have changed", Channel.OPERATIONAL),
-    WindowsEvent(1651, Level.INFORMATION, "the link of a network adapter has changed", Channel.OPERATIONAL),
+    WindowsEvent(1648, Level.INFORMATION, "the cluster service is waiting for the witness", Channel.OPERATIONAL),
+    WindowsEvent(1649, Level.INFORMATION, "a control code is taking a long time", Channel.OPERATIONAL),
+    WindowsEvent(1650, Level.INFORMATION, "the heartbeat state of a route changed", Channel.OPERATIONAL),
+    WindowsEvent(1651, Level.INFORMATION, "the link state of a network adapter changed", Channel.OPERATIONAL),
     WindowsEvent(1652, Level.ERROR, "a node failed to join: no connection could be made"),
-    WindowsEvent(1653, Level.ERROR, "a node failed to join: it reached no other node"),
+    WindowsEvent(1653, Level.ERROR, "a node failed to join: it could not reach any other node"),
     WindowsEvent(1672, Level.CRITICAL, "a node was quarantined"),
     WindowsEvent(1673, Level.WARNING, "a node has entered the isolated state"),
-    WindowsEvent(1675, Level.WARNING, "a quarantined node is not let in"),
+    WindowsEvent(1675, Level.WARNING, "a quarantined node was not allowed to join"),
     WindowsEvent(1676, Level.CRITICAL, "this node is quarantined"),
     WindowsEvent(1677, Level.ERROR, "a node could not be drained"),
     WindowsEvent(1680, Level.INFORMATION, "a node has left the isolated state"),
     WindowsEvent(1681, Level.WARNING, "the VMs of a node are no longer monitored"),
     WindowsEvent(1682, Level.INFORMATION, "VMs are no longer unmonitored"),
-    WindowsEvent(4869, Level.ERROR, "the cluster service does not respond"),
-    WindowsEvent(4870, Level.ERROR, "the cluster service did not respond and was ended"),
+    WindowsEvent(4869, Level.ERROR, "the cluster service is not responding"),
+    WindowsEvent(4870, Level.ERROR, "the cluster service did not respond and was terminated"),
     WindowsEvent(5120, Level.WARNING, "a Cluster Shared Volume is paused; its I/O is queued"),
     WindowsEvent(5121, Level.INFORMATION, "a Cluster Shared Volume is no longer directly accessible from this node"),
     WindowsEvent(5136, Level.INFORMATION, "access to a Cluster Shared Volume was redirected on request"),
     WindowsEvent(5142, Level.ERROR, "a Cluster Shared Volume is no longer accessible from this node"),
     WindowsEvent(5150, Level.ERROR, "the disk of a Cluster Shared Volume was put into the failed state"),
-    WindowsEvent(5157, Level.INFORMATION, "a Cluster Shared Volume is paused, as was expected"),
-    WindowsEvent(5377, Level.ERROR, "an operation took too long; the cluster service ends to recover"),
-    WindowsEvent(5396, Level.ERROR, "other nodes have quorum; the cluster service on this node stops"),
-    WindowsEvent(
-        5398, Level.ERROR, "the cluster failed to start: the newest database is not among the nodes that are there"
-    ),
+    WindowsEvent(5157, Level.INFORMATION, "a Cluster Shared Volume was paused as expected"),
+    WindowsEvent(5377, Level.ERROR, "an operation took too long; the cluster service is exiting to recover"),
+    WindowsEvent(5396, Level.ERROR, "other nodes have quorum; the cluster service on this node is stopping"),
+    WindowsEvent(5398, Level.ERROR, "the cluster failed to start: no available node has the latest database"),
     WindowsEvent(21502, Level.ERROR, "a VM failed to start or to migrate", provider=HYPER_V_PROVIDER),
 )
 EVENTS: Final[dict[int, WindowsEvent]] = {row.id: row for row in _ROWS}
-assert len(EVENTS) == len(_ROWS), "one row for an id"
-"""Every event of the product that is about what a cluster of VMs can go through, by its id."""
+assert len(EVENTS) == len(_ROWS), "duplicate event id"
+"""The Windows Server events that are relevant to a cluster of VMs, by id."""
 
 _WITHOUT_EVENT: Final[dict[FactKind, Level]] = {
     FactKind.NODE_UNREACHABLE: Level.WARNING,
@@ -156,12 +154,12 @@ _WITHOUT_EVENT: Final[dict[FactKind, Level]] = {
 
 
 def event_of(event_id: int) -> WindowsEvent:
-    """The event of an id; one that is not in the table is a warning that says so."""
-    return EVENTS.get(event_id) or WindowsEvent(event_id, Level.WARNING, "an event that has no description here")
+    """Return the event with this id, or a placeholder warning if the id is unknown."""
+    return EVENTS.get(event_id) or WindowsEvent(event_id, Level.WARNING, "unknown event")
 
 
 def level_of(kind: str, event_id: int = 0) -> Level:
-    """The level of a fact's line in the cluster log. `kind` is a FactKind's name, or one that another version knows."""
+    """Return the log level of a fact. `kind` is a FactKind name, possibly from another version of hvcluster."""
     known = FactKind.__members__.get(kind)
     number = event_id or (known.event_id if known is not None else 0)
     if number:

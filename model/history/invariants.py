@@ -1,8 +1,7 @@
-"""Judges a history of real processes by the array's own journal and the facts that nodes recorded.
+"""Checks the history of a real lab, using the array's command journal and the facts that nodes recorded.
 
-Each function returns sentences about what was broken, none when the invariant held. The simulator's judge
-(`sim/checkers`)
-sees everything and so judges more; here only what was written down counts.
+Each function returns a description of every violation. The simulator's checkers (`sim/checkers`) see all state and can
+check more.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ TAKES = ("PERSISTENT RESERVE OUT RESERVE", "PERSISTENT RESERVE OUT PREEMPT", "PE
 
 @dataclass(frozen=True, slots=True)
 class ExecutedCommand:
-    """One command that the array executed, in the array's order. `key` was registered for the nexus (None: no key)."""
+    """A command that the array executed. `key` is the key registered for its nexus, or None."""
 
     lun: LunId
     command: str
@@ -32,7 +31,7 @@ class ExecutedCommand:
 
 @dataclass(frozen=True, slots=True)
 class RecordedFact:
-    """One fact that a node recorded, its particulars as text."""
+    """A fact that a node recorded, with its attributes as text."""
 
     kind: str
     node: NodeId
@@ -41,9 +40,9 @@ class RecordedFact:
 
 
 def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -> list[str]:
-    """No write is accepted from an older generation once a newer one has taken the LUN, none without a registration.
+    """Check that every write is from a registered key, and never from an older fencing token than the LUN's latest.
 
-    `luns`: the LUNs of groups, by name. Only the order in which the array executed commands counts, no clock.
+    `luns` maps each group's LUN to its name. Only the array's execution order is used, not timestamps.
     """
     found: list[str] = []
     newest: dict[LunId, Generation] = {}
@@ -53,15 +52,15 @@ def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -
             continue
         key = ReservationKey.decode(row.key) if row.key is not None else None
         if key is None:
-            found.append(f"{group}: {row.command} of {row.initiator} was executed without a registered key of ours")
+            found.append(f"{group}: {row.command} of {row.initiator} was executed without a registered cluster key")
             continue
         if key.node == NO_NODE:
-            continue  # an operator puts a disk back; the next owner of the VM takes that key away before it writes
+            continue  # a restore; the VM's next owner preempts this key before it writes
         before = newest.get(row.lun, Generation(0))
         if key.generation < before:
             found.append(
-                f"{group}: {row.command} of {row.initiator} was executed under generation {key.generation}, "
-                f"after generation {before} had taken the LUN"
+                f"{group}: {row.command} of {row.initiator} was executed with fencing token {key.generation}, "
+                f"after token {before} had taken the LUN"
             )
         newest[row.lun] = max(before, key.generation)
     return found
@@ -70,10 +69,9 @@ def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -
 def one_writer_per_extent(
     executed: Iterable[ExecutedCommand], extents: Mapping[str, tuple[LunId, Extent]], volumes: Mapping[LunId, str]
 ) -> list[str]:
-    """On a volume nobody writes to a VM's extent before it is claimed; once the node that claimed it has written there,
-    no other node does.
+    """Check that an extent is written only after it is claimed, and only by the claimant once that node has written.
 
-    `extents`: where each group's blocks are; `volumes`: names. A claim is the one write to an extent's first block.
+    A claim is a write to the extent's first block. `extents` maps groups to their blocks, and `volumes` LUNs to names.
     """
     found: list[str] = []
     claimed: dict[str, NodeId] = {}
@@ -85,7 +83,7 @@ def one_writer_per_extent(
         owners = [n for n, (lun, e) in sorted(extents.items()) if lun == row.lun and e.first <= row.lba < e.end]
         where = f"{volumes[row.lun]}, block {row.lba}"
         if key is None:
-            found.append(f"{where}: {row.command} of {row.initiator} was executed without a registered key of ours")
+            found.append(f"{where}: {row.command} of {row.initiator} was executed without a registered cluster key")
         elif key.node == NO_NODE:
             continue
         elif not owners:
@@ -96,7 +94,9 @@ def one_writer_per_extent(
         elif claimed.get(owners[0]) == key.node:
             began.add(owners[0])
         elif owners[0] in began or owners[0] not in claimed:
-            found.append(f"{where}: node {key.node} wrote to {owners[0]}, which node {claimed.get(owners[0])} has")
+            found.append(
+                f"{where}: node {key.node} wrote to {owners[0]}, which node {claimed.get(owners[0])} has claimed"
+            )
     return found
 
 
@@ -113,7 +113,7 @@ def one_leader_per_term(facts: Iterable[RecordedFact]) -> list[str]:
 
 
 def one_owner_per_generation(facts: Iterable[RecordedFact]) -> list[str]:
-    """State machine safety, as far as facts show it: a generation of a group has one owner, and a reason."""
+    """Check state machine safety: each fencing token of a group has exactly one owner, and a recorded reason."""
     owners: dict[tuple[str, str], str] = {}
     found: list[str] = []
     for fact in facts:
@@ -121,9 +121,7 @@ def one_owner_per_generation(facts: Iterable[RecordedFact]) -> list[str]:
             key = (fact.about.get("group", ""), fact.about.get("generation", ""))
             owner = fact.about.get("owner", "")
             if owners.setdefault(key, owner) != owner:
-                found.append(f"generation {key[1]} of {key[0]} was given to nodes {owners[key]} and {owner}")
+                found.append(f"fencing token {key[1]} of {key[0]} was given to nodes {owners[key]} and {owner}")
             if not fact.reason or owner not in fact.about.get("candidates", "").split(","):
-                found.append(
-                    f"generation {key[1]} of {key[0]} was given to node {owner} without a reason or a candidacy"
-                )
+                found.append(f"token {key[1]} of {key[0]} has no reason, or its owner {owner} was not a candidate")
     return found

@@ -1,7 +1,6 @@
-"""What may go wrong, in words that the simulator, a lab of processes and a lab of containers all know.
+"""The faults and operator actions shared by the simulator, process labs and container labs.
 
-Only shapes. `target` names a node ("HyperV-1"), or one by what it does: "owner of D1", "leader", "a follower", "holder
-of the witness".
+A node is identified by name ("HyperV-1") or by role: "owner of D1", "leader", "a follower" or "holder of the witness".
 """
 
 from __future__ import annotations
@@ -14,90 +13,90 @@ from model.cluster.properties import MAX_CLOCK_DRIFT
 
 
 class FaultKind(Enum):
-    """The fault and what it stands for. Words without a target concern the whole lab."""
+    """A kind of fault. The value is its description. Kinds that are not in TARGETS affect the whole lab."""
 
-    KILL = "SIGKILL of a node's process"
+    KILL = "kill a node's process"
     START = "start a node's process"
     START_FORCED = "start a node's process with forced quorum"
-    START_PREVENTED = "start a node's process with prevented quorum: it joins a cluster and forms none"
+    START_PREVENTED = "start a node's process with prevented quorum: it can join a cluster but not form one"
     START_IGNORING = "start a node's process; if it helps to form the cluster, all groups stay offline"
-    FREEZE = "SIGSTOP of a node's process, at once or before the `amount`-th thing it does from now on"
-    THAW = "SIGCONT of a node's process"
-    STOP = "stop a node's cluster service politely"
-    SHUTDOWN = "shut a host down politely: its VMs move first, or are saved, and its process ends"
-    CRASH = "SIGKILL of a node's process before the `amount`-th thing it does from now on"
-    WIPE = "lose the disk of a node that is down"
-    PAUSE = "pause a node: it keeps what it has and is given nothing"
-    DRAIN = "pause a node and move away what it has"
+    FREEZE = "suspend a node's process (SIGSTOP), now or just before its `amount`-th next effect"
+    THAW = "resume a frozen node's process (SIGCONT)"
+    STOP = "stop a node's cluster service gracefully"
+    SHUTDOWN = "shut a host down gracefully, moving or saving its VMs first"
+    CRASH = "kill a node's process just before its `amount`-th next effect"
+    WIPE = "erase the store of a node that is down"
+    PAUSE = "pause a node: it keeps its groups but accepts no new ones"
+    DRAIN = "pause a node and move its groups away"
     RESUME = "resume a paused node"
-    MOVE = "move a group, as an operator does"
-    OFFLINE = "take a VM offline, as an operator does"
-    ONLINE = "bring a VM online, as an operator does; one that has failed is tried again"
-    HANG_VM = "let the guest of a VM hang: it takes nothing in and gives no heartbeat"
-    CRASH_APP = "let the application in a VM crash"
-    CORRUPT_OS = "corrupt the operating system of a VM on its disk: it crashes, and boots nowhere any more"
+    MOVE = "move a group"
+    OFFLINE = "take a VM offline"
+    ONLINE = "bring a VM online, or retry a failed one"
+    HANG_VM = "hang a VM's guest: it stops serving requests and sending heartbeats"
+    CRASH_APP = "crash the application in a VM"
+    CORRUPT_OS = "corrupt the operating system of a VM on its disk: it crashes and cannot boot on any node"
     CORRUPT_APP = "corrupt the application of a VM on its disk: it fails again after every start"
-    INFECT = "infect a VM: it answers its clients wrongly, and infects others on its network"
-    FILL_DISK = "fill the disk of a VM: it takes no more records"
-    CHECKPOINT_VM = "write a VM to a file, as an operator does; it is offline for that"
-    RESTORE_VM = "put a VM back to its last checkpoint, as an operator does"
-    CRASH_VM = "end a VM as if its worker process had died"
-    FAIL_RESOURCE = "have a resource of a role fail, as an operator does"
-    OFFLINE_RESOURCE = "take a resource of a role offline, as an operator does"
-    ONLINE_RESOURCE = "bring a resource of a role online, as an operator does"
-    CRASH_RESOURCE = "let a resource of a role stop working without a word"
-    CRASH_MONITOR = "SIGKILL of a node's resource monitor"
-    HANG_MONITOR = "let no call to the resources of a node return"
-    CANCEL_MOVE = "end the live migration of a group, as an operator does"
-    SET_WEIGHT = "give a node a vote, or take it away: `amount` is NodeWeight"
-    EVICT = "evict a node, as an operator does who does not mind that its VMs are turned off"
-    ADD_NODE = "add a node that was evicted, as an operator does"
-    SET_PROPERTY = "give a property of the cluster another value, as an operator does"
-    USE_WITNESS = "let the witness belong to the quorum (`amount` 1) or not (0), or have the only vote (2)"
+    INFECT = "infect a VM: it returns wrong replies and infects other VMs on its network"
+    FILL_DISK = "fill the disk of a VM: it rejects further writes"
+    CHECKPOINT_VM = "write a VM to a file, taking it offline meanwhile"
+    RESTORE_VM = "restore a VM from its latest checkpoint"
+    CRASH_VM = "stop a VM as if its worker process had died"
+    FAIL_RESOURCE = "simulate the failure of a resource"
+    OFFLINE_RESOURCE = "take a resource of a role offline"
+    ONLINE_RESOURCE = "bring a resource of a role online"
+    CRASH_RESOURCE = "make a resource fail silently"
+    CRASH_MONITOR = "kill a node's resource monitor"
+    HANG_MONITOR = "hang every call to a node's resource monitor"
+    CANCEL_MOVE = "cancel the live migration of a group"
+    SET_WEIGHT = "set a node's NodeWeight to `amount`"
+    EVICT = "evict a node, even if that turns its VMs off"
+    ADD_NODE = "add a node that was evicted"
+    SET_PROPERTY = "set a cluster property to `amount`"
+    USE_WITNESS = "remove the witness from the quorum (`amount` 0), add it (1), or use Disk Only (2)"
     CUT_BUSES = "cut a node from every bus, or from `link` alone"
-    CUT_PEERS = "cut a node from direct calls with its peers, or with those of `side` alone"
+    CUT_PEERS = "cut a node's direct connections to all peers, or only to those in `side`"
     CUT_ARRAY = "cut a node from the array, or its path `link` alone"
-    HOLD_PATH = "hold what a node has sent to the array for `amount` seconds; it arrives late, and in order"
-    SLOW_OFF = "let turning a VM off take a node `amount` seconds"
-    PARTITION = "cut the nodes of `side` from all others, on every wire but the array"
-    HEAL = "mend every cut, or those of one node"
-    LOSS = "lose that share of all messages between nodes"
-    DUPLICATION = "deliver that share of all calls between nodes a second time, late"
-    SLOWDOWN = "let messages between nodes take that many times as long"
-    DRIFT = "let a node's clock run faster by that share, or slower"
-    BUS_KILL = "SIGKILL of a bus"
+    HOLD_PATH = "delay a node's traffic to the array by `amount` seconds, preserving its order"
+    SLOW_OFF = "make a node take `amount` seconds to turn off a VM"
+    PARTITION = "cut the nodes of `side` from all others, but not from the array"
+    HEAL = "restore all cut links, or those of one node"
+    LOSS = "drop the fraction `amount` of messages between nodes"
+    DUPLICATION = "deliver the fraction `amount` of calls between nodes a second time, after a delay"
+    SLOWDOWN = "multiply the latency between nodes by `amount`"
+    DRIFT = "change the rate of a node's clock by the fraction `amount`"
+    BUS_KILL = "kill a bus"
     BUS_START = "start a bus"
-    SAN_KILL = "SIGKILL of the array"
-    SAN_CRASH = "SIGKILL of the array before the `amount`-th thing it does from now on, even half way through a write"
-    SAN_POWER_LOSS = "cut the array's power: what was not flushed may be gone"
-    SAN_SLOW = "let every command take `amount` ms longer on its way to the array"
+    SAN_KILL = "kill the array"
+    SAN_CRASH = "kill the array just before its `amount`-th next effect, possibly in the middle of a write"
+    SAN_POWER_LOSS = "cut the array's power: unflushed writes may be lost"
+    SAN_SLOW = "delay every command to the array by `amount` ms"
     SAN_START = "start the array"
-    WITNESS_KILL = "SIGKILL of the process that keeps a file share or cloud witness"
-    WITNESS_START = "start it"
-    WITNESS_SLOW = "let every question to it take `amount` ms longer on its way"
+    WITNESS_KILL = "kill the process that hosts the file share or cloud witness"
+    WITNESS_START = "start the file share or cloud witness"
+    WITNESS_SLOW = "delay every request to the file share or cloud witness by `amount` ms"
     CUT_NETWORK = "pull a node's cable to the networks of VMs, or to `link` alone"
     CUT_WITNESS = "cut a node from a file share or cloud witness"
-    KILL_ALL = "SIGKILL of all nodes at once"
+    KILL_ALL = "kill all nodes simultaneously"
     START_ALL = "start all nodes"
-    REPAIR = "mend everything: wires, array and buses, and start, thaw and resume every node"
-    ORCHESTRATOR_KILL = "SIGKILL of whatever started the lab"
+    REPAIR = "restore all links, the array and the buses, and start, thaw and resume every node"
+    ORCHESTRATOR_KILL = "kill the process that started the lab"
 
 
 class Target(Enum):
-    """What the target of a fault may be."""
+    """The kinds of target that a fault accepts."""
 
     NODE = auto()
-    """A node by its name or by what it does at that moment."""
+    """A node, by name or by its current role."""
     NAMED_NODE = auto()
-    """A node by its name alone: one that is dead or frozen does nothing."""
+    """A node by name only, because a dead or frozen node has no role."""
     NODE_OR_ALL = auto()
-    """A node, or with an empty name the whole lab."""
+    """A node, or the whole lab if the name is empty."""
     VM = auto()
     RESOURCE = auto()
     """A resource of a role, by its name."""
     BUS = auto()
     PROPERTY = auto()
-    """A property of the cluster that may change while it runs, by its name."""
+    """A cluster property that can change at run time."""
 
 
 TARGETS: Final[dict[FaultKind, Target]] = {
@@ -150,12 +149,11 @@ TARGETS: Final[dict[FaultKind, Target]] = {
     FaultKind.BUS_START: Target.BUS,
     FaultKind.SET_PROPERTY: Target.PROPERTY,
 }
-"""Faults that hit somebody; the others concern the whole lab."""
 
 
 @dataclass(frozen=True, slots=True)
 class Amount:
-    """How much of a fault: its unit, and what makes sense. One that is `optional` is 0 when nothing is said."""
+    """The unit and range of a fault's `amount`. An optional amount defaults to 0."""
 
     unit: str
     minimum: float
@@ -174,17 +172,16 @@ AMOUNTS: Final[dict[FaultKind, Amount]] = {
     FaultKind.SAN_CRASH: Amount("effects", 1, 1000),
     FaultKind.SAN_SLOW: Amount("ms", 0, 60_000),
     FaultKind.WITNESS_SLOW: Amount("ms", 0, 60_000),
-    FaultKind.LOSS: Amount("share", 0.0, 0.9),
-    FaultKind.DUPLICATION: Amount("share", 0.0, 0.9),
+    FaultKind.LOSS: Amount("fraction", 0.0, 0.9),
+    FaultKind.DUPLICATION: Amount("fraction", 0.0, 0.9),
     FaultKind.SLOWDOWN: Amount("factor", 1.0, 1000.0),
-    FaultKind.DRIFT: Amount("share", -MAX_CLOCK_DRIFT / 2, MAX_CLOCK_DRIFT / 2),
+    FaultKind.DRIFT: Amount("fraction", -MAX_CLOCK_DRIFT / 2, MAX_CLOCK_DRIFT / 2),
 }
-"""Faults of which there is more or less; the others have no amount."""
 
 WITH_DIRECTION: Final = (
     FaultKind.CUT_BUSES, FaultKind.CUT_PEERS, FaultKind.CUT_ARRAY, FaultKind.CUT_WITNESS, FaultKind.HOLD_PATH,
 )  # fmt: skip
-"""Faults that may hit one direction of a wire alone."""
+"""Faults that can affect a single direction of a link."""
 WITH_SIDE: Final = (FaultKind.PARTITION, FaultKind.CUT_PEERS)
 """Faults that may name several nodes in `side`."""
 REQUESTS: Final = (
@@ -192,19 +189,18 @@ REQUESTS: Final = (
     FaultKind.DRAIN, FaultKind.RESUME, FaultKind.FAIL_RESOURCE, FaultKind.OFFLINE_RESOURCE, FaultKind.ONLINE_RESOURCE,
     FaultKind.SET_WEIGHT, FaultKind.USE_WITNESS, FaultKind.EVICT, FaultKind.ADD_NODE, FaultKind.SET_PROPERTY,
 )  # fmt: skip
-"""What an operator asks of the cluster; `via` may name the node that is asked."""
+"""Operator requests. `via` can name the node that receives the request."""
 WITH_LINK: Final = (FaultKind.CUT_BUSES, FaultKind.CUT_ARRAY, FaultKind.HOLD_PATH, FaultKind.CUT_NETWORK)
-"""Faults that may hit one wire of several."""
+"""Faults that can be limited to one bus, path or network."""
 FILE_WITNESS_FAULTS: Final = (
     FaultKind.WITNESS_KILL, FaultKind.WITNESS_START, FaultKind.WITNESS_SLOW, FaultKind.CUT_WITNESS,
 )  # fmt: skip
-"""Faults of a lab whose witness is a file share or in the cloud."""
+"""Faults that require a file share or cloud witness."""
 RESOURCE_FAULTS: Final = (
     FaultKind.FAIL_RESOURCE, FaultKind.OFFLINE_RESOURCE, FaultKind.ONLINE_RESOURCE, FaultKind.CRASH_RESOURCE,
 )  # fmt: skip
-"""Faults of a role of resources."""
 CHECKPOINT_FAULTS: Final = (FaultKind.CHECKPOINT_VM, FaultKind.RESTORE_VM)
-"""Not for guest nodes: one with an older disk would not know any more what it has voted for."""
+"""Not allowed for guest nodes: a node restored to an older disk would forget its votes."""
 GUEST_FAULTS: Final = frozenset(
     {
         FaultKind.KILL, FaultKind.FREEZE, FaultKind.THAW, FaultKind.PAUSE, FaultKind.DRAIN, FaultKind.RESUME,
@@ -212,11 +208,11 @@ GUEST_FAULTS: Final = frozenset(
         FaultKind.MOVE, FaultKind.OFFLINE, FaultKind.ONLINE, FaultKind.CRASH_APP,
     }
 )  # fmt: skip
-"""What may befall a guest node as a node, and its roles. What else befalls it, befalls its VM."""
+"""Faults that apply to guest nodes and their roles. Other faults apply to a guest node's VM."""
 LAB_WIDE_FAULTS: Final = frozenset(
     {FaultKind.HEAL, FaultKind.REPAIR, FaultKind.LOSS, FaultKind.DUPLICATION, FaultKind.SLOWDOWN, FaultKind.SAN_SLOW}
 )
-"""Without a target they concern every wire, those of guest nodes as well."""
+"""Without a target, these also affect the links of guest nodes."""
 VM_FAULTS: Final = {
     FaultKind.CRASH_VM: "crash",
     FaultKind.HANG_VM: "hang",
@@ -226,17 +222,16 @@ VM_FAULTS: Final = {
     FaultKind.INFECT: "virus",
     FaultKind.FILL_DISK: "disk-full",
 }
-"""Faults inside a VM, as its host is asked for them."""
+"""Faults inside a VM, with the names used in requests to its host."""
 SIMULATED_ONLY: Final = {
     FaultKind.DRIFT: "all processes of one machine share its clock",
-    FaultKind.HOLD_PATH: "a real connection that stalls also ends, and what it held is gone",
-    FaultKind.CRASH_RESOURCE: "a real resource that fails is a script or an application of the lab's own",
-    FaultKind.SLOW_OFF: "the VM of a real process is off when the process says so",
+    FaultKind.HOLD_PATH: "a stalled real connection is closed, and its queued data is lost",
+    FaultKind.CRASH_RESOURCE: "real resources are the user's own scripts and applications",
+    FaultKind.SLOW_OFF: "a real node turns its VMs off immediately",
 }
-"""Faults that real processes cannot be given, each with the reason."""
+"""Faults that cannot be injected into real processes, and why."""
 
 MOVE_TYPES: Final = ("live", "quick", "shutdown", "shutdown-force", "turn-off")
-"""How an operator may have a group moved."""
 
 LEADER: Final = "leader"
 A_FOLLOWER: Final = "a follower"
@@ -245,23 +240,23 @@ OWNER_OF: Final = "owner of "
 """Followed by the name of a VM."""
 ROLE_TARGETS: Final = (LEADER, A_FOLLOWER, HOLDER)
 OTHER_SIDE: Final = "the other side"
-"""In an expectation: the nodes that the last partition did not name."""
+"""In an expectation: the nodes that were not in the `side` of the latest partition."""
 
 
 class Direction(Enum):
-    """Which way a cut works, seen from the node that is cut."""
+    """The direction of a cut, as seen from the affected node."""
 
-    BOTH = "nothing passes"
-    OUT = "what it sends is lost"
-    IN = "what is sent to it is lost"
+    BOTH = "traffic is dropped in both directions"
+    OUT = "outgoing traffic is dropped"
+    IN = "incoming traffic is dropped"
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One fault to make. `target`: what TARGETS says, "" where the word has none; `amount`: in the unit of AMOUNTS.
+    """A fault to inject. TARGETS and AMOUNTS define `target` and `amount` for each kind.
 
-    `link`: one bus, path or network instead of all. `via`: the node that an operator asks, "" for the leader. `type`:
-    how a group is moved, one of MOVE_TYPES, "" for the usual way.
+    `link` selects one bus, path or network instead of all. `via` is the node that receives an operator's request, by
+    default the leader. `type` is one of MOVE_TYPES, or "" for the default.
     """
 
     kind: FaultKind

@@ -1,7 +1,4 @@
-"""The guest cluster of a scenario: G1, G2, ... are VMs of the hosts, and nodes of a cluster of their own.
-
-Makes its definition. Also says which of the two clusters a step is about, for everything that plays scenarios.
-"""
+"""The guest cluster of a scenario: G1, G2 and so on are both VMs of the hosts and nodes of their own cluster."""
 
 from __future__ import annotations
 
@@ -19,24 +16,24 @@ from .scenario import Observation
 GUEST_CLUSTER: Final = "GUESTS"
 """The name of the guest cluster, and of the anti-affinity class that keeps its VMs on different hosts."""
 BOOT_MS: Final = 15_000
-"""How long a guest node boots: an operating system takes longer to boot than a cluster to fail over."""
+"""A guest node's boot time. Booting an operating system takes longer than a failover."""
 
 
 def guest_names(count: int) -> tuple[str, ...]:
-    """The VMs that are guest nodes."""
+    """Return the names of `count` guest nodes."""
     return tuple(f"G{number}" for number in range(1, count + 1))
 
 
 def as_guest(group: GroupDefinition) -> GroupDefinition:
-    """A VM that is a guest node: kept away from the others, where that is possible."""
+    """Return the VM with the anti-affinity class of guest nodes."""
     classes = tuple(dict.fromkeys((*group.policy.anti_affinity_class_names, GUEST_CLUSTER)))
     return replace(group, policy=replace(group.policy, anti_affinity_class_names=classes))
 
 
 def guest_cluster(hosts: ClusterDefinition, nodes: tuple[str, ...], roles: tuple[str, ...]) -> ClusterDefinition | None:
-    """The cluster of these VMs, with a disk witness; its roles start on them in turn. None without nodes.
+    """Return the guest cluster's definition, or None if there are no guest nodes.
 
-    Its LUNs follow those of the hosts.
+    It has a disk witness, its LUNs follow the hosts' LUNs, and its roles are assigned round robin.
     """
     if not nodes:
         return None
@@ -58,15 +55,15 @@ def guest_cluster(hosts: ClusterDefinition, nodes: tuple[str, ...], roles: tuple
     )
 
 
-def names_guest(word: FaultKind, target: object, side: object, nodes: Collection[str], roles: Collection[str]) -> bool:
-    """Whether a step means nodes or roles of the guest cluster by their names; values as they stand in a file."""
+def names_guest(kind: FaultKind, target: object, side: object, nodes: Collection[str], roles: Collection[str]) -> bool:
+    """Return True if a step names a node or role of the guest cluster. `target` and `side` are not yet validated."""
     if not isinstance(target, str):
         return False
 
     def is_node(name: object) -> bool:
         return isinstance(name, str) and (name in nodes or name.removeprefix(OWNER_OF) in roles)
 
-    wanted = TARGETS.get(word)
+    wanted = TARGETS.get(kind)
     if wanted is None:
         return isinstance(side, list | tuple) and any(is_node(name) for name in side)
     if wanted is Target.VM:
@@ -75,13 +72,13 @@ def names_guest(word: FaultKind, target: object, side: object, nodes: Collection
 
 
 def targets_guests(fault: Fault, guests: ClusterDefinition) -> bool:
-    """Whether a fault hits the guest cluster."""
+    """Return True if a fault applies to the guest cluster."""
     nodes, roles = [node.name for node in guests.nodes], [group.name for group in guests.groups]
     return names_guest(fault.kind, fault.target, fault.side, nodes, roles)
 
 
 def merge_observations(hosts: Observation, guests: Observation) -> Observation:
-    """One look at both clusters. No name is in both, except that a node of one is a VM of the other."""
+    """Combine observations of both clusters. Their names overlap only in that guest nodes are VMs of the hosts."""
     return Observation(
         {**hosts.groups, **guests.groups},
         {**hosts.nodes, **guests.nodes},

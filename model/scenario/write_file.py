@@ -1,7 +1,4 @@
-"""Writes a scenario as the text of a file, from which `read_file` reads the same scenario.
-
-The order of keys is that of docs/reference/scenarios.md, and defaults are left out.
-"""
+"""Formats a scenario as a TOML file that `read_file` can read back. Defaults are omitted."""
 
 from __future__ import annotations
 
@@ -20,7 +17,7 @@ from .scenario import Expectation, Scenario, ScenarioStep
 
 
 def format_scenario(scenario: Scenario) -> str:
-    """The file. Reading it under the same name gives an equal scenario, if a file can describe its lab."""
+    """Return the file's text. Parsing it under the same name gives an equal scenario, if the format can express it."""
     return "\n".join(_lines(scenario)) + "\n"
 
 
@@ -93,7 +90,7 @@ def _properties(properties: Properties) -> Iterator[str]:
 
 
 def _policies(definition: ClusterDefinition) -> Iterator[str]:
-    """What is asked for single VMs, rules and sets."""
+    """Yield the tables for VMs, roles, affinity rules and sets."""
     for group in definition.groups:
         if group.resources:
             continue
@@ -176,7 +173,7 @@ def _expectation(expect: Expectation) -> Iterator[str]:
 
 
 def _value(value: Any) -> str:
-    """A value as TOML writes it."""
+    """Format a value as TOML."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, str):

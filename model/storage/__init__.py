@@ -1,3 +1,1 @@
-"""What lies on disks and travels to the array: SCSI commands, the journal of a VM's disk, VHD footers, the witness
-file. No device.
-"""
+"""Storage formats and commands: SCSI, the VM journal, VHD footers and the witness file."""

@@ -1,7 +1,6 @@
-"""What can be broken inside a VM so that it lies on its disk: it goes where the disk goes, and no restart mends it.
+"""Persistent damage inside a VM. It is stored on the VM's disk, so it survives restarts and failovers.
 
-Only words and sentences. Every record of the VM's `journal` says what is broken. What a restart does mend is in
-`node/core/guest/health.py`.
+Every journal record carries the damage flags. For faults that a restart repairs, see `node/core/guest/health.py`.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from model.cluster.definition import GroupDefinition
 
 
 class Damage(IntFlag):
-    """Bits of a journal record."""
+    """The damage flags in a journal record."""
 
     SYSTEM = 1
     APPLICATION = 2
@@ -30,24 +29,25 @@ DAMAGES: Final = {
     "virus": Damage.VIRUS,
     "disk-full": Damage.DISK_FULL,
 }
-"""What can be broken, by the word with which a person asks for it."""
+"""The kinds of damage, by the names used in requests."""
 
 DESCRIPTIONS: Final = {
-    Damage.SYSTEM: "its operating system is corrupted, and no longer boots",
-    Damage.APPLICATION: "its application is corrupted, and fails again after every start",
-    Damage.VIRUS: "it is infected, and answers its clients wrongly",
-    Damage.DISK_FULL: "its disk is full, and takes no more records",
+    Damage.SYSTEM: "its operating system is corrupted and cannot boot",
+    Damage.APPLICATION: "its application is corrupted and fails after every start",
+    Damage.VIRUS: "it is infected and returns wrong replies",
+    Damage.DISK_FULL: "its disk is full and rejects writes",
 }
 
 CAUGHT: Final = "caught"
-"""Like the word `virus`, for a VM that is infected by another one over its network."""
+"""Like "virus", but for a VM infected by another VM over the network."""
 
-REMEDY: Final = "that is on its disk, and goes with it to every node; restoring the disk mends it"
+REMEDY: Final = "the damage is on its disk and follows it to every node; restore the disk to repair it"
 
 
 def infection_target(vm: str, number: int, groups: Iterable[GroupDefinition]) -> str | None:
-    """The VM that an infected one tries to infect the `number`-th time, from 0: one of the others on its network, which
-    take turns in order of their names. None where it is alone there.
+    """Return the VM that an infected VM attacks on attempt `number` (from 0), or None if it is alone on its network.
+
+    Targets are chosen round robin, in name order.
     """
     network = {group.name: group.network for group in groups if not group.resources}
     others = sorted(name for name, where in network.items() if name != vm and where == network[vm])
@@ -55,10 +55,10 @@ def infection_target(vm: str, number: int, groups: Iterable[GroupDefinition]) ->
 
 
 def names(damage: int) -> str:
-    """The words for what is broken, for the record that says so."""
+    """Return the names of the flags in `damage`, separated by spaces."""
     return " ".join(word for word, each in DAMAGES.items() if damage & each)
 
 
 def describe_damage(damage: int) -> str:
-    """What is broken, for people; `damage` is not 0."""
+    """Describe non-zero damage flags and their remedy."""
     return "; ".join(text for each, text in DESCRIPTIONS.items() if damage & each) + f": {REMEDY}"

@@ -1,14 +1,13 @@
-"""The guest's journal: one record is one 512-byte block, and each record holds the checksum of the one before it.
+"""The journal on a VM's disk: a chain of 512-byte records, each containing the checksum of its predecessor.
 
-Pure bytes. Record number `sequence` (from 1) always lies at block JOURNAL_LBA + sequence - 1, and an acknowledged
-record is never overwritten, so a late duplicate of a write changes nothing. Where a write of several blocks was torn,
-the blocks after its first missing one were never acknowledged: they are remains, and later records replace them. Each
-record says what is broken inside the VM (see `corruption`), and only a record of kind DAMAGE adds to it.
+Record `sequence` (from 1) is always at block JOURNAL_LBA + sequence - 1. An acknowledged record is never overwritten,
+so a delayed duplicate write is harmless. If a multi-block write is torn, the blocks after the first missing one were
+never acknowledged; later records overwrite these leftovers. Each record carries the VM's damage flags, and only a
+DAMAGE record can add to them.
 
-`TailSearch` finds the end of a journal with few reads, however long it is: it says what to read next and judges what
-was read. One read shows the end of a short journal. For a longer one, "block n holds record n" is true up to the end
-and false from MAX_GROUP blocks behind it (a torn write leaves remains between), so doubling and halving find an edge,
-and the last chunk before that edge holds the end.
+`TailSearch` finds the end in a logarithmic number of reads. "Block n holds record n" is true up to the end, and false
+from MAX_GROUP blocks after it. An exponential search followed by bisection finds a boundary, and the chunk before that
+boundary contains the end.
 """
 
 from __future__ import annotations
@@ -27,13 +26,13 @@ from . import damage as damages
 from .vhd import MAX_VHD_BYTES
 
 JOURNAL_LBA: Final = 64
-"""First block of the journal; the blocks before it stay free for a boot sector and a partition table."""
+"""The first block of the journal. Earlier blocks are left for a boot sector and a partition table."""
 
 MAX_PAYLOAD_BYTES: Final = 400
-"""Largest payload of a record: with header and checksum it must fit into one block."""
+"""A record, including its header and checksum, must fit in one block."""
 
 MAX_GROUP: Final = 64
-"""Most records of one WRITE (32 KiB). It also bounds the remains of a torn write, which boot relies on."""
+"""The maximum records per WRITE (32 KiB). Booting relies on this to bound the leftovers of a torn write."""
 
 FIRST_SEQUENCE: Final = 1
 
@@ -43,8 +42,9 @@ BOOT_RESERVE: Final = 1024
 MAGIC: Final = b"HVCJRNL1"
 
 AFTER_RESTORE: Final = 0x80
-"""Bit of the flags: the first record on a restored disk. What came before may be of another cluster, with generations
-that say nothing here."""
+"""Flags the first record written after a restore. Earlier records may be from another cluster, so their fencing tokens
+are not comparable.
+"""
 
 # magic, vm, kind, flags (damage and ANEW), node, length, generation, sequence, boots, previous
 _HEADER: Final = struct.Struct(">8s8sBBHHIQIQ")
@@ -52,21 +52,21 @@ _BODY: Final = struct.Struct(">8s8sBBHHIQIQ458s")
 _CHECKSUM: Final = struct.Struct(">Q")
 _CHECKED: Final = _BODY.size
 _ZERO: Final = bytes(BLOCK_BYTES)
-_NOTHING_HASHED: Final = hashlib.blake2b(digest_size=8)
+_EMPTY_HASH: Final = hashlib.blake2b(digest_size=8)
 
 assert _CHECKED + _CHECKSUM.size == BLOCK_BYTES
 assert _HEADER.size + MAX_PAYLOAD_BYTES <= _CHECKED
 
 
 class RecordKind(IntEnum):
-    """What a record says."""
+    """The type of a journal record."""
 
-    BOOT = 1  # a VM booted; first record of its generation
+    BOOT = 1  # the VM booted; the first record of its fencing token
     DATA = 2  # a client's payload
-    RESUME = 3  # a VM goes on from its memory under a new owner; first record of its generation
-    SAVED = 4  # a VM's memory is saved on this disk; last record of its life
-    RESTORED = 5  # a VM goes on from its saved state, which is used up by this; first record of its generation
-    DAMAGE = 6  # something in the VM broke, for good
+    RESUME = 3  # the VM resumed after live migration; the first record of its fencing token
+    SAVED = 4  # the VM's memory was saved to this disk; the last record of its run
+    RESTORED = 5  # the VM resumed from, and consumed, its saved state; the first record of its fencing token
+    DAMAGE = 6  # the VM suffered persistent damage
 
 
 _KINDS: Final = {kind.value: kind for kind in RecordKind}
@@ -74,7 +74,7 @@ _KINDS: Final = {kind.value: kind for kind in RecordKind}
 
 @value
 class Record:
-    """One record as it lies on the disk. `vm` is digest(name), `previous` the checksum of the record before."""
+    """A decoded record. `vm` is `digest(name)`, and `previous` is the checksum of the preceding record."""
 
     vm: bytes
     kind: RecordKind
@@ -91,9 +91,9 @@ class Record:
 
 @value
 class Tail:
-    """The end of a chain: all that the next record depends on. `sequence` 0 is the chain before its first record.
+    """The end of a chain, with everything that the next record depends on. `sequence` is 0 for an empty journal.
 
-    `saved`: it ends with a saved state, which stands as long as nothing is written behind it. `damage`: what is broken.
+    `saved` is True if the last record is a saved state, which is valid until another record is written.
     """
 
     vm: bytes
@@ -108,7 +108,7 @@ class Tail:
 
 @value
 class Chain:
-    """A checked journal: its records, how many remains of a torn write lie behind them, and the first break if any."""
+    """The result of `check`: the valid records, the number of torn-write leftovers, and the first error if any."""
 
     records: tuple[Record, ...]
     leftovers: int
@@ -116,25 +116,25 @@ class Chain:
 
 
 def digest(vm: str) -> bytes:
-    """The 8 bytes that name a VM in its records."""
+    """Return the 8-byte id of a VM in its records."""
     return hashlib.blake2b(vm.encode(), digest_size=8, person=b"hvcluster-vm").digest()
 
 
 def _mark(body: bytes) -> bytes:
-    """The 8 bytes that end a record. A hash is copied sooner than it is made."""
-    hashed = _NOTHING_HASHED.copy()
+    """Return a record's 8-byte checksum. Copying a hash object is faster than creating one."""
+    hashed = _EMPTY_HASH.copy()
     hashed.update(body)
     return hashed.digest()
 
 
 def genesis(vm: str) -> Tail:
-    """The empty journal of a VM. Its checksum is the VM's own, so that no record of another VM can follow."""
+    """Return the tail of an empty journal. Its checksum is unique to the VM, so no other VM's record can follow it."""
     name = digest(vm)
     return Tail(name, FIRST_SEQUENCE - 1, Generation(0), NodeId(0), 0, _CHECKSUM.unpack(name)[0])
 
 
 def tail_after(record: Record) -> Tail:
-    """The chain that ends with a record."""
+    """Return the tail of the chain that ends with `record`."""
     saved = record.kind is RecordKind.SAVED
     return Tail(
         record.vm, record.sequence, record.generation, record.node, record.boots, record.checksum, saved, record.damage
@@ -142,12 +142,12 @@ def tail_after(record: Record) -> Tail:
 
 
 def lba_of(sequence: int) -> int:
-    """Where a record lies."""
+    """Return the block address of a record."""
     return JOURNAL_LBA + sequence - FIRST_SEQUENCE
 
 
 def capacity(lun_blocks: int) -> int:
-    """How many records a LUN can hold: all blocks from JOURNAL_LBA to the one before the VHD footer. May be 0."""
+    """Return how many records fit between JOURNAL_LBA and the VHD footer, possibly 0."""
     return max(0, lun_blocks - 1 - JOURNAL_LBA)
 
 
@@ -158,9 +158,9 @@ def client_capacity(lun_blocks: int) -> int:
 
 
 def size_problem(lun_blocks: int) -> str | None:
-    """Why a LUN cannot be the disk of a VM by its size alone; None when it can."""
+    """Return why a LUN is too small or too large for a VM's disk, or None."""
     if capacity(lun_blocks) == 0:
-        return f"a LUN of {lun_blocks} blocks is too small for a VHD with a journal; {JOURNAL_LBA + 2} are the least"
+        return f"a LUN of {lun_blocks} blocks is too small for a VHD with a journal; the minimum is {JOURNAL_LBA + 2}"
     if (lun_blocks - 1) * BLOCK_BYTES > MAX_VHD_BYTES:
         return f"a LUN of {lun_blocks} blocks is too large: a VHD has at most {MAX_VHD_BYTES >> 30} GiB"
     return None
@@ -175,9 +175,10 @@ def encode(
     damage: int = 0,
     after_restore: bool = False,
 ) -> tuple[bytes, Tail]:
-    """The block of the next record after `tail`, and the tail after it. `payload` has at most MAX_PAYLOAD_BYTES.
+    """Return the block for the record after `tail`, and the new tail.
 
-    `damage`: what breaks with it; `anew`: it is the first one on a restored disk.
+    `payload` is at most MAX_PAYLOAD_BYTES. `damage` holds new damage flags. `after_restore` marks the first record on a
+    restored disk.
     """
     length = len(payload)
     assert length <= MAX_PAYLOAD_BYTES
@@ -191,9 +192,9 @@ def encode(
     return body + mark, Tail(vm, sequence, generation, node, boots, number, kind is RecordKind.SAVED, damage)
 
 
-@lru_cache(maxsize=4096)  # a VM reads the end of its journal again with every boot
+@lru_cache(maxsize=4096)  # every boot rereads the end of the journal
 def decode(block: bytes) -> Record | None:
-    """The record in a block, or None for anything that `encode` does not write."""
+    """Return the record in a block, or None if the block is not a valid record."""
     if len(block) != BLOCK_BYTES or not block.startswith(MAGIC):
         return None
     checked = block[:_CHECKED]
@@ -213,48 +214,48 @@ def decode(block: bytes) -> Record | None:
 
 
 def is_blank(blocks: bytes) -> bool:
-    """Whether nothing was ever written there."""
+    """Return True if all bytes are zero."""
     return blocks == bytes(len(blocks))
 
 
 def follow_problem(tail: Tail, record: Record) -> str | None:
-    """Why a record cannot be the next one after `tail`; None when it is."""
+    """Return why `record` cannot follow `tail`, or None if it can."""
     where = f"record {tail.sequence + 1}"
     if record.vm != tail.vm:
         return f"{where} belongs to another VM"
     if record.sequence != tail.sequence + 1:
-        return f"{where} says it is record {record.sequence}"
+        return f"{where} has the sequence number {record.sequence}"
     if record.previous != tail.checksum:
-        return f"{where} does not follow record {tail.sequence}: it names another predecessor"
+        return f"{where} does not follow record {tail.sequence}: the checksum of its predecessor differs"
     if record.damage != tail.damage and (record.kind is not RecordKind.DAMAGE or tail.damage & ~record.damage):
-        return f"{where} says that other things are broken in the VM than record {tail.sequence} does"
+        return f"{where} has different damage flags from record {tail.sequence}"
     if record.after_restore:
         begins = record.kind is RecordKind.BOOT or (record.kind is RecordKind.RESTORED and tail.saved)
-        return None if begins else f"{where} begins a restored disk without a start of the VM"
+        return None if begins else f"{where} is the first after a restore but is not a start of the VM"
     if record.generation < tail.generation:
-        return f"{where} falls back from generation {tail.generation} to {record.generation}"
-    same_life = (record.generation, record.node, record.boots) == (tail.generation, tail.node, tail.boots)
-    if record.kind in (RecordKind.DATA, RecordKind.SAVED, RecordKind.DAMAGE) and not same_life:
-        return f"{where} was written by a life of the VM (generation {record.generation}) that has no boot record"
+        return f"{where} goes back from fencing token {tail.generation} to {record.generation}"
+    same_run = (record.generation, record.node, record.boots) == (tail.generation, tail.node, tail.boots)
+    if record.kind in (RecordKind.DATA, RecordKind.SAVED, RecordKind.DAMAGE) and not same_run:
+        return f"{where} was written by a run of the VM (fencing token {record.generation}) that has no boot record"
     if record.kind in (RecordKind.DATA, RecordKind.SAVED, RecordKind.DAMAGE, RecordKind.RESUME) and tail.saved:
-        return f"{where} was written by a VM whose memory was saved before it"
+        return f"{where} was written after the VM's memory was saved"
     if record.kind is RecordKind.BOOT and record.boots != tail.boots + 1:
         return f"{where} counts boot {record.boots} after boot {tail.boots}"
     if record.kind is RecordKind.RESTORED and not tail.saved:
-        return f"{where} goes on from a saved state, and record {tail.sequence} is none"
-    goes_on = record.kind in (RecordKind.RESUME, RecordKind.RESTORED)
-    if goes_on and (record.boots != tail.boots or record.generation == tail.generation):
-        return f"{where} goes on with boot {record.boots} under generation {record.generation} after boot {tail.boots}"
+        return f"{where} resumes from a saved state, but record {tail.sequence} is not one"
+    resumes = record.kind in (RecordKind.RESUME, RecordKind.RESTORED)
+    if resumes and (record.boots != tail.boots or record.generation == tail.generation):
+        return f"{where} resumes boot {record.boots} with fencing token {record.generation} after boot {tail.boots}"
     if record.generation == tail.generation and record.node != tail.node:
-        return f"{where} is of node {record.node}, but generation {tail.generation} belongs to node {tail.node}"
+        return f"{where} is from node {record.node}, but fencing token {tail.generation} belongs to node {tail.node}"
     return None
 
 
 def check(tail: Tail, blocks: Sequence[bytes]) -> Chain:
-    """Follow the chain from `tail` through consecutive journal blocks up to its end.
+    """Follow the chain from `tail` through consecutive blocks.
 
-    After the end only blank blocks may come, and whole records of this VM within MAX_GROUP blocks of it (the remains
-    of a torn write). `broken` is a sentence that names the first thing which fits neither.
+    After its end, only blank blocks and the leftovers of a torn write are allowed: valid records of this VM within
+    MAX_GROUP blocks. `Chain.broken` describes the first block that is neither.
     """
     records: list[Record] = []
     why = ""
@@ -263,7 +264,7 @@ def check(tail: Tail, blocks: Sequence[bytes]) -> Chain:
             break
         record = decode(block)
         if record is None:
-            sentence = f"block {lba_of(tail.sequence + 1)} is damaged: it holds no whole record"
+            sentence = f"block {lba_of(tail.sequence + 1)} is damaged: it contains no valid record"
             return Chain(tuple(records), 0, sentence)
         problem = follow_problem(tail, record)
         if problem is not None:
@@ -271,23 +272,23 @@ def check(tail: Tail, blocks: Sequence[bytes]) -> Chain:
             break
         records.append(record)
         tail = tail_after(record)
-    remains = 0
+    leftovers = 0
     for at, block in enumerate(blocks[len(records) :]):
         if block == _ZERO:
             continue
         sequence = tail.sequence + 1 + at
         rest = decode(block)
         if rest is None:
-            return Chain(tuple(records), remains, f"block {lba_of(sequence)} is damaged: it holds no whole record")
+            return Chain(tuple(records), leftovers, f"block {lba_of(sequence)} is damaged: it contains no valid record")
         if rest.vm != tail.vm or rest.sequence != sequence or at >= MAX_GROUP:
             gap = why or f"record {tail.sequence + 1} is missing"
-            return Chain(tuple(records), remains, f"{gap}, yet block {lba_of(sequence)} holds record {rest.sequence}")
-        remains += 1
-    return Chain(tuple(records), remains, None)
+            return Chain(tuple(records), leftovers, f"{gap}, yet block {lba_of(sequence)} holds record {rest.sequence}")
+        leftovers += 1
+    return Chain(tuple(records), leftovers, None)
 
 
 CHUNK_BLOCKS: Final = 128
-"""Blocks of one read: 64 KiB, as a Windows guest reads. Twice a group, so that the last chunk holds the end."""
+"""Blocks per read: 64 KiB, as in a Windows guest. At least twice MAX_GROUP, so that the last chunk contains the end."""
 
 assert CHUNK_BLOCKS >= 2 * MAX_GROUP
 
@@ -301,31 +302,29 @@ class TailFound:
 
 @value
 class JournalBroken:
-    """The journal cannot be continued; the sentence says why."""
+    """The journal is corrupt and cannot be appended to."""
 
     reason: str
 
 
 class TailSearch:
-    """Finds the end of a journal: ask `next_read` what to read and give that to `feed`, until it returns Found or
-    Broken.
-    """
+    """Finds the end of a journal. Pass the data for each `next_read` to `feed` until it returns a result."""
 
     def __init__(self, empty: Tail, blocks: int) -> None:
-        """`empty` is the genesis of the VM, `blocks` (1 or more) the journal's capacity in records."""
+        """`empty` is the VM's `genesis`, and `blocks` the journal's capacity in records (at least 1)."""
         self._empty = empty
         self._blocks = blocks
-        self._low = 0  # records known to be there
-        self._high = 0  # a record known to be missing; 0 while none is
+        self._low = 0  # the highest record known to exist
+        self._high = 0  # the lowest record known to be missing, or 0
         self._from = FIRST_SEQUENCE
         self._count = min(CHUNK_BLOCKS, blocks)
 
     def next_read(self) -> tuple[int, int]:
-        """What to read next: (lba, blocks), never more than CHUNK_BLOCKS."""
+        """Return the next read as (lba, blocks), at most CHUNK_BLOCKS long."""
         return lba_of(self._from), self._count
 
     def feed(self, data: bytes) -> TailFound | JournalBroken | None:
-        """Take in what was read; None means: ask for the next read."""
+        """Process the data that was read. Return None if another read is needed."""
         if self._count == 1 and self._blocks > 1:
             self._probed(self._is_record(data))
             return None
@@ -357,7 +356,7 @@ class TailSearch:
         else:
             self._high = self._from
         if self._low == self._blocks or self._high == self._low + 1:
-            # The record before the chunk is read along: it is certainly in the chain and what the chunk must follow.
+            # The chunk's first record is certainly in the chain, and anchors the check of the others.
             last = min(self._blocks, self._low + 1)
             self._from = max(FIRST_SEQUENCE, last - CHUNK_BLOCKS + 1)
             self._count = last - self._from + 1
@@ -369,7 +368,7 @@ class TailSearch:
     def _last_chunk(self, blocks: list[bytes]) -> TailFound | JournalBroken:
         first = decode(blocks[0])
         if first is None or first.vm != self._empty.vm or first.sequence != self._from:
-            where = f"block {lba_of(self._from)} holds no record {self._from}, yet blocks behind it hold later ones"
+            where = f"block {lba_of(self._from)} lacks record {self._from}, but later records exist"
             return JournalBroken(f"the journal of the VM is broken: {where}")
         start = tail_after(first)
         chain = check(start, blocks[1:])
@@ -379,9 +378,9 @@ class TailSearch:
 
 
 def superseded_reason(tail: Tail, generation: int, node: int) -> str | None:
-    """Why a VM of this generation on this node must not write behind `tail`: a newer life did. None when it may."""
+    """Return why a VM with this fencing token must not append to `tail` on this node, or None if it may."""
     if tail.generation > generation:
-        return f"generation {tail.generation} on node {tail.node} has already written to the disk"
+        return f"node {tail.node} has already written to the disk with fencing token {tail.generation}"
     if tail.generation == generation and tail.node != node:
-        return f"node {tail.node} has already written to the disk under the same generation {generation}"
+        return f"node {tail.node} has already written to the disk with the same fencing token {generation}"
     return None

@@ -1,7 +1,6 @@
-"""SCSI commands and their outcomes as typed values (SPC-4, SBC-3): the language between nodes and the array.
+"""SCSI commands, results and transports as typed values (SPC-4, SBC-3).
 
-Only shapes, the same on every transport. Who may do what is decided in the array's core (`san/core`);
-`runtime/rpc/scsi_codec.py` and `san/scsi` turn commands into bytes.
+The array's core (`san/core`) executes them. `runtime/rpc/scsi_codec.py` and `san/scsi` encode them.
 """
 
 from __future__ import annotations
@@ -19,13 +18,13 @@ MAX_PORT_NAME: Final = 32  # characters; a path name is shown in tables
 
 
 class Status(Enum):
-    """How a command ended, as its initiator knows it."""
+    """The outcome of a command as its initiator sees it."""
 
     GOOD = "done"
-    CHECK_CONDITION = "refused or interrupted; the sense data says why"
+    CHECK_CONDITION = "rejected or interrupted; see the sense data"
     RESERVATION_CONFLICT = "a persistent reservation forbids it"
-    BUSY = "the array cannot take it now; ask again"
-    UNKNOWN = "no answer came: it may or may not have been executed"
+    BUSY = "the array is busy; retry later"
+    UNKNOWN = "no reply was received: it may or may not have been executed"
 
 
 class SenseKey(IntEnum):
@@ -90,7 +89,7 @@ class ReserveIn(IntEnum):
 
 @value
 class Nexus:
-    """One I_T nexus: an initiator's name and the port of it that this path uses."""
+    """An I_T nexus: an initiator name and the initiator port of this path."""
 
     initiator: str
     port: PathName
@@ -103,7 +102,7 @@ class Nexus:
 class TestUnitReady:
     """TEST UNIT READY."""
 
-    __test__: ClassVar[bool] = False  # a test runner must not take it for a test
+    __test__: ClassVar[bool] = False  # stop pytest from collecting this class
 
 
 @value
@@ -135,7 +134,7 @@ class SynchronizeCache:
 
 @value
 class CompareAndWrite:
-    """COMPARE AND WRITE: `data` replaces `expected` in one step, or MISCOMPARE and nothing changes."""
+    """COMPARE AND WRITE: atomically replace `expected` with `data`, or fail with MISCOMPARE."""
 
     lba: int
     expected: bytes
@@ -144,11 +143,12 @@ class CompareAndWrite:
 
 @value
 class PersistentReserveOut:
-    """PERSISTENT RESERVE OUT. `key` is the RESERVATION KEY, `service_key` the SERVICE ACTION RESERVATION KEY field.
+    """PERSISTENT RESERVE OUT. `key` is the RESERVATION KEY field, and `service_key` the SERVICE ACTION RESERVATION
+    KEY.
 
-    `type` is used by RESERVE, RELEASE, PREEMPT and PREEMPT AND ABORT; `move_to` and `unregister` by REGISTER AND MOVE.
-    `aptpl` (Activate Persist Through Power Loss) is used by the three that register: the last of them decides for the
-    whole logical unit, whoever sent it and even if it took a registration back (SPC-4 5.13.5).
+    `type` applies to RESERVE, RELEASE, PREEMPT and PREEMPT AND ABORT; `move_to` and `unregister` to REGISTER AND MOVE.
+    `aptpl` (Activate Persist Through Power Loss) applies to the three REGISTER actions. The latest of these sets it for
+    the whole logical unit, even if it removed a registration (SPC-4 5.13.5).
     """
 
     action: ReserveOut
@@ -169,7 +169,7 @@ class PersistentReserveIn:
 
 @value
 class OrWrite:
-    """ORWRITE: what the medium holds or `data`, bit by bit, in one step."""
+    """ORWRITE: atomically OR `data` into the blocks on the medium."""
 
     lba: int
     data: bytes
@@ -178,7 +178,7 @@ class OrWrite:
 
 @value
 class Verify:
-    """VERIFY: the blocks can be read and, where `expected` is given, are equal to it, or MISCOMPARE."""
+    """VERIFY: check that the blocks are readable and, if `expected` is given, equal to it."""
 
     lba: int
     blocks: int
@@ -187,9 +187,9 @@ class Verify:
 
 @value
 class WriteSame:
-    """WRITE SAME: one `block` of 512 bytes, again and again; with `unmap` the blocks are unmapped, whatever it holds.
+    """WRITE SAME: write `block` repeatedly or, with `unmap`, unmap the range.
 
-    Zero `blocks`: up to the end of the unit.
+    If `blocks` is 0, the range extends to the end of the unit.
     """
 
     lba: int
@@ -200,14 +200,14 @@ class WriteSame:
 
 @value
 class Unmap:
-    """UNMAP: these extents (first block, blocks) read as zeros and need no room."""
+    """UNMAP: deallocate these (lba, blocks) extents, which then read as zeros."""
 
     extents: tuple[tuple[int, int], ...]
 
 
 @value
 class Prefetch:
-    """PRE-FETCH: the blocks may be wanted soon."""
+    """PRE-FETCH: a hint that the blocks will be read soon."""
 
     lba: int
     blocks: int
@@ -215,7 +215,7 @@ class Prefetch:
 
 @value
 class GetLbaStatus:
-    """GET LBA STATUS: whether the blocks from `lba` on are mapped."""
+    """GET LBA STATUS: report whether the blocks starting at `lba` are mapped."""
 
     lba: int
 
@@ -237,7 +237,7 @@ class PreventRemoval:
 
 @value
 class ReserveUnit:
-    """RESERVE (6) of SPC-2: the whole unit for one nexus until it releases it or is lost."""
+    """RESERVE (6) of SPC-2: reserve the whole unit until the nexus releases it or is lost."""
 
 
 @value
@@ -246,7 +246,7 @@ class ReleaseUnit:
 
 
 class Topic(Enum):
-    """What an `Ask` asks for; the value is the command's name."""
+    """The command that a `Describe` represents. The value is its SCSI name."""
 
     INQUIRY = "INQUIRY"
     REPORT_LUNS = "REPORT LUNS"
@@ -261,9 +261,7 @@ class Topic(Enum):
 
 @value
 class Describe:
-    """A command whose data describes the unit: the array's core says how the unit is (`Unit`), and `san/scsi` writes
-    the data.
-    """
+    """A command that returns information about the unit. The core replies with a `Unit`, which `san/scsi` encodes."""
 
     topic: Topic
 
@@ -278,9 +276,9 @@ Command: TypeAlias = (
     | PersistentReserveOut
     | PersistentReserveIn
 )
-"""What nodes ask of the array."""
+"""The commands that nodes send."""
 GrpcCommand: TypeAlias = Command | GetLbaStatus | Unmap
-"""What the array takes over gRPC: the commands of nodes, and those with which `hvc` copies sparse disks."""
+"""The commands accepted over gRPC: those of nodes, and those that `hvc` uses to copy sparse disks."""
 DeviceCommand: TypeAlias = (
     Command
     | OrWrite
@@ -295,7 +293,7 @@ DeviceCommand: TypeAlias = (
     | ReleaseUnit
     | Describe
 )
-"""What initiators of any kind ask of a disk."""
+"""All commands that the array supports."""
 
 
 @value
@@ -315,7 +313,7 @@ class Keys:
 
 @value
 class Reservation:
-    """READ RESERVATION: the holder's key (0 for the all-registrants types) and type; both None when nobody holds it."""
+    """READ RESERVATION: the holder's key (0 for all-registrants types) and the type; both None if not reserved."""
 
     pr_generation: int
     key: int | None
@@ -342,7 +340,7 @@ class FullStatus:
 
 @value
 class Capabilities:
-    """REPORT CAPABILITIES. PTPL_C: registrations can outlive a loss of power; PTPL_A: those there are now do."""
+    """REPORT CAPABILITIES: whether persistence through power loss is supported (PTPL_C) and active (PTPL_A)."""
 
     ptpl_capable: bool
     ptpl_active: bool
@@ -351,7 +349,7 @@ class Capabilities:
 
 @value
 class Mapping:
-    """GET LBA STATUS: the state of `blocks` blocks from the one that was asked for."""
+    """GET LBA STATUS: the state of `blocks` blocks starting at the requested address."""
 
     blocks: int
     mapped: bool
@@ -359,9 +357,9 @@ class Mapping:
 
 @value
 class Unit:
-    """How a unit is, for `san/scsi`, which describes it to initiators.
+    """The properties of a logical unit, which `san/scsi` encodes for initiators.
 
-    `luns`: those that the initiator sees, sorted; `sense`: what it was not told yet.
+    `luns` are the sorted LUNs visible to the initiator, and `sense` is its pending sense data.
     """
 
     blocks: int
@@ -376,10 +374,7 @@ Payload: TypeAlias = bytes | Capacity | Keys | Reservation | FullStatus | Capabi
 
 @value
 class Result:
-    """What an initiator gets back for one command.
-
-    `payload` is None unless status is GOOD and the command returns data.
-    """
+    """The result of a command. `payload` is None unless the status is GOOD and the command returns data."""
 
     status: Status
     sense: Sense | None = None
@@ -387,18 +382,14 @@ class Result:
 
 
 APTPL_REFUSED: Final = (Sense(SenseKey.ILLEGAL_REQUEST, 0x24, 0x00), Sense(SenseKey.ILLEGAL_REQUEST, 0x26, 0x00))
-"""INVALID FIELD IN CDB or IN PARAMETER LIST: how an array says that no registration outlives a loss of its power."""
+"""INVALID FIELD IN CDB and INVALID FIELD IN PARAMETER LIST: the ways in which an array rejects APTPL."""
 GOOD = Result(Status.GOOD)
 CONFLICT = Result(Status.RESERVATION_CONFLICT)
 UNKNOWN = Result(Status.UNKNOWN)
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# How a node reaches the array: the kinds of a path.
-
-
 class Transport(Enum):
-    """The kind of a path. The value is what lab files and command lines say."""
+    """The transport of a path to the array. The value is its name in lab files and on command lines."""
 
     FC = "fc"
     SAS = "sas"
@@ -406,11 +397,11 @@ class Transport(Enum):
 
     @property
     def title(self) -> str:
-        """As the product writes it."""
+        """The name that Windows Server displays."""
         return _TITLES[self]
 
     def url(self, address: str) -> str:
-        """A port of the array as a node's command line names it; for Fibre Channel, the address alone."""
+        """Return an array port in the form used on a node's command line. Fibre Channel has no scheme."""
         return address if self is Transport.FC else f"{self.value}://{address}"
 
 

@@ -1,8 +1,7 @@
-"""The fixed VHD in which a VM lives: the virtual disk fills its LUN, data blocks first, the footer in the last block.
+"""The VHD format. A VM's disk is a fixed VHD that fills its LUN, with the footer in the last block.
 
-Pure bytes. Source: Microsoft, Virtual Hard Disk Image Format Specification 1.0 (hard disk footer, CHS, dynamic disk
-header). A LUN without a valid footer in its last block holds no virtual disk. Growing a LUN moves its last block, so
-the disk must be grown with it.
+Growing a LUN moves its last block, so the VHD must be grown with it. Source: Microsoft, Virtual Hard Disk Image Format
+Specification 1.0.
 """
 
 from __future__ import annotations
@@ -18,14 +17,14 @@ COOKIE: Final = b"conectix"
 FEATURES: Final = 0x0000_0002  # the reserved bit that is always set
 VERSION: Final = 0x0001_0000
 NO_HEADER: Final = 0xFFFF_FFFF_FFFF_FFFF  # data offset of a fixed disk
-CREATOR: Final = b"win "  # Hyper-V; QEMU believes the size field (not the geometry) of images made by it
+CREATOR: Final = b"win "  # Hyper-V; for this creator, QEMU uses the size field rather than the geometry
 CREATOR_VERSION: Final = 0x0006_0003  # Windows Server 2012 R2
 CREATOR_HOST: Final = b"Wi2k"
 FIXED: Final = 2
 DYNAMIC: Final = 3
 DIFFERENCING: Final = 4
 SIZED: Final = frozenset({b"win ", b"qem2", b"d2v ", b"tap\0", b"CTXS"})
-"""Creators whose size field QEMU believes; of a disk that others made, it computes the size from the geometry."""
+"""Creators for which QEMU uses the size field. For others it computes the size from the geometry."""
 
 MAX_VHD_BYTES: Final = 2040 << 30  # a VHD ends at 2040 GiB; larger disks need VHDX
 MAX_CHS_SECTORS: Final = 65535 * 16 * 255
@@ -35,8 +34,7 @@ _CHECKSUM_AT: Final = slice(64, 68)
 
 RESTORED: Final = b"restored"
 _MARK_AT: Final = slice(504, 512)
-"""Where the mark of a restored disk stands: in the last bytes that the specification keeps reserved. Other tools ignore
-them."""
+"""The location of the restored mark, in reserved bytes that other tools ignore."""
 
 HEADER_BYTES: Final = 1024
 _HEADER: Final = struct.Struct(">8sQQIIII")  # cookie, data offset, table offset, version, entries, block size, checksum
@@ -46,9 +44,9 @@ _HEADER_CHECKSUM_AT: Final = slice(36, 40)
 
 @value
 class Footer:
-    """What a whole footer says. `size` is the disk's in bytes, `created_s` counts from 2000-01-01 00:00 UTC.
+    """A decoded footer. `size` is in bytes, and `created_s` counts from 2000-01-01 00:00 UTC.
 
-    `header_at`: where in the file the header of a disk that is not fixed lies.
+    `header_at` is the file offset of the header of a dynamic or differencing disk.
     """
 
     kind: int
@@ -61,7 +59,7 @@ class Footer:
 
     @property
     def qemu_size(self) -> int:
-        """The disk's size in bytes as QEMU has it."""
+        """The disk's size in bytes as QEMU computes it."""
         cylinders, heads, per_track = self.geometry
         sectors = cylinders * heads * per_track
         return self.size if self.creator in SIZED or sectors >= 65535 * 16 * 255 else sectors * BLOCK_BYTES
@@ -69,7 +67,7 @@ class Footer:
 
 @value
 class DynamicHeader:
-    """Where the block table of a dynamic disk lies, how many entries it has, and how many bytes each stands for."""
+    """The offset and length of a dynamic disk's block allocation table, and the size of each block."""
 
     table_at: int
     entries: int
@@ -77,7 +75,7 @@ class DynamicHeader:
 
 
 def geometry(sectors: int) -> tuple[int, int, int]:
-    """Cylinders, heads and sectors per track for a number of 512-byte sectors (specification, appendix)."""
+    """Return cylinders, heads and sectors per track for a number of 512-byte sectors (specification, appendix)."""
     sectors = min(sectors, MAX_CHS_SECTORS)
     if sectors >= 65535 * 16 * 63:
         per_track, heads = 255, 16
@@ -96,15 +94,14 @@ def geometry(sectors: int) -> tuple[int, int, int]:
 
 
 def checksum(footer: bytes, at: slice = _CHECKSUM_AT) -> int:
-    """Ones' complement of the sum of all bytes except the checksum field itself (32 bits)."""
+    """Return the 32-bit ones' complement of the sum of all bytes outside the checksum field `at`."""
     return ~(sum(footer) - sum(footer[at])) & 0xFFFF_FFFF
 
 
 def make_footer(data_blocks: int, unique_id: bytes, created_s: int = 0) -> bytes:
-    """The 512-byte footer of a fixed disk.
+    """Return the 512-byte footer of a fixed disk.
 
-    `data_blocks` counts the blocks before the footer; `unique_id` is 16 bytes; `created_s` counts seconds since
-    2000-01-01 00:00 UTC.
+    `data_blocks` excludes the footer, `unique_id` is 16 bytes, and `created_s` counts from 2000-01-01 00:00 UTC.
     """
     size = data_blocks * BLOCK_BYTES
     assert len(unique_id) == 16
@@ -117,40 +114,38 @@ def make_footer(data_blocks: int, unique_id: bytes, created_s: int = 0) -> bytes
 
 
 def footer_problem(footer: bytes, lun_blocks: int) -> str | None:
-    """Why the last block of a LUN of `lun_blocks` blocks is not the footer of its virtual disk; None when it is."""
+    """Return why `footer` is not valid as the last block of a LUN of `lun_blocks` blocks, or None."""
     if len(footer) != BLOCK_BYTES:
         return f"a VHD footer has {BLOCK_BYTES} bytes, this has {len(footer)}"
     if not any(footer):
         return "the last block of the LUN is blank: there is no VHD on it, or the LUN was grown without its VHD"
     cookie, _, version, offset, *_, size, _, _, _, kind, stated, _, _ = _FOOTER.unpack(footer)
     if cookie != COOKIE:
-        return "the last block of the LUN is no VHD footer: the cookie 'conectix' is missing"
+        return "the last block of the LUN is not a VHD footer: the cookie 'conectix' is missing"
     if stated != checksum(footer):
-        return f"the VHD footer is damaged: its checksum says {stated:08x}, its bytes {checksum(footer):08x}"
+        return f"the VHD footer is damaged: its checksum is {stated:08x}, expected {checksum(footer):08x}"
     if version >> 16 != VERSION >> 16:
-        return f"the VHD has format version {version >> 16}; only version 1 is known"
+        return f"the VHD has format version {version >> 16}; only version 1 is supported"
     if kind != FIXED or offset != NO_HEADER:
-        return f"the VHD is not a fixed disk (type {kind}); only fixed disks are run from a LUN"
+        return f"the VHD is not a fixed disk (type {kind}); only fixed disks can run from a LUN"
     expected = (lun_blocks - 1) * BLOCK_BYTES
     if size != expected:
-        return f"the VHD says it has {size} bytes, but there are {expected} before its footer"
+        return f"the VHD footer specifies {size} bytes, but {expected} bytes precede it"
     return None
 
 
 def mark_restored(footer: bytes) -> bytes:
-    """The footer with the mark of a disk that was restored from a file: its VM begins anew with it, whoever ran it
-    before.
-    """
+    """Return the footer marked as restored from a file. A VM may start from it whatever fencing token last wrote it."""
     return _marked(footer, RESTORED)
 
 
 def is_restored(footer: bytes) -> bool:
-    """Whether a whole footer has the mark of a restored disk."""
+    """Return True if a valid footer has the restored mark."""
     return footer[_MARK_AT] == RESTORED
 
 
 def clear_restored_mark(footer: bytes) -> bytes:
-    """The footer without that mark, as it is once the VM has begun."""
+    """Return the footer without the restored mark, which is cleared once the VM has started."""
     return _marked(footer, bytes(len(RESTORED)))
 
 
@@ -160,7 +155,7 @@ def _marked(footer: bytes, mark: bytes) -> bytes:
 
 
 def read_footer(block: bytes) -> Footer | None:
-    """The footer of a VHD of any kind, or None for a block that is no whole footer of version 1."""
+    """Decode the footer of any type of VHD, or return None if the block is not a valid version 1 footer."""
     if len(block) != BLOCK_BYTES or not block.startswith(COOKIE):
         return None
     _, _, version, at, made, creator, _, _, _, size, cylinders, heads, per_track, kind, stated, unique, _ = (
@@ -172,7 +167,7 @@ def read_footer(block: bytes) -> Footer | None:
 
 
 def read_header(header: bytes) -> DynamicHeader | None:
-    """The header of a dynamic disk, or None for bytes that are no whole one."""
+    """Decode the header of a dynamic disk, or return None if it is invalid."""
     if len(header) != HEADER_BYTES or not header.startswith(_HEADER_COOKIE):
         return None
     _, _, table_at, _, entries, block_bytes, stated = _HEADER.unpack_from(header)
@@ -182,10 +177,10 @@ def read_header(header: bytes) -> DynamicHeader | None:
 
 
 def disk_id(vm: str) -> bytes:
-    """The 16-byte unique id of the virtual disk of a VM: the same wherever it is computed."""
+    """Return the 16-byte unique id of a VM's disk, derived from the VM's name."""
     return hashlib.blake2b(vm.encode(), digest_size=16, person=b"hvcluster-vhd").digest()
 
 
 def format_disk(lun_blocks: int, vm: str) -> tuple[tuple[int, bytes], ...]:
-    """What to write, as (lba, bytes), to make a zero-filled LUN the virtual disk of a VM."""
+    """Return the (lba, data) writes that turn a zero-filled LUN into a VM's disk."""
     return ((lun_blocks - 1, make_footer(lun_blocks - 1, disk_id(vm))),)

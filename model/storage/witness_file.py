@@ -1,7 +1,7 @@
-"""The file of a file share or cloud witness: what is asked of it, what is answered, and what becomes of it.
+"""The requests and replies of a file share or cloud witness.
 
-It has a version and is written only over the version that was read, which makes a lock of it. Blob services do this
-with conditional requests (RFC 9110, If-Match and If-None-Match).
+The witness file is versioned, and a write succeeds only against the version that was read, so the file can serve as a
+lock. Blob services provide this with conditional requests (RFC 9110, If-Match and If-None-Match).
 """
 
 from __future__ import annotations
@@ -12,19 +12,19 @@ from typing import Final, TypeAlias
 from model.values import value
 
 MAX_FILE_BYTES: Final = 64 * 1024
-"""Most bytes of a witness file; a record takes some 200."""
+"""The size limit of a witness file. A record needs about 200 bytes."""
 NO_FILE: Final = ""
-"""The version of a file that is not there."""
+"""The version of a file that does not exist."""
 
 
 @value
 class ReadFile:
-    """Read the file. Answered DONE; a file that is not there has no bytes and the version NO_FILE."""
+    """Read the file. A missing file is returned as empty, with version NO_FILE."""
 
 
 @value
 class WriteFile:
-    """Replace the file if its version is `expected` (NO_FILE: if there is none). Answered DONE or CHANGED."""
+    """Replace the file if its version is `expected`, which is NO_FILE to create it. Otherwise the outcome is CHANGED."""
 
     data: bytes
     expected: str
@@ -34,17 +34,17 @@ ShareRequest: TypeAlias = ReadFile | WriteFile
 
 
 class ShareOutcome(Enum):
-    """What became of a request."""
+    """The outcome of a request."""
 
-    DONE = "it was carried out; the version is the file's version now"
-    CHANGED = "the file has another version; nothing was written"
-    BARRED = "the account or its key was refused; nothing was carried out"
-    UNKNOWN = "no answer: it may have been carried out, and may still be"
+    DONE = "the request succeeded"
+    CHANGED = "the file has a different version; nothing was written"
+    BARRED = "the account name or key was rejected"
+    UNKNOWN = "no reply: the request may have been executed, or may still be"
 
 
 @value
 class ShareReply:
-    """`data`: what stands in the file (not told after a write that was DONE); `version`: of the file now."""
+    """A reply with the file's current version and, except after a successful write, its contents."""
 
     outcome: ShareOutcome
     data: bytes = b""
@@ -57,19 +57,19 @@ ACCESS_DENIED: Final = ShareReply(ShareOutcome.BARRED)
 
 @value
 class StoredFile:
-    """A file as it is stored."""
+    """The witness file as the server stores it."""
 
     data: bytes = b""
     version: int = 0
 
     @property
     def tag(self) -> str:
-        """Its version as it is told to whoever asks; NO_FILE while there is no file."""
+        """The version as clients see it, or NO_FILE."""
         return str(self.version) if self.version else NO_FILE
 
 
 def execute_request(file: StoredFile, request: ShareRequest) -> tuple[StoredFile, ShareReply]:
-    """The file after a request, and the answer to it. A file that is too long is refused as CHANGED."""
+    """Return the file after a request, and the reply. An oversized write is rejected as CHANGED."""
     match request:
         case ReadFile():
             return file, ShareReply(ShareOutcome.DONE, file.data, file.tag)

@@ -1,1 +1,1 @@
-"""Lab files: read, checked and complete. Nothing is started here."""
+"""Reads and validates lab files."""

@@ -1,6 +1,6 @@
-"""A lab: the cluster that a person described in a TOML file, checked and complete.
+"""The validated contents of a lab file.
 
-Values and their arithmetic only. `lab_file` reads and judges the file, `orchestrator.launch.launcher` starts the lab.
+`lab_file` creates a `Lab`, and `orchestrator.launch.launcher` starts it. `schema` describes the fields.
 """
 
 from __future__ import annotations
@@ -32,16 +32,16 @@ TIMINGS: Final = ("windows", "lab")
 LAB_TIME_SCALE: Final = 0.1
 
 MIN_LUN_BYTES: Final = 1 << 20
-"""The witness keeps a log and a snapshot, a VHD keeps a footer and a journal: less holds neither."""
+"""The minimum for a witness's log and snapshot, or for a VHD's footer and journal."""
 MAX_LUN_BYTES: Final = 2040 << 30
 """The largest fixed VHD."""
 
 NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,14}")
-"""Clusters and nodes: NetBIOS names, 15 characters at most."""
+"""Cluster and node names are NetBIOS names."""
 RESERVED_NODE_NAMES: Final = ("array", "san", "witness", "switch", "console", "bus-a", "bus-b")
 """Other processes of a lab use these names for their record, their log or their data directory."""
 VM_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
-"""VMs: nothing that means something in an MQTT topic or on a command line."""
+"""VM names exclude characters that are special in MQTT topics or on command lines."""
 
 _UNITS: Final = {"b": 0, "kib": 10, "mib": 20, "gib": 30, "tib": 40}
 _SIZE = re.compile(r"\s*(\d{1,15})\s*([A-Za-z]+)\s*")
@@ -49,10 +49,7 @@ _SIZE = re.compile(r"\s*(\d{1,15})\s*([A-Za-z]+)\s*")
 
 @dataclass(frozen=True, slots=True)
 class LabNode:
-    """One Hyper-V host. `weight` is NodeWeight, 0 or 1; `outside`: it is to be added to the cluster later.
-
-    `transports`: one for all its paths, or one for each; none: Fibre Channel.
-    """
+    """A Hyper-V host. `transports` has one entry for all paths or one per path; empty means Fibre Channel."""
 
     id: NodeId
     name: str
@@ -66,28 +63,28 @@ class LabNode:
     transports: tuple[Transport, ...] = ()
 
     def transport(self, path: int) -> Transport:
-        """What carries a path; they are counted from 0."""
+        """Return the transport of a path, counted from 0."""
         return self.transports[min(path, len(self.transports) - 1)] if self.transports else Transport.FC
 
 
 @dataclass(frozen=True, slots=True)
 class LabLun:
-    """One logical unit of the array."""
+    """A logical unit on the array."""
 
     id: LunId
     size_bytes: int
 
     @property
     def blocks(self) -> int:
-        """Its size in blocks of 512 bytes."""
+        """The size in 512-byte blocks."""
         return self.size_bytes // BLOCK_BYTES
 
 
 @dataclass(frozen=True, slots=True)
 class LabPortal:
-    """An iSCSI portal for initiators that are no nodes: which LUNs it shows to whom. Port 0 takes a free one.
+    """An iSCSI portal for initiators outside the lab. Port 0 picks a free port.
 
-    `chap`: the file with the secrets by which they prove who they are; None: they need not.
+    `chap` is the file of CHAP secrets, or None for no authentication.
     """
 
     port: int
@@ -98,7 +95,7 @@ class LabPortal:
 
 @dataclass(frozen=True, slots=True)
 class LabVm:
-    """One VM role. `port` is the client port on the switch; 0 takes a free one. `extent`: its LUN is a volume."""
+    """A VM. `port` is its client port on the switch (0 picks a free one). `extent` is set if it is on a volume."""
 
     name: str
     lun: LunId
@@ -119,7 +116,7 @@ class LabVm:
 
 @dataclass(frozen=True, slots=True)
 class Lab:
-    """Everything `hvc up` needs to know. Ports of 0 are chosen at start."""
+    """Everything needed to start a lab. Ports that are 0 are chosen at start."""
 
     name: str
     nodes: tuple[LabNode, ...]
@@ -134,29 +131,29 @@ class Lab:
     bus_ports: tuple[int, ...] = (0, 0)
     san_ports: tuple[int, ...] = (0,)
     metrics_port: int = 0
-    """Where the array tells Prometheus its numbers; 0: nowhere."""
+    """The port of the array's Prometheus metrics; 0 disables them."""
     bind: str = "127.0.0.1"
     file_witness: FileWitnessKind | None = None
     roles: tuple[GroupDefinition, ...] = ()
-    """Groups of resources; a VM is a group of its own."""
+    """The groups made of resources. VMs are in `vms`."""
     witness_port: int = 0
-    """The port of the file share or cloud witness; 0 takes a free one."""
+    """The port of the file share or cloud witness; 0 picks a free one."""
     witness_account: Path | None = None
-    """The file with the connection string of a cloud witness that is not the lab's own."""
+    """The file with the connection string of an external cloud witness."""
     witness_directory: Path | None = None
-    """The directory of a file share witness that is not the lab's own."""
+    """The directory of an external file share witness."""
     aptpl: bool = True
-    """Whether the array can keep reservations through a loss of power; else it refuses to be asked."""
+    """Whether the array supports persisting reservations through power loss."""
     write_cache: bool = False
-    """Whether the array has a volatile cache: a kill is then a loss of power. Only scenarios ask for it."""
+    """Whether the array has a volatile cache, so that killing it acts as a power loss. Only scenarios set this."""
     volumes: tuple[VolumeDefinition, ...] = ()
     portal: LabPortal | None = None
     guests: tuple[Lab, ...] = ()
-    """Clusters whose nodes are VMs of this lab; their LUNs lie in this lab's array."""
+    """Clusters whose nodes are VMs of this lab. Their LUNs are on this lab's array."""
 
     @property
     def own_witness(self) -> FileWitnessKind | None:
-        """The file share or cloud witness that runs as a process of the lab."""
+        """The kind of witness that the lab runs as a process, if any."""
         elsewhere = self.witness_account is not None or self.witness_directory is not None
         return None if elsewhere else self.file_witness
 
@@ -167,16 +164,16 @@ class Lab:
 
     @property
     def services(self) -> tuple[str, ...]:
-        """The roles that serve clients, who reach them through the switch."""
+        """The roles that serve clients through the switch."""
         return tuple(role.name for role in self.roles if any(each.type in SERVICES for each in role.resources))
 
     @property
     def uses_iscsi(self) -> bool:
-        """Whether any path needs a portal of the array."""
+        """True if any host or guest node has an iSCSI path."""
         return any(Transport.ISCSI in node.transports for lab in (self, *self.guests) for node in lab.nodes)
 
     def definition(self, cluster_id: str) -> ClusterDefinition:
-        """The document every node and the judge get."""
+        """Return the cluster definition that is passed to every node."""
         return ClusterDefinition(
             name=self.name,
             id=cluster_id,
@@ -216,12 +213,12 @@ class Lab:
         )
 
     def initiators(self) -> tuple[str, ...]:
-        """The initiator of every node: each LUN of a cluster is presented to all of them."""
+        """Return the nodes' initiator names. Each of the cluster's LUNs is presented to all of them."""
         return tuple(initiator_name(n.name) for n in self.nodes)
 
 
 def parse_size(text: str) -> int | None:
-    """Bytes of "64 MiB" and the like (KiB, MiB, GiB, TiB, B), or None for what is not a size."""
+    """Parse a size such as "64 MiB" (B, KiB, MiB, GiB or TiB) into bytes, or return None if it is invalid."""
     match = _SIZE.fullmatch(text)
     if match is None or match.group(2).lower() not in _UNITS:
         return None
@@ -229,7 +226,7 @@ def parse_size(text: str) -> int | None:
 
 
 def format_size(size: int) -> str:
-    """The shortest exact form of a size, as a lab file would say it."""
+    """Format a size in bytes with the largest unit that is exact."""
     for unit, shift in (("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)):
         if size >= 1 << shift and size % (1 << shift) == 0:
             return f"{size >> shift} {unit}"
@@ -237,15 +234,14 @@ def format_size(size: int) -> str:
 
 
 def count(number: int, what: str, many: str = "") -> str:
-    """ "1 VM", "2 VMs"."""
+    """Format a count with its noun, such as "1 VM" or "2 VMs". `many` is an irregular plural."""
     return f"{number} {what if number == 1 else many or f'{what}s'}"
 
 
 def votes_at_start(lab: Lab) -> tuple[int, int]:
-    """All votes once every node is up, and how many of them are the witness's, as `hvc status` will show them.
+    """Return the total votes and the witness's votes once every node is up.
 
-    With a dynamic witness the votes are odd: the witness votes while those of the nodes are even; without one, a node
-    goes without.
+    With a dynamic witness the total is odd: for an even number of nodes, either the witness votes or one node does not.
     """
     nodes = sum(node.weight for node in lab.nodes if not node.outside)
     odd = lab.properties.dynamic_quorum and lab.properties.dynamic_witness
