@@ -118,7 +118,7 @@ class _Parser:
         return found
 
     def end(self) -> None:
-        """Raise ExpressionError if any of the text is left."""
+        """Raise ExpressionError if any input remains."""
         if self._kind():
             raise ExpressionError(f"AND or OR is missing {self._where()}")
 

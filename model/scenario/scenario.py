@@ -1,8 +1,6 @@
-"""A scenario: a lab, faults at their moments, and what must be seen. One file, run by the simulator or on real
-processes.
+"""Scenarios: a lab, a sequence of faults, and expectations. They run in the simulator or on real processes.
 
-Only values, and the judgement of an observation against an expectation. Nothing here waits or acts; the file is read in
-`read_file`. Durations are in seconds at time_scale 1.0; whoever runs the scenario scales them.
+Durations are in seconds at time_scale 1.0; the runner scales them.
 """
 
 from __future__ import annotations
@@ -16,7 +14,7 @@ from .faults import Fault
 
 
 class ScenarioError(ValueError):
-    """The file is not a scenario. `problems` is never empty, each "LINE: what is wrong; what to write"."""
+    """The scenario file is invalid. `problems` is never empty; each has the form "LINE: problem; remedy"."""
 
     def __init__(self, file: str, problems: Iterable[str]) -> None:
         self.file = file
@@ -28,14 +26,19 @@ class ScenarioError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Expectation:
-    """What must be seen within `within_s` of the step before it, or, with `hold`, at every look until then.
+    """Conditions that must become true within `within_s` or, with `hold`, stay true for that long.
 
-    `online`: VMs (or "all") online on exactly one node. `off`: nodes that run no VM. `stayed`: VMs with owner and
-    generation of the last `remember`. `moved`: VMs online under a newer generation on another node; `restarted`: on the
-    same one. `down`: VMs that run nowhere, be they offline or failed, or for want of quorum. `served`: VMs that run and
-    serve their clients; `unserved`: VMs that run and do not. `not_on`: where VMs may not be. `node`/`state`: a node's
-    state in the database. `refused`: nodes from which the array has refused a write. `healthy`: the lab has no
-    problem, as `model.cluster.health` defines it.
+    Lists of VMs may be ("all",). `stayed`, `moved` and `restarted` compare with the latest `remember`.
+
+    - `online`: VMs that are online and run on exactly one node.
+    - `stayed`: VMs with the same owner and fencing token.
+    - `moved`, `restarted`: VMs online with a newer token, on another node or on the same node.
+    - `down`: VMs that run nowhere.
+    - `served`, `unserved`: running VMs that do, or do not, serve their clients.
+    - `not_on`: nodes that own no online VM. `off`: nodes that run no VM.
+    - `node`, `state`: a node's state in the cluster database.
+    - `refused`: nodes from which the array has rejected a write.
+    - `healthy`: `model.cluster.health` finds no problem.
     """
 
     within_s: float
@@ -57,9 +60,9 @@ class Expectation:
 
 @dataclass(frozen=True, slots=True)
 class ScenarioStep:
-    """One step: a fault, a pause, a look, or a note of how things stand (`remember`).
+    """A step can inject a fault, wait, check an expectation, and `remember` the current state.
 
-    `at_us`: microseconds after the lab was switched on; None: when the step before it is done.
+    `at_us` is the time since the lab started, or None to follow the previous step.
     """
 
     fault: Fault | None = None
@@ -71,11 +74,11 @@ class ScenarioStep:
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """The whole scenario.
+    """A parsed scenario file.
 
-    With `at_us` in its first step it begins when the lab is switched on, otherwise once the lab is healthy. `seed`: the
-    seed with which it was found, for the simulator; None: any. `requests_every_s`: how often the client of each VM
-    writes, in the simulator. `guests`: the cluster of those VMs that are nodes themselves, if there is one.
+    If its first step has `at_us`, it begins when the lab starts; otherwise it begins once the lab is healthy. `seed`
+    (None for any) and `requests_every_s`, the interval between a client's writes, apply only to the simulator. `guests`
+    is the guest cluster, if there is one.
     """
 
     name: str
@@ -88,50 +91,50 @@ class Scenario:
 
     @property
     def timed(self) -> bool:
-        """Whether it tells the time of every step."""
+        """True if the steps have absolute times."""
         return bool(self.steps) and self.steps[0].at_us is not None
 
 
 @dataclass(frozen=True, slots=True)
 class GroupObservation:
-    """How a group stands: its state's name, its owner's name, its generation."""
+    """A group's state name, owner name and fencing token."""
 
     state: str
     owner: str
     generation: int
 
     def __str__(self) -> str:
-        return f"{self.state.lower()} on {self.owner} (generation {self.generation})"
+        return f"{self.state.lower()} on {self.owner} (fencing token {self.generation})"
 
 
 @dataclass(frozen=True, slots=True)
 class Observation:
-    """One look at a lab. `running`: for each VM the names of the nodes on which it is running now."""
+    """A snapshot of a lab. `running` maps each VM to the nodes that currently run it."""
 
     groups: Mapping[str, GroupObservation] = field(default_factory=dict)
     nodes: Mapping[str, str] = field(default_factory=dict)
     running: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     refused: frozenset[str] = frozenset()
     unserved: frozenset[str] = frozenset()
-    """VMs of which a client that writes has just had no answer, or a wrong one."""
+    """VMs whose latest client write failed or got a wrong reply."""
     problems: tuple[str, ...] | None = None
     """The result of `model.cluster.health.problems`; None if health was not checked."""
 
 
 def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> str:
-    """Why an observation does not meet an expectation; empty when it does."""
+    """Return why an observation does not meet an expectation, or "" if it does."""
     wanted = (expect.online, expect.stayed, expect.moved, expect.restarted, expect.served, expect.unserved)
     if expect.healthy and seen.problems != ():
         return "; ".join(seen.problems or ["health was not checked"])
     if (any(wanted) or expect.not_on) and not seen.nodes:
         return "no node leads"
     if (expect.stayed or expect.moved or expect.restarted) and not remembered.groups:
-        return "nothing was remembered; write `remember = true` in an earlier step, while a node leads"
+        return "nothing was remembered; add `remember = true` to an earlier step that has a leader"
     for name in _names(expect.online, seen):
         group = seen.groups.get(name)
         running = seen.running.get(name, ())
         if group is None or group.state != "ONLINE" or running != (group.owner,):
-            return f"{name} is {group}, and runs on {list(running)}"
+            return f"{name} is {group} and runs on {_join(running)}"
     for name in _names(expect.stayed, remembered):
         group, before = seen.groups.get(name), remembered.groups.get(name)
         if group is None or before is None or group != before:
@@ -144,19 +147,19 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
             if group.generation <= before.generation or (group.owner != before.owner) is not elsewhere:
                 return f"{name} was {before} and is {group}"
             if seen.running.get(name, ()) != (group.owner,):
-                return f"{name} is {group}, and runs on {list(seen.running.get(name, ()))}"
+                return f"{name} is {group} and runs on {_join(seen.running.get(name, ()))}"
     for name in _names(expect.down, seen) if seen.nodes else ():
         group = seen.groups.get(name)
         if group is None or seen.running.get(name) or group.state not in ("OFFLINE", "FAILED"):
-            return f"{name} is {group}, and runs on {list(seen.running.get(name, ()))}"
-    for name, nodes in seen.running.items() if not seen.nodes else ():  # nobody says how groups stand
+            return f"{name} is {group} and runs on {_join(seen.running.get(name, ()))}"
+    for name, nodes in seen.running.items() if not seen.nodes else ():  # without a leader, group states are unknown
         if nodes and (name in expect.down or expect.down == ("all",)):
-            return f"{name} runs on {list(nodes)}"
-    for names, well in ((expect.served, True), (expect.unserved, False)):
+            return f"{name} runs on {_join(nodes)}"
+    for names, served in ((expect.served, True), (expect.unserved, False)):
         for name in _names(names, seen):
-            group, ill = seen.groups.get(name), name in seen.unserved
-            if group is None or seen.running.get(name, ()) != (group.owner,) or ill is well:
-                return f"{name} is {group}, and its clients are {'not ' * ill}served"
+            group, failing = seen.groups.get(name), name in seen.unserved
+            if group is None or seen.running.get(name, ()) != (group.owner,) or failing is served:
+                return f"{name} is {group}, and its clients are {'not ' * failing}served"
     for node in expect.not_on:
         at = [name for name, group in seen.groups.items() if group.owner == node and group.state == "ONLINE"]
         if at:
@@ -169,9 +172,13 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
         return f"{expect.node} is {seen.nodes.get(expect.node)}, not {expect.state}"
     for node in expect.refused:
         if node not in seen.refused:
-            return f"the array has refused no write of {node}"
+            return f"the array has not rejected any write from {node}"
     return ""
 
 
 def _names(names: tuple[str, ...], seen: Observation) -> tuple[str, ...]:
     return tuple(seen.groups) if names == ("all",) else names
+
+
+def _join(nodes: tuple[str, ...]) -> str:
+    return ", ".join(nodes) or "no node"

@@ -24,7 +24,7 @@ class ReadFile:
 
 @value
 class WriteFile:
-    """Replace the file if its version is `expected`, which is NO_FILE to create it. Otherwise the outcome is CHANGED."""
+    """Replace the file if its version is `expected` (NO_FILE to create it). Otherwise the outcome is CHANGED."""
 
     data: bytes
     expected: str

@@ -145,7 +145,7 @@ def check_vm_disks(top: Table, luns: Collection[LunId], vms: list[LabVm], volume
 
 def check_transports(top: Table, nodes: list[LabNode], paths: int, roles: Sequence[GroupDefinition]) -> None:
     """Check the number of transports, and that possible owners of a resource that uses a disk have an iSCSI path."""
-    for node, table in zip(nodes, top.tables("node"), strict=False):
+    for table in top.tables("node"):
         listed = table.values.get("transport")
         if isinstance(listed, list) and len(listed) not in (1, paths):
             text = f"{len(listed)} transports for {paths} path{'s' * (paths != 1)}"

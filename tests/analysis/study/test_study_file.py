@@ -97,7 +97,7 @@ def test_all_errors_are_reported_in_line_order() -> None:
         ("years = ", "1: invalid TOML"),
         ("", "there is nothing to compare"),
         ("rates = 1", "1: rates must be a table"),
-        ("topology = 1", "1: there is nothing to compare"),
+        ("topology = 1", "1: topology must be an array of tables"),
         (GOOD.replace("failure_shape = 1.5, ", ""), "5: [rates.host]: failure_shape is missing"),
         (GOOD.replace("repair = ", "repair_shape = 2, repair = "), "repair_shape requires"),
     ],

@@ -234,7 +234,7 @@ BAD = {
     "a transport that is none": (GOOD.replace('"A"', '"A"\ntransport = "usb"'), 5, "one of fc, sas, iscsi"),
     "a transport without a name": (GOOD.replace('"A"', '"A"\ntransport = ""'), 5, "one of fc, sas, iscsi"),
     "more transports than paths": (
-        GOOD.replace('"A"', '"A"\ntransport = ["fc", "iscsi"]'), 5, "2 transports for 1 path; give one transport for all paths",
+        GOOD.replace('"A"', '"A"\ntransport = ["fc", "iscsi"]'), 5, "2 transports for 1 path; give one",
     ),
     "bad VM name": (GOOD.replace('"D1"', '"a/b"'), 16, "invalid value for name"),
 }  # fmt: skip
