@@ -82,7 +82,7 @@ def test_and_binds_more_closely_than_or() -> None:
         ("[]", "no name"),
         ("[A] [B]", "AND or OR is missing before 'B' at character 6"),
         ("[A] AND", "at the end"),
-        ("([A] OR [B]", "closing bracket is missing at the end"),
+        ("([A] OR [B]", "closing parenthesis is missing at the end"),
         ("[A] XOR [B]", "'XOR' at character 5"),
         ("A", "'A' at character 1"),
         ("(" * 40 + "[A]" + ")" * 40, "more than 32"),

@@ -37,7 +37,7 @@ def test_a_late_write_of_an_older_generation_is_found() -> None:
     """One writer: nothing of an older generation is executed after a preempt."""
     history = [command("PERSISTENT RESERVE OUT PREEMPT", 2, 2), command("WRITE", 1, 1)]
     (found,) = one_writer(history, D1)
-    assert "generation 1" in found
+    assert "fencing token 1" in found
     assert "node-1" in found
 
 
@@ -81,7 +81,7 @@ def test_a_write_into_blocks_that_another_node_has_claimed_is_found() -> None:
     good = [write(1, 1), write(1, 2), write(2, 10), write(2, 11), write(1, 3), write(2, 1)]
     assert judged(*good, write(1, 4), write(2, 4)) == [], "until the new owner writes, the last one may"
     (found,) = judged(*good, write(2, 4), write(1, 5))
-    assert "node 1 wrote to D1, which node 2 has" in found
+    assert "node 1 wrote to D1, which node 2 has claimed" in found
     assert judged(write(1, 2)), "nobody has claimed it"
     assert judged(write(1, 0)), "block 0 is nobody's"
     assert judged(ExecutedCommand(LunId(2), "WRITE", "stranger", None, 2))

@@ -141,7 +141,7 @@ def test_a_generation_never_falls() -> None:
     third = chain((5, 1, MAX_GROUP + 3))[2:]
     found = check(genesis("D1"), [first, second, *third])
     assert found.broken is not None
-    assert "falls back from generation 5 to 4" in found.broken
+    assert "goes back from fencing token 5 to 4" in found.broken
 
 
 def test_two_nodes_never_share_a_generation() -> None:
@@ -160,4 +160,4 @@ def test_two_histories_cannot_be_spliced_into_one() -> None:
     found = check(genesis("D1"), [*one[:3], other, *one[4:]])
     assert len(found.records) == 4
     assert found.broken is not None
-    assert "names another predecessor" in found.broken
+    assert "checksum of its predecessor differs" in found.broken

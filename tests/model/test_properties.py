@@ -53,7 +53,7 @@ def test_all_problems_come_at_once() -> None:
         "dynamic_quorum",
         "guest_disk_timeout_ms",
     }
-    assert ("profile", "profile 'vms' does not exist; one of " + ", ".join(PROFILES)) in problems(
+    assert ("profile", "profile 'vms' does not exist; use one of " + ", ".join(PROFILES)) in problems(
         replace(wrong, profile="vms")
     )
 

@@ -59,9 +59,9 @@ def test_a_vm_whose_disk_is_broken_is_recovered_from_one_file(lab: Lab, tmp_path
     assert "saved D1 to" in lab.ok("checkpoint", "vm", "D1", str(tmp_path / "broken.vhd"))
     assert lab.d1()["state"] == "OFFLINE", "nobody asked for another start"
     refused = lab.run("online", "D1")
-    assert (refused.returncode, "no longer boots" in refused.stderr) == (Exit.REFUSED, True), refused.stderr
+    assert (refused.returncode, "cannot boot" in refused.stderr) == (Exit.REFUSED, True), refused.stderr
     same = lab.run("restore", "vm", "D1", str(tmp_path / "broken.vhd"))
-    assert (same.returncode, "no longer boots" in same.stderr) == (Exit.REFUSED, True), same.stderr
+    assert (same.returncode, "cannot boot" in same.stderr) == (Exit.REFUSED, True), same.stderr
     back = json.loads(lab.ok("restore", "vm", "D1", str(file), "--json"))
     assert back["records_after"] == kept["records_before"] + 1, "its saved state is a record as well"
     lab.probe(0.2)

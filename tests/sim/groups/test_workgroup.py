@@ -53,4 +53,4 @@ def test_a_cluster_needs_a_domain_before_2016() -> None:
     assert problems(replace(defaults("ws2016"), workgroup=True)) == []
     ((key, text),) = problems(replace(defaults("ws2012r2"), workgroup=True))
     assert key == "workgroup"
-    assert "take ws2016" in text
+    assert "use ws2016" in text

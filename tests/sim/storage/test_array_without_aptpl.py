@@ -129,5 +129,5 @@ def test_checker_reports_a_write_behind_the_forced_side(monkeypatch: pytest.Monk
     """Taking the forgotten disk is allowed; writing behind a newer generation is not."""
     world = forget_forced_owner(FactKind.VM_ONLINE)
     monkeypatch.setattr(guest, "superseded_reason", lambda *_: None)
-    with pytest.raises(InvariantViolation, match="falls back from generation"):
+    with pytest.raises(InvariantViolation, match="goes back from fencing token"):
         wait(world, 10)

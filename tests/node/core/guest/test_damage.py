@@ -58,7 +58,7 @@ def test_vm_with_damaged_system_crashes_and_cannot_boot() -> None:
     assert (bench.acknowledged, bench.refused) == ({1: 2}, {2: "stopped"})
     second = later(bench.lun, 2)
     assert second.stopped == Stopped("boot", describe_damage(Damage.SYSTEM))
-    assert "restoring the disk mends it" in describe_damage(Damage.SYSTEM)
+    assert "restore the disk to repair it" in describe_damage(Damage.SYSTEM)
 
 
 def test_fenced_vm_cannot_damage_its_disk() -> None:
@@ -128,7 +128,7 @@ def test_only_a_damage_record_may_change_the_damage() -> None:
         block, _ = encode(replace(tail, damage=damage), RecordKind.DATA, Generation(1), NodeId(1), b"x")
         record = decode(block)
         assert record is not None
-        assert "other things are broken" in str(follow_problem(tail, record))
+        assert "different damage flags" in str(follow_problem(tail, record))
 
 
 def test_restored_disk_boots_despite_higher_fencing_tokens() -> None:
