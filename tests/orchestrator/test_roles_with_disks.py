@@ -146,11 +146,11 @@ def test_a_role_whose_owner_has_no_iscsi_path_is_refused_before_anything_starts(
     file.write_text(HEAD + NODE.format(name="HyperV-1") + '[[node]]\nname = "HyperV-2"\n' + role)
     refused = hvc("check", "lab.toml")
     assert refused.returncode != Exit.OK
-    assert "'Orders service' reaches its disk over iSCSI, but HyperV-2 has no such path" in refused.stderr
+    assert "'Orders service' reaches its disk over iSCSI, but HyperV-2 has no iSCSI path" in refused.stderr
 
     second = '[[group.resource]]\nname = "Files"\ntype = "File Server"\n'
     file.write_text(HEAD + NODE.format(name="HyperV-1") + role + second)
     refused = hvc("check", "lab.toml")
-    assert "'Orders service' has the disk for itself; give 'Files' its own group" in refused.stderr
+    assert "'Orders service' already uses the disk; move 'Files' to its own group" in refused.stderr
     file.write_text(HEAD + NODE.format(name="HyperV-1") + role)
     assert hvc("check", "lab.toml").returncode == Exit.OK

@@ -41,7 +41,7 @@ def test_a_study_that_is_no_toml_says_where(tmp_path: Path, capsys: pytest.Captu
     """Bad input: the line of the mistake; the mark that Windows editors put first is none."""
     file = tmp_path / "x.toml"
     for content, words in (
-        (b"why = 'x'\nyears\n", "x.toml:2: not TOML"),
+        (b"why = 'x'\nyears\n", "x.toml:2: invalid TOML"),
         (b"\nyears = " + b"9" * 5000, "x.toml:2: a number has thousands of digits"),
         (b"\xef\xbb\xbfwhy = 'x'\n", "`years` is missing"),
     ):
