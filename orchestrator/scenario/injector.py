@@ -151,7 +151,7 @@ class FaultInjector:
             case FaultKind.LOSS:
                 await self._links.degrade(replace(self._links.quality, loss=fault.amount))
             case FaultKind.DUPLICATION:
-                await self._links.degrade(replace(self._links.quality, doubling=fault.amount))
+                await self._links.degrade(replace(self._links.quality, duplication=fault.amount))
             case FaultKind.SLOWDOWN:
                 late_us = int((fault.amount - 1.0) * MESSAGE_US * self._scale)
                 await self._links.degrade(replace(self._links.quality, message_delay_us=late_us))
