@@ -177,7 +177,7 @@ def test_evicted_node_is_not_tested() -> None:
     gone = replace(
         seen,
         replies={n: a for n, a in seen.replies.items() if n != 3},
-        members=tuple(replace(m, life=ProcessState.DEAD) if m.node == 3 else m for m in seen.members),
+        members=tuple(replace(m, state=ProcessState.DEAD) if m.node == 3 else m for m in seen.members),
     )
     for test in (
         configuration.processes,
