@@ -138,7 +138,7 @@ def test_voters_that_all_shut_down_still_campaign() -> None:
     host_shutdown.test_hosts_that_shut_down_elect_a_leader_where_no_other_voter_stays()
 
 
-@fails_with(Election, "_refusal", " and not stands", "")
+@fails_with(Election, "_refusal", " and not campaigning", "")
 def test_arbitrating_node_votes_for_a_candidate() -> None:
     """The candidate has already won the witness, so this node's arbitration is no reason to refuse."""
     harness = NodeHarness(cluster(2, witness=True))
@@ -202,7 +202,7 @@ def test_node_that_was_added_again_campaigns_although_its_snapshot_has_it_evicte
     assert anyone_leads(world)
 
 
-@fails_with(NodeCore, "_tick", "self._stand_again(now)", "pass")
+@fails_with(NodeCore, "_tick", "self._campaign_again(now)", "pass")
 def test_leader_campaigns_again_after_a_failed_hand_over() -> None:
     """It had given up its lease and the witness for a successor that then failed."""
     slow_elections.test_a_leader_that_stays_because_its_successor_died_has_lease_and_witness_again()
@@ -211,7 +211,7 @@ def test_leader_campaigns_again_after_a_failed_hand_over() -> None:
 # Quorum and votes
 
 
-@fails_with(NodeCore, "_follow_database", "self.quorum.acts(now)", "pass")
+@fails_with(NodeCore, "_follow_database", "self.quorum.on_assignment(now)", "pass")
 def test_node_that_never_received_a_leaders_heartbeat_loses_quorum() -> None:
     """It got its VM by log replication alone, was cut off, and ran the VM forever."""
     world = running(Plan(nodes=3, vms=1, witness=False), 2)
@@ -228,7 +228,7 @@ def test_node_that_never_received_a_leaders_heartbeat_loses_quorum() -> None:
     assert harness.core.leaving.ended
 
 
-@fails_with(NodeCore, "handle", "stood_still and", "False and")
+@fails_with(NodeCore, "handle", "was_frozen and", "False and")
 def test_thawed_node_checks_quorum_before_its_first_event() -> None:
     """It resumed a paused VM before its quorum timer fired."""
     harness = NodeHarness(cluster(3))
@@ -239,7 +239,7 @@ def test_thawed_node_checks_quorum_before_its_first_event() -> None:
     assert harness.facts(FactKind.QUORUM_LOST)
 
 
-@fails_with(Election, "peer_lost", "backed, life, now", "backed, life, since")
+@fails_with(Election, "peer_lost", "backed, incarnation, now", "backed, incarnation, since")
 def test_voter_waits_for_arbitration_from_the_last_failure() -> None:
     """The candidate may learn only from a later failure that it needs the witness."""
     harness = NodeHarness(cluster(4, witness=True))
@@ -451,7 +451,7 @@ def test_schedule_does_not_wipe_the_only_store_that_knows_of_forced_quorum() -> 
     assert not FaultInjector(world).wipe_is_survivable(forced.node)
 
 
-@fails_with(RaftChecker, "changes_hands", "2 * machine.timing.delay", "0")
+@fails_with(RaftChecker, "transfer_pending", "2 * machine.timing.delay", "0")
 def test_checker_allows_a_hand_over_that_loses_its_election() -> None:
     """The old leader accepted one more entry, so its successor loses and no node leads for a moment."""
     world = running(Plan(nodes=2, vms=2, witness=False))
@@ -502,7 +502,7 @@ def test_checker_sees_a_forced_leader_lose_the_witness() -> None:
     assert checker._observe() != before
 
 
-@fails_with(JoinChecker, "_answered", " and reaches_witness(self._world, leader)", "")
+@fails_with(JoinChecker, "_can_replicate", " and reaches_witness(self._world, leader)", "")
 def test_checker_expects_no_join_under_a_leader_that_lost_the_witness() -> None:
     """The leader's lease is still valid, but it cannot commit."""
     world = running(Plan(nodes=2, vms=0))
@@ -521,7 +521,7 @@ def test_checker_allows_a_write_when_the_forced_owner_never_wrote() -> None:
     assert "D1" in owners(world)
 
 
-@fails_with(PartitionChecker, "__init__", "lab.disturbances.watch(self._notice)", "")
+@fails_with(PartitionChecker, "__init__", "lab.disturbances.watch(self._update_partitions)", "")
 def test_checker_sees_a_link_that_was_up_between_two_polls() -> None:
     """A node may have renewed its lease in that moment, so its time without quorum starts again."""
     world = running(Plan(nodes=3, vms=0))

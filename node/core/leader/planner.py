@@ -17,15 +17,7 @@ from node.core.database.database import Database
 from node.core.database.records import Member
 from node.core.database.replica import EVICTED, STOPPED_GRACEFULLY
 from node.core.database.settings import Settings
-from node.core.interface.commands import (
-    Command,
-    Configure,
-    EndForced,
-    FormCluster,
-    NodeDown,
-    NodeUp,
-    Noop,
-)
+from node.core.interface.commands import Command, Configure, EndForced, FormCluster, NodeDown, NodeUp, Noop
 from node.core.membership.heartbeats import Heartbeats, Peer
 from node.core.membership.node_status import NodeStatus
 from node.core.placement.coordinators import coordinators

@@ -91,13 +91,7 @@ class Migrations:
 
     __slots__ = ("_database", "_left", "_out", "_settings", "_timing", "_tokens", "fresh", "moves", "reports")
 
-    def __init__(
-        self,
-        database: Callable[[], Database],
-        settings: Settings,
-        timing: Timing,
-        out: Outbox,
-    ) -> None:
+    def __init__(self, database: Callable[[], Database], settings: Settings, timing: Timing, out: Outbox) -> None:
         self._database = database
         self._settings = settings
         self._timing = timing

@@ -60,12 +60,7 @@ class Arrangement:
         "nodes",
     )
 
-    def __init__(
-        self,
-        nodes: Candidates,
-        groups: Mapping[str, Group],
-        search: PlacementSearch | None = None,
-    ) -> None:
+    def __init__(self, nodes: Candidates, groups: Mapping[str, Group], search: PlacementSearch | None = None) -> None:
         """Pass the same `search` to successive plans, so that it remembers unsolvable problems."""
         self.nodes = nodes
         self._groups = groups

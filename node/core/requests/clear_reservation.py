@@ -20,7 +20,7 @@ from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Procedures, Steps, Wait
 from node.core.owner.volumes import Volumes, procedure_on
 
-from .decision import RequestOutcome
+from .decision import RequestOutcome, succeeded
 
 ROUNDS = 12
 PAUSE_US = 50_000
@@ -147,7 +147,5 @@ def _foreign_keys(rows: tuple[Registration, ...], ours: frozenset[str]) -> dict[
 def _summary(lun: LunId, removed: Iterable[str]) -> RequestOutcome:
     what = ", ".join(removed)
     if not what:
-        return RequestOutcome(True, "ok", f"no host outside the cluster is registered on LUN {lun}")
-    return RequestOutcome(
-        True, "ok", f"cleared LUN {lun} of {what}; use `hvc online` to retry a group that failed because of this"
-    )
+        return succeeded(f"no host outside the cluster is registered on LUN {lun}")
+    return succeeded(f"cleared LUN {lun} of {what}; use `hvc online` to retry a group that failed because of this")

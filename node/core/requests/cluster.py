@@ -20,7 +20,7 @@ from node.core.membership.node_status import NodeStatus
 from node.core.quorum.witness import HoldState, Witness
 from node.core.raft.state import RaftState
 
-from .decision import Decision, RequestOutcome, refused
+from .decision import Decision, RequestOutcome, refused, succeeded
 
 _WEIGHTS = (0, 1)
 
@@ -52,7 +52,7 @@ class QuorumRequests:
             member = database.members.get(node)
             if member is None or member.weight != weight:
                 return None
-            return RequestOutcome(True, "ok", f"NodeWeight of {member.name} is {weight}")
+            return succeeded(f"NodeWeight of {member.name} is {weight}")
 
         return Decision(None, (SetWeight(node, weight),), watch)
 
@@ -77,7 +77,7 @@ class QuorumRequests:
             if (database.has_witness, database.disk_only) != (used, only):
                 return None
             text = "the witness is used" if used else "only the nodes have votes"
-            return RequestOutcome(True, "ok", "only the disk has a vote" if only else text)
+            return succeeded("only the disk has a vote" if only else text)
 
         return Decision(None, (UseWitness(used, only),), watch)
 
@@ -90,7 +90,7 @@ class QuorumRequests:
         """Retry a failed witness now instead of after WitnessRestartInterval (Start-ClusterResource)."""
         if self.witness is not None and self.witness.hold is HoldState.NONE:
             self.witness.timer(now)
-        return Decision(RequestOutcome(True, "ok", f"{resource} is being brought online"))
+        return Decision(succeeded(f"{resource} is being brought online"))
 
     def refusal_without(self, now: Instant, node: NodeId) -> str | None:
         """Return why a node's vote cannot be removed now, or None if it can."""
@@ -146,6 +146,6 @@ def set_property(database: Database, made: Properties, request: SetClusterProper
     def watch(database: Database) -> RequestOutcome | None:
         if getattr(with_changes(made, database.changes), name) != value:
             return None
-        return RequestOutcome(True, "ok", f"{name} is {value}")
+        return succeeded(f"{name} is {value}")
 
     return Decision(None, (SetProperty(name, value),), watch)

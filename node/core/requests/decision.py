@@ -48,3 +48,13 @@ def name_of(database: Database, node: NodeId) -> str:
 def refused(code: str, text: str) -> Decision:
     """Return a decision that rejects the request and changes nothing."""
     return Decision(RequestOutcome(False, code, text))
+
+
+def succeeded(text: str) -> RequestOutcome:
+    """Return the reply to a request that took effect."""
+    return RequestOutcome(True, "ok", text)
+
+
+def failed(text: str) -> RequestOutcome:
+    """Return the reply to a request that was accepted but did not have the intended result."""
+    return RequestOutcome(False, "failed", text)

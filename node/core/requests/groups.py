@@ -14,15 +14,7 @@ from model.cluster.resources import disk_name
 from model.cluster.vocabulary import NO_NODE, GroupState, ResourceState
 from node.core.database.database import Database, Group
 from node.core.database.records import ResourceStatus
-from node.core.interface.commands import (
-    AssignVolume,
-    ChangeGroup,
-    DropRule,
-    FailNow,
-    PutRule,
-    SetDesired,
-    SetResource,
-)
+from node.core.interface.commands import AssignVolume, ChangeGroup, DropRule, FailNow, PutRule, SetDesired, SetResource
 from node.core.interface.operator_requests import (
     FailResource,
     MoveVolume,
@@ -32,12 +24,9 @@ from node.core.interface.operator_requests import (
     SetGroupOnline,
     SetResourceOnline,
 )
-from node.core.placement.placement import (
-    Candidates,
-    describe_unavailable,
-)
+from node.core.placement.placement import Candidates, describe_unavailable
 
-from .decision import Decision, RequestOutcome, name_of, refused, state_of
+from .decision import Decision, RequestOutcome, failed, name_of, refused, state_of, succeeded
 
 
 def decide(database: Database, request: SetResourceOnline | FailResource) -> Decision:
@@ -45,10 +34,10 @@ def decide(database: Database, request: SetResourceOnline | FailResource) -> Dec
     for group in database.groups.values():
         if request.resource in _fixed(group.definition):
             text = f"{request.resource!r} goes online and offline with its group; start or stop {group.name} instead"
-            return Decision(RequestOutcome(False, "refused", text))
+            return refused("refused", text)
     found = _find(database, request.resource)
     if found is None:
-        return Decision(RequestOutcome(False, "unknown-resource", f"there is no resource {request.resource!r}"))
+        return refused("unknown-resource", f"there is no resource {request.resource!r}")
     group, status = found
     if isinstance(request, FailResource):
         return _fail(group, status)
@@ -74,18 +63,14 @@ def _find(database: Database, resource: str) -> tuple[Group, ResourceStatus] | N
 def _fail(group: Group, status: ResourceStatus) -> Decision:
     if group.state is not GroupState.ONLINE or status.state is not ResourceState.ONLINE:
         state = status.state.name.lower().replace("_", " ")
-        return Decision(
-            RequestOutcome(False, "refused", f"{status.name} is {state}; only an online resource can be failed")
-        )
+        return refused("refused", f"{status.name} is {state}; only an online resource can be failed")
 
     def watch(database: Database) -> RequestOutcome | None:
         found = _find(database, status.name)
         if found is None or found[1].tests <= status.tests:
             return None
-        return RequestOutcome(
-            True,
-            "ok",
-            f"{status.name} is being failed on {name_of(database, found[0].owner)}; its restart policy applies",
+        return succeeded(
+            f"{status.name} is being failed on {name_of(database, found[0].owner)}; its restart policy applies"
         )
 
     return Decision(None, (FailNow(group.name, status.name),), watch)
@@ -94,7 +79,7 @@ def _fail(group: Group, status: ResourceStatus) -> Decision:
 def _set_online(group: Group, status: ResourceStatus, online: bool) -> Decision:
     if online and group.state is not GroupState.ONLINE:
         text = f"group {group.name} is {state_of(group)}; bring the group online first"
-        return Decision(RequestOutcome(False, "refused", text))
+        return refused("refused", text)
     wanted = ResourceState.ONLINE if online else ResourceState.OFFLINE
     tries = status.tries
 
@@ -104,11 +89,9 @@ def _set_online(group: Group, status: ResourceStatus, online: bool) -> Decision:
             return None
         now = found[1]
         if now.state is wanted:
-            return RequestOutcome(True, "ok", f"{now.name} is {wanted.name.lower()}")
+            return succeeded(f"{now.name} is {wanted.name.lower()}")
         if online and now.tries > tries and _has_failed(status, group, found[0]):
-            return RequestOutcome(
-                False, "failed", f"{now.name} has failed; see the cluster log of {name_of(database, found[0].owner)}"
-            )
+            return failed(f"{now.name} has failed; see the cluster log of {name_of(database, found[0].owner)}")
         return None
 
     return Decision(None, (SetResource(group.name, status.name, online),), watch)
@@ -152,7 +135,7 @@ def set_rule(database: Database, request: SetAffinityRule) -> Decision:
         if rule not in database.rules:
             return None
         whom = ", ".join(rule.groups) or "no groups"
-        return RequestOutcome(True, "ok", f"rule {rule.name} is set: {rule.kind.value} for {whom}")
+        return succeeded(f"rule {rule.name} is set: {rule.kind.value} for {whom}")
 
     return Decision(None, (PutRule(rule),), watch)
 
@@ -166,7 +149,7 @@ def remove_rule(database: Database, request: RemoveAffinityRule) -> Decision:
     def watch(database: Database) -> RequestOutcome | None:
         if any(rule.name == name for rule in database.rules):
             return None
-        return RequestOutcome(True, "ok", f"rule {name} is removed")
+        return succeeded(f"rule {name} is removed")
 
     return Decision(None, (DropRule(name),), watch)
 
@@ -192,7 +175,7 @@ def move_volume(database: Database, request: MoveVolume, nodes: Candidates) -> D
     def watch(database: Database) -> RequestOutcome | None:
         if database.volumes[volume.name].coordinator != target:
             return None
-        return RequestOutcome(True, "ok", f"{database.members[target].name} coordinates {volume.name}")
+        return succeeded(f"{database.members[target].name} coordinates {volume.name}")
 
     return Decision(None, (AssignVolume(volume.name, volume.changes, target, "an operator moved it", True),), watch)
 
@@ -201,17 +184,17 @@ def set_group(database: Database, request: SetGroup) -> Decision:
     """Change a group's policy, preferred owners and possible owners."""
     group = database.groups.get(request.group)
     if group is None:
-        return Decision(RequestOutcome(False, "unknown-group", f"there is no group {request.group!r}"))
+        return refused("unknown-group", f"there is no group {request.group!r}")
     unknown = sorted({*request.preferred, *request.possible} - set(database.members))
     if unknown:
-        return Decision(RequestOutcome(False, "unknown-node", f"there is no node {unknown[0]}"))
+        return refused("unknown-node", f"there is no node {unknown[0]}")
     if request.possible and not set(request.preferred) <= set(request.possible):
         text = "every preferred owner must also be a possible owner"
-        return Decision(RequestOutcome(False, "refused", text))
+        return refused("refused", text)
     if request.possible and group.runs and group.owner not in request.possible:
         owner = name_of(database, group.owner)
         text = f"{group.name} is on {owner}, which would no longer be a possible owner; move it first"
-        return Decision(RequestOutcome(False, "refused", text))
+        return refused("refused", text)
     if request.possible and group.moving_to not in (NO_NODE, *request.possible) and (group.runs or group.arrives):
         return refused(
             "refused",
@@ -224,7 +207,7 @@ def set_group(database: Database, request: SetGroup) -> Decision:
         definition = found.definition if found is not None else None
         if definition is None or (definition.policy, definition.preferred, definition.possible) != wanted:
             return None
-        return RequestOutcome(True, "ok", f"{request.group} has the requested settings")
+        return succeeded(f"{request.group} has the requested settings")
 
     return Decision(None, (ChangeGroup(group.name, *wanted),), watch)
 
@@ -233,7 +216,7 @@ def set_online(database: Database, request: SetGroupOnline) -> Decision:
     """Bring a group online or take it offline."""
     group = database.groups.get(request.group)
     if group is None:
-        return Decision(RequestOutcome(False, "unknown-group", f"there is no group {request.group!r}"))
+        return refused("unknown-group", f"there is no group {request.group!r}")
     wanted = GroupState.ONLINE if request.online else GroupState.OFFLINE
 
     applied = False
@@ -242,21 +225,13 @@ def set_online(database: Database, request: SetGroupOnline) -> Decision:
         nonlocal applied
         now = database.groups[group.name]
         if now.desired != request.online:
-            return (
-                RequestOutcome(False, "failed", f"a later request for {now.name} has overridden this one")
-                if applied
-                else None
-            )
+            return failed(f"a later request for {now.name} has overridden this one") if applied else None
         applied = now.desired != group.desired or now.generation != group.generation
         if request.online and now.state is GroupState.FAILED and now.generation > group.generation:
-            return RequestOutcome(False, "failed", f"{now.name} did not come online: {now.reason}")
+            return failed(f"{now.name} did not come online: {now.reason}")
         if now.state is not wanted:
             return None
-        return (
-            _all_online(database, group, now)
-            if request.online
-            else RequestOutcome(True, "ok", f"{now.name} is {state_of(now)}")
-        )
+        return _all_online(database, group, now) if request.online else succeeded(f"{now.name} is {state_of(now)}")
 
     return Decision(None, (SetDesired(group.name, request.online),), watch, group.name if request.online else "")
 
@@ -265,13 +240,13 @@ def _all_online(database: Database, before: Group, now: Group) -> RequestOutcome
     """Return the result of bringing a group online, or None while a resource is pending or being retried."""
     if any(each.state in _PENDING for each in now.resources):
         return None
-    failed = [each for each in now.resources if each.wanted and each.state is ResourceState.FAILED]
+    broken = [each for each in now.resources if each.wanted and each.state is ResourceState.FAILED]
     was = {each.name: each for each in before.resources}
-    if not all(_has_failed(was[each.name], before, now) for each in failed):
+    if not all(_has_failed(was[each.name], before, now) for each in broken):
         return None
-    if failed:
-        names = ", ".join(each.name for each in failed)
+    if broken:
+        names = ", ".join(each.name for each in broken)
         text = f"{now.name} is partially online: {names} failed; see the cluster log of {name_of(database, now.owner)}"
-        return RequestOutcome(False, "failed", text)
+        return failed(text)
     left = ", ".join(each.name for each in now.resources if each.state is not ResourceState.ONLINE)
-    return RequestOutcome(True, "ok", f"{left and f'except for {left}, '}{now.name} is online")
+    return succeeded(f"{left and f'except for {left}, '}{now.name} is online")

@@ -9,15 +9,8 @@ from collections.abc import Sequence
 
 from model.cluster.vocabulary import NO_NODE, GroupState, MigrationState, NodeId
 from node.core.database.database import Database, Group
-from node.core.interface.commands import (
-    BeginMove,
-    MoveOffline,
-    MoveTogether,
-)
-from node.core.interface.operator_requests import (
-    CancelMigration,
-    MoveGroup,
-)
+from node.core.interface.commands import BeginMove, MoveOffline, MoveTogether
+from node.core.interface.operator_requests import CancelMigration, MoveGroup
 from node.core.migration.handover import cancelled
 from node.core.placement.arrangement import Arrangement
 from node.core.placement.joint_moves import bound, moves, refusal
@@ -31,7 +24,7 @@ from node.core.placement.placement import (
     obstacle,
 )
 
-from .decision import Decision, RequestOutcome, Watch, name_of, refused, state_of
+from .decision import Decision, RequestOutcome, Watch, failed, name_of, refused, state_of, succeeded
 
 NO_MEMORY = "no-memory"
 """The code of a move that is refused because the target has too little memory."""
@@ -99,11 +92,9 @@ def _move_offline(group: Group, named: NodeId, nodes: Candidates) -> Decision:
     def watch(database: Database) -> RequestOutcome | None:
         now = database.groups[group.name]
         if now.owner == target:
-            return RequestOutcome(True, "ok", f"{now.name} is {state_of(now)} on {name_of(database, now.owner)}")
+            return succeeded(f"{now.name} is {state_of(now)} on {name_of(database, now.owner)}")
         if now.generation != group.generation:
-            return RequestOutcome(
-                False, "failed", f"{now.name} was started on {name_of(database, now.owner)} in the meantime"
-            )
+            return failed(f"{now.name} was started on {name_of(database, now.owner)} in the meantime")
         return None
 
     return Decision(None, (MoveOffline(group.name, group.generation, target, BY_OPERATOR),), watch)
@@ -139,9 +130,9 @@ def _ended(database: Database, begun: BeginMove, before: int) -> RequestOutcome 
         return None
     if now.generation == begun.seen:
         if not now.desired:
-            return RequestOutcome(False, "failed", f"{now.name} was taken offline before it moved")
+            return failed(f"{now.name} was taken offline before it moved")
         if now.state is GroupState.FAILED:
-            return RequestOutcome(False, "failed", f"{now.name} failed before it moved: {now.reason}")
+            return failed(f"{now.name} failed before it moved: {now.reason}")
         if now.moves == before or now.moving_to != NO_NODE or now.state is not GroupState.ONLINE:
             return None
         how = "was cancelled" if now.migration is MigrationState.CANCELED else "failed"
@@ -149,12 +140,8 @@ def _ended(database: Database, begun: BeginMove, before: int) -> RequestOutcome 
             False, "stayed", f"the live migration {how}; {now.name} stays on {name_of(database, now.owner)}"
         )
     if now.state is GroupState.ONLINE and now.owner == begun.target:
-        return RequestOutcome(
-            True, "ok", f"{now.name} is online on {name_of(database, now.owner)} with fencing token {now.generation}"
-        )
-    return RequestOutcome(
-        False, "failed", f"{now.name} is {state_of(now)} on {name_of(database, now.owner)}: {now.reason}"
-    )
+        return succeeded(f"{now.name} is online on {name_of(database, now.owner)} with fencing token {now.generation}")
+    return failed(f"{now.name} is {state_of(now)} on {name_of(database, now.owner)}: {now.reason}")
 
 
 def cancel(database: Database, nodes: Candidates, request: CancelMigration) -> Decision:
@@ -178,6 +165,6 @@ def cancel(database: Database, nodes: Candidates, request: CancelMigration) -> D
         for mate in mates:
             stays = database.groups[mate.name].generation == mate.generation
             text += f"; {mate.name} {'stays with it' if stays else 'has already moved'}"
-        return RequestOutcome(True, "ok", text)
+        return succeeded(text)
 
     return Decision(None, tuple(cancelled(each) for each in (group, *mates)), watch)

@@ -29,7 +29,7 @@ from node.core.placement.joint_moves import moves
 from node.core.placement.placement import MAX_NODES_NAMED, RUNTIME_NEEDS, Candidates, describe_unavailable, obstacle
 
 from .cluster import QuorumRequests
-from .decision import Decision, RequestOutcome, refused
+from .decision import Decision, RequestOutcome, refused, succeeded
 
 
 def evict(now: Instant, me: NodeId, database: Database, request: EvictNode, votes: QuorumRequests) -> Decision:
@@ -55,7 +55,7 @@ def evict(now: Instant, me: NodeId, database: Database, request: EvictNode, vote
             return RequestOutcome(False, "quorum", last)  # the other nodes were evicted or failed first
         if member is None or not member.outside or (member.up and node != me):
             return None  # an evicted leader replies earlier, before it hands over
-        return RequestOutcome(True, "ok", f"{member.name} is no longer in the cluster")
+        return succeeded(f"{member.name} is no longer in the cluster")
 
     return Decision(None, (EvictMember(node),), watch)
 
@@ -70,7 +70,7 @@ def add(database: Database, request: AddNode) -> Decision:
         member = database.members.get(node)
         if member is None or member.outside:
             return None
-        return RequestOutcome(True, "ok", f"{member.name} belongs to the cluster")
+        return succeeded(f"{member.name} belongs to the cluster")
 
     return Decision(None, (AddMember(node),), watch)
 
@@ -81,13 +81,13 @@ def clear_quarantine(database: Database, request: ClearQuarantine) -> Decision:
     if member is None:
         return refused("unknown-node", f"there is no node {request.node}")
     if not member.quarantined:
-        return Decision(RequestOutcome(True, "ok", f"{member.name} is not quarantined"))
+        return Decision(succeeded(f"{member.name} is not quarantined"))
 
     def watch(database: Database) -> RequestOutcome | None:
         member = database.members.get(request.node)
         if member is None or member.quarantined:
             return None
-        return RequestOutcome(True, "ok", f"{member.name} is no longer quarantined")
+        return succeeded(f"{member.name} is no longer quarantined")
 
     return Decision(None, (ReleaseNode(request.node, "an operator cleared the quarantine"),), watch)
 
@@ -101,7 +101,7 @@ def pause(
     """
     member = database.members.get(request.node)
     if member is None:
-        return Decision(RequestOutcome(False, "unknown-node", f"there is no node {request.node}"))
+        return refused("unknown-node", f"there is no node {request.node}")
     if request.paused and request.drain:
         return _drain(request, database, candidates, made)
     back = [g for g in database.groups.values() if g.home == request.node and not request.paused]
@@ -116,7 +116,7 @@ def pause(
         member = database.members.get(request.node)
         if member is None or member.paused != request.paused:
             return None
-        return RequestOutcome(True, "ok", f"{member.name} is {'paused' if request.paused else 'resumed'}")
+        return succeeded(f"{member.name} is {'paused' if request.paused else 'resumed'}")
 
     return Decision(None, tuple(commands), watch)
 
@@ -126,7 +126,7 @@ def _drain(
 ) -> Decision:
     node, before, nodes = request.node, database.members[request.node].drains, candidates()
     if request.target == node:
-        return Decision(RequestOutcome(False, "refused", f"{nodes.name(node)} cannot be the target of its own drain"))
+        return refused("refused", f"{nodes.name(node)} cannot be the target of its own drain")
     if request.target != NO_NODE and request.target not in nodes.groups:
         return refused("no-candidate", describe_unavailable(request.target, nodes))
     runs = [group.name for group in database.owned_by(node) if group.runs]
@@ -134,14 +134,14 @@ def _drain(
         others = [describe_unavailable(other, nodes) for other in nodes.unavailable if other != node]
         why = f": {', '.join(others[:MAX_NODES_NAMED])}" if others else ""
         text = f"no other node can take {', '.join(runs)}{why}; resume or start a node, or force the drain"
-        return Decision(RequestOutcome(False, "no-candidate", text))
+        return refused("no-candidate", text)
 
     def watch(database: Database) -> RequestOutcome | None:
         member = database.members[node]
         left = ", ".join(group.name for group in database.owned_by(node) if group.runs)
         match member.drain:
             case DrainStatus.COMPLETED if not left:
-                return RequestOutcome(True, "ok", f"{member.name} is paused and drained")
+                return succeeded(f"{member.name} is paused and drained")
             case DrainStatus.FAILED if member.drains > before:
                 rules = rules_that_keep(node, candidates(), database.groups)
                 why, remedy = (f": {rules}", "; resolve that, or force the drain") if rules else ("", "")
