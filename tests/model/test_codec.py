@@ -1,4 +1,4 @@
-"""The JSON form of values: there and back for everything that is stored or sent, and Malformed for everything else."""
+"""Canonical JSON: valid values round-trip, and all other input raises Malformed."""
 
 from __future__ import annotations
 
@@ -24,8 +24,7 @@ junk = st.recursive(
 
 @settings(deadline=None)
 @given(commands)
-def test_every_command_comes_back_as_it_went(command: Command) -> None:
-    """Log, witness and wire carry commands in this form."""
+def test_command_round_trips(command: Command) -> None:
     data = dump_tagged(command)
     assert load_tagged(COMMANDS, data) == command
     assert dump_tagged(load_tagged(COMMANDS, data)) == data
@@ -33,21 +32,19 @@ def test_every_command_comes_back_as_it_went(command: Command) -> None:
 
 @settings(deadline=None, max_examples=50)
 @given(saved_states)
-def test_a_whole_saved_state_comes_back_as_it_went(saved: SavedState) -> None:
-    """Snapshots hold bytes, options, tuples and enums."""
+def test_snapshot_round_trips(saved: SavedState) -> None:
     assert saved.snapshot is None or load(Snapshot, dump(saved.snapshot)) == saved.snapshot
 
 
 def test_equal_values_have_equal_bytes() -> None:
-    """Canonical: the database's bytes are compared between nodes."""
+    """Nodes compare their databases byte by byte."""
     one, two = NodeUp(1, 2, 3), NodeUp(1, 2, 3)  # type: ignore[arg-type]
     assert dump(one) == dump(two) == b'{"incarnation":2,"node":1,"store":3}'
 
 
 @settings(deadline=None)
 @given(st.binary(max_size=60))
-def test_garbage_is_malformed_and_nothing_else(data: bytes) -> None:
-    """Input is never trusted; whatever does not fit exactly raises Malformed."""
+def test_random_bytes_raise_malformed(data: bytes) -> None:
     for kinds in (COMMANDS, REQUESTS):
         with pytest.raises(Malformed):
             load_tagged(kinds, data)
@@ -57,20 +54,18 @@ def test_garbage_is_malformed_and_nothing_else(data: bytes) -> None:
 
 @settings(deadline=None, max_examples=200)
 @given(st.sampled_from(COMMANDS), junk)
-def test_the_right_name_with_the_wrong_contents_is_malformed(kind: type[Command], contents: object) -> None:
-    """The tag alone proves nothing."""
+def test_known_tag_with_random_contents_is_rejected_or_round_trips(kind: type[Command], contents: object) -> None:
     data = json.dumps([kind.__name__, contents]).encode()
     try:
         value = load_tagged(COMMANDS, data)
     except Malformed:
         return
-    assert load_tagged(COMMANDS, dump_tagged(value)) == value, "what is let in is a value like any other"
+    assert load_tagged(COMMANDS, dump_tagged(value)) == value, "an accepted value must round-trip"
 
 
 @settings(deadline=None, max_examples=100)
 @given(commands, st.data())
-def test_one_field_of_another_type_is_malformed(command: Command, data: st.DataObject) -> None:
-    """Numbers are not texts, and booleans are not numbers."""
+def test_field_of_wrong_type_raises_malformed(command: Command, data: st.DataObject) -> None:
     name, fields = json.loads(dump_tagged(command))
     if not fields:
         return
@@ -101,14 +96,12 @@ def test_one_field_of_another_type_is_malformed(command: Command, data: st.DataO
     ],
     ids=lambda data: data[:30].decode("latin-1"),
 )
-def test_known_tricks_are_malformed(data: bytes) -> None:
-    """Depth, length, missing and unknown fields, booleans for numbers, names that are not ours."""
+def test_invalid_encoding_raises_malformed(data: bytes) -> None:
     with pytest.raises(Malformed):
         load_tagged(COMMANDS, data)
 
 
-def test_the_message_says_where_and_what() -> None:
-    """An operator with a damaged file needs the place."""
+def test_error_message_gives_location_and_expected_type() -> None:
     with pytest.raises(Malformed, match=r"AssignGroup\.candidates\[1\]: int is expected"):
         load_tagged(
             (AssignGroup,),
@@ -116,21 +109,19 @@ def test_the_message_says_where_and_what() -> None:
         )
 
 
-def test_enums_go_by_name() -> None:
-    """Numbers of enums may be renumbered; names are the contract."""
+def test_enums_are_encoded_by_name() -> None:
     assert b'"ONLINE"' in dump(ReportGroup("D1", 1, GroupState.ONLINE, "", ""))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("text", ['"\\ud800"', '["Noop", "\\udfff"]'])
-def test_half_of_a_surrogate_pair_is_refused(text: str) -> None:
-    """It could be read, and never be written again."""
+def test_lone_surrogate_is_rejected(text: str) -> None:
+    """It could be decoded but not encoded again."""
     with pytest.raises(Malformed):
         load(str, text.encode())
     with pytest.raises(Malformed):
         load_tagged(COMMANDS, text.encode())
 
 
-def test_a_number_that_no_float_can_hold_is_refused() -> None:
-    """Whoever reads gets one kind of error."""
+def test_number_too_large_for_float_raises_malformed() -> None:
     with pytest.raises(Malformed, match="smaller number"):
         load(float, b"1" + b"0" * 400)

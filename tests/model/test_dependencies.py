@@ -1,7 +1,4 @@
-"""Dependency expressions: what they mean, how they are written and read, and which are refused.
-
-`holds` is compared with Python's own `and` and `or`.
-"""
+"""Parsing, formatting and evaluation of dependency expressions."""
 
 from __future__ import annotations
 
@@ -26,7 +23,7 @@ from model.cluster.dependencies import (
 from model.cluster.resources import ResourceDefinition, resource_problems
 from model.cluster.vocabulary import LunId
 
-CALM = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
+SLOW = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 LETTERS = "ABCD"
 leaves = st.sampled_from(LETTERS).map(Needs)
 trees: st.SearchStrategy[Expression] = st.recursive(
@@ -38,29 +35,26 @@ trees: st.SearchStrategy[Expression] = st.recursive(
 )
 
 
-@CALM
+@SLOW
 @given(trees, st.sets(st.sampled_from(LETTERS)))
-def test_what_is_written_says_the_same_when_it_is_read(tree: Expression, online: set[str]) -> None:
-    """Set-ClusterResourceDependency takes what Get-ClusterResourceDependency printed."""
+def test_formatted_expression_parses_to_an_equivalent_one(tree: Expression, online: set[str]) -> None:
     again = parse(format_expression(tree))
     assert is_satisfied(again, online) == is_satisfied(tree, online)
     assert resource_names(again) == resource_names(tree)
 
 
-@CALM
+@SLOW
 @given(trees, st.sets(st.sampled_from(LETTERS)))
-def test_an_expression_holds_when_python_says_so(tree: Expression, online: set[str]) -> None:
-    """AND needs all providers online, OR one of them."""
+def test_evaluation_matches_python_boolean_operators(tree: Expression, online: set[str]) -> None:
     text = format_expression(tree).replace("AND", "and").replace("OR", "or")
     for letter in LETTERS:
         text = text.replace(f"[{letter}]", str(letter in online))
     assert is_satisfied(tree, online) == eval(text)
 
 
-@CALM
+@SLOW
 @given(st.text(alphabet="[]() ABandor", max_size=30))
-def test_any_text_is_read_or_refused(text: str) -> None:
-    """Nothing but ExpressionError comes out of a text that a person may write."""
+def test_arbitrary_text_parses_or_raises_expression_error(text: str) -> None:
     try:
         tree = parse(text)
     except ExpressionError:
@@ -68,8 +62,7 @@ def test_any_text_is_read_or_refused(text: str) -> None:
     assert set(resource_names(tree)) <= {name.strip() for name in re.findall(r"\[([^\[\]]*)\]", text)}
 
 
-def test_and_binds_more_closely_than_or() -> None:
-    """`[A] OR [B] AND [C]` is `[A] OR ([B] AND [C])`, in any case of letters."""
+def test_and_takes_precedence_over_or() -> None:
     tree = parse("[A] or [B] And [C]")
     assert tree == Any((Needs("A"), All((Needs("B"), Needs("C")))))
     assert parse("") == All(())
@@ -88,23 +81,20 @@ def test_and_binds_more_closely_than_or() -> None:
         ("(" * 40 + "[A]" + ")" * 40, "more than 32"),
     ],
 )
-def test_a_bad_expression_is_refused_with_the_place(text: str, where: str) -> None:
-    """An administrator is told where the expression is wrong."""
+def test_syntax_error_gives_its_position(text: str, where: str) -> None:
     with pytest.raises(ExpressionError) as caught:
         parse(text)
     assert where in str(caught.value)
 
 
-def test_a_circle_is_found_and_named() -> None:
-    """Resources that need each other never come online."""
+def test_find_cycle_returns_the_cycle() -> None:
     assert find_cycle({"A": ["B"], "B": ["C"], "C": ["A"], "D": ["A"]}) == ("A", "B", "C", "A")
     assert find_cycle({"A": ["B", "C"], "B": ["C"], "C": []}) == ()
     assert find_cycle({"A": ["A"]}) == ("A", "A")
 
 
 @pytest.mark.conforms("dependencies")
-def test_dependencies_stay_inside_a_group_and_make_no_circle() -> None:
-    """Unknown names, circles and bad expressions are refused, each on its resource and all at once."""
+def test_unknown_names_cycles_and_syntax_errors_are_all_reported() -> None:
     wrong = resource_problems(
         LunId(3),
         (

@@ -1,4 +1,4 @@
-"""The journal shows every loss, change and mix-up of its records."""
+"""The journal detects lost, modified and reordered records."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ BLANK = bytes(BLOCK_BYTES)
 PAYLOADS = st.binary(min_size=1, max_size=MAX_PAYLOAD_BYTES)
 
 
-def chain(*lives: tuple[int, int, int], vm: str = "D1") -> list[bytes]:
-    """Blocks of a journal: for each (generation, node, records) a boot record and that many data records."""
+def chain(*runs: tuple[int, int, int], vm: str = "D1") -> list[bytes]:
+    """Return journal blocks: for each (fencing token, node, count), a boot record and `count` data records."""
     tail = genesis(vm)
     blocks = []
-    for generation, node, records in lives:
+    for generation, node, records in runs:
         block, tail = encode(tail, RecordKind.BOOT, Generation(generation), NodeId(node))
         blocks.append(block)
         for number in range(records):
@@ -43,10 +43,9 @@ def chain(*lives: tuple[int, int, int], vm: str = "D1") -> list[bytes]:
     kind=st.sampled_from(RecordKind),
     payload=PAYLOADS,
 )
-def test_a_record_comes_back_as_it_was_written(
+def test_record_round_trips(
     sequence: int, generation: int, node: int, boots: int, kind: RecordKind, payload: bytes
 ) -> None:
-    """Owner of a VM: a record holds VM, generation, sequence, node and the checksum of the previous record."""
     before = Tail(genesis("D1").vm, sequence, Generation(generation), NodeId(node), boots, 77)
     block, tail = encode(before, kind, Generation(generation), NodeId(node), payload)
     record = decode(block)
@@ -57,8 +56,7 @@ def test_a_record_comes_back_as_it_was_written(
 
 
 @given(payload=PAYLOADS, at=st.integers(0, BLOCK_BYTES - 1), change=st.integers(1, 255))
-def test_any_changed_byte_is_noticed(payload: bytes, at: int, change: int) -> None:
-    """Invariants, one chain: a damaged record must never pass for a record."""
+def test_changed_byte_invalidates_record(payload: bytes, at: int, change: int) -> None:
     block, _ = encode(genesis("D1"), RecordKind.DATA, Generation(1), NodeId(1), payload)
     damaged = bytearray(block)
     damaged[at] ^= change
@@ -66,21 +64,18 @@ def test_any_changed_byte_is_noticed(payload: bytes, at: int, change: int) -> No
 
 
 @given(payload=PAYLOADS, kept=st.integers(0, BLOCK_BYTES - 1), padded=st.booleans())
-def test_any_truncation_is_noticed(payload: bytes, kept: int, padded: bool) -> None:
-    """Invariants, one chain: half a record is no record, whether it ends early or in zeros."""
+def test_truncated_record_is_invalid(payload: bytes, kept: int, padded: bool) -> None:
     block, _ = encode(genesis("D1"), RecordKind.DATA, Generation(1), NodeId(1), payload)
     short = block[:kept].ljust(BLOCK_BYTES if padded else 0, b"\0")
     assert decode(short) is None
 
 
 @given(junk=st.binary(max_size=2 * BLOCK_BYTES))
-def test_no_junk_passes_for_a_record_and_none_raises(junk: bytes) -> None:
-    """Cores and shells, contract 1: nothing that can lie on a disk makes a core raise."""
+def test_random_bytes_decode_to_none(junk: bytes) -> None:
     assert decode(junk) is None
 
 
-def test_a_whole_journal_is_one_chain() -> None:
-    """Invariants, one chain: generations rise, each begins with a boot record, boots are counted."""
+def test_valid_journal_forms_one_chain() -> None:
     found = check(genesis("D1"), [*chain((1, 1, 3), (4, 2, 2)), BLANK])
     assert found.broken is None
     assert [record.generation for record in found.records] == [1, 1, 1, 1, 4, 4, 4]
@@ -89,12 +84,8 @@ def test_a_whole_journal_is_one_chain() -> None:
 
 @settings(max_examples=60)
 @given(data=st.data())
-def test_no_record_can_be_lost_doubled_swapped_or_damaged_unnoticed(data: st.DataObject) -> None:
-    """Invariants, one chain: whatever happens to a journal in its middle, the check says so or the chain is shorter.
-
-    At the end the last MAX_GROUP records may be torn off; that an acknowledged one is among them is seen by
-    whoever knows the last acknowledged number, so here everything is followed by more than that.
-    """
+def test_lost_duplicated_swapped_or_damaged_record_breaks_chain(data: st.DataObject) -> None:
+    """More than MAX_GROUP records follow the damage, so it cannot be mistaken for a torn write."""
     blocks = chain((1, 1, 5), (2, 2, 5), (3, 1, MAX_GROUP + 5))
     at = data.draw(st.integers(0, 10))
     match data.draw(st.sampled_from(["lose", "blank", "double", "swap", "damage"])):
@@ -115,8 +106,7 @@ def test_no_record_can_be_lost_doubled_swapped_or_damaged_unnoticed(data: st.Dat
     assert len(found.records) in (at, at + 1)
 
 
-def test_what_is_left_of_a_torn_write_is_no_break() -> None:
-    """A WRITE of several records that was cut short was never acknowledged; later records replace its remains."""
+def test_leftovers_of_torn_write_do_not_break_chain() -> None:
     blocks = chain((1, 1, 9))
     blocks[7] = BLANK
     found = check(genesis("D1"), [*blocks, BLANK])
@@ -127,15 +117,13 @@ def test_what_is_left_of_a_torn_write_is_no_break() -> None:
     assert (found.broken, len(found.records), found.leftovers) == (None, 8, 2)
 
 
-def test_a_record_of_another_vm_is_a_break() -> None:
-    """Owner of a VM: a record names its VM, so that a mix-up of LUNs is seen."""
+def test_record_of_another_vm_breaks_chain() -> None:
     found = check(genesis("D1"), chain((1, 1, 2), vm="D2"))
     assert found.broken is not None
     assert "another VM" in found.broken
 
 
-def test_a_generation_never_falls() -> None:
-    """Invariants, one chain: generations never fall."""
+def test_decreasing_fencing_token_breaks_chain() -> None:
     first, tail = encode(genesis("D1"), RecordKind.BOOT, Generation(5), NodeId(1))
     second, _ = encode(tail, RecordKind.BOOT, Generation(4), NodeId(2))
     third = chain((5, 1, MAX_GROUP + 3))[2:]
@@ -144,16 +132,14 @@ def test_a_generation_never_falls() -> None:
     assert "goes back from fencing token 5 to 4" in found.broken
 
 
-def test_two_nodes_never_share_a_generation() -> None:
-    """Owner of a VM: a generation is one life of the VM on one node; two nodes in it would be a split brain."""
+def test_two_nodes_with_one_fencing_token_break_chain() -> None:
     blocks = chain((1, 1, 0), (1, 2, MAX_GROUP + 3))
     found = check(genesis("D1"), blocks)
     assert found.broken is not None
     assert "belongs to node 1" in found.broken
 
 
-def test_two_histories_cannot_be_spliced_into_one() -> None:
-    """VM: a record holds the checksum of the previous one, so a record that was replaced by another shows."""
+def test_spliced_record_breaks_chain() -> None:
     one = chain((1, 1, MAX_GROUP + 5))
     before = check(genesis("D1"), one[:3]).records[-1]
     other, _ = encode(tail_after(before), RecordKind.DATA, Generation(1), NodeId(1), b"another history")

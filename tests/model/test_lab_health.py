@@ -1,4 +1,4 @@
-"""The conditions of a healthy lab that whole labs show only for a moment."""
+"""Health conditions that are too brief to observe in a running lab."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ def lab_with(votes: tuple[int, ...], witness_votes: int | None = None, *, forced
 
 
 def texts(lab: LabState) -> list[str]:
-    """Return the texts of the lab's problems."""
     return [problem.text for problem in problems(lab)]
 
 
@@ -37,13 +36,12 @@ def texts(lab: LabState) -> list[str]:
         ((1, 1), 0, ["the witness has no vote"]),
     ],
 )
-def test_all_votes_must_be_back(votes: tuple[int, ...], witness_votes: int | None, expected: list[str]) -> None:
-    """Only a tie breaker, or a witness beside an odd number of nodes, has no vote in a healthy lab."""
+def test_missing_votes_are_problems(votes: tuple[int, ...], witness_votes: int | None, expected: list[str]) -> None:
+    """Only a tie breaker, or a witness with an odd number of nodes, has no vote in a healthy lab."""
     assert texts(lab_with(votes, witness_votes)) == expected
 
 
 def test_forced_quorum_is_degraded() -> None:
-    """Votes are ignored while quorum is forced."""
     assert verdict(lab_with((1, 1, 1), forced=True)) is Health.DEGRADED
 
 
@@ -51,8 +49,7 @@ def test_forced_quorum_is_degraded() -> None:
     ("node", "running", "expected"),
     [("HyperV-1", (), "is not running on its owner HyperV-1"), ("HyperV-2", ("D1",), "also runs on HyperV-2")],
 )
-def test_an_online_vm_must_run_on_its_owner_alone(node: str, running: tuple[str, ...], expected: str) -> None:
-    """What the database records is not enough."""
+def test_online_vm_must_run_only_on_its_owner(node: str, running: tuple[str, ...], expected: str) -> None:
     lab = lab_with((1, 1, 1))
     reports = {**lab.reports, node: NodeReport("UP", frozenset(running))}
     assert texts(replace(lab, reports=reports)) == [f"VM D1 {expected}"]

@@ -1,4 +1,4 @@
-"""Policies, rules and sets as people write them, and which nodes rules leave (reference/wsfc.md 6.2, 6.4, 6.6, 6.7)."""
+"""Validation of policies, affinity rules and group sets, and their effect on placement."""
 
 from __future__ import annotations
 
@@ -47,21 +47,18 @@ PLACES = {A: ("Paris", "Left", "Blue"), B: ("Paris", "Left", ""), C: ("Paris", "
         ({"locked_from_moving": "yes"}, "locked_from_moving"),
     ],
 )
-def test_a_wish_that_makes_no_sense_is_refused_with_a_remedy(values: dict[str, Any], key: str) -> None:
-    """Bad input: the key, a sentence, and what to write instead."""
+def test_invalid_policy_is_rejected_with_a_remedy(values: dict[str, Any], key: str) -> None:
     _, wrong = read_policy(values)
     assert [each for each, _ in wrong] == [key]
     assert "; " in wrong[0][1]
 
 
 @given(policies)
-def test_what_is_written_of_a_policy_is_read_back(policy: Policy) -> None:
-    """A scenario file says everything that a policy is."""
+def test_policy_round_trips(policy: Policy) -> None:
     assert read_policy(policy_values(policy)) == (policy, [])
 
 
-def test_rules_and_sets_are_read_back_as_well() -> None:
-    """The same for affinity rules and sets."""
+def test_rules_and_sets_round_trip() -> None:
     rule = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"), soft=True)
     each = GroupSet("web", ("D2",), ("database",), 5, trigger_delay=False)
     sets = (each, GroupSet("database", ("D1",)))
@@ -81,15 +78,13 @@ def test_rules_and_sets_are_read_back_as_well() -> None:
         ({"kind": "same-node", "groups": ["D1", "D2"]}, "name"),
     ],
 )
-def test_a_rule_that_makes_no_sense_is_refused(values: dict[str, Any], key: str) -> None:
-    """Bad input of [[affinity]]."""
+def test_invalid_rule_is_rejected(values: dict[str, Any], key: str) -> None:
     table = Table(Report(), (), {"affinity": [values]}, PLACEMENT_KEYS)
     read_rules_and_sets(table, ("D1", "D2"))
     assert [problem.key for problem in table.report.problems] == [key]
 
 
-def test_sets_that_wait_for_each_other_and_rules_that_contradict_are_refused() -> None:
-    """Impossible cycles, unknown sets, names that stand twice, apart and together."""
+def test_cyclic_sets_and_conflicting_rules_are_rejected() -> None:
     first, second = GroupSet("a", ("D1",), ("b",)), GroupSet("b", ("D2",), ("a",))
     assert {key for key, _ in placement_problems((), (first, second))} == {"set"}
     assert "does not exist" in placement_problems((), (first,))[0][1]
@@ -101,12 +96,11 @@ def test_sets_that_wait_for_each_other_and_rules_that_contradict_are_refused() -
 
 
 def group(name: str, *classes: str) -> GroupDefinition:
-    """A group of these anti-affinity classes."""
+    """Return a group with these anti-affinity classes."""
     return GroupDefinition(name, LunId(2), policy=Policy(anti_affinity_class_names=classes))
 
 
-def test_a_class_keeps_groups_apart_while_there_is_another_node() -> None:
-    """6.6: the first node without an anti-affine group; where every one has such a group, the wish gives way."""
+def test_anti_affinity_class_separates_groups_if_possible() -> None:
     groups = [group("D1", "web"), group("D2", "web"), group("D3")]
     bonds = bonds_of(groups, (), enforced=False)
     there = Candidates({A: 0, B: 5}, {"D2": A, "D3": A}, bonds, {}, {})
@@ -119,8 +113,7 @@ def test_a_class_keeps_groups_apart_while_there_is_another_node() -> None:
     assert alone.owner == A
 
 
-def test_an_enforced_class_leaves_a_group_offline_rather() -> None:
-    """6.6 ClusterEnforcedAntiAffinity: no node, and the rule is named."""
+def test_enforced_anti_affinity_leaves_group_offline() -> None:
     groups = [group("D1", "web"), group("D2", "web")]
     there = Candidates({A: 0}, {"D2": A}, bonds_of(groups, (), enforced=True), {}, {})
     assert choose(groups[0], C, PlacementCause.NODE_FAILURE, there, leave=True) is None
@@ -129,8 +122,7 @@ def test_an_enforced_class_leaves_a_group_offline_rather() -> None:
     assert conflict("D1", B, there) == ""
 
 
-def test_a_rule_keeps_groups_together() -> None:
-    """6.6, same node: where the others run, whatever the numbers say; anywhere while none of them runs."""
+def test_same_node_rule_keeps_groups_together() -> None:
     groups = [group("D1"), group("D2")]
     bonds = bonds_of(groups, (AffinityRule("pair", RuleKind.SAME_NODE, ("D1", "D2")),), enforced=False)
     chosen = [
@@ -139,7 +131,7 @@ def test_a_rule_keeps_groups_together() -> None:
     ]
     assert [choice and choice.owner for choice in chosen] == [B, A]
     there = Candidates({A: 0}, {"D2": B}, bonds, {}, {})
-    assert choose(groups[0], C, PlacementCause.NODE_FAILURE, there, leave=True) is None, "it is no soft rule"
+    assert choose(groups[0], C, PlacementCause.NODE_FAILURE, there, leave=True) is None, "the rule is not soft"
 
 
 @given(
@@ -157,10 +149,10 @@ def test_a_rule_keeps_groups_together() -> None:
         max_size=3,
     ),
 )
-def test_a_hard_rule_is_never_broken_and_a_soft_one_never_keeps_a_group_down(
+def test_hard_rules_hold_and_soft_rules_never_block_placement(
     counts: dict[NodeId, int], where: dict[str, NodeId], rules: list[AffinityRule]
 ) -> None:
-    """Against a dumb twin: which nodes each rule alone allows."""
+    """Compares `choose` with a brute-force evaluation of each rule."""
 
     def allows(rule: AffinityRule, node: NodeId) -> bool:
         def place(node: NodeId) -> object:
@@ -179,14 +171,12 @@ def test_a_hard_rule_is_never_broken_and_a_soft_one_never_keeps_a_group_down(
     assert choice is None or choice.owner in fine
 
 
-def test_priorities_have_the_numbers_of_the_product() -> None:
-    """Section 2, group priority."""
+def test_priority_numbers_match_windows_server() -> None:
     assert [int(Priority[name]) for name in ("NO_AUTO_START", "LOW", "MEDIUM", "HIGH")] == [0, 1000, 2000, 3000]
 
 
 @pytest.mark.conforms("sites")
-def test_a_group_stays_in_its_site_while_a_node_of_it_can_take_it() -> None:
-    """6.5 F: nodes of the owner's site first, whatever the numbers say; another site where there is none."""
+def test_group_stays_in_its_site_if_possible() -> None:
     sites = {A: ("Paris",), B: ("Paris",), C: ("Rome",)}
     for able, chosen in (({B: 7, C: 0}, B), ({C: 0}, C)):
         choice = choose(group("D1"), A, PlacementCause.NODE_FAILURE, Candidates(able, {}, {}, sites, {}), leave=True)
@@ -195,26 +185,26 @@ def test_a_group_stays_in_its_site_while_a_node_of_it_can_take_it() -> None:
     listed = GroupDefinition("D1", LunId(2), preferred=(A, C, B))
     choice = choose(listed, A, PlacementCause.NODE_FAILURE, Candidates({B: 0, C: 0}, {}, {}, sites, {}), leave=True)
     assert choice is not None
-    assert choice.owner == C, "a list of preferred owners says more than a site"
+    assert choice.owner == C, "a list of preferred owners takes precedence over the site"
 
 
 @pytest.mark.conforms("fault-domains")
-def test_a_group_goes_to_the_nearest_fault_domain_that_can_take_it() -> None:
-    """Chassis, then rack, then site, whatever the numbers say; then anywhere. A node without a chassis has no mates."""
+def test_group_moves_to_the_nearest_fault_domain() -> None:
+    """The order is chassis, rack, site, then any node, regardless of load."""
     places = {
         NodeId(1): ("Paris", "R1", "C1"), NodeId(2): ("Paris", "R1", "C1"), NodeId(3): ("Paris", "R1", ""),
         NodeId(4): ("Paris", "R2", "C1"), NodeId(5): ("Rome", "R1", "C1"),
     }  # fmt: skip
     able = {NodeId(2): 9, NodeId(3): 7, NodeId(4): 5, NodeId(5): 0}
-    said = []
+    message = []
     while able:
         choice = choose(
             group("D1"), NodeId(1), PlacementCause.NODE_FAILURE, Candidates(able, {}, {}, places, {}), leave=True
         )
         assert choice is not None
-        said.append((choice.owner, choice.rule.partition(", within ")[2]))
+        message.append((choice.owner, choice.rule.partition(", within ")[2]))
         del able[choice.owner]
-    assert said == [(2, "chassis 'C1'"), (3, "rack 'R1'"), (4, "site 'Paris'"), (5, "")]
+    assert message == [(2, "chassis 'C1'"), (3, "rack 'R1'"), (4, "site 'Paris'"), (5, "")]
     choice = choose(
         group("D1"),
         NodeId(3),
@@ -227,8 +217,8 @@ def test_a_group_goes_to_the_nearest_fault_domain_that_can_take_it() -> None:
 
 
 @pytest.mark.conforms("fault-domains")
-def test_a_rule_keeps_groups_apart_in_the_domains_of_its_level() -> None:
-    """Two VMs may share a site, and not a rack; racks of one name in two sites are two."""
+def test_rule_separates_groups_at_its_fault_domain_level() -> None:
+    """Racks with the same name in different sites are different racks."""
     places = {A: ("Paris", "R1", ""), B: ("Paris", "R1", ""), C: ("Rome", "R1", "")}
     rule = AffinityRule("apart", RuleKind.DIFFERENT_FAULT_DOMAIN, ("D1", "D2"), level=FaultDomain.RACK)
     groups = [group("D1"), group("D2")]

@@ -1,4 +1,4 @@
-"""Cluster properties: each profile's defaults, every broken rule at once, and timings scaled once."""
+"""Defaults, validation and scaling of cluster properties."""
 
 from __future__ import annotations
 
@@ -12,14 +12,12 @@ from model.cluster.properties import LIMITS, PROFILES, Properties, Timing, defau
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_every_profile_fits_together(profile: str) -> None:
-    """Profiles and time: a cluster of any version starts with properties that pass their own checks."""
+def test_defaults_of_every_profile_are_valid(profile: str) -> None:
     assert problems(defaults(profile)) == []
 
 
 @pytest.mark.conforms("dynamic-quorum", "dynamic-witness")
-def test_the_versions_differ_where_windows_does() -> None:
-    """wsfc.md 3.3 (6) and 13: no dynamic quorum before 2012, no dynamic witness before R2, threshold 5 until then."""
+def test_profiles_differ_as_windows_versions_do() -> None:
     table = {p: defaults(p) for p in PROFILES}
     assert [p for p in PROFILES if not table[p].dynamic_quorum] == ["ws2008r2"]
     assert [p for p in PROFILES if not table[p].dynamic_witness] == ["ws2008r2", "ws2012"]
@@ -29,20 +27,18 @@ def test_the_versions_differ_where_windows_does() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(LIMITS))
-def test_each_limit_is_named_with_a_remedy(name: str) -> None:
-    """Profiles and time: validation answers in an operator's words; the limits themselves are allowed."""
+def test_limits_are_inclusive_and_enforced(name: str) -> None:
     low, high = LIMITS[name]
     kind = type(getattr(Properties(), name))
     for value in (low, high):
         found = dict(problems(replace(Properties(), **{name: kind(value)})))
         assert "choose a value from" not in found.get(name, "")
     for value in (low - 1, high + 1):
-        told = [text for broken, text in problems(replace(Properties(), **{name: kind(value)})) if broken == name]
-        assert "choose a value from" in told[0]
+        messages = [text for broken, text in problems(replace(Properties(), **{name: kind(value)})) if broken == name]
+        assert "choose a value from" in messages[0]
 
 
-def test_all_problems_come_at_once() -> None:
-    """Profiles and time: every broken relation at once, not one at a time."""
+def test_all_problems_are_reported_together() -> None:
     wrong = replace(
         defaults("ws2008r2"), same_subnet_delay_ms=1, same_subnet_threshold=20, dynamic_quorum=True,
         guest_disk_timeout_ms=2_000, profile="ws2008r2",
@@ -58,14 +54,12 @@ def test_all_problems_come_at_once() -> None:
     )
 
 
-def test_every_number_has_a_limit() -> None:
-    """House style: limits on everything."""
+def test_every_number_has_limits() -> None:
     numbers = {f.name for f in fields(Properties) if type(getattr(Properties(), f.name)) in (int, float)}
     assert numbers == set(LIMITS)
 
 
-def test_values_are_replaced_by_name() -> None:
-    """An unknown name is told, not dropped."""
+def test_with_values_replaces_by_name_and_rejects_unknown_names() -> None:
     assert with_values(Properties(), {"same_subnet_delay_ms": 500}).same_subnet_delay_ms == 500
     with pytest.raises(KeyError, match="no_such"):
         with_values(Properties(), {"no_such": 1})
@@ -77,10 +71,10 @@ def test_values_are_replaced_by_name() -> None:
     st.integers(3, 120),
     st.integers(1000, 60_000),
 )
-def test_a_lease_ends_before_another_leader_can_be_elected(
+def test_lease_expires_before_another_leader_can_be_elected(
     scale: float, delay: int, threshold: int, arbitration: int
 ) -> None:
-    """Dissertation 6.4.1: lease < sticky < detection, with room for two clocks' drift, at any scale."""
+    """Ongaro's dissertation, 6.4.1: lease < sticky < detection at any scale, allowing for clock drift."""
     timing = Timing.of(
         Properties(
             time_scale=scale, same_subnet_delay_ms=delay, same_subnet_threshold=threshold,

@@ -1,4 +1,4 @@
-"""The virtual disk's footer is one that other software reads, and one that is wrong is told apart."""
+"""Creation and validation of VHD footers."""
 
 from __future__ import annotations
 
@@ -18,10 +18,7 @@ def _footer(lun_blocks: int = 20_481) -> bytes:
     return vhd.make_footer(lun_blocks - 1, vhd.disk_id("D1"))
 
 
-def test_the_footer_lies_where_the_specification_says() -> None:
-    """Owner of a VM: a VM's virtual disk is a fixed VHD; offsets from the specification's table of the hard disk
-    footer.
-    """
+def test_footer_layout_matches_specification() -> None:
     footer = _footer()
     assert len(footer) == 512
     assert footer[0:8] == b"conectix"
@@ -46,22 +43,20 @@ def test_the_footer_lies_where_the_specification_says() -> None:
         (2040 * 1024, (65_535, 16, 255)),
     ],
 )
-def test_the_geometry_is_the_one_the_specification_computes(mebibytes: int, expected: tuple[int, int, int]) -> None:
-    """Specification, appendix: CHS calculation; the figures were worked out by hand."""
+def test_geometry_matches_specification(mebibytes: int, expected: tuple[int, int, int]) -> None:
+    """The expected values were computed by hand from the specification's appendix."""
     assert vhd.geometry(mebibytes * 2048) == expected
 
 
 @given(at=st.integers(0, 511), bit=st.integers(0, 7))
-def test_any_single_flipped_bit_is_noticed(at: int, bit: int) -> None:
-    """Owner of a VM: a VM runs only from a valid VHD."""
+def test_flipped_bit_invalidates_footer(at: int, bit: int) -> None:
     footer = bytearray(_footer())
     footer[at] ^= 1 << bit
     assert vhd.footer_problem(bytes(footer), 20_481) is not None
 
 
 @given(blocks=st.integers(2, 1 << 24), vm=st.text(max_size=40))
-def test_what_is_formatted_is_accepted_for_a_lun_of_that_size_alone(blocks: int, vm: str) -> None:
-    """The virtual disk fills its LUN: data blocks, then the footer in the last block."""
+def test_footer_is_valid_only_for_its_lun_size(blocks: int, vm: str) -> None:
     ((lba, footer),) = vhd.format_disk(blocks, vm)
     assert lba == blocks - 1
     assert vhd.footer_problem(footer, blocks) is None
@@ -70,16 +65,15 @@ def test_what_is_formatted_is_accepted_for_a_lun_of_that_size_alone(blocks: int,
     assert "bytes" in problem
 
 
-def test_the_reason_of_a_blank_last_block_names_both_causes() -> None:
-    """An administrator who grew a LUN, or attached an empty one, is told which it may be."""
+def test_blank_footer_message_names_both_causes() -> None:
     problem = vhd.footer_problem(bytes(BLOCK_BYTES), 100)
     assert problem is not None
     assert "no VHD" in problem
     assert "grown" in problem
 
 
-def test_qemu_reads_the_disk_with_its_exact_size(tmp_path: Path) -> None:
-    """The creator application is one whose size field QEMU trusts: the image is not rounded to its geometry."""
+def test_qemu_reads_exact_disk_size(tmp_path: Path) -> None:
+    """QEMU must not round the size to the geometry."""
     tool = shutil.which("qemu-img")
     if tool is None:
         pytest.skip("qemu-img is not installed (package qemu-utils)")

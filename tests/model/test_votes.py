@@ -1,4 +1,4 @@
-"""Quorum arithmetic by brute force over small electorates, and the survival table of reference/wsfc.md 3.3."""
+"""Quorum arithmetic, checked exhaustively for small clusters and against Microsoft's table of survivable failures."""
 
 from __future__ import annotations
 
@@ -13,23 +13,22 @@ from model.cluster.votes import Configuration, Electorate, Voter, needs_witness,
 
 LEADER = NodeId(1)
 MODES = ((False, False), (True, False), (True, True))
-"""Dynamic quorum, dynamic witness."""
+"""(dynamic quorum, dynamic witness)"""
 WITNESSES = ((False, False, False), (True, False, False), (True, True, False), (True, True, True))
 """Configured, usable, ready."""
 
 
 def voter(node: int, disk: int = 0) -> Voter:
-    """The vote of a node's disk; `disk` counts how often it was lost."""
+    """Return a voter whose store has been wiped `disk` times."""
     return Voter(NodeId(node), StoreId(node * 10 + disk))
 
 
 def subsets(nodes: range) -> Iterator[tuple[int, ...]]:
-    """All sets of nodes."""
     return chain.from_iterable(combinations(nodes, size) for size in range(len(nodes) + 1))
 
 
 def electorate(entitled: tuple[Voter, ...], ready: tuple[Voter, ...], **more: object) -> Electorate:
-    """What the leader knows; a dynamic cluster without a witness unless told otherwise."""
+    """Return an Electorate; by default with dynamic quorum and no witness."""
     nothing = {field.name: False for field in fields(Electorate)}
     known = {
         "leader": LEADER,
@@ -45,8 +44,8 @@ def electorate(entitled: tuple[Voter, ...], ready: tuple[Voter, ...], **more: ob
     return replace(plain, **more)  # type: ignore[arg-type]
 
 
-def everything(nodes: int) -> Iterator[tuple[Configuration, Electorate]]:
-    """Every configuration with every electorate of so many nodes, in every mode."""
+def all_cases(nodes: int) -> Iterator[tuple[Configuration, Electorate]]:
+    """Yield every combination of configuration, electorate and quorum mode for this number of nodes."""
     others = range(2, nodes + 1)
     for voting in subsets(others):
         for up in subsets(others):
@@ -74,17 +73,17 @@ def everything(nodes: int) -> Iterator[tuple[Configuration, Electorate]]:
 
 
 def majorities(configuration: Configuration) -> Iterator[frozenset[object]]:
-    """Every smallest majority; the witness is one of the voters."""
+    """Yield every minimal majority, counting the witness as a voter."""
     all_voters: tuple[object, ...] = (*configuration.voters, *(("witness",) if configuration.witness else ()))
     for chosen in combinations(all_voters, configuration.quorum):
         yield frozenset(chosen)
 
 
-def test_every_step_changes_one_voter_and_keeps_majorities_together() -> None:
-    """Raft 6, single-server changes: any majority before a step and any majority after it have a voter in common."""
+def test_each_change_affects_one_voter_and_majorities_overlap() -> None:
+    """The safety condition of single-server changes (Ongaro's dissertation, 4.1)."""
     seen: set[tuple[Configuration, Configuration]] = set()
-    for before, knows in everything(4):
-        step = next_vote_change(before, knows)
+    for before, view in all_cases(4):
+        step = next_vote_change(before, view)
         if step is None or (before, step.configuration) in seen:
             continue
         after = step.configuration
@@ -98,108 +97,101 @@ def test_every_step_changes_one_voter_and_keeps_majorities_together() -> None:
 
 
 @pytest.mark.conforms("node-weight", "quorum-online")
-def test_what_an_operator_takes_away_goes_one_vote_at_a_time() -> None:
-    """NodeWeight 0 and a witness that is given up, in every mode: single steps to where none of them votes.
-
-    The leader alone keeps its vote, for another one to take; and majorities on the way have a voter in common.
-    """
+def test_operator_changes_remove_one_vote_at_a_time() -> None:
+    """Covers NodeWeight 0 and removing the witness. Only the leader may keep its vote."""
     ends = 0
-    for start, knows in everything(4):
+    for start, view in all_cases(4):
         for weightless in subsets(range(1, 5)):
-            has_weight = {"entitled": knows.entitled, "ready": knows.ready}
+            has_weight = {"entitled": view.entitled, "ready": view.ready}
             left = {k: tuple(v for v in voters if v.node not in weightless) for k, voters in has_weight.items()}
             given_up = {f"witness_{word}": False for word in ("configured", "usable", "ready", "pending")}
             nodes = tuple(map(NodeId, weightless))
-            wishes = replace(knows, **left, **given_up, weightless=nodes)  # type: ignore[arg-type]
+            changed_view = replace(view, **left, **given_up, weightless=nodes)  # type: ignore[arg-type]
             here = start
-            while (step := next_vote_change(here, wishes)) is not None:
+            while (step := next_vote_change(here, changed_view)) is not None:
                 after = step.configuration
                 changed = set(here.voters) ^ set(after.voters)
                 assert len(changed) + (here.witness != after.witness) == 1, step
                 assert voter(1) in after.voters
                 here = after
             assert not here.witness
-            assert {v.node for v in here.voters} & set(weightless) <= {LEADER}, f"from {start} with {wishes}"
+            assert {v.node for v in here.voters} & set(weightless) <= {LEADER}, f"from {start} with {changed_view}"
             ends += 1
     assert ends > 1000
 
 
-def test_the_leader_never_takes_its_own_vote() -> None:
-    """Who proposes the change must be able to commit it."""
-    for before, knows in everything(4):
-        step = next_vote_change(before, knows)
+def test_leader_never_removes_its_own_vote() -> None:
+    """The leader must be able to commit the change."""
+    for before, view in all_cases(4):
+        step = next_vote_change(before, view)
         assert step is None or voter(1) in step.configuration.voters
 
 
 @pytest.mark.parametrize("dynamic", [True, False])
-def test_a_leader_with_a_new_disk_ends_the_vote_of_its_old_one(dynamic: bool) -> None:
-    """Nobody can cast that vote any more; while it counts, one survivor more than otherwise is needed."""
+def test_wiped_leader_removes_the_vote_of_its_old_store(dynamic: bool) -> None:
     old, new = voter(1), voter(1, disk=1)
     here = Configuration((old, voter(2), voter(3)), False)
-    knows = electorate((new, voter(2), voter(3)), (new, voter(2), voter(3)), dynamic_quorum=dynamic)
-    first = next_vote_change(here, knows)
+    view = electorate((new, voter(2), voter(3)), (new, voter(2), voter(3)), dynamic_quorum=dynamic)
+    first = next_vote_change(here, view)
     assert first is not None
     assert first.configuration == Configuration((voter(2), voter(3)), False)
-    second = next_vote_change(first.configuration, knows)
+    second = next_vote_change(first.configuration, view)
     assert second is not None
     assert second.configuration == Configuration((new, voter(2), voter(3)), False)
 
 
-def test_a_vote_is_given_only_to_a_node_whose_log_has_caught_up() -> None:
-    """Ongaro's dissertation 4.2.1: a new server gets its vote when it holds the log, or it would stall commits."""
-    for before, knows in everything(4):
-        step = next_vote_change(before, knows)
+def test_vote_is_given_only_after_log_has_caught_up() -> None:
+    """Otherwise the new voter would stall commits (Ongaro's dissertation, 4.2.1)."""
+    for before, view in all_cases(4):
+        step = next_vote_change(before, view)
         if step is not None:
-            assert set(step.configuration.voters) - set(before.voters) <= set(knows.ready)
+            assert set(step.configuration.voters) - set(before.voters) <= set(view.ready)
 
 
 @pytest.mark.conforms("dynamic-quorum", "dynamic-witness", "tie-breaker")
-def test_steps_come_to_an_end_and_where_they_end_is_right() -> None:
-    """wsfc.md 3.3: who is up votes, and the number of votes ends odd wherever it can."""
-    for start, knows in everything(4):
+def test_changes_converge_to_an_odd_number_of_available_voters() -> None:
+    for start, view in all_cases(4):
         here = start
         for _ in range(12):
-            step = next_vote_change(here, knows)
+            step = next_vote_change(here, view)
             if step is None:
                 break
             here = step.configuration
-        assert next_vote_change(here, knows) is None, f"no end from {start} with {knows}"
-        if not knows.dynamic_quorum:
+        assert next_vote_change(here, view) is None, f"no end from {start} with {view}"
+        if not view.dynamic_quorum:
             assert set(start.voters) <= set(here.voters), "static quorum takes no votes away"
             continue
-        assert set(here.voters) <= set(knows.entitled), "nobody votes who is not there"
-        assert not here.witness or knows.witness_usable
-        if knows.dynamic_witness and knows.ready == knows.entitled and knows.witness_usable == knows.witness_ready:
-            assert here.votes % 2 == 1, f"even votes from {start} with {knows}: {here}"
-            assert len(knows.entitled) - len(here.voters) <= (not knows.witness_usable)
+        assert set(here.voters) <= set(view.entitled), "only available nodes vote"
+        assert not here.witness or view.witness_usable
+        if view.dynamic_witness and view.ready == view.entitled and view.witness_usable == view.witness_ready:
+            assert here.votes % 2 == 1, f"even votes from {start} with {view}: {here}"
+            assert len(view.entitled) - len(here.voters) <= (not view.witness_usable)
 
 
-def test_static_quorum_replaces_only_the_vote_of_a_lost_disk() -> None:
-    """ws2008r2 never changes votes; but a wiped disk's old vote must not stay for ever, nor be cast again."""
+def test_static_quorum_replaces_the_vote_of_a_wiped_node() -> None:
     before = Configuration((voter(1), voter(2), voter(3)), False)
-    knows = electorate((voter(1), voter(2), voter(3, 1)), (voter(1), voter(2), voter(3, 1)), dynamic_quorum=False)
-    first = next_vote_change(before, knows)
+    view = electorate((voter(1), voter(2), voter(3, 1)), (voter(1), voter(2), voter(3, 1)), dynamic_quorum=False)
+    first = next_vote_change(before, view)
     assert first is not None
     assert first.configuration == Configuration((voter(1), voter(2)), False)
-    second = next_vote_change(first.configuration, knows)
+    second = next_vote_change(first.configuration, view)
     assert second is not None
     assert second.configuration == Configuration((voter(1), voter(2), voter(3, 1)), False)
-    assert next_vote_change(second.configuration, knows) is None
+    assert next_vote_change(second.configuration, view) is None
 
 
-def test_a_node_on_a_new_disk_never_has_two_votes() -> None:
-    """Failure table: the old disk's vote goes before the new disk's comes."""
+def test_wiped_node_never_has_two_votes() -> None:
     here = Configuration((voter(1), voter(2), voter(3)), False)
-    knows = electorate((voter(1), voter(2), voter(3, 1)), (voter(1), voter(2), voter(3, 1)))
-    while (step := next_vote_change(here, knows)) is not None:
+    view = electorate((voter(1), voter(2), voter(3, 1)), (voter(1), voter(2), voter(3, 1)))
+    while (step := next_vote_change(here, view)) is not None:
         here = step.configuration
         assert len({v.node for v in here.voters}) == len(here.voters)
     assert voter(3, 1) in here.voters
 
 
 @pytest.mark.conforms("tie-breaker")
-def test_the_tie_breaker_is_the_node_the_operator_named() -> None:
-    """wsfc.md 3.3 (5): LowerQuorumPriorityNodeID goes without a vote first, but never the leader."""
+def test_tie_breaker_follows_lower_quorum_priority_node_id() -> None:
+    """The leader never loses its vote."""
     four = tuple(voter(n) for n in (1, 2, 3, 4))
     for named, loser in ((3, 3), (2, 2), (1, 4), (0, 4)):
         step = next_vote_change(Configuration(four, False), electorate(four, four, lower_priority=NodeId(named)))
@@ -207,20 +199,19 @@ def test_the_tie_breaker_is_the_node_the_operator_named() -> None:
         assert set(four) - set(step.configuration.voters) == {voter(loser)}
 
 
-def test_votes_do_not_wander() -> None:
-    """A node that already goes without a vote stays the tie breaker when another joins or leaves."""
+def test_node_without_a_vote_remains_the_tie_breaker() -> None:
     four = tuple(voter(n) for n in (1, 2, 3, 4))
     without_2 = Configuration(tuple(v for v in four if v.node != 2), False)
     assert next_vote_change(without_2, electorate(four, four)) is None
 
 
-# the survival table: a cluster is a configuration and the nodes that are up
+# Survivable failures
 
 
 def settled(configuration: Configuration, up: tuple[int, ...], leader: int, witness: bool) -> Configuration:
-    """The configuration after the survivors' leader has changed all it can."""
+    """Return the configuration after all vote changes."""
     voters = tuple(voter(n) for n in up)
-    knows = electorate(
+    view = electorate(
         voters,
         voters,
         leader=NodeId(leader),
@@ -228,24 +219,24 @@ def settled(configuration: Configuration, up: tuple[int, ...], leader: int, witn
         witness_usable=witness,
         witness_ready=witness,
     )
-    while (step := next_vote_change(configuration, knows)) is not None:
+    while (step := next_vote_change(configuration, view)) is not None:
         configuration = step.configuration
     return configuration
 
 
-def lives(configuration: Configuration, up: tuple[int, ...]) -> int | None:
-    """The leader of a side that has quorum and owns the witness, or None."""
+def leader_of(configuration: Configuration, up: tuple[int, ...]) -> int | None:
+    """Return the leader if these nodes and the witness have quorum, or None."""
     voting = [v.node for v in configuration.voters if v.node in up]
     return voting[0] if voting and len(voting) + configuration.witness >= configuration.quorum else None
 
 
 def survives(nodes: int, witness: bool, losses: tuple[tuple[int, ...], ...]) -> bool:
-    """Whether a cluster outlives losing these nodes, group after group, with time to settle between."""
+    """Return True if the cluster survives losing each set of nodes in turn, with vote changes in between."""
     up = tuple(range(1, nodes + 1))
     here = settled(Configuration(tuple(voter(n) for n in up), False), up, 1, witness)
     for lost in losses:
         up = tuple(n for n in up if n not in lost)
-        leader = lives(here, up)
+        leader = leader_of(here, up)
         if leader is None:
             return False
         here = settled(here, up, leader, witness)
@@ -268,10 +259,10 @@ TABLE = [
 
 @pytest.mark.parametrize(("nodes", "witness", "one", "one_then_another", "two_at_once"), TABLE)
 @pytest.mark.conforms("dynamic-quorum", "dynamic-witness")
-def test_a_cluster_survives_what_the_table_says(
+def test_survival_matches_microsoft_table(
     nodes: int, witness: bool, one: str, one_then_another: str, two_at_once: str
 ) -> None:
-    """reference/wsfc.md 3.3, survival table (2012 R2 and later)."""
+    """Applies to Windows Server 2012 R2 and later."""
     everyone = range(1, nodes + 1)
     assert verdict(nodes, witness, [((n,),) for n in everyone]) == one
     pairs = list(permutations(everyone, 2))
@@ -282,14 +273,14 @@ def test_a_cluster_survives_what_the_table_says(
 
 
 def verdict(nodes: int, witness: bool, cases: list[tuple[tuple[int, ...], ...]]) -> str:
-    """yes, no, or 50/50 when it depends on who is lost."""
+    """Return "yes", "no", or "50/50" if survival depends on which nodes fail."""
     results = {survives(nodes, witness, losses) for losses in cases}
     return "50/50" if len(results) == 2 else ("yes" if results == {True} else "no")
 
 
 @pytest.mark.parametrize("dynamic", [False, True])
-def test_the_vote_of_who_is_silent_ends_first(dynamic: bool) -> None:
-    """Two votes are to end, and one of the two is dead: the one that is there is needed to end that of the other."""
+def test_unreachable_voter_loses_its_vote_first(dynamic: bool) -> None:
+    """The reachable voter is needed to commit that change."""
     votes = Configuration((voter(1), voter(2), voter(3)), False)
     known = electorate(
         (voter(1),), (voter(1),), dynamic_quorum=dynamic, outside=(NodeId(2), NodeId(3)), unreachable=(NodeId(3),)

@@ -43,7 +43,7 @@ def test_a_study_that_is_no_toml_says_where(tmp_path: Path, capsys: pytest.Captu
     for content, words in (
         (b"why = 'x'\nyears\n", "x.toml:2: invalid TOML"),
         (b"\nyears = " + b"9" * 5000, "x.toml:2: a number has thousands of digits"),
-        (b"\xef\xbb\xbfwhy = 'x'\n", "`years` is missing"),
+        (b"\xef\xbb\xbfwhy = 'x'\n", "years is missing"),
     ):
         file.write_bytes(content)
         assert cli.run(["study", "run", str(file)]) == 2

@@ -1,4 +1,4 @@
-"""Lab files: all problems at once, each with file, line and remedy; a good one becomes exactly the lab it describes."""
+"""Parsing and validation of lab files."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ lun = 2
 
 
 def problems(text: str) -> list[tuple[int, str]]:
-    """What is wrong with a lab file, as (line, text and remedy)."""
+    """Return the problems of an invalid lab file as (line, message)."""
     with pytest.raises(LabInvalid) as raised:
         lab_file.parse(text, "x.toml")
     for problem in raised.value.problems:
@@ -51,8 +51,7 @@ def problems(text: str) -> list[tuple[int, str]]:
     return [(problem.line, f"{problem.text}; {problem.remedy}") for problem in raised.value.problems]
 
 
-def test_the_template_is_the_scene() -> None:
-    """The scene: `hvc new lab` writes HyperV-1..3, the witness on LUN 1, D1 on LUN 2."""
+def test_template_describes_three_nodes_a_witness_and_one_vm() -> None:
     lab = lab_file.parse(render("HVCLUSTER", "lab.toml"))
     assert [(node.id, node.name, node.weight) for node in lab.nodes] == [
         (1, "HyperV-1", 1), (2, "HyperV-2", 1), (3, "HyperV-3", 1),
@@ -63,21 +62,18 @@ def test_the_template_is_the_scene() -> None:
     assert lab.properties.connection_loss_detection
 
 
-def test_the_definition_survives_its_json() -> None:
-    """What is handed to nodes is what was described."""
+def test_definition_round_trips_through_json() -> None:
     made = lab_file.parse(render("HVCLUSTER", "lab.toml")).definition("abc")
     assert canonical_json.load(ClusterDefinition, canonical_json.dump(made)) == made
 
 
 @pytest.mark.parametrize(("name", "nodes"), [("lab.toml", 3), ("four-nodes.toml", 4)])
-def test_the_compose_labs_are_good(name: str, nodes: int) -> None:
-    """The lab files that the compose project mounts are some."""
+def test_compose_labs_are_valid(name: str, nodes: int) -> None:
     assert len(lab_file.load(Path(__file__).parents[3] / "compose" / name).nodes) == nodes
 
 
 @pytest.mark.parametrize("kind", list(FileWitnessKind))
-def test_a_witness_may_be_a_file(kind: FileWitnessKind) -> None:
-    """wsfc.md 3.1: Node and File Share Majority, Node and Cloud Witness; a file without `kind` has a disk as before."""
+def test_file_share_and_cloud_witness_are_parsed(kind: FileWitnessKind) -> None:
     newer = GOOD.replace("[cluster]\n", '[cluster]\nprofile = "ws2016"\n')
     lab = lab_file.parse(newer.replace("lun = 1\n[[vm]]", f'kind = "{kind.value}"\nport = 7300\n[[vm]]'))
     assert (lab.witness_lun, lab.file_witness, lab.witness_port) == (None, kind, 7300)
@@ -88,8 +84,7 @@ def test_a_witness_may_be_a_file(kind: FileWitnessKind) -> None:
     assert lab_file.parse(GOOD).file_witness is None
 
 
-def test_a_file_share_witness_may_lie_in_a_directory(tmp_path: Path) -> None:
-    """On a share that is mounted already; the lab starts no witness of its own then."""
+def test_file_share_witness_can_use_an_existing_directory(tmp_path: Path) -> None:
     text = GOOD.replace("lun = 1\n[[vm]]", 'kind = "file-share"\ndirectory = "share"\n[[vm]]')
     (tmp_path / "lab.toml").write_text(text)
     with pytest.raises(lab_file.LabInvalid, match="there is no directory"):
@@ -106,8 +101,7 @@ def _cloud(lines: str, profile: str = "ws2016") -> str:
     return newer.replace("lun = 1\n[[vm]]", f'kind = "cloud"\n{lines}\n[[vm]]')
 
 
-def test_a_cloud_witness_may_be_an_account_of_a_blob_service(tmp_path: Path) -> None:
-    """Set-ClusterQuorum -CloudWitness -AccountName -AccessKey: the lab then starts no witness of its own."""
+def test_cloud_witness_can_use_an_external_account(tmp_path: Path) -> None:
     (tmp_path / "account").write_text("AccountName=a;AccountKey=a2V5;BlobEndpoint=http://127.0.0.1:10000/a\n")
     (tmp_path / "lab.toml").write_text(_cloud('account = "account"'))
     lab = lab_file.load(tmp_path / "lab.toml")
@@ -116,7 +110,7 @@ def test_a_cloud_witness_may_be_an_account_of_a_blob_service(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         (_cloud("port = 1", "ws2012r2"), "ws2012r2 has no cloud witness"),
         (_cloud('account = "nowhere"'), "cannot be read"),
@@ -124,9 +118,8 @@ def test_a_cloud_witness_may_be_an_account_of_a_blob_service(tmp_path: Path) -> 
         (_cloud("").replace('"cloud"', '"file-share"\naccount = "a"'), "only a cloud witness has an account"),
     ],
 )
-def test_an_account_that_cannot_be_meant_is_named(text: str, said: str) -> None:
-    """Before 2016 there was no cloud witness; a file that is not there holds no key."""
-    with pytest.raises(lab_file.LabInvalid, match=said):
+def test_invalid_cloud_witness_is_rejected(text: str, message: str) -> None:
+    with pytest.raises(lab_file.LabInvalid, match=message):
         lab_file.parse(text)
 
 
@@ -140,11 +133,11 @@ lun = 5
 """
 
 
-def test_the_array_may_have_a_portal_for_others(tmp_path: Path) -> None:
-    """[iscsi]: that it is there opens a portal, which shows every LUN to everybody until it says otherwise."""
+def test_iscsi_table_opens_a_portal(tmp_path: Path) -> None:
+    """By default the portal exposes every LUN to every initiator."""
     assert lab_file.parse(GOOD).portal is None
     assert lab_file.parse(GOOD + "[iscsi]\n").portal == LabPortal(0, (LunId(1), LunId(2)), ("*",))
-    (tmp_path / "chap").write_text("somebody twelve-letters\n")
+    (tmp_path / "chap").write_text("host1 twelve-letters\n")
     text = GOOD + '[iscsi]\nport = 3260\nluns = [2]\ninitiators = ["iqn.2026-01.lab:x"]\nchap = "chap"\n'
     portal = lab_file.parse(text, str(tmp_path / "lab.toml")).portal
     assert portal == LabPortal(3260, (LunId(2),), ("iqn.2026-01.lab:x",), tmp_path / "chap")
@@ -160,8 +153,7 @@ def test_the_array_may_have_a_portal_for_others(tmp_path: Path) -> None:
         lab_file.parse(text, str(tmp_path / "lab.toml"))
 
 
-def test_the_paths_of_a_node_are_of_any_kind() -> None:
-    """Issue: a path has `transport`; Fibre Channel unless told otherwise, one word for all paths or one for each."""
+def test_transport_is_set_for_all_paths_or_per_path() -> None:
     text = GOOD.replace('"A"', '"A"\ntransport = "iscsi"') + "[san]\npaths = 2\n"
     lab = lab_file.parse(text.replace('"B"', '"B"\ntransport = ["sas", "iscsi"]'))
     assert [[node.transport(path) for path in (0, 1)] for node in lab.nodes] == [
@@ -171,11 +163,12 @@ def test_the_paths_of_a_node_are_of_any_kind() -> None:
     plain = lab_file.parse(GOOD)
     assert [node.transport(0) for node in plain.nodes] == [Transport.FC, Transport.FC]
     assert not plain.uses_iscsi
-    assert plain.definition("c") == replace(lab, san_ports=(0,)).definition("c"), "the cluster is the same one"
+    assert plain.definition("c") == replace(lab, san_ports=(0,)).definition("c"), (
+        "transports are not part of the definition"
+    )
 
 
-def test_vms_lie_on_a_volume_one_behind_the_other() -> None:
-    """Cluster Shared Volumes: several VMs on one LUN, each in blocks of its own."""
+def test_vms_are_allocated_consecutively_on_a_volume() -> None:
     vms = '[[vm]]\nname = "S1"\nvolume = "Volume1"\nsize = "256 KiB"\n[[vm]]\nname = "S2"\nvolume = "Volume1"\n'
     lab = lab_file.parse((GOOD + VOLUME + vms).replace('id = 5\nsize = "1 MiB"', 'id = 5\nsize = "2 MiB"'))
     definition = lab.definition("c1")
@@ -191,16 +184,16 @@ def test_vms_lie_on_a_volume_one_behind_the_other() -> None:
 ON = VOLUME + '[[vm]]\nname = "S1"\nvolume = "Volume1"\n'
 
 BAD = {
-    "a volume that is not there": (GOOD + ON.replace('volume = "Volume1"', 'volume = "Volum1"'), 26, "did you mean"),
+    "unknown volume": (GOOD + ON.replace('volume = "Volume1"', 'volume = "Volum1"'), 26, "did you mean"),
     "a volume that is full": (GOOD + ON, 26, "does not fit"),
     "a volume and a LUN": (GOOD + ON + "lun = 2\n", 27, "set either volume or lun"),
     "a VM on the LUN of a volume": (GOOD + VOLUME + '[[vm]]\nname = "S1"\nlun = 5\n', 26, "instead"),
-    "a volume on no LUN": (GOOD + VOLUME.replace("lun = 5", "lun = 6"), 23, "does not exist"),
+    "volume on unknown LUN": (GOOD + VOLUME.replace("lun = 5", "lun = 6"), 23, "does not exist"),
     "a volume on the witness": (GOOD + VOLUME.replace("lun = 5", "lun = 1"), 23, "in use by the witness"),
-    "two volumes of one name": (GOOD + VOLUME + VOLUME[VOLUME.index("[[volume]]") :], 25, "is already used"),
+    "duplicate volume": (GOOD + VOLUME + VOLUME[VOLUME.index("[[volume]]") :], 25, "is already used"),
     "a role on a volume": (GOOD + VOLUME + '[[group]]\nname = "R"\nlun = 5\n', 26, "in use by a shared volume"),
     "a size without a volume": (GOOD + 'size = "1 MiB"\n', 18, "remove size"),
-    "a size that is none": (GOOD + ON + 'size = "1 MB"\n', 27, "a binary unit"),
+    "invalid VHD size": (GOOD + ON + 'size = "1 MB"\n', 27, "a binary unit"),
     "wrong type": (GOOD.replace('name = "C1"', "name = 3"), 2, "invalid value for name: 3"),
     "unknown key": (GOOD.replace('name = "C1"', 'name = "C1"\nprofil = "x"'), 3, "did you mean 'profile'"),
     "unknown table": (GOOD + "[widness]\n", 18, "did you mean 'witness'"),
@@ -209,7 +202,7 @@ BAD = {
     "missing LUN": (GOOD + '[[vm]]\nname = "D2"\nlun = 9\n', 20, "LUN 9, which does not exist"),
     "two VMs on one LUN": (GOOD + '[[vm]]\nname = "D2"\nlun = 2\n', 20, "in use by VM 'D1' (line 17)"),
     "witness in use": (GOOD.replace("[witness]\nlun = 1", "[witness]\nlun = 2"), 14, "in use by VM 'D1'"),
-    "witness of no kind": (GOOD.replace("lun = 1\n[[vm]]", 'kind = "floppy"\n[[vm]]'), 14, "file-share"),
+    "unknown witness kind": (GOOD.replace("lun = 1\n[[vm]]", 'kind = "floppy"\n[[vm]]'), 14, "file-share"),
     "share on a LUN": (GOOD.replace("lun = 1\n[[vm]]", 'kind = "file-share"\nlun = 1\n[[vm]]'), 15, "has no LUN"),
     "disk with a port": (GOOD.replace("lun = 1\n[[vm]]", "lun = 1\nport = 5\n[[vm]]"), 15, "has no port"),
     "disk without a LUN": (GOOD.replace("lun = 1\n[[vm]]", 'kind = "disk"\n[[vm]]'), 14, "needs a LUN"),
@@ -217,22 +210,22 @@ BAD = {
     "bad size": (GOOD.replace('"64 MiB"', '"64 MB"'), 12, "a binary unit"),
     "tiny size": (GOOD.replace('"64 MiB"', '"1 KiB"'), 12, "from 1 MiB to 2040 GiB"),
     "unknown owner": (GOOD + 'preferred = ["A", "C"]\n', 18, "unknown node 'C' in preferred"),
-    "near owner": (GOOD.replace('"A"', '"Node-A"') + 'owner = "node-b"\n', 18, "did you mean 'Node-A'"),
+    "misspelt owner": (GOOD.replace('"A"', '"Node-A"') + 'owner = "node-b"\n', 18, "did you mean 'Node-A'"),
     "owner not possible": (GOOD + 'possible = ["A"]\nowner = "B"\n', 19, "add it to possible"),
     "bad property": (GOOD + "[properties]\nsame_subnet_delay_ms = 5\n", 19, "an integer from 250 to 2000"),
     "unknown property": (GOOD + "[properties]\nsame_subnet_delay = 5\n", 19, "did you mean 'same_subnet_delay_ms'"),
-    "two ports alike": (GOOD + "port = 5000\n[san]\nports = [5000]\n", 18, "is taken by the array"),
+    "duplicate port": (GOOD + "port = 5000\n[san]\nports = [5000]\n", 18, "is taken by the array"),
     "metrics on the port of a VM": (GOOD + "port = 5000\n[san]\nmetrics_port = 5000\n", 18, "by the array's metrics"),
     "three buses": (GOOD + "[buses]\nports = [1, 2, 3]\n", 19, "3 ports for 2 buses"),
     "no vote": (GOOD.replace('"A"', '"A"\nweight = 0').replace('"B"', '"B"\nweight = 0'), 5, "no node has a vote"),
     "syntax": (GOOD + "lun = \n", 18, "invalid TOML"),
-    "a table of nodes that is empty": ("node = []\n" + GOOD[: GOOD.index("[[node]]")], 1, "the cluster has no nodes"),
-    "no truth": (GOOD + '[properties]\ndynamic_quorum = "no"\n', 19, "use true or false"),
-    "a scale beyond all numbers": (GOOD.replace('"C1"', '"C1"\ntime_scale = 1' + "0" * 400), 3, "from 0.01 to 10"),
-    "a time beyond all numbers": (GOOD + "[properties]\nregroup_delay_ms = 1" + "0" * 400, 19, "from 0 to 60000"),
+    "empty node list": ("node = []\n" + GOOD[: GOOD.index("[[node]]")], 1, "the cluster has no nodes"),
+    "invalid boolean": (GOOD + '[properties]\ndynamic_quorum = "no"\n', 19, "use true or false"),
+    "huge time scale": (GOOD.replace('"C1"', '"C1"\ntime_scale = 1' + "0" * 400), 3, "from 0.01 to 10"),
+    "huge duration": (GOOD + "[properties]\nregroup_delay_ms = 1" + "0" * 400, 19, "from 0 to 60000"),
     "thousands of digits": (GOOD + "port = " + "9" * 5000, 18, "thousands of digits"),
-    "a transport that is none": (GOOD.replace('"A"', '"A"\ntransport = "usb"'), 5, "one of fc, sas, iscsi"),
-    "a transport without a name": (GOOD.replace('"A"', '"A"\ntransport = ""'), 5, "one of fc, sas, iscsi"),
+    "unknown transport": (GOOD.replace('"A"', '"A"\ntransport = "usb"'), 5, "one of fc, sas, iscsi"),
+    "empty transport": (GOOD.replace('"A"', '"A"\ntransport = ""'), 5, "one of fc, sas, iscsi"),
     "more transports than paths": (
         GOOD.replace('"A"', '"A"\ntransport = ["fc", "iscsi"]'), 5, "2 transports for 1 path; give one",
     ),
@@ -241,39 +234,33 @@ BAD = {
 
 
 @pytest.mark.parametrize("case", sorted(BAD))
-def test_a_problem_has_its_line_and_its_remedy(case: str) -> None:
-    """Bad input: each problem with file, line and remedy."""
+def test_problem_has_line_and_remedy(case: str) -> None:
     text, line, words = BAD[case]
     found = problems(text)
-    assert any(at == line and words in said for at, said in found), found
+    assert any(at == line and words in message for at, message in found), found
 
 
-def test_all_problems_are_told_at_once() -> None:
-    """Bad input: all problems at once."""
+def test_all_problems_are_reported_together() -> None:
     text = GOOD.replace("id = 2", "id = 1").replace('"B"', '"A"') + 'x = 1\n[[vm]]\nname = "D1"\nlun = 5\n'
     assert len(problems(text)) >= 4
 
 
-def test_an_empty_file_lacks_a_name_and_a_node() -> None:
-    """Bad input: what is missing is told at once as well."""
-    assert [said.partition(";")[0] for _, said in problems("")] == ["name is missing", "the cluster has no nodes"]
+def test_empty_file_lacks_name_and_nodes() -> None:
+    assert [message.partition(";")[0] for _, message in problems("")] == ["name is missing", "the cluster has no nodes"]
 
 
-def test_a_file_of_a_windows_editor_is_read() -> None:
-    """Notepad puts a mark before the first letter and ends lines its own way."""
+def test_byte_order_mark_and_crlf_are_accepted() -> None:
     assert lab_file.parse(b"\xef\xbb\xbf" + GOOD.replace("\n", "\r\n").encode()) == lab_file.parse(GOOD)
 
 
-def test_sixty_five_nodes_are_too_many() -> None:
-    """Bad input: more nodes than 64."""
+def test_more_than_64_nodes_are_rejected() -> None:
     text = GOOD + "".join(f'[[node]]\nname = "N{number}"\n' for number in range(63))
-    assert any("65 nodes" in said for _, said in problems(text))
+    assert any("65 nodes" in message for _, message in problems(text))
     lab_file.parse(text.removesuffix('[[node]]\nname = "N62"\n'))
 
 
 @given(st.text(max_size=200))
-def test_no_text_breaks_the_reader(text: str) -> None:
-    """Whatever is in the file, the answer is a lab or problems."""
+def test_arbitrary_text_parses_or_raises_lab_invalid(text: str) -> None:
     with contextlib.suppress(LabInvalid):
         lab_file.parse(text)
 
@@ -288,8 +275,7 @@ _VALUES = st.recursive(
 
 
 @given(st.sampled_from(["cluster", "node", "lun", "vm", "witness", "buses", "san", "properties", "network"]), _VALUES)
-def test_any_value_anywhere_is_judged_not_raised(key: str, value: object) -> None:
-    """A table may hold anything of any type."""
+def test_arbitrary_value_parses_or_raises_lab_invalid(key: str, value: object) -> None:
     text = f"{key} = {_toml(value)}\n"
     with contextlib.suppress(LabInvalid, tomllib.TOMLDecodeError):
         tomllib.loads(text)
@@ -312,8 +298,7 @@ def _toml(value: object) -> str:
     return str(value)
 
 
-def test_lines_are_found_through_every_kind_of_value() -> None:
-    """Strings, arrays and comments that look like keys do not lead the locator astray."""
+def test_line_numbers_ignore_keys_inside_strings_and_comments() -> None:
     text = 'a = """\nb = 1\n"""\n[t] # [x]\nc = [\n  "[[y]]",\n  { d = 1 },\n]\ne.f = "#"\n'
     lines = Lines(text + "[[g]]\n[[g]]\nh = 1\n[g.i]\nj = 2\n")
     wanted = {("a",): 1, ("t", "c"): 5, ("t", "c", 1): 7, ("t", "e", "f"): 9, ("g", 1, "h"): 12, ("g", 1, "i", "j"): 14}
@@ -321,13 +306,11 @@ def test_lines_are_found_through_every_kind_of_value() -> None:
 
 
 @given(st.integers(0, 1 << 30).map(lambda count: count * 512))
-def test_sizes_read_as_they_are_written(size: int) -> None:
-    """size_text and parse_size are inverses."""
+def test_sizes_round_trip(size: int) -> None:
     assert parse_size(format_size(size)) == size
 
 
-def test_many_luns_for_many_initiators_fit_on_a_command_line() -> None:
-    """64 hosts see 1,000 LUNs: one option for each host, with all numbers."""
+def test_unmask_arguments_use_lun_ranges() -> None:
     assert list(storage.unmask_arguments([LunId(n) for n in (7, 1, 2, 3, 9, 10)], ["a", "b"])) == [
         "--unmask=1-3,7,9-10:a",
         "--unmask=1-3,7,9-10:b",

@@ -1,4 +1,4 @@
-"""Guest clusters in lab files: what cannot work is refused before anything starts, each with its reason and rule."""
+"""Parsing and validation of guest clusters in lab files."""
 
 from __future__ import annotations
 
@@ -25,13 +25,12 @@ lun = 3
 
 
 def changed(old: str, new: str, text: str = LAB) -> str:
-    """The good lab with one thing different."""
+    """Return the valid lab with one replacement."""
     assert old in text
     return text.replace(old, new, 1)
 
 
-def test_a_guest_cluster_is_a_lab_within_the_lab() -> None:
-    """Lab files: guest nodes are VMs of the hosts and nodes of their own cluster, over iSCSI, kept apart."""
+def test_guest_nodes_are_both_vms_and_cluster_members() -> None:
     lab = lab_file.parse(LAB)
     (guest,) = lab.guests
     assert [vm.name for vm in lab.vms] == [node.name for node in guest.nodes] == ["G1", "G2"]
@@ -44,14 +43,13 @@ def test_a_guest_cluster_is_a_lab_within_the_lab() -> None:
     assert lab.properties.pending_timeout_ms * scale == 180_000, "guest nodes start in real time"
 
 
-def test_one_host_for_all_guests_is_allowed_and_said() -> None:
-    """Topologies: on a single host a VM's failure is survived and the host's is not, and the lab says so."""
+def test_guest_cluster_on_one_host_gives_a_warning() -> None:
     one = changed('[[node]]\nname = "HyperV-2"\n', "").replace('owner = "HyperV-2"', "")
     assert list(guest_clusters.warnings(lab_file.parse(one))) == [
         "all nodes of GUESTS run on HyperV-1: the cluster survives a VM failure, but not a host failure"
     ]
     later = changed('name = "HyperV-2"\n', 'name = "HyperV-2"\noutside = true\n').replace('owner = "HyperV-2"', "")
-    assert len(list(guest_clusters.warnings(lab_file.parse(later)))) == 1, "a host that is not there yet takes no VM"
+    assert len(list(guest_clusters.warnings(lab_file.parse(later)))) == 1, "a host outside the cluster cannot run VMs"
     confined = LAB.replace('name = "G1"\n', 'name = "G1"\npossible = ["HyperV-1"]\n').replace(
         'owner = "HyperV-2"', 'possible = ["HyperV-1"]'
     )
@@ -114,21 +112,20 @@ def test_one_host_for_all_guests_is_allowed_and_said() -> None:
         ("lun = 3", 'volume = "V"\nsize = "1 MiB"', 'size = "1 MiB"', ("too small for the disk of guest", "16 MiB")),
     ],
 )
-def test_what_cannot_work_in_a_guest_is_refused_with_the_rule(
+def test_invalid_guest_setting_is_reported_once_at_its_line(
     old: str, new: str, blamed: str, words: tuple[str, str]
 ) -> None:
-    """Bad input: storage that no guest has, disks, names and ports of two owners, told where they stand, once."""
     text = changed('name = "GUESTS"', 'name = "GUESTS"\nprofile = "ws2008r2"')
     guests = text.index("[[guest_cluster]]")
     text = text[:guests] + PORTS + changed(old, new, text[guests:])
     lines = text.splitlines()
-    found = [lines[at - 1] for at, said in problems(text) if all(word in said for word in words)]
+    found = [lines[at - 1] for at, message in problems(text) if all(word in message for word in words)]
     assert len(found) == 1, problems(text)
     assert found[0].startswith(blamed)
 
 
 @pytest.mark.parametrize(
-    ("text", "line", "said"),
+    ("text", "line", "message"),
     [
         (f"guest_cluster = 5\n{HOSTS}", 1, "guest_cluster must be an array of tables"),
         (f"[guest_cluster]\nname = 'GUESTS'\n{HOSTS}", 1, "write each as [[guest_cluster]]"),
@@ -141,48 +138,42 @@ def test_what_cannot_work_in_a_guest_is_refused_with_the_rule(
         ),
     ],
 )
-def test_one_mistake_is_one_problem(text: str, line: int, said: str) -> None:
-    """Bad input: a table that both levels read is complained about once, in the words of the file."""
+def test_table_read_by_both_levels_is_reported_once(text: str, line: int, message: str) -> None:
     ((at, found),) = problems(text)
     assert at == line
-    assert said in found
+    assert message in found
 
 
-def test_the_disk_of_a_guest_node_is_large_enough_on_a_volume() -> None:
-    """Lab files: what a guest node saves lies on its VM's disk, which has 16 MiB wherever that is."""
+def test_guest_node_on_a_volume_defaults_to_16_mib() -> None:
     lab = lab_file.parse(PORTS + changed("lun = 3", 'volume = "V"'))
     (disk,) = [vm.extent for vm in lab.vms if vm.extent is not None]
     assert disk.disk_blocks * 512 == 16 << 20
 
 
-def test_a_guest_node_on_a_volume_needs_as_large_a_disk_as_any() -> None:
-    """Bad input: a disk that holds no cluster's state for long is refused where it is asked for."""
+def test_small_guest_disk_on_a_volume_is_rejected() -> None:
     asked = 'volume = "Volume1"\nsize = "1 MiB"\n'
-    ((_, said),) = problems(changed("lun = 2\n", asked) + '[[volume]]\nname = "Volume1"\nlun = 2\n')
-    assert "1 MiB is too small for the disk of guest node 'G1'" in said
+    ((_, message),) = problems(changed("lun = 2\n", asked) + '[[volume]]\nname = "Volume1"\nlun = 2\n')
+    assert "1 MiB is too small for the disk of guest node 'G1'" in message
 
 
-def test_the_compose_project_refuses_guest_clusters() -> None:
-    """Bad input: what would be left out silently is refused."""
+def test_compose_rejects_guest_clusters() -> None:
     with pytest.raises(Failure, match="no guest clusters"):
         compose.definition_of(lab_file.parse(LAB))
 
 
-def test_virtual_fibre_channel_came_with_ws2012() -> None:
-    """Storage in guests, by version: later guests may have Fibre Channel."""
+def test_guests_can_use_fibre_channel_from_ws2012() -> None:
     text = changed('name = "G1"', 'name = "G1"\ntransport = "fc"')
     assert lab_file.parse(text).guests[0].nodes[0].transports == (Transport.FC,)
 
 
-def test_all_that_is_wrong_at_both_levels_is_told_at_once() -> None:
-    """Lab files: a person corrects a file once, and not level by level."""
+def test_problems_of_both_levels_are_reported_together() -> None:
     text = changed('name = "G2"', 'name = "HyperV-2"', changed("id = 11", "id = 3"))
     text = text.replace("lun = 1\n", "lun = 99\n").replace("64 MiB", "1 MiB")
-    said = " ".join(sentence for _, sentence in problems(text))
+    message = " ".join(sentence for _, sentence in problems(text))
     for word in (
         "LUN 99",
         "too small for the disk of guest node 'G1'",
         "belongs to the hosts",
         "a host is already named 'HyperV-2'",
     ):
-        assert word in said
+        assert word in message
