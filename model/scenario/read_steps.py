@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -41,7 +41,7 @@ MAX_STEPS: Final = 200
 BUSES: Final = ("A", "B")
 _SECONDS: Final = (0, 1e7)
 _KINDS: Final = {kind.name.lower().replace("_", gap): kind for gap in "_- " for kind in FaultKind}
-_APPLIES_TO: Final = {
+_APPLIES_TO: Final[dict[str, Collection[FaultKind]]] = {
     "target": TARGETS,
     "amount": AMOUNTS,
     "direction": WITH_DIRECTION,

@@ -46,7 +46,7 @@ AFTER_RESTORE: Final = 0x80
 are not comparable.
 """
 
-# magic, vm, kind, flags (damage and ANEW), node, length, generation, sequence, boots, previous
+# magic, vm, kind, flags (damage and AFTER_RESTORE), node, length, generation, sequence, boots, previous
 _HEADER: Final = struct.Struct(">8s8sBBHHIQIQ")
 _BODY: Final = struct.Struct(">8s8sBBHHIQIQ458s")
 _CHECKSUM: Final = struct.Struct(">Q")
