@@ -85,7 +85,7 @@ def test_older_run_stops_on_finding_a_newer_owners_record() -> None:
     late = Bench(lun, generation=5, node=2).power_on()
     assert late.stopped is not None
     assert late.stopped.cause == "fenced"
-    assert "generation 7 on node 3" in late.stopped.reason
+    assert "node 3 has already written to the disk with fencing token 7" in late.stopped.reason
 
 
 def test_online_waits_for_both_disk_and_boot_delay() -> None:
