@@ -1,9 +1,8 @@
-# One image for every process of ours: a node is `hvc --module node`, the array `hvc --module san`, the orchestrator and the
-# console `hvc`. Dependencies come from the lock, in a layer that only a changed lock builds again.
+# One image for all processes: a node runs `hvc --module node`, the array `hvc --module san`, and the orchestrator and
+# console `hvc`. Dependencies are in their own layer, which is rebuilt only when the lock file changes.
 #
-# Behind a mirror: docker build --build-arg PIP_INDEX_URL=... (or `make docker-build`, which passes the setting of
-# the environment on). Behind a proxy with a certificate authority of its own: bring a base image that trusts it,
-# docker build --build-arg PYTHON_IMAGE=...
+# To use a package mirror, pass --build-arg PIP_INDEX_URL=... (`make docker-build` takes it from the environment).
+# Behind a proxy with a private certificate authority, pass --build-arg PYTHON_IMAGE=... with an image that trusts it.
 ARG PYTHON_IMAGE=python:3.13-slim
 
 FROM ${PYTHON_IMAGE} AS libraries
@@ -13,9 +12,9 @@ ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1
 RUN python3 -m venv /opt/hvcluster
 COPY tools/locks/requirements-console.lock ./
 RUN /opt/hvcluster/bin/pip install --no-deps --no-compile --require-hashes -r requirements-console.lock \
- && /opt/hvcluster/bin/python -m compileall -q -j 0 /opt/hvcluster/lib || true # some ship examples of broken code
+ && /opt/hvcluster/bin/python -m compileall -q -j 0 /opt/hvcluster/lib || true # some packages ship invalid example code
 
-# Our own packages are installed below /own, so that they are a small layer of their own.
+# hvcluster itself is installed under /own, so that it forms a small, separate layer.
 FROM libraries AS build
 WORKDIR /src
 COPY . ./
@@ -23,7 +22,7 @@ RUN /opt/hvcluster/bin/pip install --no-deps --no-build-isolation --root /own . 
  && cp -a /own/. / \
  && /opt/hvcluster/bin/pip check
 
-# What runs needs neither installers and builders, nor tests, sources of extensions and type stubs.
+# Remove installers, build tools, tests, extension sources and type stubs, which are not needed at run time.
 FROM libraries AS lean
 WORKDIR /opt/hvcluster/lib
 RUN rm -rf python3*/site-packages/pip python3*/site-packages/pip-* python3*/site-packages/hatchling* \
@@ -31,7 +30,7 @@ RUN rm -rf python3*/site-packages/pip python3*/site-packages/pip-* python3*/site
  && find . -type f \( -name '*.pyx' -o -name '*.pxd' -o -name '*.pyi' -o -name '*.c' -o -name '*.h' \) -delete
 
 FROM ${PYTHON_IMAGE}
-# Fixed numbers, so that volumes keep their owner from one build to the next. A new volume takes on its folder's owner.
+# Fixed ids keep volume ownership stable across builds. A new volume inherits the owner of its mount point.
 RUN groupadd --gid 10001 hvcluster \
  && useradd --uid 10001 --gid 10001 --home-dir /var/lib/hvcluster --create-home hvcluster \
  && install -d -o hvcluster -g hvcluster /data /definition /genesis

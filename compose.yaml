@@ -1,17 +1,17 @@
-# The lab of compose/lab.toml in containers: docker compose up -d --build, then
+# Runs the lab of compose/lab.toml in containers. After `docker compose up -d --build`:
 #
-#   http://127.0.0.1:8088                       the console: see it, break it, and read why
+#   http://127.0.0.1:8088                       the web console
 #   docker compose logs -f orchestrator         the cluster log of all nodes
 #   curl localhost:8081                         VM D1, always at this address
-#   docker compose kill hyperv-1                its VM comes online elsewhere
-#   docker compose pause hyperv-2               a frozen node; unpause it, and its late writes are refused
+#   docker compose kill hyperv-1                kill a node; its VM fails over
+#   docker compose pause hyperv-2               freeze a node; after `unpause`, its late writes are refused
 #   docker network disconnect hvcluster_storage hvcluster-hyperv-3-1
 #
-# `hvc --help`'s commands do the same with --compose: hvc kill --compose HyperV-1, hvc cut --compose HyperV-1 array.
+# `hvc` injects the same faults with --compose: hvc kill --compose HyperV-1, hvc cut --compose HyperV-1 array.
 #
-# Its peers know a node by a name that one network has, hyperv-1.cluster, so that a cut network is really cut; clients
-# reach its VMs on any network it still has. Connect its network `cluster` again with both names: docker network connect
-# --alias hyperv-1 --alias hyperv-1.cluster hvcluster_cluster ... (`hvc heal --compose` does).
+# Peers reach a node as hyperv-1.cluster, which resolves only on the network `cluster`, so disconnecting that network
+# really cuts the link. Clients reach the node's VMs on any network. Reconnect `cluster` with `hvc heal --compose`, or
+# with both aliases: docker network connect --alias hyperv-1 --alias hyperv-1.cluster hvcluster_cluster ...
 name: hvcluster
 
 x-logging: &logging # by default the engine never rotates the output of a container
@@ -21,10 +21,10 @@ x-logging: &logging # by default the engine never rotates the output of a contai
 x-image: &image
   logging: *logging
   image: ${HVC_IMAGE:-hvcluster:latest}
-  pull_policy: never # `definition` builds it, once for all
+  pull_policy: never # built by the `definition` service
   restart: "no"
   stop_grace_period: 2s
-  read_only: true # what is written lies on the volumes
+  read_only: true # all data is stored in volumes
   tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -39,10 +39,10 @@ x-bus: &bus
 
 x-node: &node
   <<: *image
-  dns_opt: ["timeout:1", "attempts:3"] # the engine loses a question for a container that is just starting
-  depends_on: # a node waits for buses and array by itself, as it does when they come back
+  dns_opt: ["timeout:1", "attempts:3"] # Docker's DNS drops queries for a container that is starting
+  depends_on: # a node retries the buses and the array by itself
     definition: {condition: service_completed_successfully}
-  healthcheck: # each costs the engine a process, so nothing else is checked: nodes wait for what they need
+  healthcheck: # each check starts a process, so the buses and the array have none
     test: ["CMD", "bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/7100"]
     interval: 4s
     timeout: 3s
@@ -57,13 +57,13 @@ services:
     <<: *bus
     networks: {heartbeat-b: {}}
 
-  # Writes the cluster definition that every node reads, and ends.
+  # Writes the cluster definition that every node reads, then exits.
   definition:
     <<: *image
     pull_policy: missing
     build:
       context: .
-      args: [PIP_INDEX_URL, PIP_TRUSTED_HOST] # of the environment, where they are set there
+      args: [PIP_INDEX_URL, PIP_TRUSTED_HOST] # taken from the environment, if set
     command: ["hvc", "compose", "definition", "/lab.toml", "/definition/cluster.json"]
     network_mode: none
     volumes:
@@ -168,7 +168,7 @@ services:
       cluster: {aliases: [hyperv-3.cluster]}
     volumes: ["definition:/definition:ro", "hyperv-3-data:/data", "hyperv-3-genesis:/genesis"]
 
-  # The clients' network: a port per VM, forwarded to its newest owner.
+  # The virtual switch: one port per VM, forwarded to the VM's current owner.
   switch:
     <<: *image
     depends_on:
@@ -178,7 +178,7 @@ services:
     networks: {heartbeat-a: {}, heartbeat-b: {}, cluster: {}}
     volumes: ["definition:/definition:ro"]
 
-  # An onlooker: shows the cluster log. Kill it, and nothing else happens. Commands of its own:
+  # Prints the cluster log. The cluster does not depend on it. You can also run commands in it:
   # docker compose exec orchestrator hvc status
   orchestrator:
     <<: *image
@@ -189,10 +189,10 @@ services:
     networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {}}
     volumes: ["definition:/definition:ro"]
 
-  # The console: pages and HTTP API at http://127.0.0.1:8088. Kill it, and nothing else happens.
+  # The web console and HTTP API, at http://127.0.0.1:8088. The cluster does not depend on it.
   #
-  # It listens only at its address in the network `admin`, which has no other member, so only the published port leads to
-  # it. Docker forwards that port to the container's first network in alphabetical order: `admin` must stay first.
+  # It listens only on the network `admin`, which has no other member, so it is reachable only through the published
+  # port. Docker forwards that port to the container's first network in alphabetical order: `admin` must stay first.
   console:
     <<: *image
     depends_on:
@@ -225,7 +225,7 @@ services:
       - engine-proxy:/run/engine-proxy
       - ${DOCKER_SOCKET:-/var/run/docker.sock}:/var/run/docker.sock
 
-  # The console's metrics over time, alerts and a dashboard: docker compose --profile watch up -d, then
+  # Optional monitoring, with alerts and a dashboard: run `docker compose --profile watch up -d`, then open
   # http://localhost:9090/alerts and http://localhost:3000 (docs/reference/metrics.md).
   prometheus:
     logging: *logging
@@ -243,7 +243,7 @@ services:
     profiles: [watch]
     restart: "no"
     ports: ["127.0.0.1:${HVC_GRAFANA_PORT:-3000}:3000"]
-    environment: # whoever reaches this port may look and edit; it is on this machine alone
+    environment: # anonymous editing is allowed; the port is published on localhost only
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_AUTH_ANONYMOUS_ORG_ROLE: Editor
       GF_AUTH_DISABLE_LOGIN_FORM: "true"

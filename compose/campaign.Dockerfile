@@ -1,4 +1,4 @@
-# What a Dask cluster needs, on top of the image of the project: the scheduler and its workers are this one.
+# The hvcluster image plus Dask, for the scheduler and its workers.
 ARG HVC_IMAGE=hvcluster:latest
 FROM ${HVC_IMAGE}
 ARG PIP_INDEX_URL=

@@ -1,11 +1,11 @@
-# A campaign of the simulator on a Dask cluster, here in containers of one machine:
+# Runs a simulator campaign on a Dask cluster of containers:
 #
-#   docker compose build                                                         the image of the project, then
+#   docker compose build                                                         build the base image first
 #   docker compose -f compose/campaign.yaml up -d --build --scale worker=4
-#   docker compose -f compose/campaign.yaml logs -f campaign                     ends with the campaign
+#   docker compose -f compose/campaign.yaml logs -f campaign                     follow it until it ends
 #
-# A worker may be killed or added at any time: its seeds go to the others, and each counts once. The same command goes on
-# where a campaign was stopped; `docker compose -f compose/campaign.yaml down -v` forgets it.
+# Workers can be killed or added at any time; every seed is still counted exactly once. Running `up` again resumes a
+# stopped campaign, and `docker compose -f compose/campaign.yaml down -v` discards it.
 name: hvcluster-campaign
 
 x-image: &image
@@ -26,13 +26,13 @@ services:
     build:
       context: ..
       dockerfile: compose/campaign.Dockerfile
-      args: [HVC_IMAGE, PIP_INDEX_URL, PIP_TRUSTED_HOST] # of the environment, where they are set there
+      args: [HVC_IMAGE, PIP_INDEX_URL, PIP_TRUSTED_HOST] # taken from the environment, if set
     command: ["dask", "scheduler", "--no-dashboard"]
 
   worker:
     <<: *image
     depends_on: [scheduler]
-    # One process of one thread: more processes, more workers.
+    # Each worker has one thread. Scale by adding workers.
     command: ["dask", "worker", "--no-dashboard", "--nthreads=1", "--local-directory=/tmp", "tcp://scheduler:8786"]
     deploy: {replicas: 2}
 

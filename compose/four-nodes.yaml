@@ -1,14 +1,15 @@
-# A fourth host, HyperV-4, and a second VM beside those of compose.yaml:
+# Adds a fourth host, HyperV-4, and a second VM to compose.yaml:
 #
 #   docker compose -f compose.yaml -f compose/four-nodes.yaml up -d --build --wait
 #
-# Copy both files for other labs: a node is a block here and a [[node]] there, and the array shows it its LUNs. A cluster that
-# has run keeps its number of nodes: `docker compose down -v` first, or let the new one in with `hvc add node`.
+# To build other labs, copy this file and four-nodes.toml. Each node needs a service here, a [[node]] in the lab file,
+# and an --unmask option on the array. An existing cluster keeps its nodes: run `docker compose down -v` first, or add
+# the new node with `hvc add node`.
 services:
   definition:
     volumes: ["./compose/four-nodes.toml:/lab.toml:ro"]
 
-  array: # a command is replaced, not added to
+  array: # an override replaces the whole command
     command:
       - hvc
       - --module

@@ -1,21 +1,21 @@
-# The lab of compose.yaml on several machines: each host of the cluster on an engine of its own, in one swarm.
+# Runs the lab of compose.yaml on a Docker swarm, where each cluster host can be on a different machine.
 #
 #   docker swarm init                                      once; other engines join with the command that this prints
 #   docker stack deploy -c compose/stack.yaml hvcluster    every engine needs the image hvcluster:latest
 #   docker exec $(docker ps -qf name=hvcluster_orchestrator) hvc status --wait 60
-#   docker stack rm hvcluster                              volumes stay: docker volume ls
+#   docker stack rm hvcluster                              volumes are kept: docker volume ls
 #
-# A host keeps its data on its engine, and so does the array, so they must not wander. Say where each belongs; `docker node ls`
-# has the names. The others are HVC_ENGINE_3, HVC_ENGINE_ARRAY, and HVC_ENGINE_SWITCH for the VM's port:
+# Hosts and the array store their data in local volumes, so pin each to an engine (`docker node ls` lists the names).
+# Set HVC_ENGINE_1 to HVC_ENGINE_3, HVC_ENGINE_ARRAY, and HVC_ENGINE_SWITCH, which publishes the VM's port:
 #
 #   HVC_ENGINE_1="node.hostname == rack-a" HVC_ENGINE_2="node.hostname == rack-b" docker stack deploy ...
 #
-# Break it with `docker kill` and `docker pause` on the machine where a container runs, or pull the cable between two
-# machines. What was killed stays dead until `docker service update --force hvcluster_hyperv-1`. Those faults of `hvc` that
-# need the engine work with compose.yaml alone; `hvc cut` and `hvc heal` work here too.
+# Inject faults with `docker kill` and `docker pause` on the machine that runs a container, or unplug a network cable. A
+# killed service stays down until `docker service update --force hvcluster_hyperv-1`. `hvc cut` and `hvc heal` work
+# here, but the `hvc` faults that need the engine work only with compose.yaml.
 #
-# A swarm opens ports on all interfaces of a machine. So only the VM has one, and there is no console: whoever reaches that may
-# break the lab.
+# A swarm publishes ports on all interfaces, so only the VM's port is published. The console is left out, because anyone
+# who could reach it could break the lab.
 version: "3.9"
 
 x-ours: &ours
@@ -26,7 +26,7 @@ x-ours: &ours
   cap_drop: [ALL]
   configs: [{source: lab, target: /lab.toml}]
 
-x-once: &once # what was killed stays dead, and its name leads to nobody
+x-once: &once # a killed service stays down, and its name stops resolving
   restart_policy: {condition: none}
   endpoint_mode: dnsrr
 
@@ -37,7 +37,7 @@ x-bus: &bus
   configs: [{source: mosquitto, target: /mosquitto/config/mosquitto.conf}]
   deploy: *once
 
-# There is no volume that several engines share: each container makes the same definition of the same lab file.
+# Engines share no volume, so each container derives the same definition from the lab file.
 x-node: &node
   <<: *ours
   command:
@@ -100,7 +100,7 @@ services:
     volumes: ["hyperv-3-data:/data", "hyperv-3-genesis:/genesis", {type: tmpfs, target: /tmp}]
     deploy: {<<: *once, placement: {constraints: ["${HVC_ENGINE_3:-node.platform.os == linux}"]}}
 
-  # The clients' network: the VM at port 8081 of the machine where this runs, wherever the VM does.
+  # The virtual switch. The VM is reachable at port 8081 of this service's machine, whichever host owns it.
   switch:
     <<: *ours
     command: [bash, -c, "hvc compose definition /lab.toml /tmp/cluster.json && exec hvc compose switch /tmp/cluster.json"]
@@ -109,7 +109,7 @@ services:
     volumes: [{type: tmpfs, target: /tmp}]
     deploy: {<<: *once, placement: {constraints: ["${HVC_ENGINE_SWITCH:-node.platform.os == linux}"]}}
 
-  # An onlooker: shows the cluster log, and takes commands.
+  # Prints the cluster log. You can also run `hvc` commands in it.
   orchestrator:
     <<: *ours
     command: [bash, -c, "hvc compose definition /lab.toml /tmp/cluster.json && exec hvc log --follow"]

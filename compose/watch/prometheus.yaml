@@ -1,5 +1,5 @@
-# Reads the console of the compose project. Elsewhere its address is that which `hvc console` prints, such as
-# localhost:8088; a real cluster has a target for each node, with the port of windows_exporter.
+# Scrapes the compose project's console. For a local lab, use the address that `hvc console` prints, such as
+# localhost:8088. For a real cluster, add the windows_exporter port of each node as a target.
 global:
   scrape_interval: 5s
   evaluation_interval: 5s

@@ -23,7 +23,7 @@ tests:
         eval_time: 1m
         exp_samples: []
 
-  - name: a node that is away for a moment, and one that stays away
+  - name: a node that is down briefly, and one that stays down
     interval: 5s
     input_series:
       - {series: 'hvcluster_quorum_held{name="C"}', values: "1x12"}
@@ -38,9 +38,9 @@ tests:
           - exp_labels: {severity: warning, name: N2}
             exp_annotations:
               summary: Node N2 is down
-              description: Its groups have failed over where another node could take them.
+              description: Its groups have failed over if another node could host them.
 
-  - name: without quorum, nothing is said of what went with it
+  - name: loss of quorum suppresses the alerts that follow from it
     interval: 5s
     input_series:
       - {series: 'hvcluster_quorum_held{name="C"}', values: "0x12"}
@@ -71,10 +71,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, name: failed}
             exp_annotations:
-              summary: Group failed is not online, though it should be
-              description: It has failed, or no node can take it. `hvc why failed` says more.
+              summary: Group failed should be online but is not
+              description: The group has failed, or no node can host it. Run `hvc why failed` for details.
 
-  - name: a witness of a real cluster beside its name and address, and a network without one node
+  - name: a failed witness among other core resources, and a partitioned network
     interval: 5s
     input_series:
       - series: 'windows_mscluster_resource_state{name="IP", owner_group="Cluster Group", type="IP Address"}'
@@ -90,7 +90,7 @@ tests:
           - {labels: '{alertname="ClusterWitnessUnavailable", name="W"}', value: 1}
           - {labels: '{alertname="ClusterNetworkDown", name="A"}', value: 1}
 
-  - name: a disk that was lost once is told for five minutes
+  - name: a disk that was lost once raises an alert for five minutes
     interval: 5s
     input_series:
       - {series: 'hvcluster_disk_failures_total{name="D1", event="1034"}', values: "0x80"}
@@ -111,9 +111,9 @@ tests:
       - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
         eval_time: 4m
         exp_samples:
-          - {labels: '{alertname="ClusterGroupFailsOverAgainAndAgain", name="D2"}', value: 1}
+          - {labels: '{alertname="ClusterGroupFlapping", name="D2"}', value: 1}
 
-  - name: a console without a lab, and one that does not answer
+  - name: a console without a lab, and one that is unreachable
     interval: 5s
     input_series:
       - {series: 'up{job="hvcluster", instance="one"}', values: "1x12"}

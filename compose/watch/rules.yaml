@@ -1,8 +1,8 @@
-# Alerts for a cluster: a lab behind `hvc console`, or a real one behind windows_exporter, whose names these are.
+# Alerts for a lab (`hvc console`) or a real cluster (windows_exporter, which defines the windows_* metrics).
 #
-# Up is 0 for a node, online is 0 for a group, 2 for a resource, 3 for a network. On a real cluster every node reports
-# all of it, hence `max by (name)`; what only hvcluster_... tells is not known there, and groups that were taken offline as
-# planned are reported too. docs/reference/metrics.md says what each rule is for; rules.test.yaml tests them.
+# The healthy state is 0 for a node or group, 2 for a resource, and 3 for a network. In a real cluster every node
+# reports every object, hence `max by (name)`. A real cluster has no hvcluster_* metrics, so groups that were taken
+# offline deliberately also raise an alert there. See docs/reference/metrics.md; rules.test.yaml tests the rules.
 groups:
   - name: cluster
     rules:
@@ -11,8 +11,8 @@ groups:
         for: 10s
         labels: {severity: warning}
         annotations:
-          summary: No cluster is seen
-          description: The console does not answer, or it has no lab. No other alert can fire.
+          summary: No cluster is being monitored
+          description: The console is unreachable or has no lab. No other alert can fire.
 
       - alert: ClusterQuorumLost
         expr: max by (name) (hvcluster_quorum_held) == 0
@@ -20,7 +20,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Cluster {{ $labels.name }} has no quorum
-          description: Its groups are offline until enough votes are back. `hvc status` shows who is missing.
+          description: Its groups are offline until enough voters return. `hvc status` shows the missing ones.
 
       - alert: ClusterNodeDown
         expr: max by (name) (windows_mscluster_node_state) == 1 unless on () hvcluster_quorum_held == 0
@@ -28,7 +28,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.name }} is down
-          description: Its groups have failed over where another node could take them.
+          description: Its groups have failed over if another node could host them.
 
       - alert: ClusterGroupNotOnline
         expr: |
@@ -38,8 +38,8 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: Group {{ $labels.name }} is not online, though it should be
-          description: It has failed, or no node can take it. `hvc why {{ $labels.name }}` says more.
+          summary: Group {{ $labels.name }} should be online but is not
+          description: The group has failed, or no node can host it. Run `hvc why {{ $labels.name }}` for details.
 
       - alert: ClusterDiskLost
         expr: sum by (name) (increase(hvcluster_disk_failures_total[5m])) > 0
@@ -47,8 +47,8 @@ groups:
         annotations:
           summary: Group {{ $labels.name }} has lost its disk
           description: |
-            The reservation on it was gone (event 1038), or the disk was missing (event 1034), within the last five
-            minutes. `hvc get journal` shows who took it.
+            The disk's reservation was lost (event 1038), or the disk was missing (event 1034), within the last five
+            minutes. `hvc get journal` shows which initiator took it.
 
       - alert: ClusterWitnessUnavailable
         expr: |
@@ -61,7 +61,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The witness {{ $labels.name }} is not online
-          description: Its vote is missing when half of the nodes are lost.
+          description: Without its vote, losing half of the nodes can cause a loss of quorum.
 
       - alert: ClusterNetworkDown
         expr: max by (name) (windows_mscluster_network_state) < 3 unless on () hvcluster_quorum_held == 0
@@ -69,11 +69,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} does not reach all nodes"
-          description: The loss of another network would now look like the loss of nodes.
+          description: If another network fails, running nodes may be treated as down.
 
-      - alert: ClusterGroupFailsOverAgainAndAgain
+      - alert: ClusterGroupFlapping
         expr: increase(hvcluster_failovers_total[10m]) >= 3
         labels: {severity: warning}
         annotations:
           summary: Group {{ $labels.name }} has failed over three times in ten minutes
-          description: What it takes with it may be what brings its owners down.
+          description: The group's own workload may be causing its owners to fail.

@@ -1,1 +1,1 @@
-"""Clients of VMs and services: they write, remember what was acknowledged, and verify it."""
+"""Test clients for VMs and roles. They write data, track acknowledgements, and verify that nothing was lost."""

@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from typing import Final, TypedDict
 
 MAX_PROBLEMS: Final = 100
-"""Problems that are kept; a journal that was rolled back has one for every lost write."""
+"""The maximum number of problems reported. A journal that was rolled back has one for every lost write."""
 MAX_GENERATIONS: Final = 1_000
-"""Generations that are listed: the newest ones."""
+"""The maximum number of fencing tokens listed. The newest are kept."""
 
 
 class RecordJson(TypedDict):
-    """A journal record as the guest service shows it."""
+    """A journal record as returned by the guest service."""
 
     sequence: int
     generation: int
@@ -29,8 +29,8 @@ class RecordJson(TypedDict):
 class Verdict:
     """The result of a verification. `problems` is empty if it passed.
 
-    `records`: how many were checked. `lost`: the acknowledged writes that the last pass did not find. `complete`: False
-    if the data could not be read; that is a problem, but no evidence of loss.
+    `records`: the number of records checked. `lost`: the acknowledged writes that the last pass did not find.
+    `complete`: False if the data could not be read, which is a problem but not evidence of loss.
     """
 
     vm: str
@@ -43,10 +43,10 @@ class Verdict:
 
 
 class JournalCheck:
-    """Checks consecutive records, one at a time, so that memory does not depend on the length of the journal.
+    """Checks consecutive records one at a time, so that memory use does not depend on the length of the journal.
 
-    The chain must be unbroken, generations may fall only on a restored disk, and every acknowledged write must be at
-    its sequence number, once.
+    The checksum chain must be unbroken, the fencing token may decrease only on a restored disk, and every acknowledged
+    write must appear exactly once, at its sequence number.
     """
 
     def __init__(self, acknowledged: Mapping[str, int], earlier: Verdict, last: RecordJson | None = None) -> None:
@@ -87,7 +87,7 @@ class JournalCheck:
         if record["previous"] != before["checksum"]:
             self._report(f"record {at} does not continue the chain")
         if generation < before["generation"] and not record["anew"]:
-            self._report(f"the generation falls from {before['generation']} to {generation} at record {at}")
+            self._report(f"the fencing token decreases from {before['generation']} to {generation} at record {at}")
 
     def finish(self) -> Verdict:
         """Return the result, including the earlier one. Call it once, after the last record."""
@@ -95,7 +95,7 @@ class JournalCheck:
             self._report(f"record {self._anchor['sequence']} was verified earlier and is now lost")
         for payload, sequence in self._acknowledged.items():
             if payload in self._missing:
-                self._report(f"acknowledged write {payload} is not at record {sequence}: lost")
+                self._report(f"acknowledged write {payload} is lost: it is not at record {sequence}")
         return Verdict(
             self._earlier.vm,
             self._records,

@@ -1,7 +1,6 @@
-"""A client that never changes its address: measures downtime, remembers what was acknowledged, verifies it afterwards.
+"""A VM client that measures downtime at a fixed address and verifies that acknowledged writes survive.
 
-Believes nothing but answers. An append without an answer may have happened or not; one that was acknowledged must be in
-the journal for ever.
+An append that got no reply may or may not be in the journal. An acknowledged append must stay there forever.
 """
 
 from __future__ import annotations
@@ -25,41 +24,42 @@ from .journal_check import MAX_PROBLEMS, JournalCheck, RecordJson, Verdict
 
 INTERVAL_S: Final = 0.02
 REQUEST_S: Final = 5.0
-"""A request to a frozen owner hangs until the switch resets it; no client waits for ever."""
-ASKED_S: Final = 1.0
-"""How long a VM may take to answer when it is asked once whether it serves."""
+"""Request timeout. Without it, a request to a frozen owner would hang until the switch resets the connection."""
+CHECK_S: Final = 1.0
+"""Timeout for a single request that checks whether a VM is serving."""
 STALL_S: Final = 0.5
-"""A request takes milliseconds. `hvc probe` counts one that takes this long as a gap: the VM or its disk stalled."""
+"""A request normally takes milliseconds. `hvc probe` counts one that takes this long as a gap in service."""
 PAGE: Final = 128
 HISTORY: Final = 10_000
-"""Records before the first acknowledged write that are verified too. A journal may hold tens of millions."""
+"""How many records before the first acknowledged write are also verified. A journal may hold tens of millions."""
 WINDOW: Final = 10_000
-"""Acknowledged writes that `Probe.run` keeps in memory before it verifies and forgets them."""
+"""How many acknowledged writes `Probe.run` keeps in memory before it verifies and discards them."""
 MAX_GAPS: Final = 10_000
-"""Gaps that are listed: the newest ones. The longest is kept regardless."""
+"""The maximum number of gaps listed. The newest are kept, and the longest is tracked separately."""
 NO_REPLY: Final = (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError, TypeError)
 
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """A time without answers, on this machine's monotonic clock."""
+    """A period without successful replies, in seconds on this machine's monotonic clock."""
 
     begin_s: float
     end_s: float
 
     @property
     def seconds(self) -> float:
-        """How long."""
+        """The duration of the gap."""
         return self.end_s - self.begin_s
 
 
 @dataclass(slots=True)
 class ClientStats:
-    """What a client saw of one VM. `acknowledged`: payload -> sequence number, for the writes not yet forgotten.
+    """What a client observed of one VM.
 
-    `sequence`: that of the VM's last record, as last reported to a client that only reads. `stall_s`: a successful
-    request that takes this long is a gap too. `gaps`: those that have ended. `open_gap`: the one that had not ended
-    when the client stopped. `error`: why the last request failed.
+    `acknowledged`: payload -> sequence number, for the writes still in memory. `sequence`: the number of the VM's last
+    record, as last reported to a read-only client. `stall_s`: a successful request that takes this long also counts as
+    a gap. `gaps`: the gaps that have ended. `open_gap`: the gap in progress when the client stopped. `error`: why the
+    last request failed.
     """
 
     vm: str
@@ -73,12 +73,12 @@ class ClientStats:
     failed_since: bool = False
     error: str = ""
     sequence: int = 0
-    _served_s: float | None = None  # the last answer, or the start
-    _sent_s: float | None = None  # of the request in flight
+    _served_s: float | None = None  # time of the last success, or of the start
+    _sent_s: float | None = None  # when the request in flight was sent
     _longest: Gap | None = None
 
     def started(self, now_s: float) -> None:
-        """Record that requests begin, or continue after a pause. A pause is no gap, and does not end one."""
+        """Record that requests start or resume. A pause neither counts as a gap nor ends one."""
         self.open_gap = None
         if not self.failed_since:
             self._served_s = now_s
@@ -126,7 +126,7 @@ def _longer(*gaps: Gap | None) -> Gap | None:
 
 
 class Probe:
-    """Clients of several VMs. Use as an async context manager; they run until it is left."""
+    """One client for each of several VMs. The clients run for the duration of an `async with` block."""
 
     def __init__(
         self, vms: Mapping[str, Address], interval_s: float = INTERVAL_S, write: bool = True, stall_s: float = math.inf
@@ -158,7 +158,7 @@ class Probe:
             await self._session.close()
 
     async def pause(self) -> None:
-        """Stop asking; what was seen stays."""
+        """Stop sending requests. The statistics are kept."""
         for seen in self.stats.values() if self._tasks else ():
             seen.stopped(time.monotonic())
         for task in self._tasks:
@@ -167,7 +167,7 @@ class Probe:
         self._tasks = []
 
     def resume(self) -> None:
-        """Ask again after a pause."""
+        """Resume sending requests after a pause."""
         if self._tasks:
             return
         for seen in self.stats.values():
@@ -175,17 +175,17 @@ class Probe:
         self._tasks = [asyncio.create_task(self._client(vm), name=f"client of {vm}") for vm in self._vms]
 
     async def until_acknowledged(self, vm: str, after_s: float, deadline_s: float) -> bool:
-        """Wait until an append that was answered later than the instant `after_s`; False if the deadline passes."""
+        """Wait for a request to succeed after the monotonic time `after_s`. Return False after `deadline_s` seconds."""
         return await self._until(lambda: (self.stats[vm].last_s or 0.0) > after_s, deadline_s)
 
     async def until_failure(self, vm: str, deadline_s: float) -> bool:
-        """Wait until an append has no answer, so that none from before is on its way; False if the deadline passes."""
+        """Wait for a request to fail, so that no earlier one is in flight. Return False after `deadline_s` seconds."""
         return await self._until(lambda: bool(self.stats[vm].failed_since), deadline_s)
 
-    async def _until(self, holds: Callable[[], bool], deadline_s: float) -> bool:
+    async def _until(self, condition: Callable[[], bool], deadline_s: float) -> bool:
         try:
             async with asyncio.timeout(deadline_s), self._changed:
-                await self._changed.wait_for(holds)
+                await self._changed.wait_for(condition)
         except TimeoutError:
             return False
         return True
@@ -219,28 +219,28 @@ class Probe:
             else:
                 self.stats[vm].sequence = int(body["sequence"])
         except NO_REPLY as error:
-            return _error_text(error)
+            return error_text(error)
         return ""
 
     async def describe(self, vm: str) -> dict[str, int | str] | None:
-        """`GET /`: what the VM says of itself, None when it does not answer."""
+        """Return the VM's description of itself (`GET /`), or None if the request fails."""
         assert self._session is not None
         try:
             async with self._session.get(f"http://{self._vms[vm]}/") as response:
-                told: dict[str, int | str] = await response.json()
-                return told if response.status == 200 else None
+                description: dict[str, int | str] = await response.json()
+                return description if response.status == 200 else None
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError):
             return None
 
     async def run(self, seconds: float) -> None:
-        """Let the clients run for `seconds` in bounded memory, then pause them.
+        """Run the clients for `seconds` in bounded memory, then pause them.
 
-        Every WINDOW acknowledged writes are verified and forgotten; `verify` includes those results.
+        Each batch of WINDOW acknowledged writes is verified and discarded. `verify` includes those results.
         """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while True:
-                    await asyncio.sleep(ASKED_S)
+                    await asyncio.sleep(CHECK_S)
                     for vm, seen in self.stats.items():
                         if len(seen.acknowledged) >= WINDOW:
                             await self._verify_and_forget(vm)
@@ -251,7 +251,7 @@ class Probe:
         batch = dict(pending)
         verdict, last = await self._check(vm, batch)
         if not verdict.complete and len(batch) < 2 * WINDOW:
-            return  # try again after the outage; only a VM that takes writes but serves no reads gets past the limit
+            return  # retry after the outage; only a VM that accepts writes but fails reads exceeds the limit
         self._verified[vm] = verdict, last
         for payload in batch:
             del pending[payload]
@@ -264,7 +264,7 @@ class Probe:
         """Return the result for the records since the last pass, and the last record read."""
         earlier, last = self._verified[vm]
         check = JournalCheck(acknowledged, earlier, last)
-        # A new connection for each request: those of the clients may lead to a host that has died.
+        # Use a new connection for each request: the clients' pooled connections may lead to a dead host.
         connector, timeout = aiohttp.TCPConnector(force_close=True), aiohttp.ClientTimeout(total=REQUEST_S)
         try:
             async with aiohttp.ClientSession(connector=connector, timeout=timeout, trust_env=False) as session:
@@ -275,7 +275,7 @@ class Probe:
                     for record in await self._get(session, vm, f"/records?from={at}&limit={PAGE}"):
                         check.feed(record)  # an infected VM replies with something else
         except NO_REPLY as error:
-            problems = (*earlier.problems[: MAX_PROBLEMS - 1], f"the journal cannot be read: {_error_text(error)}")
+            problems = (*earlier.problems[: MAX_PROBLEMS - 1], f"the journal cannot be read: {error_text(error)}")
             total = earlier.acknowledged + len(acknowledged)
             return replace(earlier, acknowledged=total, problems=problems, complete=False), None
         return check.finish(), check.last
@@ -293,16 +293,17 @@ class Probe:
                 await asyncio.sleep(INTERVAL_S)
 
 
-def _error_text(error: Exception) -> str:
+def error_text(error: Exception) -> str:
+    """Describe a failed request in a few words."""
     if isinstance(error, aiohttp.ClientResponseError):
         return f"HTTP {error.status}"
     return "unexpected reply" if isinstance(error, ValueError | KeyError | TypeError) else "no reply"
 
 
-async def unserved(vms: Mapping[str, Address], asked: Collection[str]) -> frozenset[str]:
-    """The VMs among those asked ("all": every one) that do not take a client's record, or answer something else."""
-    names = [name for name in vms if name in asked or "all" in asked]
-    timeout = aiohttp.ClientTimeout(total=ASKED_S)
+async def unserved(vms: Mapping[str, Address], names: Collection[str]) -> frozenset[str]:
+    """Return the VMs in `names` that fail to acknowledge a write. The name "all" selects every VM."""
+    selected = [name for name in vms if name in names or "all" in names]
+    timeout = aiohttp.ClientTimeout(total=CHECK_S)
 
     async def served(session: aiohttp.ClientSession, vm: str) -> bool:
         try:
@@ -312,5 +313,5 @@ async def unserved(vms: Mapping[str, Address], asked: Collection[str]) -> frozen
             return False
 
     async with aiohttp.ClientSession(timeout=timeout, trust_env=False) as session:
-        answers = await asyncio.gather(*(served(session, name) for name in names))
-    return frozenset(name for name, answer in zip(names, answers, strict=True) if not answer)
+        results = await asyncio.gather(*(served(session, name) for name in selected))
+    return frozenset(name for name, ok in zip(selected, results, strict=True) if not ok)

@@ -1,8 +1,7 @@
-"""Clients of the services of roles: each writes words, and what was acknowledged must be there for ever.
+"""Clients that write unique values to a role's service and verify that every acknowledged value survives.
 
-There is one client for each type of service. It speaks the service's own protocol and believes nothing but its answers.
-A word without an answer may be there or not; nothing else may be there. `RoleProbe` writes to one address that never
-changes, and remembers what was acknowledged, and when.
+There is one client for each type of service, using that service's own protocol. A value whose write got no reply may or
+may not be stored, but a value that was never written must not appear.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ import aiohttp
 from aiohttp import ClientSession
 
 from .journal_check import Verdict
-from .probe import INTERVAL_S, REQUEST_S, ClientStats
+from .probe import INTERVAL_S, REQUEST_S, ClientStats, error_text
 
 FOLDER: Final = "probe"
 _IPP: Final = {"Content-Type": "application/ipp"}
@@ -29,47 +28,47 @@ _INTEGER, _NAME, _KEYWORD, _URI, _CHARSET, _LANGUAGE = 0x21, 0x42, 0x44, 0x45, 0
 
 
 class Client(Protocol):
-    """A client of one service at `url`, which ends with a slash. What is written is a word."""
+    """A client of one type of service. `url` ends with a slash."""
 
-    async def write(self, session: ClientSession, url: str, word: str) -> bool:
-        """Whether the service says that it has it. Raises aiohttp.ClientError, TimeoutError, OSError."""
+    async def write(self, session: ClientSession, url: str, value: str) -> bool:
+        """Return True if the service acknowledges the write. Raises aiohttp.ClientError, TimeoutError or OSError."""
 
     async def read(self, session: ClientSession, url: str) -> list[str]:
-        """All words that are there. Raises as `write`, and ValueError for an answer that makes no sense."""
+        """Return all stored values. Raises the same errors as `write`, or ValueError for a malformed reply."""
 
 
-class OfDatabase:
-    """A row for each word."""
+class DatabaseClient:
+    """Stores each value as a row."""
 
-    async def write(self, session: ClientSession, url: str, word: str) -> bool:
-        """Insert a row; the first write makes the table."""
+    async def write(self, session: ClientSession, url: str, value: str) -> bool:
+        """Insert a row, creating the table if necessary."""
         for sql in ("create table if not exists probe (word text)", "insert into probe values (?)"):
-            values = [word] if "?" in sql else []
+            values = [value] if "?" in sql else []
             async with session.post(url, json={"sql": sql, "values": values}) as response:
                 if response.status != 200:
                     return False
         return True
 
     async def read(self, session: ClientSession, url: str) -> list[str]:
-        """All words, in the order in which they were written."""
+        """Return all values in the order they were written."""
         async with session.post(url, json={"sql": "select word from probe order by rowid"}) as response:
             response.raise_for_status()
             return [str(row[0]) for row in (await response.json())["rows"]]
 
 
-class OfFileServer:
-    """A file for each word, on the share."""
+class FileServerClient:
+    """Stores each value as a file on the share."""
 
-    async def write(self, session: ClientSession, url: str, word: str) -> bool:
-        """Put a file on the share; the first write makes the folder."""
-        async with session.put(f"{url}{FOLDER}/{word}", data=word.encode()) as response:
+    async def write(self, session: ClientSession, url: str, value: str) -> bool:
+        """Upload a file, creating the folder if necessary."""
+        async with session.put(f"{url}{FOLDER}/{value}", data=value.encode()) as response:
             if response.status != 409:
                 return response.status in (201, 204)
         async with session.request("MKCOL", f"{url}{FOLDER}") as response:
-            return response.status in (201, 405) and await self.write(session, url, word)
+            return response.status in (201, 405) and await self.write(session, url, value)
 
     async def read(self, session: ClientSession, url: str) -> list[str]:
-        """The names of files whose content is their name."""
+        """Return the names of the files whose content equals their name."""
         async with session.request("PROPFIND", f"{url}{FOLDER}/", headers={"Depth": "1"}) as response:
             response.raise_for_status()
             tree = ElementTree.fromstring(await response.text())
@@ -77,40 +76,40 @@ class OfFileServer:
         return [name for name in names if name != FOLDER and await _content(session, f"{url}{FOLDER}/{name}") == name]
 
 
-class OfWebServer:
-    """A page that holds all words that were published: each write replaces it."""
+class WebServerClient:
+    """Stores all values on one page, which each write replaces."""
 
     def __init__(self) -> None:
-        self._words: list[str] = []
+        self._values: list[str] = []
 
-    async def write(self, session: ClientSession, url: str, word: str) -> bool:
-        """Publish a page with this word and all that were acknowledged before."""
-        words = [*self._words, word]
-        async with session.put(f"{url}{FOLDER}.txt", data="\n".join(words).encode()) as response:
+    async def write(self, session: ClientSession, url: str, value: str) -> bool:
+        """Publish a page with this value and all previously acknowledged ones."""
+        values = [*self._values, value]
+        async with session.put(f"{url}{FOLDER}.txt", data="\n".join(values).encode()) as response:
             if response.status not in (201, 204):
                 return False
-        self._words = words
+        self._values = values
         return True
 
     async def read(self, session: ClientSession, url: str) -> list[str]:
-        """The words on the page."""
+        """Return the values on the page."""
         return (await _content(session, f"{url}{FOLDER}.txt")).split("\n")
 
 
-class OfPrintSpooler:
-    """A job for each word."""
+class PrintSpoolerClient:
+    """Stores each value as a print job."""
 
-    async def write(self, session: ClientSession, url: str, word: str) -> bool:
-        """Print-Job."""
-        data = _ipp(_PRINT_JOB, url, {"job-name": (_NAME, word.encode())}) + word.encode()
+    async def write(self, session: ClientSession, url: str, value: str) -> bool:
+        """Submit a job with the IPP Print-Job operation."""
+        data = _ipp(_PRINT_JOB, url, {"job-name": (_NAME, value.encode())}) + value.encode()
         async with session.post(url, data=data, headers=_IPP) as response:
-            told = await response.read()
-            return response.status == 200 and told[2:4] == b"\0\0"
+            body = await response.read()
+            return response.status == 200 and body[2:4] == b"\0\0"
 
     async def read(self, session: ClientSession, url: str) -> list[str]:
-        """The names of all jobs, done or not.
+        """Return the names of all jobs, completed or not.
 
-        Those that wait are asked for first: one that is printed in between is in both answers, not in none.
+        Pending jobs are listed first, so a job that completes between the two requests is not missed.
         """
         jobs: dict[int, str] = {}
         for which in (b"not-completed", b"completed"):
@@ -129,7 +128,7 @@ async def _content(session: ClientSession, url: str) -> str:
 
 
 def _ipp(operation: int, url: str, more: Mapping[str, tuple[int, bytes]]) -> bytes:
-    """A request (RFC 8010 3.1)."""
+    """Encode an IPP request (RFC 8010 3.1)."""
     attributes = {
         "attributes-charset": (_CHARSET, b"utf-8"),
         "attributes-natural-language": (_LANGUAGE, b"en"),
@@ -143,7 +142,7 @@ def _ipp(operation: int, url: str, more: Mapping[str, tuple[int, bytes]]) -> byt
 
 
 def _jobs(data: bytes) -> dict[int, str]:
-    """job-id and job-name of each job in a response. Raises ValueError."""
+    """Return job-id -> job-name for each job in an IPP response. Raises ValueError."""
     jobs: dict[int, str] = {}
     number, at = 0, 8
     try:
@@ -155,30 +154,30 @@ def _jobs(data: bytes) -> dict[int, str]:
             name, at = data[at + 3 : at + 3 + size], at + 3 + size
             (size,) = struct.unpack_from(">H", data, at)
             value = data[at + 2 : at + 2 + size]
-            if name == b"job-id":  # it comes before the name
+            if name == b"job-id":  # precedes job-name
                 number = int.from_bytes(value, "big")
             elif name == b"job-name":
                 jobs[number] = value.decode()
             at += 2 + size
     except (IndexError, struct.error):
-        raise ValueError("the printer's answer is cut short") from None
+        raise ValueError("the printer's response is truncated") from None
     return jobs
 
 
 CLIENTS: Final[Mapping[str, type[Client]]] = {
-    "Database": OfDatabase,
-    "File Server": OfFileServer,
-    "Print Spooler": OfPrintSpooler,
-    "Web Server": OfWebServer,
+    "Database": DatabaseClient,
+    "File Server": FileServerClient,
+    "Print Spooler": PrintSpoolerClient,
+    "Web Server": WebServerClient,
 }
-"""By resource type."""
+"""The client class for each resource type."""
 
 
-NO_ANSWER = (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError)
+NO_REPLY = (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError)
 
 
 class RoleProbe:
-    """Writes one word after the other while it is entered. `seen` tells the downtime."""
+    """Writes values continuously for the duration of an `async with` block. `stats` records the downtime."""
 
     def __init__(self, name: str, kind: str, address: str, interval_s: float = INTERVAL_S) -> None:
         """`kind`: a key of CLIENTS; `address`: HOST:PORT."""
@@ -188,7 +187,7 @@ class RoleProbe:
         self._run = secrets.token_hex(4)
         self._changed = asyncio.Condition()
         self._task: asyncio.Task[None] | None = None
-        self._asked: set[str] = set()
+        self._sent: set[str] = set()
         self.stats = ClientStats(name)
 
     async def __aenter__(self) -> RoleProbe:
@@ -202,14 +201,14 @@ class RoleProbe:
         await self._session.close()
 
     async def pause(self) -> None:
-        """Write no more; what was seen stays."""
+        """Stop writing. The statistics are kept."""
         if self._task is not None and not self._task.done():
             self.stats.stopped(time.monotonic())
             self._task.cancel()
             await asyncio.wait((self._task,))
 
     async def until_acknowledged(self, count: int, deadline_s: float) -> bool:
-        """Wait until so many words more are acknowledged; False if the deadline passes."""
+        """Wait until `count` more writes are acknowledged. Return False after `deadline_s` seconds."""
         wanted = self.stats.successes + count
         try:
             async with asyncio.timeout(deadline_s), self._changed:
@@ -220,31 +219,38 @@ class RoleProbe:
 
     async def verify(self) -> Verdict:
         """Read everything back and compare it with what was acknowledged."""
-        promised = self.stats.acknowledged
+        acknowledged = self.stats.acknowledged
         try:
             found = await self._client.read(self._session, self._url)
-        except NO_ANSWER as error:
-            return Verdict(self.stats.vm, 0, len(promised), (), (f"it cannot be read: {error!r}",), complete=False)
-        lost = frozenset(promised.keys() - found)
-        problems = [f"acknowledged word {word} is lost" for word in promised if word in lost]
-        ours = [word for word in found if word.startswith(self._run)]
+        except NO_REPLY as error:
+            return Verdict(
+                self.stats.vm,
+                0,
+                len(acknowledged),
+                (),
+                (f"the data cannot be read: {error_text(error)}",),
+                complete=False,
+            )
+        lost = frozenset(acknowledged.keys() - found)
+        problems = [f"acknowledged write {value} is lost" for value in acknowledged if value in lost]
+        ours = [value for value in found if value.startswith(self._run)]
         if len(ours) != len(set(ours)):
-            problems.append("a word is there twice")
-        problems += [f"{word} is there, and nobody wrote it" for word in ours if word not in self._asked]
-        return Verdict(self.stats.vm, len(found), len(promised), (), tuple(problems), lost)
+            problems.append("a value is stored twice")
+        problems += [f"{value} is stored but was never written" for value in ours if value not in self._sent]
+        return Verdict(self.stats.vm, len(found), len(acknowledged), (), tuple(problems), lost)
 
     async def _write(self) -> None:
         loop = asyncio.get_running_loop()
         for number in itertools.count(1):
             due = loop.time() + self._interval_s
-            word = f"{self._run}-{number}"
-            self._asked.add(word)
+            value = f"{self._run}-{number}"
+            self._sent.add(value)
             try:
-                done = await self._client.write(self._session, self._url, word)
-            except NO_ANSWER:
+                done = await self._client.write(self._session, self._url, value)
+            except NO_REPLY:
                 done = False
             if done:
-                self.stats.acknowledged[word] = number
+                self.stats.acknowledged[value] = number
                 self.stats.success(time.monotonic())
                 async with self._changed:
                     self._changed.notify_all()

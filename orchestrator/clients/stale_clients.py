@@ -1,8 +1,8 @@
-"""Clients that stay connected to the VMs of a host while it is frozen, and hand them more writes before it wakes up.
+"""Clients that stay connected to the VMs of a frozen host, and queue more writes before it is thawed.
 
-A host that wakes has two fences, its own lease and the array, and may look at its lease before any write leaves. A
-story about the array's fence makes sure with these clients that there is something to write. They connect straight to
-the guest, past the switch; whether a write is carried out is for the array to decide.
+A thawed host is fenced twice, by its own lease and by the array, and may notice the expired lease before it issues any
+write. A scenario that tests the array's fencing uses these clients to ensure that writes are pending. They connect
+directly to the guest, bypassing the switch.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from typing import Final
 from model.cluster.vocabulary import NodeId
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
-from orchestrator.switch.relay import split_address
+from orchestrator.switch.routes import split_address
 
 CLIENTS: Final = 4
 LATE: Final = 8
-"""Requests each of them hands to the frozen owner: one is certain to be read before it learns what happened."""
-ANSWER_S: Final = 2.0
+"""Requests that each client queues at the frozen owner, so that at least one is read before the owner stops its VM."""
+TIMEOUT_S: Final = 2.0
 
 
 class LateWriter:
-    """A few keep-alive connections to one guest. Does nothing if its address is none."""
+    """A few keep-alive connections to one guest. Does nothing if `address` is not HOST:PORT."""
 
     def __init__(self, address: str) -> None:
         self._place = split_address(address)
@@ -44,15 +44,15 @@ class LateWriter:
             writer.close()
 
     async def warm(self) -> None:
-        """One acknowledged write on each connection, so that the guest has accepted them all."""
+        """Complete one write on each connection, to ensure that the guest has accepted all of them."""
         for number, (reader, writer) in enumerate(self._streams):
             writer.write(_request(f"old-client-{number}"))
             with contextlib.suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
-                async with asyncio.timeout(ANSWER_S):
+                async with asyncio.timeout(TIMEOUT_S):
                     await reader.readuntil(b"}")
 
     async def replay_writes(self) -> None:
-        """Hand the (frozen) owner more writes; they wait in its sockets."""
+        """Send more writes, which wait in the frozen owner's socket buffers."""
         for number, (_, writer) in enumerate(self._streams):
             for late in range(LATE):
                 writer.write(_request(f"late-{number}-{late}"))
@@ -60,11 +60,11 @@ class LateWriter:
                 await writer.drain()
 
     async def acknowledged(self) -> int:
-        """How many of them it acknowledged in the end."""
+        """Return how many of the queued writes were acknowledged."""
         count = 0
         for reader, _ in self._streams:
             with contextlib.suppress(OSError, TimeoutError):
-                async with asyncio.timeout(ANSWER_S):
+                async with asyncio.timeout(TIMEOUT_S):
                     count += (await reader.read()).count(b" 200 OK")
         return count
 
@@ -74,32 +74,32 @@ def _request(payload: str) -> bytes:
 
 
 class StaleClients:
-    """The late writers of all frozen hosts. There are none unless `wanted`."""
+    """Manages the late writers of all frozen hosts. Does nothing unless `enabled` is set."""
 
     def __init__(self, driver: Driver, observer: Observer) -> None:
         self.enabled = False
         self._driver = driver
         self._observer = observer
         self._stack = contextlib.AsyncExitStack()
-        self._of: dict[NodeId, list[LateWriter]] = {}
+        self._writers: dict[NodeId, list[LateWriter]] = {}
 
     async def connect(self, node: NodeId) -> None:
-        """Connect to the VMs of a host that is about to freeze. Raises Failure if it does not say which it has."""
+        """Connect to the VMs of a host that is about to be frozen. Raises Failure if the host does not reply."""
         if not self.enabled:
             return
-        snapshot = await self._observer.until(lambda seen: node in seen.replies, "a reply from the host", ANSWER_S)
-        answer = snapshot.replies[node]
+        snapshot = await self._observer.until(lambda seen: node in seen.replies, "a reply from the host", TIMEOUT_S)
+        reply = snapshot.replies[node]
         host = (await self._driver.addresses()).nodes.get(node)
-        for vm in answer.vms if host is not None else ():
+        for vm in reply.vms if host is not None else ():
             place = split_address(vm.address)
-            if host is not None and place is not None:  # its port where the host is reached from here
+            if host is not None and place is not None:  # use the host's address as seen from here
                 writer = await self._stack.enter_async_context(LateWriter(f"{host.host}:{place[1]}"))
                 await writer.warm()
-                self._of.setdefault(node, []).append(writer)
+                self._writers.setdefault(node, []).append(writer)
 
     async def replay_writes(self, node: NodeId) -> None:
-        """Hand more writes to a host that is about to wake up."""
-        for writer in self._of.pop(node, ()):
+        """Queue more writes at a host that is about to be thawed."""
+        for writer in self._writers.pop(node, ()):
             await writer.replay_writes()
 
     async def close(self) -> None:

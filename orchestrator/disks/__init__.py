@@ -1,1 +1,1 @@
-"""Disks of VMs as files: VHDs from and for other tools, and checkpoints."""
+"""VM disks as files: VHD import and export, and checkpoints."""

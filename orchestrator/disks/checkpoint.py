@@ -1,7 +1,7 @@
-"""Writes a VM to one file, and restores it from there on whatever hardware there is.
+"""Save a VM to a single file, and restore it from that file in any lab.
 
-The VM is offline for that and no longer; how long its clients wait is measured by one of them. A checkpoint that fails
-or is interrupted changes nothing. What a restore refuses, it refuses before the VM is taken offline.
+The VM is offline only while its disk is copied, and a client measures the downtime. A checkpoint that fails or is
+interrupted changes nothing. A restore validates the file before it takes the VM offline.
 """
 
 from __future__ import annotations
@@ -28,23 +28,23 @@ from orchestrator.operate.vm_disk import find_vm, locate_disk
 from . import vhd_copy
 from .vhd_file import Image, new, opened
 
-FIRST_ANSWER_S: Final = 1.0
-"""How long a first answer is waited for; a VM that gives none has no clients that could miss it."""
+FIRST_REPLY_S: Final = 1.0
+"""How long to wait for the VM's first reply. If there is none, no downtime is measured."""
 RESTARTED_S: Final = 2.0
-"""A VM that has failed for so long is not restarted any more: RestartDelay is 500 ms."""
-LAST_ANSWER_S: Final = 15.0
-"""The virtual switch hears of a VM that is online within a heartbeat; a busy machine takes longer."""
+"""A VM that stays failed for this long will not be restarted, because RestartDelay is 500 ms."""
+LAST_REPLY_S: Final = 15.0
+"""How long to wait for a reply once the VM is online. The switch needs one heartbeat, or longer on a busy machine."""
 
 Percent = Callable[[int], None]
 
 
 @dataclass(slots=True)
 class Downtime:
-    """What a client saw of a VM that was offline for a while. `online`: whether it was brought online again.
+    """What a client observed while a VM was offline.
 
-    `seconds`: how long it was without the VM; None: it was so before, or still is. `before`, `after`: how many records
-    the VM's journal had in the last answer before, and in the first one after, the VM's own record of going on not
-    counted; None: no answer.
+    `online`: whether the VM was brought online again. `seconds`: the downtime, or None if the VM was not serving before
+    or after. `before`, `after`: the number of journal records in the last reply before and the first reply after, or
+    None if there was no reply. `after` excludes the record that the VM writes when it resumes.
     """
 
     online: bool
@@ -54,34 +54,34 @@ class Downtime:
 
 
 async def checkpoint(observer: Observer, vm: str, file: Path, percent: Percent, *, force: bool) -> tuple[int, Downtime]:
-    """Write the disk of a VM to a file, whole or not at all; returns its bytes. `force`: over one that is there.
+    """Atomically save a VM's disk to `file`, and return the file's size and the downtime. `force` overwrites.
 
-    Raises Failure: no such VM, a file that cannot be made, an array or a cluster that does not answer.
+    Raises Failure if the VM does not exist, the file cannot be created, or the array or cluster does not reply.
     """
     group = find_vm(observer, vm)
 
     def require_free() -> None:
         if file.exists() and not force:
-            raise Failure(Exit.REFUSED, f"{file} is there already", "name another file, or replace it with --force")
+            raise Failure(Exit.REFUSED, f"{file} already exists", "choose another name, or overwrite it with --force")
 
     require_free()
     await locate_disk(observer, group)
     part = file.with_name(f"{file.name}.{secrets.token_hex(4)}.part")
     with new(part) as descriptor:
-        async with _away(observer, group.name) as absence:
+        async with _offline(observer, group.name) as downtime:
             size = await vhd_copy.fill(observer, group.name, descriptor, percent)
             require_free()  # again: the copy can take minutes
-            part.replace(file)  # now: what keeps the VM from coming back is no reason to lose its checkpoint
-    return size, absence
+            part.replace(file)  # now, so that the checkpoint survives a failure to restart the VM
+    return size, downtime
 
 
 async def restore(observer: Observer, vm: str, file: Path, percent: Percent) -> tuple[int, Downtime]:
-    """Replace the disk of a VM by that of a file, and bring it online; returns the bytes of the disk.
+    """Replace a VM's disk with the one in `file` and bring the VM online. Return the disk's size and the downtime.
 
-    What was written since is gone. If it fails while the disk is written, the VM stays offline.
+    Data written since the checkpoint is lost. If the copy fails partway, the VM stays offline.
 
-    Raises Failure: no such VM, a file that is damaged, too large or another VM's; a guest cluster that would be lost;
-    an array or a cluster that does not answer; a VM that does not start from that disk.
+    Raises Failure if the VM does not exist or cannot boot from the disk; the file is damaged, too large or belongs to
+    another VM; a guest cluster would lose its state; or the array or cluster does not reply.
     """
     group = find_vm(observer, vm)
     disk = await locate_disk(observer, group)
@@ -90,35 +90,35 @@ async def restore(observer: Observer, vm: str, file: Path, percent: Percent) -> 
         others = (each.name for each in observer.driver.definition.groups if each.name != group.name)
         owner = next((name for name in others if vhd.disk_id(name) == image.footer.unique_id), None)
         if owner is not None:
-            raise Failure(Exit.REFUSED, f"{file} is the disk of {owner}, and {group.name} does not start from it")
+            raise Failure(Exit.REFUSED, f"{file} is the disk of {owner}; {group.name} cannot boot from it")
         if (problem := _start_problem(image, group.name)) is not None:
-            text = f"{group.name} does not start from {file}: {problem}"
-            raise Failure(Exit.REFUSED, text, f"name another file that `hvc checkpoint vm {group.name}` wrote")
+            text = f"{group.name} cannot boot from {file}: {problem}"
+            raise Failure(Exit.REFUSED, text, f"use a file written by `hvc checkpoint vm {group.name}`")
     await require_quorum_without(observer, group.name)
     begun = False
 
-    def told(done: int) -> None:
+    def report(done: int) -> None:
         nonlocal begun
         begun = True
         percent(done)
 
-    async with _away(observer, group.name, lambda: not begun, starts=True) as absence:
+    async with _offline(observer, group.name, lambda: not begun, starts=True) as downtime:
         try:
-            size = await vhd_copy.load(observer, group.name, file, told)
+            size = await vhd_copy.load(observer, group.name, file, report)
         except (Failure, asyncio.CancelledError) as error:
             if not begun:
                 raise
             why = error.text if isinstance(error, Failure) else "interrupted"
-            text = f"{why}; {group.name} has part of a disk, and stays offline"
+            text = f"{why}; the disk of {group.name} is incomplete, so the VM stays offline"
             raise Failure(Exit.FAILED, text, f"restore it again: `hvc restore vm {group.name} {file}`") from None
-    return size, absence
+    return size, downtime
 
 
 def _start_problem(image: Image, vm: str) -> str | None:
-    """Why a VM would not start from a disk, judged as the VM itself does; None when it would."""
-    records = capacity(image.blocks + 1)  # the footer comes behind the image
+    """Return why a VM could not boot from `image`, or None if it could. Uses the same checks as the VM."""
+    records = capacity(image.blocks + 1)  # the footer follows the image
     if not records:
-        return None  # the whole journal lies behind the image, where the disk is blank
+        return None  # the journal starts beyond the image, where the disk is blank
     search, found = TailSearch(genesis(vm), records), None
     while found is None:
         found = search.feed(image.read(*search.next_read()))
@@ -128,41 +128,42 @@ def _start_problem(image: Image, vm: str) -> str | None:
 
 
 @contextlib.asynccontextmanager
-async def _away(
+async def _offline(
     observer: Observer, vm: str, intact: Callable[[], bool] = lambda: True, *, starts: bool = False
 ) -> AsyncIterator[Downtime]:
-    """Have a VM offline for a while. One that was offline or has failed stays so, unless it `starts` afterwards.
+    """Keep a VM offline for the duration of the block. Raises Failure.
 
-    `intact`: whether it can be brought back if what is done meanwhile fails. Raises Failure.
+    A VM that was offline or failed stays offline unless `starts` is set. If the block raises, the VM is brought back
+    online only if `intact()` returns True.
     """
     given_up = not starts and await _given_up(observer, vm)
     wanted = (await state(observer, vm)).desired_online
-    absence = Downtime(online=(wanted and not given_up) or starts)
+    downtime = Downtime(online=(wanted and not given_up) or starts)
     addresses = (await observer.driver.addresses()).vms
     async with Probe({name: there for name, there in addresses.items() if name == vm}, write=False) as client:
-        seen = client.stats.get(vm)
-        served = seen is not None and wanted and await client.until_acknowledged(vm, 0.0, FIRST_ANSWER_S)
+        stats = client.stats.get(vm)
+        served = stats is not None and wanted and await client.until_acknowledged(vm, 0.0, FIRST_REPLY_S)
         leaving = asyncio.create_task(take_offline(observer, vm) if wanted else asyncio.sleep(0), name="offline")
         try:
             await asyncio.shield(leaving)
-            if seen is not None and served:
-                absence.before = seen.sequence
-            yield absence
+            if stats is not None and served:
+                downtime.before = stats.sequence
+            yield downtime
         except BaseException:
-            await asyncio.wait((leaving,))  # or the VM could go offline after it was brought online again
+            await asyncio.wait((leaving,))  # otherwise the VM could go offline after we bring it online
             if wanted and not given_up and intact():
                 await bring_online(observer, vm)
             raise
-        if not absence.online:
+        if not downtime.online:
             return
         await bring_online(observer, vm)
-        if seen is not None and await client.until_acknowledged(vm, time.monotonic(), LAST_ANSWER_S):
-            absence.after = seen.sequence - 1
-            absence.seconds = seen.longest.seconds if served and seen.longest is not None else None
+        if stats is not None and await client.until_acknowledged(vm, time.monotonic(), LAST_REPLY_S):
+            downtime.after = stats.sequence - 1
+            downtime.seconds = stats.longest.seconds if served and stats.longest is not None else None
 
 
 async def _given_up(observer: Observer, vm: str) -> bool:
-    """Whether a VM has failed and the cluster does not restart it. Raises Failure."""
+    """Return True if a VM has failed and the cluster is not restarting it. Raises Failure."""
     end = time.monotonic() + RESTARTED_S
     while (await state(observer, vm)).state == "FAILED":
         if time.monotonic() >= end:

@@ -1,13 +1,12 @@
-"""Copies the virtual disk of a VM from its LUN to a fixed VHD file, and a VHD file to the LUN of a VM.
+"""Copy a VM's virtual disk between its LUN and a VHD file.
 
-The VM must be offline: a copy of a disk that is still written to would mix several moments.
+The VM must be offline, or the copy would be inconsistent. Only allocated blocks are copied and files are sparse, so the
+time depends on the amount of data and not on the size of the disk.
 
-Only allocated blocks are copied, so the time depends on the data and not on the size of the disk. Files are sparse.
-
-The reservations on the LUN hold for an import too. It registers under a key of generation 0, which is older than that
-of any owner: a node that brings the VM online removes it, and from then on no more blocks are written. A host that
-is down may only be frozen, with the VM still in it: the import removes its key first, as a new owner would. It never
-releases a reservation. Until the last block is written, a VM finds no VHD on its LUN.
+An import obeys the LUN's reservations. It registers a key with fencing token 0, which is older than any owner's. A node
+that brings the VM online therefore removes the key, and the import's remaining writes fail. A host that is down may
+only be frozen, with the VM still in memory, so the import first removes that host's key, as a new owner would. The
+import never releases a reservation. The footer is written last, so a VM never boots from a partial import.
 """
 
 from __future__ import annotations
@@ -47,26 +46,26 @@ from orchestrator.operate.vm_disk import CHUNK_BLOCKS, VmDisk, offline_disk, req
 from .vhd_file import Image, new, opened
 
 
-async def export(observer: Observer, vm: str, file: Path, tell: Callable[[int], None]) -> int:
-    """Write the VHD of a VM that is offline to a new file; returns its bytes. `tell` hears the percents done.
+async def export(observer: Observer, vm: str, file: Path, report: Callable[[int], None]) -> int:
+    """Export an offline VM's disk to a new fixed VHD, and return the file's size. `report` receives percentages.
 
-    Raises Failure: no such VM, one that is not offline, an array that does not answer, a file that is there already.
+    Raises Failure if the VM does not exist or is not offline, the array does not reply, or the file already exists.
     """
-    await offline_disk(observer, vm)  # what is refused makes no file
+    await offline_disk(observer, vm)  # check first, so that a refused export creates no file
     with new(file) as descriptor:
-        return await fill(observer, vm, descriptor, tell)
+        return await fill(observer, vm, descriptor, report)
 
 
-async def fill(observer: Observer, vm: str, descriptor: int, tell: Callable[[int], None]) -> int:
-    """Write the VHD of a VM that is offline into an empty file that is open; returns its bytes. Raises Failure.
+async def fill(observer: Observer, vm: str, descriptor: int, report: Callable[[int], None]) -> int:
+    """Export an offline VM's disk to an open, empty file, and return the file's size. Raises Failure.
 
-    Its disk has whole MiB, as clouds want it: it is a little larger than that of the VM, which ends before its footer.
+    The disk size is rounded up to a whole MiB, as cloud providers require.
     """
     disk = await offline_disk(observer, vm)
     async with session(observer, disk.lun) as opened:
-        footer = vhd.read_footer(await _copy(opened, disk, descriptor, tell))
+        footer = vhd.read_footer(await _copy(opened, disk, descriptor, report))
     if footer is None:
-        raise Failure(Exit.REFUSED, f"{disk.vm} has no VHD yet", "let it run once: `hvc online`")
+        raise Failure(Exit.REFUSED, f"{disk.vm} has no VHD yet", "start it once with `hvc online`")
     size = -(-(disk.blocks - 1) * BLOCK_BYTES // MIB) * MIB
     os.ftruncate(descriptor, size)
     os.pwrite(descriptor, vhd.make_footer(size // BLOCK_BYTES, footer.unique_id, footer.created_s), size)
@@ -74,9 +73,9 @@ async def fill(observer: Observer, vm: str, descriptor: int, tell: Callable[[int
     return size + BLOCK_BYTES
 
 
-async def _copy(session: Session, disk: VmDisk, descriptor: int, tell: Callable[[int], None]) -> bytes:
-    """Copy blocks; what is zero becomes a hole. Returns the last block. Raises Failure."""
-    progress = _Progress(disk.blocks, tell)
+async def _copy(session: Session, disk: VmDisk, descriptor: int, report: Callable[[int], None]) -> bytes:
+    """Copy the allocated blocks, leaving holes for zeros, and return the last block (the footer). Raises Failure."""
+    progress = _Progress(disk.blocks, report)
     async for at, count in _mapped(session, disk, 0, disk.blocks - 1, CHUNK_BLOCKS):
         data = await read(session, disk, at, count)
         if not is_blank(data):
@@ -121,7 +120,7 @@ async def _mapped(session: Session, disk: VmDisk, at: int, end: int, limit: int)
 
 
 async def read(session: Session, disk: VmDisk, at: int, count: int) -> bytes:
-    """Blocks of a disk from its block `at` on. Raises Failure."""
+    """Read `count` blocks of a disk, starting at block `at`. Raises Failure."""
     result = await session.do(disk.lun, Read(disk.first + at, count))
     data = result.payload
     if result.status is not Status.GOOD or not isinstance(data, bytes) or len(data) != count * BLOCK_BYTES:
@@ -130,62 +129,64 @@ async def read(session: Session, disk: VmDisk, at: int, count: int) -> bytes:
 
 
 UNFINISHED: Final = b"hvcluster: a VHD was being imported here, and not all of it came".ljust(BLOCK_BYTES, b"\0")
-"""Written where the footer will be, which must not be blank: where all is blank, a node makes a new disk."""
+"""A placeholder for the footer during an import. If that block were blank, a node would create a new disk."""
 MIB: Final = 1 << 20
 UNMAP_BLOCKS: Final = 32 * MIB // BLOCK_BYTES
 """Blocks per UNMAP. The array serves no other command while it frees them, so one command must stay short."""
 
 
-async def load(observer: Observer, vm: str, file: Path, tell: Callable[[int], None]) -> int:
-    """Replace the disk of a VM that is offline by a VHD; returns the bytes of the disk, which fills its LUN.
+async def load(observer: Observer, vm: str, file: Path, report: Callable[[int], None]) -> int:
+    """Replace an offline VM's disk with the image in `file`, and return the disk's size in bytes.
 
-    `tell` hears the percents done. Raises Failure: no such VM, one that is not offline, a file that is no whole VHD or
-    too large, a guest cluster that would be lost, an array that does not answer, a VM that is brought online meanwhile.
+    `report` receives percentages. Raises Failure if the VM does not exist, is not offline or is brought online during
+    the import; the image is damaged or too large; a guest cluster would lose its state; or the array does not reply.
     """
     disk = await offline_disk(observer, vm)
     with opened(file) as image:
         fit(disk, image, file)
         await require_quorum_without(observer, disk.vm)
         async with session(observer, disk.lun) as path, registered(path, disk):
-            await require_offline(observer, vm)  # a node that began before we registered may not have seen our key
+            await require_offline(observer, vm)  # a node that started before we registered may have missed our key
             await fence(observer, path, disk)
-            await write(path, disk, image, tell)
+            await write(path, disk, image, report)
     return (disk.blocks - 1) * BLOCK_BYTES
 
 
 def fit(disk: VmDisk, image: Image, file: Path) -> None:
-    """Raises Failure for an image that is larger than the disk it is for, unless what is too much is blank."""
-    room = disk.blocks - 1
-    more = image.blocks - room
-    if more > MIB // BLOCK_BYTES or (more > 0 and image.read(room, more).strip(b"\0")):
+    """Raise Failure if `image` does not fit on `disk`. An excess of up to 1 MiB is allowed if it is all zeros."""
+    capacity = disk.blocks - 1
+    more = image.blocks - capacity
+    if more > MIB // BLOCK_BYTES or (more > 0 and image.read(capacity, more).strip(b"\0")):
         need = -(-(image.blocks + 1) * BLOCK_BYTES // MIB)
-        has, fits = image.blocks * BLOCK_BYTES, room * BLOCK_BYTES
-        text = f"the disk in {file} has {has} bytes, and {disk.vm} has room for {fits}"
+        has, fits = image.blocks * BLOCK_BYTES, capacity * BLOCK_BYTES
+        text = f"the disk in {file} is {has} bytes, but the disk of {disk.vm} holds only {fits}"
         raise Failure(Exit.REFUSED, text, f"give {disk.vm} {need} MiB in a new lab, or import a smaller disk")
 
 
 @contextlib.asynccontextmanager
 async def registered(session: Session, disk: VmDisk) -> AsyncIterator[None]:
-    """Register the key of an import on the disk's LUN for as long as the block lasts. Raises Failure."""
+    """Register the import's key on the disk's LUN for the duration of the block. Raises Failure."""
     await _do(session, disk, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=IMPORT_KEY))
     try:
         yield
     finally:
         held = (await session.do(disk.lun, PersistentReserveIn(ReserveIn.READ_RESERVATION))).payload
-        if isinstance(held, Reservation) and held.key != IMPORT_KEY:  # a holder stays until the next owner preempts it
+        # a holder stays registered until the next owner preempts it
+        if isinstance(held, Reservation) and held.key != IMPORT_KEY:
             await session.do(disk.lun, PersistentReserveOut(ReserveOut.REGISTER, key=IMPORT_KEY, service_key=0))
 
 
 async def fence(observer: Observer, session: Session, disk: VmDisk) -> None:
     """Remove the keys of hosts that are down from the disk's LUN. Raises Failure.
 
-    Keys are read before the cluster is asked, so none is of a host that has joined since. An isolated host keeps its
-    key on a volume, where its other VMs go on, unless a VM has been taken from it since it got that key.
+    The keys are read before the cluster is queried, so none belongs to a host that has joined since. An isolated host
+    keeps its key on a shared volume, where its other VMs still run, unless one of its VMs has been reassigned since it
+    got that key.
     """
     found = (await session.do(disk.lun, PersistentReserveIn(ReserveIn.READ_KEYS))).payload
     best = (await observer.snapshot()).best
     if best is None or not isinstance(found, Keys):
-        raise Failure(Exit.UNREACHABLE, f"nobody says who may write to LUN {disk.lun}", "see `hvc status`")
+        raise Failure(Exit.UNREACHABLE, f"cannot determine which hosts may write to LUN {disk.lun}", "see `hvc status`")
     shared = any(volume.lun == disk.lun for volume in observer.driver.definition.volumes)
     down = {row.id: row.admission for row in best.nodes if row.state == "DOWN"}
     for key in sorted(set(found.keys)):
@@ -194,13 +195,13 @@ async def fence(observer: Observer, session: Session, disk: VmDisk) -> None:
             await _do(session, disk, PersistentReserveOut(ReserveOut.PREEMPT, IMPORT_KEY, key))
 
 
-async def write(session: Session, disk: VmDisk, image: Image, tell: Callable[[int], None]) -> None:
-    """Everything but the footer, and then the footer. What is zero in the image is unmapped. Raises Failure.
+async def write(session: Session, disk: VmDisk, image: Image, report: Callable[[int], None]) -> None:
+    """Write the image's data and then its footer, leaving zero blocks unmapped. Raises Failure.
 
-    `tell` hears 0 before anything is written: until then, the disk is as it was.
+    `report` is called with 0 before the first write. Until then, the disk is unchanged.
     """
     end = disk.blocks - 1
-    progress = _Progress(disk.blocks, tell)
+    progress = _Progress(disk.blocks, report)
     await _do(session, disk, Write(disk.first + end, UNFINISHED))
     async for at, count in _mapped(session, disk, 0, end, UNMAP_BLOCKS):
         await _do(session, disk, Unmap(((disk.first + at, count),)))
@@ -221,8 +222,8 @@ async def write(session: Session, disk: VmDisk, image: Image, tell: Callable[[in
 async def _do(session: Session, disk: VmDisk, command: GrpcCommand) -> None:
     result = await session.do(disk.lun, command)
     if result.status is Status.RESERVATION_CONFLICT:
-        text = f"{disk.vm}, or another VM on its LUN, was brought online while its disk was written"
-        raise Failure(Exit.REFUSED, text, f"`hvc offline {disk.vm}`, and import it again")
+        text = f"{disk.vm}, or another VM on its LUN, was brought online during the import"
+        raise Failure(Exit.REFUSED, text, f"run `hvc offline {disk.vm}`, then import the disk again")
     if result.status is not Status.GOOD:
-        text = f"LUN {disk.lun} takes no more: {result.sense or result.status.value}"
-        raise Failure(Exit.REFUSED, text, "see `hvc get luns`, and import it again")
+        text = f"writing to LUN {disk.lun} failed: {result.sense or result.status.value}"
+        raise Failure(Exit.REFUSED, text, "see `hvc get luns`, then import the disk again")

@@ -1,1 +1,1 @@
-"""Whoever runs a lab's processes, behind one interface: this machine, or the containers of a compose project."""
+"""Drivers that control a lab's processes through one interface, either locally or in a Docker Compose project."""

@@ -1,6 +1,6 @@
-"""Asks a node to cut or degrade its own wires, or to break one of its VMs.
+"""Client of a node's chaos service, which cuts or degrades the node's links and breaks its VMs.
 
-Translates a Cut, a Quality or a VM for the chaos service, and its answers into failures.
+Every function raises Failure if the node refuses the request or does not reply.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ DEADLINE_S: Final = 3.0
 
 
 async def cut(address: Address, node: str, what: Cut) -> None:
-    """Cut one wire of the node at `address`. Raises Failure."""
+    """Cut one link of the node at `address`."""
     from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
     from runtime.rpc import channels
 
@@ -31,11 +31,11 @@ async def cut(address: Address, node: str, what: Cut) -> None:
     request = chaos_pb2.CutRequest(wire=_wire(what.link), name=what.name, direction=way)
     async with channels.channel(address.host, address.port) as channel:
         stub: chaos_pb2_grpc.ChaosAsyncStub = chaos_pb2_grpc.ChaosStub(channel)
-        _judge(node, await channels.unary(stub.Cut, request, DEADLINE_S))
+        _check_reply(node, await channels.unary(stub.Cut, request, DEADLINE_S))
 
 
 async def heal(address: Address, node: str, what: Cut | None) -> None:
-    """Heal one wire of the node at `address`, or all of them. Raises Failure."""
+    """Restore one link of the node at `address`, or all of its links if `what` is None."""
     from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
     from runtime.rpc import channels
 
@@ -44,11 +44,11 @@ async def heal(address: Address, node: str, what: Cut | None) -> None:
         request = chaos_pb2.HealRequest(wire=_wire(what.link), name=what.name)
     async with channels.channel(address.host, address.port) as channel:
         stub: chaos_pb2_grpc.ChaosAsyncStub = chaos_pb2_grpc.ChaosStub(channel)
-        _judge(node, await channels.unary(stub.Heal, request, DEADLINE_S))
+        _check_reply(node, await channels.unary(stub.Heal, request, DEADLINE_S))
 
 
 async def degrade(address: Address, node: str, quality: LinkQuality) -> None:
-    """Let the wires of the node at `address` work that well. Raises Failure."""
+    """Set the packet loss, duplication and delays of all links of the node at `address`."""
     from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
     from runtime.rpc import channels
 
@@ -61,17 +61,17 @@ async def degrade(address: Address, node: str, quality: LinkQuality) -> None:
     )
     async with channels.channel(address.host, address.port) as channel:
         stub: chaos_pb2_grpc.ChaosAsyncStub = chaos_pb2_grpc.ChaosStub(channel)
-        _judge(node, await channels.unary(stub.Degrade, chaos_pb2.DegradeRequest(quality=wanted), DEADLINE_S))
+        _check_reply(node, await channels.unary(stub.Degrade, chaos_pb2.DegradeRequest(quality=wanted), DEADLINE_S))
 
 
 async def break_vm(address: Address, node: str, vm: str, how: str) -> None:
-    """Break a VM on the node at `address`: crash, hang or application. Raises Failure."""
+    """Inject a fault into a VM on the node at `address`. `how` names the fault, such as "crash" or "hang"."""
     from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
     from runtime.rpc import channels
 
     async with channels.channel(address.host, address.port) as channel:
         stub: chaos_pb2_grpc.ChaosAsyncStub = chaos_pb2_grpc.ChaosStub(channel)
-        _judge(node, await channels.unary(stub.BreakVm, chaos_pb2.BreakVmRequest(group=vm, how=how), DEADLINE_S))
+        _check_reply(node, await channels.unary(stub.BreakVm, chaos_pb2.BreakVmRequest(group=vm, how=how), DEADLINE_S))
 
 
 def _wire(wire: LinkKind) -> chaos_pb2.Wire.ValueType:
@@ -86,13 +86,15 @@ def _wire(wire: LinkKind) -> chaos_pb2.Wire.ValueType:
     }[wire]
 
 
-def _judge(node: str, answer: CallResult[chaos_pb2.ChaosReply]) -> None:
+def _check_reply(node: str, reply: CallResult[chaos_pb2.ChaosReply]) -> None:
     from runtime.rpc.channels import CallOutcome
 
-    if answer.outcome is CallOutcome.OK:
+    if reply.outcome is CallOutcome.OK:
         return
-    if answer.outcome is CallOutcome.INVALID:
-        raise Failure(Exit.REFUSED, f"{node} takes no faults: {answer.detail}", "start the lab without --no-chaos")
-    if answer.outcome is CallOutcome.REFUSED:
-        raise Failure(Exit.REFUSED, f"{node} refuses: {answer.detail}")
-    raise Failure(Exit.UNREACHABLE, f"{node} does not answer: {answer.detail}", f"is it up? `hvc start {node}`")
+    if reply.outcome is CallOutcome.INVALID:
+        raise Failure(
+            Exit.REFUSED, f"fault injection is disabled on {node}: {reply.detail}", "start the lab without --no-chaos"
+        )
+    if reply.outcome is CallOutcome.REFUSED:
+        raise Failure(Exit.REFUSED, f"{node} refused the fault: {reply.detail}")
+    raise Failure(Exit.UNREACHABLE, f"{node} did not reply: {reply.detail}", f"if it is down, run `hvc start {node}`")

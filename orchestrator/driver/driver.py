@@ -1,7 +1,7 @@
-"""The interface of a lab, whoever runs its processes: what it can be asked, and what can be done to it.
+"""The `Driver` interface: find a lab's processes, start and stop them, and inject faults.
 
-Implemented by `local` (processes of this machine), `compose` (containers), and
-`orchestrator.operate.guest_lab` (guest clusters). The same commands drive them all.
+It is implemented by `local` (processes on this machine), `compose` and `in_container` (containers), and
+`orchestrator.operate.guest_lab` (guest clusters), so the same commands work for all of them.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ class Address:
 
 @dataclass(frozen=True, slots=True)
 class Addresses:
-    """Where to ask: nodes' admin services, the array, and the client ports of VMs and of roles that serve.
+    """The addresses of the nodes' admin services, the array, and the client ports of VMs and roles.
 
-    Absent: not reachable now.
+    An endpoint that currently has no address is omitted.
     """
 
     nodes: Mapping[NodeId, Address] = field(default_factory=dict)
@@ -43,13 +43,13 @@ class Addresses:
     services: Mapping[str, Address] = field(default_factory=dict)
 
     def of(self, group: str) -> str | None:
-        """Where clients of a group connect."""
+        """Return the HOST:PORT that clients of a group connect to, or None if there is none."""
         found = self.vms.get(group) or self.services.get(group)
         return None if found is None else str(found)
 
 
 class LinkKind(Enum):
-    """What a node can be cut from."""
+    """The kinds of link that connect a node to the rest of the lab."""
 
     BUS = "bus"
     PEERS = "peers"
@@ -59,7 +59,7 @@ class LinkKind(Enum):
 
 
 class CutDirection(Enum):
-    """Which way a cut works."""
+    """The direction of traffic that a cut blocks, as seen from the node."""
 
     BOTH = "both"
     OUT = "out"
@@ -68,7 +68,7 @@ class CutDirection(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """One wire of one node. `name`: the bus, the peer's node id, the path or the network; empty for all."""
+    """A link to cut. `name` selects one bus, peer (by node id), path or network; empty selects all."""
 
     link: LinkKind
     name: str = ""
@@ -77,7 +77,7 @@ class Cut:
 
 @dataclass(frozen=True, slots=True)
 class LinkQuality:
-    """How well a node's wires work. Shares are 0 to 0.9, delays 0 to 60 s; what the delays mean is in chaos.proto."""
+    """Impairments of a node's links. Probabilities range from 0 to 0.9 and delays from 0 to 60 s (see chaos.proto)."""
 
     loss: float = 0.0
     duplication: float = 0.0
@@ -87,23 +87,23 @@ class LinkQuality:
 
 
 class StartMode(Enum):
-    """How a process is started: the argument that its command line gets for this once, and what it is for."""
+    """How to start a process. Each value is the extra argument for this start, and a description."""
 
-    NORMAL = ("", "as it was started first")
-    REJOIN_EMPTY = ("--rejoin-empty", "a node sets its saved state aside and joins without it")
-    FORCE_QUORUM = ("--force-quorum", "a node forms the cluster by itself; its database replaces all others")
-    PREVENT_QUORUM = ("--prevent-quorum", "a node only joins a cluster, and never helps to form one")
-    IGNORE_PERSISTENT_STATE = ("--ignore-persistent-state", "a node helps to form a cluster whose groups stay offline")
+    NORMAL = ("", "start with the original command line")
+    REJOIN_EMPTY = ("--rejoin-empty", "the node sets its saved state aside and joins without it")
+    FORCE_QUORUM = ("--force-quorum", "the node forms the cluster alone; its database replaces all others")
+    PREVENT_QUORUM = ("--prevent-quorum", "the node may join a cluster, but does not help to form one")
+    IGNORE_PERSISTENT_STATE = ("--ignore-persistent-state", "if the node forms a cluster, groups stay offline")
 
     @property
     def arguments(self) -> tuple[str, ...]:
-        """What is added to the command line."""
+        """The arguments to append to the command line."""
         return (self.value[0],) if self.value[0] else ()
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One process of a lab: its name, what it is, how it lives."""
+    """One process of a lab, and its current state."""
 
     name: str
     role: Role
@@ -115,69 +115,69 @@ class Member:
 
     @property
     def condition(self) -> str:
-        """Its state, with the reason if there is one: "dead (No space left on device)"."""
+        """The state, followed by the exit reason if known: "dead (No space left on device)"."""
         return f"{self.state.value} ({self.reason})" if self.reason else self.state.value
 
 
 class Driver(Protocol):
-    """Starts, breaks and finds the processes of one lab."""
+    """Controls the processes of one lab."""
 
     @property
     def definition(self) -> ClusterDefinition:
-        """The cluster this lab runs."""
+        """The definition of the lab's cluster."""
         ...
 
     async def members(self) -> tuple[Member, ...]:
-        """Every process with its life now."""
+        """Return every process with its current state."""
         ...
 
     async def addresses(self) -> Addresses:
-        """Where to ask now."""
+        """Return the current addresses of the lab's endpoints."""
         ...
 
     def data_directory(self, name: str) -> Path | None:
-        """The folder in which a process keeps its data, if it can be read from here."""
+        """Return a process's data directory, or None if it is not accessible from here."""
         ...
 
     async def kill(self, name: str) -> None:
-        """End it at once (SIGKILL). Nothing happens if it is dead."""
+        """Kill a process (SIGKILL). Does nothing if it is already dead."""
         ...
 
     async def start(self, name: str, how: StartMode = StartMode.NORMAL) -> None:
-        """Start it again and wait until it serves. Nothing happens if it runs."""
+        """Start a process and wait until it is ready. Does nothing if it is already running."""
         ...
 
     async def freeze(self, name: str) -> None:
-        """Stop it in its tracks (SIGSTOP)."""
+        """Suspend a process (SIGSTOP)."""
         ...
 
     async def thaw(self, name: str) -> None:
-        """Let a frozen one go on (SIGCONT)."""
+        """Resume a frozen process (SIGCONT)."""
         ...
 
     async def end(self, name: str, pid: int = 0) -> None:
-        """Ask the process to end (SIGTERM) and wait for it. `pid`: that one alone, and none that was started since."""
+        """Terminate a process (SIGTERM) and wait for it to exit. If `pid` is given, a newer process is left alone."""
         ...
 
     async def wipe(self, name: str) -> None:
-        """Empty a dead node's disk (its saved state)."""
+        """Delete the saved state of a dead node."""
         ...
 
     async def cut(self, name: str, cut: Cut) -> None:
-        """Cut a node from a wire."""
+        """Cut one link of a node."""
         ...
 
     async def heal(self, name: str, cut: Cut | None) -> None:
-        """Heal one wire of a node, or all."""
+        """Restore one link of a node, or all of its links if `cut` is None."""
         ...
 
     async def degrade(self, name: str, quality: LinkQuality) -> None:
-        """Let a node's wires work that well from now on, as long as its process lives."""
+        """Apply `quality` to a node's links until it is changed or the node's process exits."""
         ...
 
 
 async def member(driver: Driver, name: str, role: Role | None = None) -> Member:
-    """A process by name (any case; a node also by its number). Raises Failure NOT_FOUND with near names."""
+    """Find a process by name (case-insensitive) or node id. Raises Failure NOT_FOUND, suggesting similar names."""
     members = [m for m in await driver.members() if role is None or m.role is role]
     for found in members:
         if found.name.lower() == name.lower() or (found.node and str(found.node) == name):
@@ -187,5 +187,5 @@ async def member(driver: Driver, name: str, role: Role | None = None) -> Member:
     from model.formats.suggestions import suggest
 
     raise Failure(
-        Exit.NOT_FOUND, f"there is no {what} {name!r}", suggest(name, names) or f"there are {', '.join(names)}"
+        Exit.NOT_FOUND, f"there is no {what} {name!r}", suggest(name, names) or f"choose one of {', '.join(names)}"
     )

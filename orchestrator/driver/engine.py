@@ -1,7 +1,6 @@
-"""Asks the Docker engine over its HTTP API, from this machine or from a container that has the engine's socket.
+"""A client of the Docker Engine HTTP API, limited to the containers and networks of a compose project.
 
-Knows containers and networks of a compose project, and nothing of clusters. `compose.docker` runs the commands that the
-API does not have.
+Operations that the API lacks go through `compose.docker`.
 """
 
 from __future__ import annotations
@@ -26,22 +25,22 @@ if TYPE_CHECKING:
 
 PROJECT: Final = "com.docker.compose.project"
 SERVICE: Final = "com.docker.compose.service"
-"""The label that says which project a container is of."""
-ANSWER_S: Final = 60.0
-"""A busy engine may take seconds for a container."""
+"""The labels that identify a container's compose project and service."""
+TIMEOUT_S: Final = 60.0
+"""A busy engine can take seconds per container."""
 PREFERRED: Final = ("cluster", "storage", "heartbeat-a", "heartbeat-b")
 SOCKET: Final = "/var/run/docker.sock"
 """The Docker socket in the container `engine-proxy`."""
 PROXY_SOCKET: Final = "/run/engine-proxy/socket"
 """Where `engine-proxy` listens, in a volume that it shares with the console."""
 _NO_CONNECTION: Final = 900
-"""The status that aiodocker gives an engine that it does not reach."""
-_LIVES: Final = {"running": ProcessState.RUNNING, "paused": ProcessState.FROZEN}
+"""The status that aiodocker reports when it cannot connect to the engine."""
+_STATES: Final = {"running": ProcessState.RUNNING, "paused": ProcessState.FROZEN}
 
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """One container of a project. `networks`: short name -> address there, empty while it does not run."""
+    """A container of a project. `networks` maps short network names to IP addresses (empty while it is stopped)."""
 
     id: str
     service: str
@@ -50,7 +49,7 @@ class Container:
     networks: Mapping[str, str]
 
     def address(self) -> str | None:
-        """An address of the container, on any network it still has."""
+        """Return the container's IP address on any network that it is still connected to."""
         return next((self.networks[name] for name in PREFERRED if self.networks.get(name)), None)
 
 
@@ -61,33 +60,33 @@ class ContainerEngine(Protocol):
     """What the compose driver needs from an engine. `Engine` documents the methods."""
 
     async def containers(self, project: str) -> dict[str, Container]: ...
-    async def control(self, number: str, action: ContainerAction) -> None: ...
-    async def disconnect(self, network: str, number: str) -> None: ...
-    async def connect(self, network: str, number: str, names: Sequence[str]) -> None: ...
+    async def control(self, container_id: str, action: ContainerAction) -> None: ...
+    async def disconnect(self, network: str, container_id: str) -> None: ...
+    async def connect(self, network: str, container_id: str, names: Sequence[str]) -> None: ...
     async def wipe(self, project: str, container: Container) -> None: ...
 
 
 def accepts_connections(path: str) -> bool:
     """Return True if a process listens at the Unix socket `path`."""
-    with socket.socket(socket.AF_UNIX) as tried:
+    with socket.socket(socket.AF_UNIX) as client:
         try:
-            tried.connect(path)
+            client.connect(path)
         except OSError:
             return False
     return True
 
 
 class Engine:
-    """The engine that the command `docker` would ask. All methods raise Failure.
+    """The Docker engine that the `docker` command would use. All methods raise Failure.
 
-    Remembers only which version of the API the engine speaks: asking that takes longer than most questions.
+    Only the API version is cached, because negotiating it takes longer than most requests.
     """
 
     def __init__(self) -> None:
         self._version = "auto"
 
     async def containers(self, project: str) -> dict[str, Container]:
-        """The containers of a project by service."""
+        """Return the containers of a project, keyed by service."""
         labels = json.dumps({"label": [f"{PROJECT}={project}", "com.docker.compose.oneoff=False"]})
         async with self._client() as client:
             listed = await client.containers.list(all=True, filters=labels)
@@ -96,7 +95,7 @@ class Engine:
                 each.id,
                 each["Labels"][SERVICE],
                 each["Image"],
-                _LIVES.get(each["State"], ProcessState.DEAD),
+                _STATES.get(each["State"], ProcessState.DEAD),
                 {
                     name.removeprefix(f"{project}_"): endpoint["IPAddress"]
                     for name, endpoint in each["NetworkSettings"]["Networks"].items()
@@ -106,20 +105,20 @@ class Engine:
         ]
         return {container.service: container for container in found}
 
-    async def control(self, number: str, action: ContainerAction) -> None:
+    async def control(self, container_id: str, action: ContainerAction) -> None:
         """Kill, start, stop, pause or unpause the container with this id."""
         async with self._client() as client:
-            await getattr(client.containers.container(number), action)()
+            await getattr(client.containers.container(container_id), action)()
 
-    async def disconnect(self, network: str, number: str) -> None:
-        """Take a container from a network, by its full name."""
+    async def disconnect(self, network: str, container_id: str) -> None:
+        """Disconnect a container from a network. `network` is the full name, including the project."""
         async with self._network(network) as found:
-            await found.disconnect({"Container": number})
+            await found.disconnect({"Container": container_id})
 
-    async def connect(self, network: str, number: str, names: Sequence[str]) -> None:
-        """Put a container on a network, by its full name, where others find it by `names`."""
+    async def connect(self, network: str, container_id: str, names: Sequence[str]) -> None:
+        """Connect a container to a network (full name) under the aliases `names`."""
         async with self._network(network) as found:
-            await found.connect({"Container": number, "EndpointConfig": {"Aliases": list(names)}})
+            await found.connect({"Container": container_id, "EndpointConfig": {"Aliases": list(names)}})
 
     async def wipe(self, project: str, container: Container) -> None:
         """Empty the data volume of a container, from a temporary container without a network."""
@@ -131,39 +130,39 @@ class Engine:
             "HostConfig": {"Binds": [f"{project}_{container.service}-data:/wipe"], "NetworkMode": "none"},
         }
         async with self._client() as client:
-            made = await client.containers.create(config)
+            helper = await client.containers.create(config)
             try:
-                await made.start()
-                status = (await made.wait())["StatusCode"]
-                said = "" if status == 0 else "".join(await made.log(stdout=True, stderr=True))
+                await helper.start()
+                status = (await helper.wait())["StatusCode"]
+                output = "" if status == 0 else "".join(await helper.log(stdout=True, stderr=True))
             finally:
-                await asyncio.shield(made.delete(force=True, v=True))
+                await asyncio.shield(helper.delete(force=True, v=True))
         if status:
-            raise Failure(Exit.FAILED, f"`{' '.join(command)}` ended with status {status}: {said.strip()}")
+            raise Failure(Exit.FAILED, f"`{' '.join(command)}` exited with status {status}: {output.strip()}")
 
     @contextlib.asynccontextmanager
     async def _client(self) -> AsyncIterator[aiodocker.Docker]:
         import aiodocker
 
         try:
-            # aiodocker 0.27 would ask the context of ~/.docker before DOCKER_HOST; `docker` does the opposite.
+            # aiodocker 0.27 prefers the context in ~/.docker to DOCKER_HOST; `docker` does the opposite.
             client = aiodocker.Docker(os.environ.get("DOCKER_HOST") or None, api_version=self._version)
-        except (AssertionError, ValueError, aiodocker.DockerError) as error:  # it asserts that there is a socket
-            raise _unreachable(str(error) or "there is no socket of it") from None
+        except (AssertionError, ValueError, aiodocker.DockerError) as error:  # aiodocker asserts that a socket exists
+            raise _unreachable(str(error) or "no Docker socket was found") from None
         try:
-            async with client, asyncio.timeout(ANSWER_S):
+            async with client, asyncio.timeout(TIMEOUT_S):
                 yield client
                 self._version = client.api_version
         except aiodocker.DockerError as error:
             if error.status == _NO_CONNECTION:
                 raise _unreachable(error.message) from None
-            raise Failure(Exit.REFUSED, f"the Docker engine refuses: {error.message}") from None
+            raise Failure(Exit.REFUSED, f"the Docker engine refused the request: {error.message}") from None
         except TimeoutError:
-            raise Failure(Exit.TIMEOUT, f"the Docker engine did not answer within {ANSWER_S:g} s") from None
+            raise Failure(Exit.TIMEOUT, f"the Docker engine did not reply within {TIMEOUT_S:g} s") from None
 
     @contextlib.asynccontextmanager
     async def _network(self, name: str) -> AsyncIterator[DockerNetwork]:
-        """A network that is not looked at first: an engine asked for endpoints while they change may keep one."""
+        """Yield a network without inspecting it: the engine can leak an endpoint that changes during inspection."""
         from aiodocker.networks import DockerNetwork
 
         async with self._client() as client:
@@ -171,4 +170,4 @@ class Engine:
 
 
 def _unreachable(why: str) -> Failure:
-    return Failure(Exit.REFUSED, f"no Docker engine answers: {why}", "is it running, and may you use it? `docker info`")
+    return Failure(Exit.REFUSED, f"cannot connect to the Docker engine: {why}", "check it with `docker info`")

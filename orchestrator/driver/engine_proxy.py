@@ -1,8 +1,8 @@
-"""Gives the console of a compose project access to that project's containers, and to nothing else of the engine.
+"""A proxy that limits the console's access to the Docker engine to the containers of its own compose project.
 
-The Docker socket is equivalent to root on the machine. Only the service `engine-proxy` has it. That service has no
+The Docker socket is equivalent to root on the machine, so only the `engine-proxy` service has it. That service has no
 network, and listens on a Unix socket in a volume that it shares with the console. It does not forward Docker's API: it
-offers the five operations of `ContainerEngine`, and looks each container up among those of its own project.
+offers the five operations of `ContainerEngine`, and checks that each container belongs to its project.
 
     POST /OPERATION   a JSON object of arguments; the reply is {"result": ...} or {"status", "text", "remedy"}
 """
@@ -94,17 +94,17 @@ class ProxiedEngine:
         rows = await self._call("containers", project=project)
         return {row["service"]: Container(**{**row, "state": ProcessState(row["state"])}) for row in rows}
 
-    async def control(self, number: str, action: ContainerAction) -> None:
+    async def control(self, container_id: str, action: ContainerAction) -> None:
         """Kill, start, stop, pause or unpause a container."""
-        await self._call("control", id=number, action=action)
+        await self._call("control", id=container_id, action=action)
 
-    async def disconnect(self, network: str, number: str) -> None:
+    async def disconnect(self, network: str, container_id: str) -> None:
         """Disconnect a container from a network."""
-        await self._call("disconnect", id=number, network=network)
+        await self._call("disconnect", id=container_id, network=network)
 
-    async def connect(self, network: str, number: str, names: Sequence[str]) -> None:
+    async def connect(self, network: str, container_id: str, names: Sequence[str]) -> None:
         """Connect a container to a network under the aliases `names`."""
-        await self._call("connect", id=number, network=network, names=list(names))
+        await self._call("connect", id=container_id, network=network, names=list(names))
 
     async def wipe(self, project: str, container: Container) -> None:
         """Empty the data volume of a container."""
@@ -119,7 +119,7 @@ class ProxiedEngine:
                 reply = await response.json()
         except (aiohttp.ClientError, TimeoutError) as error:
             remedy = "start it: `docker compose start engine-proxy`"
-            raise Failure(Exit.UNREACHABLE, f"the engine proxy does not reply: {error}", remedy) from None
+            raise Failure(Exit.UNREACHABLE, f"the engine proxy did not reply: {error}", remedy) from None
         if "result" not in reply:
             raise Failure(Exit(reply["status"]), reply["text"], reply["remedy"])
         return reply["result"]

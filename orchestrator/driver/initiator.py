@@ -1,7 +1,7 @@
-"""A SCSI initiator of the orchestrator's own, for looking at the array as a host would.
+"""The orchestrator's SCSI initiator, which accesses the array as a host would.
 
-Has one session, and sends one command at a time over the same protocol that nodes speak. It never uses a node's name,
-because its login would end that node's session.
+A session sends one command at a time, using the same protocol as the nodes. It must never use a node's initiator name,
+because the login would end that node's session.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from runtime.rpc import channels, scsi_codec
 from .driver import Address
 
 TARGET: Final = "iqn.2026-01.lab.hvcluster:array"
-"""The array's name, as every process of a lab has it."""
-ANSWER_S: Final = 5.0
+"""The array's target name, which is the same in every lab."""
+TIMEOUT_S: Final = 5.0
 ATTENTIONS: Final = 8
-"""Unit attentions that are read away before a command; an array holds each condition once."""
+"""The maximum number of attempts per command. Each attempt clears one pending unit attention."""
 
 
 class Session:
-    """One path to the array. Use it as an async context manager. Raises Failure where the array takes no login."""
+    """A session with the array, used as an async context manager. Entering raises Failure if the login fails."""
 
     def __init__(self, address: Address, initiator: str, port: str) -> None:
         self.initiator = initiator
@@ -38,18 +38,20 @@ class Session:
             self._channel
         ).Path()
         self._tag = 0
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._broken = False
 
     async def __aenter__(self) -> Session:
         login = san_pb2.PathLogin(
             protocol_version=scsi_codec.PROTOCOL_VERSION, target=TARGET, initiator=self.initiator, port=self.port
         )
-        answer = await self._ask(san_pb2.PathRequest(login=login))
-        if answer is None or not answer.login.accepted:
+        response = await self._exchange(san_pb2.PathRequest(login=login))
+        if response is None or not response.login.accepted:
             await self._close()
-            said = "it does not answer" if answer is None else answer.login.reason
-            raise Failure(Exit.UNREACHABLE, f"the array takes no login of {self.initiator}: {said}", "see `hvc status`")
+            reason = "no reply" if response is None else response.login.reason
+            raise Failure(
+                Exit.UNREACHABLE, f"{self.initiator} cannot log in to the array: {reason}", "see `hvc status`"
+            )
         return self
 
     async def __aexit__(
@@ -62,12 +64,12 @@ class Session:
         await self._channel.close()
 
     async def do(self, lun: LunId, command: GrpcCommand) -> Result:
-        """The result of one command; unit attentions are read away before. Commands wait for each other.
+        """Execute one command and return its result, retrying after unit attentions. Concurrent calls are serialized.
 
-        UNKNOWN: no answer came in time; then the session is over, and every later command is UNKNOWN as well.
+        Returns UNKNOWN on a timeout. The session is then unusable, and all later commands return UNKNOWN too.
         """
         result = UNKNOWN
-        async with self._turn:
+        async with self._lock:
             for _ in range(ATTENTIONS):
                 result = await self._once(lun, command)
                 attention = result.sense is not None and result.sense.key is SenseKey.UNIT_ATTENTION
@@ -80,17 +82,17 @@ class Session:
             return UNKNOWN
         self._tag += 1
         wire = scsi_codec.command_to_wire(self._tag, lun, command)
-        answer = await self._ask(san_pb2.PathRequest(commands=[wire]))
-        if answer is None or [result.tag for result in answer.results] != [self._tag]:
+        response = await self._exchange(san_pb2.PathRequest(commands=[wire]))
+        if response is None or [result.tag for result in response.results] != [self._tag]:
             self._broken = True
             return UNKNOWN
-        return scsi_codec.result_from_wire(answer.results[0])
+        return scsi_codec.result_from_wire(response.results[0])
 
-    async def _ask(self, request: san_pb2.PathRequest) -> san_pb2.PathResponse | None:
+    async def _exchange(self, request: san_pb2.PathRequest) -> san_pb2.PathResponse | None:
         try:
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 await self._call.write(request)
-                answer = await self._call.read()
+                response = await self._call.read()
         except (TimeoutError, grpc.aio.AioRpcError, asyncio.InvalidStateError):
             return None
-        return answer if isinstance(answer, san_pb2.PathResponse) else None
+        return response if isinstance(response, san_pb2.PathResponse) else None

@@ -1,7 +1,7 @@
-"""Drives a lab of processes on this machine.
+"""The driver for a lab of local processes.
 
-Signals and starts the processes of one record, whoever started them first. It does not care what that does to the
-cluster.
+It signals and restarts the processes listed in the lab's record, regardless of which command started them. It does not
+check the effect on the cluster.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from .state import LabDir, ProcessRecord, ProcessState, Role, Runtime, process_s
 
 
 class Local:
-    """Driver of one recorded lab. Raises Failure everywhere it cannot do what it was asked."""
+    """The `Driver` for one running local lab. All methods raise Failure on errors."""
 
     def __init__(self, directory: LabDir, children: Mapping[str, Child] | None = None) -> None:
         self.directory = directory
@@ -36,22 +36,22 @@ class Local:
         self._children: dict[str, Child] = dict(children or {})
         inner = [guest.load() for guest in directory.guests()]
         self.guest_nodes = frozenset(p.spec.name for each in inner if each is not None for p in each.processes)
-        """VMs that are nodes of guest clusters: their programs have no journal for clients."""
+        """VMs that are guest cluster nodes. They do not serve a journal to clients."""
 
     @property
     def definition(self) -> ClusterDefinition:
-        """The cluster this lab runs."""
+        """The definition of the lab's cluster."""
         return self._first.definition
 
     @property
     def runtime(self) -> Runtime:
-        """The record as it is now: other commands change it too."""
+        """The lab's record, reloaded on every access because other commands can change it."""
         for child in self._children.values():
             child.reap()
         return self.directory.load() or self._first
 
     async def members(self) -> tuple[Member, ...]:
-        """Every process with its life now."""
+        """Return every process with its current state."""
         runtime = self.runtime
         return tuple(self._member(record, process_state(record, runtime.boot)) for record in runtime.processes)
 
@@ -61,7 +61,7 @@ class Local:
         return Member(spec.name, spec.role, state, NodeId(spec.node), record.pid, reason)
 
     async def addresses(self) -> Addresses:
-        """From the record; frozen processes included, dead ones too (asking them fails at once)."""
+        """Return the recorded addresses, including those of frozen and dead processes."""
         runtime = self.runtime
         san = runtime.of_role(Role.SAN)
         return Addresses(
@@ -72,46 +72,46 @@ class Local:
         )
 
     def data_directory(self, name: str) -> Path | None:
-        """From the record; the folder may be gone."""
+        """Return a process's recorded data directory, which may no longer exist."""
         record = self.runtime.process(name)
         return Path(record.spec.data) if record is not None and record.spec.data else None
 
     def _record(self, name: str) -> tuple[Runtime, ProcessRecord]:
         runtime = self.runtime
         record = runtime.process(name)
-        assert record is not None, f"{name} was looked up before"
+        assert record is not None, f"the caller must check that {name} exists"
         return runtime, record
 
     async def kill(self, name: str) -> None:
-        """SIGKILL."""
+        """Send SIGKILL and wait for the process to exit."""
         runtime, record = self._record(name)
         processes.send(record, runtime.boot, signal.SIGKILL)
         await processes.wait_for_exit(record, runtime.boot, processes.STOP_S)
 
     async def freeze(self, name: str) -> None:
-        """SIGSTOP, and wait until the kernel shows it stopped."""
+        """Send SIGSTOP and wait until the kernel reports the process as stopped."""
         runtime, record = self._record(name)
         if not processes.send(record, runtime.boot, signal.SIGSTOP):
-            raise Failure(Exit.REFUSED, f"{name} does not run", f"start it with `hvc start {name}`")
+            raise Failure(Exit.REFUSED, f"{name} is not running", f"start it with `hvc start {name}`")
         for _ in range(200):
             if process_state(record, runtime.boot) is not ProcessState.RUNNING:
                 return
             await asyncio.sleep(0.005)
 
     async def thaw(self, name: str) -> None:
-        """SIGCONT."""
+        """Send SIGCONT."""
         runtime, record = self._record(name)
         if not processes.send(record, runtime.boot, signal.SIGCONT):
-            raise Failure(Exit.REFUSED, f"{name} does not run", f"start it with `hvc start {name}`")
+            raise Failure(Exit.REFUSED, f"{name} is not running", f"start it with `hvc start {name}`")
 
     async def end(self, name: str, pid: int = 0) -> None:
-        """SIGTERM, then SIGKILL for one that does not listen."""
+        """Send SIGTERM, then SIGKILL if the process does not exit in time."""
         runtime, record = self._record(name)
         if pid in (0, record.pid):
             await processes.end([record], runtime.boot)
 
     async def start(self, name: str, how: StartMode = StartMode.NORMAL) -> None:
-        """Start again with the command line of the record."""
+        """Restart a dead process with its recorded command line."""
         with await self.directory.lock() as lock:
             runtime, record = self._record(name)
             if not self.directory.is_started:
@@ -123,7 +123,7 @@ class Local:
                 raise Failure(Exit.REFUSED, text, "start the whole lab with `hvc up`")
             if not ports.is_free(record.spec.port, record.spec.host) and record.spec.port:
                 text = f"{name} cannot start: {ports.busy(record.spec.host, record.spec.port)}"
-                raise Failure(Exit.PORT_BUSY, text, "end that process, or choose another port")
+                raise Failure(Exit.PORT_BUSY, text, "stop that process, or choose another port")
             if record.spec.role is Role.SAN:
                 stored.check_array(self.directory)
             if record.spec.data:
@@ -135,38 +135,40 @@ class Local:
             self._children |= started
 
     def _tie(self, runtime: Runtime) -> tuple[Tie, int]:
-        """Children of a tied lab end with its owner, also those that another command starts."""
+        """Return the tie and a descriptor to close (or -1), so that a restarted process also exits with the owner."""
         if not runtime.tied_to:
             return NO_TIE, -1
         if runtime.tied_to == os.getpid() and runtime.tied_started == start_time(os.getpid()):
             return Tie(own=True), -1
         if start_time(runtime.tied_to) != runtime.tied_started:
-            raise Failure(Exit.REFUSED, f"the command that ran lab {self.directory.name!r} has ended", "run `hvc down`")
+            raise Failure(
+                Exit.REFUSED, f"the command that ran lab {self.directory.name!r} has exited", "run `hvc down`"
+            )
         fd = os.open(self.directory.tie, os.O_RDONLY | os.O_NONBLOCK)
         os.set_blocking(fd, True)
         return Tie(fd=fd), fd
 
     async def wipe(self, name: str) -> None:
-        """Remove what the node saved; the marker that it was part of the cluster stays."""
+        """Delete a dead node's saved state. Its genesis marker is kept."""
         with await self.directory.lock():
             runtime, record = self._record(name)
             if process_state(record, runtime.boot) is not ProcessState.DEAD:
-                raise Failure(Exit.REFUSED, f"{name} runs", f"kill it first: `hvc kill {name}`")
+                raise Failure(Exit.REFUSED, f"{name} is running", f"kill it first: `hvc kill {name}`")
             data = self.directory.data(record.spec.name)
             remove_tree(data)
             data.mkdir(parents=True, mode=0o700)
 
     async def cut(self, name: str, cut: Cut) -> None:
-        """Through the node's own chaos service."""
+        """Cut a link through the node's chaos service."""
         _, record = self._record(name)
         await chaos.cut(Address(record.spec.host, record.spec.port), name, cut)
 
     async def heal(self, name: str, cut: Cut | None) -> None:
-        """Through the node's own chaos service."""
+        """Restore links through the node's chaos service."""
         _, record = self._record(name)
         await chaos.heal(Address(record.spec.host, record.spec.port), name, cut)
 
     async def degrade(self, name: str, quality: LinkQuality) -> None:
-        """Through the node's own chaos service."""
+        """Degrade links through the node's chaos service."""
         _, record = self._record(name)
         await chaos.degrade(Address(record.spec.host, record.spec.port), name, quality)

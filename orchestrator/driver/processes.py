@@ -1,7 +1,7 @@
-"""Starts and ends single processes of a lab.
+"""Start, signal and stop individual lab processes.
 
-Knows processes, not clusters. Every child gets a log file, an environment variable by which it can be found again, and
-a session of its own: Ctrl-C then reaches only the orchestrator, which ends its children in order.
+Every child gets a log file, an environment variable that identifies its lab, and its own session. Ctrl-C therefore
+reaches only the orchestrator, which stops its children in order.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ from runtime.process.fork_server import Forked, ForkServer
 from .state import MARK, LabDir, ProcessRecord, ProcessSpec, ProcessState, Role, marked, process_state, start_time
 
 READY_S: Final = 20.0
-"""Python with grpc takes half a second to start on an idle core, and many nodes start at once."""
-READY_MORE_S: Final = 1.0
-"""For each further process that starts on the same cores at the same time."""
+"""Startup timeout. Python with grpc takes half a second to start on an idle core, and many nodes start together."""
+READY_PER_PROCESS_S: Final = 1.0
+"""Added to the startup timeout for each additional process that starts at the same time."""
 STOP_S: Final = 5.0
-"""A polite stop that takes longer than this has failed; SIGKILL follows."""
-_OF_A_MACHINE: Final = (signal.SIGKILL, signal.SIGSTOP, signal.SIGCONT)
+"""How long a graceful stop may take before the process is killed."""
+_SESSION_SIGNALS: Final = (signal.SIGKILL, signal.SIGSTOP, signal.SIGCONT)
 _POLL_S: Final = 0.01
 _EXIT_PORT_BUSY: Final = 3
-"""The exit status of each of our programs when it cannot listen."""
+"""The exit status of every hvcluster process that cannot bind its port."""
 
 
 class Child:
-    """A child that may outlive us: unlike asyncio's subprocesses it is not killed when its handle is dropped."""
+    """A child process that may outlive this one. Unlike an asyncio subprocess, dropping the handle does not kill it."""
 
     def __init__(self, popen: subprocess.Popen[bytes] | Forked) -> None:
         self._popen = popen
@@ -46,11 +46,11 @@ class Child:
         return self._popen.pid
 
     async def wait(self) -> int:
-        """The exit status, negative for a signal."""
+        """Wait for the child to exit and return its status, which is negative for a signal."""
         try:
             fd = os.pidfd_open(self.pid)
         except (OSError, AttributeError):
-            while (status := self._popen.poll()) is None:  # noqa: ASYNC110 - no pidfd, nothing tells us
+            while (status := self._popen.poll()) is None:  # noqa: ASYNC110 - without a pidfd, polling is the only option
                 await asyncio.sleep(_POLL_S)
             return status
         loop = asyncio.get_running_loop()
@@ -64,7 +64,7 @@ class Child:
         return self._popen.wait()
 
     def reap(self) -> int | None:
-        """Collect the exit status if the child has ended."""
+        """Return the exit status, or None if the child is still running."""
         return self._popen.poll()
 
 
@@ -75,7 +75,10 @@ def _wake(future: asyncio.Future[None]) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Tie:
-    """How children end with their parent. `fd`: the reading end of the lab's tie, for children of a foreign command."""
+    """Makes a child exit when the lab's owner exits.
+
+    `own`: this process is the owner. `fd`: the read end of the lab's tie pipe, if another process is the owner.
+    """
 
     own: bool = False
     fd: int = -1
@@ -85,7 +88,7 @@ NO_TIE: Final = Tie()
 
 
 def environment(lab: LabDir) -> dict[str, str]:
-    """That of the processes of a lab: the mark by which they are found again."""
+    """Return the environment for a lab's processes, including the variable that identifies the lab."""
     inherited = dict(os.environ)
     inherited.pop(python_child.SAFE_PATH_VARIABLE, None)  # a user's Generic Application may import its neighbours
     return {**inherited, MARK: str(lab.path), "PYTHONUNBUFFERED": "1"}
@@ -99,10 +102,10 @@ def spawn(
     keep_fds: Sequence[int],
     server: ForkServer | None = None,
 ) -> Child:
-    """Start the process without waiting for anything. Raises OSError if the program cannot be run.
+    """Start a process without waiting for it. Raises OSError if the program cannot be run.
 
-    Called from the main thread only: the kernel takes the starting thread for the parent (see runtime.process.parent).
-    `server`: forks it, if that has its program.
+    Call this only from the main thread: the kernel treats the calling thread as the parent (see
+    runtime.process.parent). If `server` has preloaded the program, the process is forked from it.
     """
     argv = [*spec.argv, *more]
     if spec.announces:
@@ -150,7 +153,7 @@ async def start(
     is left out of the result. Any other failure kills all of the processes and raises Failure.
     """
     children: dict[str, Child] = {}
-    deadline_s = READY_S + READY_MORE_S * (len(specs) - 1)
+    deadline_s = READY_S + READY_PER_PROCESS_S * (len(specs) - 1)
 
     async def until_ready(spec: ProcessSpec, announcement: ready.Announcement) -> None:
         child, log = children[spec.name], Path(spec.log)
@@ -187,7 +190,7 @@ async def start(
 
 
 def _start_failure(spec: ProcessSpec, lab: LabDir, error: ready.NotReady) -> Failure:
-    """Explain why a process did not start: by its termination message, or else by the end of its log."""
+    """Explain a failed start, using the process's termination message or else the end of its log."""
     reason = termination.read(lab.termination(spec.name))
     text = f"{spec.name} cannot start: {reason}" if reason else str(error)
     status = Exit.REFUSED if reason else Exit.FAILED
@@ -196,12 +199,14 @@ def _start_failure(spec: ProcessSpec, lab: LabDir, error: ready.NotReady) -> Fai
 
 
 def send(record: ProcessRecord, boot: str, number: signal.Signals) -> bool:
-    """Signal the process of a record; False if it is dead. What stops or ends a machine concerns all that runs on it:
-    the resource monitor and the applications of a node are of its session.
+    """Send a signal to a recorded process. Return False if the process is dead.
+
+    SIGKILL, SIGSTOP and SIGCONT emulate events of the whole machine, so they go to every process in the session,
+    including a node's resource monitor and applications.
     """
     if process_state(record, boot) is ProcessState.DEAD:
         return False
-    others = session(record.pid) if number in _OF_A_MACHINE else ()
+    others = session(record.pid) if number in _SESSION_SIGNALS else ()
     try:
         os.kill(record.pid, number)
     except ProcessLookupError:
@@ -213,19 +218,19 @@ def send(record: ProcessRecord, boot: str, number: signal.Signals) -> bool:
 
 
 def session(leader: int) -> list[int]:
-    """The other processes of a session that a process leads."""
+    """Return the pids of the other processes in the session led by `leader`."""
     found: list[int] = []
     for entry in os.listdir("/proc") if os.path.isdir("/proc") else ():
         if entry.isdigit() and int(entry) != leader:
-            with contextlib.suppress(OSError, IndexError):  # it has ended meanwhile
-                behind_name = Path(f"/proc/{entry}/stat").read_text().rpartition(")")[2].split()
-                if int(behind_name[3]) == leader:
+            with contextlib.suppress(OSError, IndexError):  # the process has just exited
+                fields = Path(f"/proc/{entry}/stat").read_text().rpartition(")")[2].split()
+                if int(fields[3]) == leader:
                     found.append(int(entry))
     return found
 
 
 async def wait_for_exit(record: ProcessRecord, boot: str, deadline_s: float) -> bool:
-    """Wait until the process of a record has ended; False if it has not in time."""
+    """Wait for a recorded process to exit. Return False if it is still alive after `deadline_s` seconds."""
     loop = asyncio.get_running_loop()
     end = loop.time() + deadline_s
     while process_state(record, boot) is not ProcessState.DEAD:
@@ -236,7 +241,7 @@ async def wait_for_exit(record: ProcessRecord, boot: str, deadline_s: float) -> 
 
 
 async def end(records: Sequence[ProcessRecord], boot: str, grace_s: float = STOP_S) -> None:
-    """SIGTERM to all, SIGKILL to those that stay (a frozen one is killed at once); returns when all are gone."""
+    """Send SIGTERM, then SIGKILL after `grace_s`, and wait for all to exit. Frozen processes are killed immediately."""
     loop = asyncio.get_running_loop()
     last = loop.time() + grace_s
     for record in records:
@@ -278,5 +283,8 @@ STOP_ORDER: Final = (
     (Role.WITNESS, STOP_S),
     (Role.BUS, STOP_S),
 )
-"""Who ends when, with which grace. Nodes first and at once: a node asked politely would move its VMs to nodes that end
-too; what was acknowledged is on the LUNs already."""
+"""The order in which processes are stopped, with their grace periods in seconds.
+
+Nodes are killed first: a graceful stop would move VMs to nodes that are also stopping, and all acknowledged writes are
+already on the LUNs.
+"""

@@ -1,9 +1,7 @@
-"""What is known of the labs of this machine: a directory for each, with a record of its processes.
+"""The state of local labs: one directory per lab, with a record of its processes.
 
-Starts and signals nothing. A process is the one of the record only if its pid, its start time and the boot it was
-started in all agree, so that a reused pid is never signalled.
-
-`stored` checks the data that a stopped lab keeps.
+A process matches its record only if the pid, start time and boot id all agree, so a reused pid is never signalled. See
+`stored` for the checks on a stopped lab's data.
 """
 
 from __future__ import annotations
@@ -31,7 +29,7 @@ LOCK_TIMEOUT_S: Final = 120.0
 """How long a command waits for another command that starts or stops processes of the same lab."""
 _LOCK_POLL_S: Final = 0.02
 MARK: Final = "HVCLUSTER_STATE"
-"""Environment variable of every process of a lab: lets `hvc down` find even those a crash kept out of the record."""
+"""An environment variable set in every lab process, so that `hvc down` finds even processes missing from the record."""
 
 
 class Unreadable(Failure):
@@ -42,17 +40,17 @@ class Unreadable(Failure):
 
 
 class Role(Enum):
-    """What a process of a lab is."""
+    """The function of a process in a lab."""
 
-    BUS = "one heartbeat network"
-    SAN = "the array"
-    WITNESS = "the place of a file share or cloud witness"
-    NODE = "the cluster service of one Hyper-V host"
-    SWITCH = "the clients' network"
+    BUS = "heartbeat network"
+    SAN = "storage array"
+    WITNESS = "file share or cloud witness"
+    NODE = "cluster service"
+    SWITCH = "virtual switch"
 
 
 class ProcessState(Enum):
-    """What the kernel says about a process of the record."""
+    """The state of a recorded process, according to the kernel."""
 
     RUNNING = "running"
     FROZEN = "frozen"
@@ -61,7 +59,11 @@ class ProcessState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ProcessSpec:
-    """How to start one process. `announces`: it understands --ready-fd and the ties; otherwise its port is tried."""
+    """How to start one process.
+
+    `announces`: the program supports --ready-fd and the parent options. Otherwise readiness is detected by connecting
+    to its port.
+    """
 
     name: str
     role: Role
@@ -76,7 +78,7 @@ class ProcessSpec:
 
 @dataclass(frozen=True, slots=True)
 class ProcessRecord:
-    """A process that was started. `pid` 0: not started yet, or stopped on purpose."""
+    """A process and its identity. `pid` is 0 if it has not started yet or was stopped deliberately."""
 
     spec: ProcessSpec
     pid: int = 0
@@ -85,7 +87,7 @@ class ProcessRecord:
 
 @dataclass(frozen=True, slots=True)
 class VmPort:
-    """Where the clients of one VM, or of one role, connect."""
+    """The address that clients of one VM or role connect to."""
 
     vm: str
     host: str
@@ -94,7 +96,7 @@ class VmPort:
 
 @dataclass(frozen=True, slots=True)
 class Runtime:
-    """One lab that was started. `tied_to`: the pid all its processes end with, 0 for a lab that stands alone."""
+    """The record of a started lab. `tied_to` is the pid whose exit stops the lab, or 0 for a detached lab."""
 
     definition: ClusterDefinition
     boot: str
@@ -105,23 +107,23 @@ class Runtime:
     lab_file: str = ""
     version: int = RECORD_VERSION
     services: tuple[VmPort, ...] = ()
-    """Where the clients of roles connect."""
+    """The client addresses of roles."""
 
     def process(self, name: str) -> ProcessRecord | None:
-        """A process by its name, whatever the case."""
+        """Find a process by name, ignoring case."""
         return next((p for p in self.processes if p.spec.name.lower() == name.lower()), None)
 
     def with_process(self, record: ProcessRecord) -> Runtime:
-        """A copy in which one process is replaced."""
+        """Return a copy with one process replaced."""
         return replace(self, processes=tuple(record if p.spec.name == record.spec.name else p for p in self.processes))
 
     def of_role(self, role: Role) -> tuple[ProcessRecord, ...]:
-        """All processes of a kind, in the order they are started."""
+        """Return the processes that have `role`, in start order."""
         return tuple(p for p in self.processes if p.spec.role is role)
 
 
 def state_home() -> Path:
-    """Where labs keep their state: $XDG_STATE_HOME/hvcluster, by default ~/.local/state/hvcluster."""
+    """Return the directory that holds all labs: $XDG_STATE_HOME/hvcluster, by default ~/.local/state/hvcluster."""
     base = os.environ.get("XDG_STATE_HOME", "")
     return (Path(base) if os.path.isabs(base) else Path.home() / ".local" / "state") / "hvcluster"
 
@@ -130,21 +132,21 @@ class LabDir:
     """The directory of one lab."""
 
     def __init__(self, path: Path) -> None:
-        self.path = path.parent.resolve() / path.name  # one spelling, because processes are found by it (see MARK)
+        self.path = path.parent.resolve() / path.name  # canonical, because MARK is compared as a string
 
     @property
     def name(self) -> str:
-        """The lab's name, as its directory has it."""
+        """The lab's name, which is the name of its directory."""
         return self.path.name
 
     @property
     def definition(self) -> Path:
-        """The cluster definition that every node reads."""
+        """The file with the cluster definition that every node reads."""
         return self.path / "cluster.json"
 
     @property
     def lun_sizes(self) -> Path:
-        """How large the LUNs are whose blocks the lab keeps."""
+        """The file that records the size of each LUN."""
         return self.path / "luns.json"
 
     @property
@@ -154,7 +156,7 @@ class LabDir:
 
     @property
     def is_lab(self) -> bool:
-        """Whether hvcluster made this directory. Either of two entries suffices, so a damaged lab still counts."""
+        """Whether hvcluster created this directory. Either of two entries is enough, so a damaged lab still counts."""
         return os.path.isdir(self.path / "genesis") or os.path.isfile(self.lun_sizes)
 
     @property
@@ -163,17 +165,17 @@ class LabDir:
         return any(self.path.glob("data/*/*")) or any(self.path.glob("genesis/*"))
 
     def guest(self, name: str) -> LabDir:
-        """The directory of a guest cluster, which lies in that of its hosts."""
+        """Return the directory of a guest cluster, which is inside that of its host lab."""
         return LabDir(self.path / GUESTS / name)
 
     def guests(self) -> list[LabDir]:
-        """The directories of all its guest clusters."""
+        """Return the directories of this lab's guest clusters."""
         folder = self.path / GUESTS
         return [LabDir(entry) for entry in sorted(folder.iterdir()) if entry.is_dir()] if folder.is_dir() else []
 
     @property
     def hosts(self) -> LabDir | None:
-        """The lab whose VMs this one's nodes are; None for a lab of hosts."""
+        """The host lab if this is a guest cluster, otherwise None."""
         if self.path.parent.name != GUESTS:
             return None
         hosts = LabDir(self.path.parent.parent)
@@ -181,49 +183,49 @@ class LabDir:
 
     @property
     def title(self) -> str:
-        """A name that no other lab has: for a guest cluster, the name of its hosts' lab comes first."""
+        """A name that is unique among all labs: HOST/GUEST for a guest cluster."""
         return self.name if self.hosts is None else f"{self.hosts.name}/{self.name}"
 
     @property
     def is_started(self) -> bool:
-        """Whether the lab was started and not ended; its processes may be dead all the same."""
+        """Whether the lab was started and has not been stopped. Its processes may still have died."""
         return (self.path / RECORD).is_file()
 
     @property
     def tie(self) -> Path:
-        """A named pipe whose writing end the owner of a tied lab keeps open."""
+        """The named pipe that the owner of a tied lab keeps open for writing."""
         return self.path / "tie"
 
     def data(self, name: str) -> Path:
-        """The data directory of one process."""
+        """Return the data directory of a process."""
         return self.path / "data" / name
 
     def marker(self, name: str) -> Path:
-        """The file that says a node was part of the cluster's creation; not on the disk that `hvc wipe` empties."""
+        """Return the genesis marker, which shows that a node has had saved state. `hvc wipe` does not remove it."""
         return self.path / "genesis" / name
 
     @property
     def logs(self) -> Path:
-        """The folder of the log files."""
+        """The directory of the log files."""
         return self.path / "logs"
 
     def log(self, name: str) -> Path:
-        """The log file of one process."""
+        """Return the log file of a process."""
         return self.logs / f"{name}.log"
 
     def termination(self, name: str) -> Path:
-        """The file in which one process records why it exited (see `runtime.process.termination`)."""
+        """Return the file in which a process records why it exited (see `runtime.process.termination`)."""
         return self.path / "exits" / name
 
     def make(self) -> None:
-        """Create the directory and its parts, for this user alone."""
+        """Create the directory and its subdirectories, accessible only to this user."""
         for part in ("", "genesis", "data", "logs"):
             (self.path / part).mkdir(parents=True, exist_ok=True, mode=0o700)
 
     def try_lock(self) -> contextlib.ExitStack | None:
-        """Take the lab's lock and return what releases it, or None if it is held. Raises FileNotFoundError.
+        """Take the lab's lock and return a context manager that releases it, or None if it is already held.
 
-        A command must hold the lock to start processes, change the record or remove data.
+        A command must hold the lock to start processes, change the record or remove data. Raises FileNotFoundError.
         """
         with contextlib.ExitStack() as stack:
             fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -236,7 +238,7 @@ class LabDir:
             return stack.pop_all() if os.path.samestat(os.fstat(fd), self.path.stat()) else None
 
     async def lock(self, *, create: bool = False) -> contextlib.ExitStack:
-        """Wait for the lab's lock and return what releases it. `create` makes a missing directory.
+        """Wait for the lab's lock and return a context manager that releases it. `create` creates a missing directory.
 
         Raises Failure: TIMEOUT after LOCK_TIMEOUT_S, or NOT_FOUND if the directory is missing.
         """
@@ -252,14 +254,14 @@ class LabDir:
                     raise Failure(Exit.NOT_FOUND, f"lab {self.name!r} was removed", "start it with `hvc up`") from None
             await asyncio.sleep(_LOCK_POLL_S)
         text = f"another command has been starting or stopping lab {self.name!r} for {LOCK_TIMEOUT_S:g} s"
-        raise Failure(Exit.TIMEOUT, text, "end that command, then try again")
+        raise Failure(Exit.TIMEOUT, text, "stop that command, then try again")
 
     def load(self) -> Runtime | None:
         """Return the record, or None if there is none. Raises Unreadable."""
         path = self.path / RECORD
         try:
             data = path.read_bytes()
-            runtime = _LAST.get(data) or _kept(data, canonical_json.load(Runtime, data))
+            runtime = _LAST.get(data) or _cache(data, canonical_json.load(Runtime, data))
         except FileNotFoundError:
             return None
         except canonical_json.Malformed as error:
@@ -274,17 +276,17 @@ class LabDir:
         raise Unreadable(path, problem, remedy)
 
     def save(self, runtime: Runtime) -> None:
-        """Replace the record in one step."""
+        """Replace the record atomically."""
         temporary = self.path / (RECORD + ".new")
         data = canonical_json.dump(runtime)
         temporary.write_bytes(data)
         os.replace(temporary, self.path / RECORD)
-        _kept(data, runtime)
+        _cache(data, runtime)
 
     def update(self, *records: ProcessRecord) -> None:
         """Replace processes in the record. The caller holds the lock."""
         runtime = self.load()
-        assert runtime is not None, "a process is recorded only in a lab that has a record"
+        assert runtime is not None, "the lab's record must exist before a process is recorded"
         for record in records:
             runtime = runtime.with_process(record)
         self.save(runtime)
@@ -298,19 +300,19 @@ class LabDir:
             guest.forget()
 
     def reset(self) -> None:
-        """Remove data, logs and the stored definition, so that the next start is a first one. Raises OSError."""
+        """Remove data, logs and the stored definition, so that the next start creates a new cluster. Raises OSError."""
         for part in ("data", "genesis", "logs", GUESTS):
             remove_tree(self.path / part)
         for path in (self.definition, self.lun_sizes, self.format):
             path.unlink(missing_ok=True)
 
     def purge(self) -> None:
-        """Remove everything the lab ever wrote. Raises OSError."""
+        """Remove the lab's directory and everything in it. Raises OSError."""
         remove_tree(self.path)
 
 
 def remove_tree(path: Path) -> None:
-    """Remove a directory if it exists. Of a symbolic link, only the link is removed. Raises OSError."""
+    """Remove a directory if it exists. A symbolic link is removed without following it. Raises OSError."""
     if path.is_symlink():
         path.unlink()
     elif path.exists():
@@ -318,17 +320,17 @@ def remove_tree(path: Path) -> None:
 
 
 _LAST: Final[dict[bytes, Runtime]] = {}
-"""The record that was read or written last. Each look at a lab reads it, and with 1,000 VMs it is a megabyte."""
+"""Caches the last record read or written. Every poll reads the record, which is a megabyte with 1,000 VMs."""
 
 
-def _kept(data: bytes, runtime: Runtime) -> Runtime:
+def _cache(data: bytes, runtime: Runtime) -> Runtime:
     _LAST.clear()
     _LAST[data] = runtime
     return runtime
 
 
 def labs(home: Path) -> list[LabDir]:
-    """Every lab there is, by name, stopped ones that keep their data included."""
+    """Return all labs sorted by name, including stopped labs that still have data."""
     if not home.is_dir():
         return []
     found = [LabDir(entry) for entry in sorted(home.iterdir())]
@@ -340,48 +342,48 @@ def labs(home: Path) -> list[LabDir]:
 
 
 def start_time(pid: int) -> int:
-    """When a process started, in clock ticks since boot; 0 if there is none (or only its corpse)."""
+    """Return a process's start time in clock ticks since boot, or 0 if it does not exist or is a zombie."""
     fields = _stat(pid)
-    return 0 if fields is None or _over(fields) else int(fields[19])
+    return 0 if fields is None or _has_exited(fields) else int(fields[19])
 
 
-def _over(fields: list[str]) -> bool:
-    """Whether a process has ended with all its threads: the last of them gives the sockets back, not the first."""
+def _has_exited(fields: list[str]) -> bool:
+    """Return True if all threads of a process have exited. Its sockets stay open until the last one exits."""
     return fields[0] == "X" or (fields[0] == "Z" and int(fields[17]) <= 1)
 
 
 def process_state(record: ProcessRecord, boot: str) -> ProcessState:
-    """Whether the process of a record lives, judged by pid, start time and boot together."""
+    """Return the state of a recorded process. It is dead unless the pid, start time and boot id all match."""
     if record.pid <= 0 or boot != boot_id():
         return ProcessState.DEAD
     fields = _stat(record.pid)
-    if fields is None or _over(fields) or int(fields[19]) != record.started:
+    if fields is None or _has_exited(fields) or int(fields[19]) != record.started:
         return ProcessState.DEAD
     return ProcessState.FROZEN if fields[0] in "Tt" else ProcessState.RUNNING
 
 
-def _of_process(pid: int, name: str) -> bytes:
-    """A file of /proc/PID. Every look at a lab reads many, and a `Path` would take longer to make than one to read."""
+def _read_proc(pid: int, name: str) -> bytes:
+    """Read a file in /proc/PID. This avoids `Path`, which takes longer to construct than the file takes to read."""
     with open(f"/proc/{pid}/{name}", "rb", buffering=0) as file:
         return file.read()
 
 
 def _stat(pid: int) -> list[str] | None:
-    """/proc/PID/stat from the state on: the name before it may hold spaces and parentheses."""
+    """Return the fields of /proc/PID/stat after the command name, which may contain spaces and parentheses."""
     try:
-        text = _of_process(pid, "stat").decode(errors="replace")
+        text = _read_proc(pid, "stat").decode(errors="replace")
     except OSError:
         return None
     return text[text.rindex(")") + 2 :].split()
 
 
 def marked(path: Path) -> list[int]:
-    """Every process of ours whose environment carries the mark of the lab in `path`."""
+    """Return the pids of all processes whose MARK variable names the lab in `path`."""
     wanted = f"{MARK}={path.absolute()}".encode()
     found = []
     for entry in os.listdir("/proc") if os.path.isdir("/proc") else ():
         if entry.isdigit() and int(entry) != os.getpid():
             with contextlib.suppress(OSError):
-                if wanted in _of_process(int(entry), "environ").split(b"\0") and start_time(int(entry)):
+                if wanted in _read_proc(int(entry), "environ").split(b"\0") and start_time(int(entry)):
                     found.append(int(entry))
     return sorted(found)

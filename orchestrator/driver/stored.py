@@ -29,7 +29,7 @@ from .state import LabDir, Unreadable, labs
 T = TypeVar("T")
 
 FORMAT: Final = 1
-"""Raise this, and migrate in `cluster`, whenever `ClusterDefinition`, `LunSizes` or the layout changes."""
+"""Increment this, and add a migration to `cluster`, when `ClusterDefinition`, `LunSizes` or the layout changes."""
 MAX_DIFFERENCES: Final = 10
 _START_OVER: Final = "start over with `hvc up --fresh` (its VMs' data is lost)"
 _RESTORE: Final = f"restore the file, use the version of hvcluster that wrote it, or {_START_OVER}"

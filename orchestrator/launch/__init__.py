@@ -1,1 +1,1 @@
-"""From a lab to command lines, ports and folders, and the start of it all."""
+"""Plan a lab's command lines, ports and directories, and start and stop its processes."""

@@ -1,7 +1,6 @@
-"""Makes a compose project for one lab: the services of compose.yaml, as many as the lab needs.
+"""Generate and run a temporary compose project for a lab, with the same kinds of services as compose.yaml.
 
-`orchestrator.driver.compose` says which service is which process; a test compares what is written here with
-compose.yaml. Containers, volumes and networks are gone when the block is left.
+`orchestrator.driver.compose` maps processes to services. A test compares the generated project with compose.yaml.
 """
 
 from __future__ import annotations
@@ -31,16 +30,16 @@ from .launcher import Progress, silent
 from .plan import NO_FSYNC
 
 IMAGE: Final = "hvcluster:latest"
-"""What `docker compose build` makes."""
+"""The image that `docker compose build` creates."""
 BROKER_IMAGE: Final = "eclipse-mosquitto:2"
 ORCHESTRATOR: Final = "orchestrator"
 UP_S: Final = 300.0
-"""The broker's image may have to be fetched."""
+"""Timeout for `docker compose up`, which may have to pull the broker's image."""
 STARTED_S: Final = 60.0
-LOOK_S: Final = 0.2
+POLL_S: Final = 0.2
 PREFIX: Final = "hvc-"
-"""Projects of ours, should one ever be left: docker compose ls -a."""
-KEPT: Final = "the engine keeps network "
+"""Prefix of generated project names, so that leftovers are easy to find with `docker compose ls -a`."""
+KEPT: Final = "Docker could not remove network "
 DEFINITION: Final = "/definition/cluster.json"
 BROKER_CONFIG: Final = """\
 listener 1883
@@ -58,31 +57,31 @@ connection_messages true
 """
 
 Service = dict[str, Any]
-"""One service as compose.yaml has it; written as JSON, which every reader of YAML takes."""
-SEALED: Final[Service] = {
+"""One service of a compose file. The file is written as JSON, which is valid YAML."""
+HARDENING: Final[Service] = {
     "read_only": True,
     "tmpfs": ["/tmp"],
     "cap_drop": ["ALL"],
     "security_opt": ["no-new-privileges:true"],
 }
-"""What our containers may not do."""
+"""Security restrictions for hvcluster's containers."""
 LOGGING: Final = {"driver": "json-file", "options": {"max-size": "16m", "max-file": "2"}}
 
 
 class OrchestratorContainer:
-    """The orchestrator of a project: it shows the log, and may be killed."""
+    """The project's orchestrator container, which prints the cluster log. Scenarios can kill it."""
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
 
     async def kill(self) -> None:
-        """SIGKILL of its container."""
+        """Kill the container."""
         await self._driver.kill(ORCHESTRATOR)
 
 
 def project(lab: Lab, image: str, folder: Path) -> dict[str, Any]:
-    """The project file of a lab whose definition and broker configuration lie in `folder`."""
-    ours: Service = {"image": image, "restart": "no", "stop_grace_period": "2s", "pull_policy": "never", **SEALED}
+    """Return the compose file for a lab whose cluster definition and broker configuration are in `folder`."""
+    ours: Service = {"image": image, "restart": "no", "stop_grace_period": "2s", "pull_policy": "never", **HARDENING}
     shared = [f"{folder}/cluster.json:{DEFINITION}:ro"]
     services: dict[str, Service] = {f"bus-{name.lower()}": _bus(name, folder) for name in BUS_NAMES}
     services[compose.SAN_SERVICE] = {
@@ -165,7 +164,7 @@ def _witness(kind: FileWitnessKind) -> list[str]:
 
 
 def _port(transport: Transport, at: int) -> str:
-    """Where the array takes a path."""
+    """Return the URL of the array port for path number `at`."""
     first = compose.ISCSI_PORT if transport is Transport.ISCSI else compose.SAN_PORT
     return transport.url(f"array.storage:{first + at}")
 
@@ -186,24 +185,27 @@ def _node(lab: Lab, node: LabNode) -> list[str]:
 
 @contextlib.asynccontextmanager
 async def up(lab: Lab, name: str, image: str, progress: Progress = silent) -> AsyncIterator[Compose]:
-    """The lab as a project of its own, every node's admin service reachable. Raises Failure."""
-    called = PREFIX + re.sub(r"[^a-z0-9_-]", "-", name.lower())
-    driver = Compose(called, compose.definition_of(lab))
-    await _require(image)
-    with tempfile.TemporaryDirectory(prefix=PREFIX) as kept:
-        folder = Path(kept)
+    """Run a lab as a new compose project, and yield its driver once all containers are running. Raises Failure.
+
+    The project's containers, volumes and networks are removed on exit.
+    """
+    project_name = PREFIX + re.sub(r"[^a-z0-9_-]", "-", name.lower())
+    driver = Compose(project_name, compose.definition_of(lab))
+    await _require_image(image)
+    with tempfile.TemporaryDirectory(prefix=PREFIX) as temporary:
+        folder = Path(temporary)
         _write(folder, lab, driver.definition, image)
         file = str(folder / "compose.yaml")
         try:
-            progress(f"starting project {called}")
+            progress(f"starting project {project_name}")
             await docker(
-                "compose", "--parallel", "1", "-p", called, "-f", file, "up", "-d", "--quiet-pull", limit_s=UP_S
+                "compose", "--parallel", "1", "-p", project_name, "-f", file, "up", "-d", "--quiet-pull", limit_s=UP_S
             )
-            await _reachable(driver, {node.id for node in lab.nodes})
+            await _wait_until_running(driver, {node.id for node in lab.nodes})
             yield driver
         finally:
-            for network in await asyncio.shield(remove(called, "-f", file)):
-                progress(f"{KEPT}{network}; nothing is on it, and it goes when the engine is started anew")
+            for network in await asyncio.shield(remove(project_name, "-f", file)):
+                progress(f"{KEPT}{network}; it is empty, and can be removed after Docker restarts")
 
 
 def _write(folder: Path, lab: Lab, definition: ClusterDefinition, image: str) -> None:
@@ -214,10 +216,10 @@ def _write(folder: Path, lab: Lab, definition: ClusterDefinition, image: str) ->
     }
     for name, content in files.items():
         (folder / name).write_bytes(content)
-        (folder / name).chmod(0o644)  # containers read them as users of their own
+        (folder / name).chmod(0o644)  # the containers run as other users
 
 
-async def _require(image: str) -> None:
+async def _require_image(image: str) -> None:
     try:
         await docker("image", "inspect", "--format", "{{.Id}}", image)
     except Failure as error:
@@ -227,8 +229,8 @@ async def _require(image: str) -> None:
         ) from None
 
 
-async def _reachable(driver: Compose, nodes: set[NodeId]) -> None:
-    """Every container runs and every node and the array have an address. Raises Failure."""
+async def _wait_until_running(driver: Compose, nodes: set[NodeId]) -> None:
+    """Wait until every container is running and the nodes and the array have addresses. Raises Failure TIMEOUT."""
     loop = asyncio.get_running_loop()
     end = loop.time() + STARTED_S
     while True:
@@ -237,6 +239,6 @@ async def _reachable(driver: Compose, nodes: set[NodeId]) -> None:
         if nodes == set(addresses.nodes) and addresses.san is not None and not dead:
             return
         if loop.time() >= end:
-            what = ", ".join(dead) or "some address"
-            raise Failure(Exit.TIMEOUT, f"{what} is missing {STARTED_S:g} s after the start", "see `docker ps -a`")
-        await asyncio.sleep(LOOK_S)
+            what = ", ".join(dead) or "a container's address"
+            raise Failure(Exit.TIMEOUT, f"timed out after {STARTED_S:g} s waiting for {what}", "see `docker ps -a`")
+        await asyncio.sleep(POLL_S)

@@ -1,9 +1,9 @@
-"""Starts a whole lab, and ends it, whichever command started it.
+"""Start and stop a whole local lab. Any command can stop a lab that another command started.
 
-What was started is recorded before anything is waited for. If a process does not start, everything is ended again,
-unless it is a node with a damaged store: the other nodes can run without it.
+Processes are recorded before the launcher waits for them. If one fails to start, all are stopped again, unless it is a
+node with a damaged store: the other nodes can run without it.
 
-A tied lab ends with its owner. Starting and stopping hold the lab's lock, so they never interleave.
+A tied lab stops when its owner process exits. Starting and stopping hold the lab's lock, so they never interleave.
 """
 
 from __future__ import annotations
@@ -44,22 +44,22 @@ from . import plan
 Progress = Callable[[str], None]
 
 _WAVES = ((Role.BUS, Role.SAN, Role.WITNESS), (Role.NODE, Role.SWITCH))
-"""Who must serve before whom: nodes retry, but a lab whose wires are there first is healthy sooner."""
+"""Start order. Nodes retry their connections, but the lab is healthy sooner if the buses and storage start first."""
 FORKED: Final = ("node", "san", "orchestrator.switch")
-"""Programs that every lab has."""
+"""The programs that the fork server preloads. Every lab runs them."""
 _STORE_FAILURES: Final = (os.EX_DATAERR, os.EX_IOERR)
 """Exit statuses of a node that cannot read or write its own store."""
 _DEMO_PREFIX: Final = "demo."
-"""A cluster name has no dot, so no lab of a user is ever taken for a demo."""
+"""Cluster names cannot contain a dot, so a user's lab is never mistaken for a demo."""
 
 
 def silent(_: str) -> None:
-    """No progress shown."""
+    """Discard a progress message."""
 
 
 @dataclass(frozen=True, slots=True)
 class StartOptions:
-    """How a lab should be started."""
+    """Options for starting a lab."""
 
     tied: bool = False
     chaos: bool = True
@@ -68,16 +68,16 @@ class StartOptions:
 
 
 def alive(runtime: Runtime | None) -> tuple[ProcessRecord, ...]:
-    """The processes of a record that live."""
+    """Return the recorded processes that are running or frozen."""
     if runtime is None:
         return ()
     return tuple(p for p in runtime.processes if process_state(p, runtime.boot) is not ProcessState.DEAD)
 
 
 async def up(lab: Lab, directory: LabDir, options: StartOptions, progress: Progress = silent) -> Local:
-    """Start every process of a lab and wait until each serves. Raises Failure; nothing stays started then.
+    """Start every process of a lab and wait until each is ready. This does not wait for a healthy cluster.
 
-    Whether the cluster is healthy is the observer's question.
+    Raises Failure, after stopping any processes that were started.
     """
     with await directory.lock(create=True):
         runtime = _prepare(lab, directory, options)
@@ -113,7 +113,7 @@ async def _start(runtime: Runtime, directory: LabDir, tie: Tie, progress: Progre
 
 
 def _fork_server(directory: LabDir, stack: contextlib.ExitStack) -> ForkServer | None:
-    """What forks the nodes, the array and the switch; None where every process has to load its modules itself."""
+    """Return a fork server for the nodes, the array and the switch, or None if one cannot be started."""
     try:
         return stack.enter_context(ForkServer(FORKED, processes.environment(directory)))
     except OSError:
@@ -142,12 +142,14 @@ def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
             lab, directory, options.chaos, owner, start_time(owner) if owner else 0, options.lab_file
         )
     except plan.PortsBusy as error:
-        raise Failure(Exit.PORT_BUSY, str(error), "end the holder, or choose another port in the lab file") from None
+        raise Failure(
+            Exit.PORT_BUSY, str(error), "stop the process that uses the port, or choose another port in the lab file"
+        ) from None
     except OSError as error:
         if not isinstance(error, socket.gaierror) and error.errno != errno.EADDRNOTAVAIL:
             raise
-        remedy = "write an address of this machine as bind in [network], or leave it out"
-        raise Failure(Exit.LAB_INVALID, f"nothing can listen at {lab.bind!r}: {error.strerror}", remedy) from None
+        remedy = "set `bind` in [network] to an address of this machine, or omit it"
+        raise Failure(Exit.LAB_INVALID, f"cannot listen on {lab.bind!r}: {error.strerror}", remedy) from None
     except launch.NoMosquitto as error:
         raise Failure(Exit.REFUSED, str(error)) from None
     for level, there in levels:
@@ -168,16 +170,16 @@ def _require_stopped(directory: LabDir, *, fresh: bool) -> None:
     if runtime is None:
         running = [f"pid {pid}" for pid in marked(directory.path)]
     if running:
-        remedy = f"end it with `hvc down --lab {directory.name}`, or give this one another name"
-        raise Failure(Exit.REFUSED, f"lab {directory.name!r} is up already: {', '.join(running[:4])}", remedy)
+        remedy = f"stop it with `hvc down --lab {directory.name}`, or rename the new lab"
+        raise Failure(Exit.REFUSED, f"lab {directory.name!r} is already running: {', '.join(running[:4])}", remedy)
 
 
 def _make_share(share: Path, cluster_id: str) -> None:
     try:
         witness_file.prepare(share, cluster_id)
     except OSError as error:
-        text = f"the witness cannot be made in {share}: {error.strerror}"
-        raise Failure(Exit.REFUSED, text, "let this user write to the share, or mount it") from None
+        text = f"cannot create the witness in {share}: {error.strerror}"
+        raise Failure(Exit.REFUSED, text, "check that the share is mounted and writable") from None
 
 
 def _record(directory: LabDir) -> Runtime | None:
@@ -194,7 +196,7 @@ def _record(directory: LabDir) -> Runtime | None:
 
 
 def _open_tie(directory: LabDir) -> int:
-    """Create the lab's tie and keep its writing end: its end of file is our end (see `Local.start`)."""
+    """Create the lab's tie pipe and return its write end. Readers see end of file when this process exits."""
     directory.tie.unlink(missing_ok=True)
     os.mkfifo(directory.tie, 0o600)
     reading = os.open(directory.tie, os.O_RDONLY | os.O_NONBLOCK)
@@ -235,7 +237,7 @@ async def _stop(directory: LabDir, progress: Progress) -> int:
         for role, grace_s in STOP_ORDER:
             records = [p for p in running if p.spec.role is role]
             if records:
-                progress(f"ending {', '.join(p.spec.name for p in records)}")
+                progress(f"stopping {', '.join(p.spec.name for p in records)}")
                 await processes.end(records, runtime.boot, grace_s)
     return len(running) + await processes.sweep(directory)
 
@@ -244,7 +246,7 @@ async def _stop(directory: LabDir, progress: Progress) -> int:
 async def tied(
     lab: Lab, directory: LabDir, options: StartOptions | None = None, progress: Progress = silent, purge: bool = True
 ) -> AsyncIterator[Local]:
-    """A lab that lives as long as the block: Ctrl-C, an exception or SIGKILL of this process leaves nothing behind."""
+    """Run a lab for the duration of the block. Its processes stop even if this process is killed with SIGKILL."""
     options = options or StartOptions(tied=True)
     driver = await up(lab, directory, options, progress)
     try:

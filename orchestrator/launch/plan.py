@@ -1,9 +1,9 @@
-"""Turns a lab into command lines: which processes, which ports, which directories.
+"""Turn a lab into the command lines, ports and directories of its processes, without starting any.
 
-Chooses ports and starts nothing. Ports that a lab file names are checked all at once.
+All ports that the lab file specifies are checked together, so that one error lists every busy port.
 
-For a guest cluster it describes a program for each of its VMs, and plans a switch for its roles. The hosts run the
-programs; nobody else knows which host runs which.
+For a guest cluster, the plan has a program description for each VM and a switch for the cluster's roles. Whichever host
+owns a VM runs its program.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ from runtime.process import ports, python_child
 from runtime.process.durable_files import boot_id
 
 NO_FSYNC: Final = "--no-power-loss-safe"
-"""Nodes, arrays and witnesses of a lab leave it to the kernel when their files reach the device.
+"""The option that stops a lab's nodes, array and witness from flushing their files to the device.
 
-All processes of a lab die with its machine; but a machine that copies a large file can take seconds to flush, and nodes
-that wait for it send no heartbeats: the whole cluster would lose quorum.
+A power loss stops all processes of a lab anyway. But a flush can take seconds while the machine copies a large file,
+and a node that waits for it sends no heartbeats, so the whole cluster would lose quorum.
 """
 
 
 @dataclass(frozen=True, slots=True)
-class Around:
-    """The addresses in a lab that its guest clusters use. `machines`: the port of each VM on the switch."""
+class HostLabPorts:
+    """The addresses in a host lab that its guest clusters use. `machines` maps each VM to its switch port."""
 
     host: str
     buses: tuple[int, ...]
@@ -47,23 +47,23 @@ class Around:
 
 
 def pairs(flag: str, values: Sequence[str]) -> Iterator[str]:
-    """The same option for every value."""
+    """Yield `flag` before each value."""
     for value in values:
         yield flag
         yield value
 
 
 def named(names: Sequence[str], host: str, numbers: Sequence[int]) -> list[str]:
-    """NAME=HOST:PORT for each."""
+    """Return NAME=HOST:PORT for each name and port."""
     return [f"{name}={host}:{port}" for name, port in zip(names, numbers, strict=True)]
 
 
 def guest_runtime(
-    guest: Lab, directory: LabDir, definition: ClusterDefinition, around: Around, ports: Sequence[int]
+    guest: Lab, directory: LabDir, definition: ClusterDefinition, hosts: HostLabPorts, ports: Sequence[int]
 ) -> Runtime:
-    """The record of a guest cluster, and the programs of its VMs as files. `ports`: of its roles, for their clients.
+    """Write the program files of a guest cluster's VMs, and return its record. `ports`: its roles' client ports.
 
-    Its nodes have no process ids here: they live and die with their VMs.
+    The record has no pids, because guest nodes start and stop with their VMs.
     """
     directory.make()
     stored.save_cluster(directory, definition)
@@ -72,50 +72,50 @@ def guest_runtime(
         data = directory.data(node.name)
         data.mkdir(exist_ok=True, mode=0o700)
         log = str(directory.log(node.name))
-        program = {"driver": "node", "arguments": _arguments(guest, node, directory, around), "log": log}
+        program = {"driver": "node", "arguments": _arguments(guest, node, directory, hosts), "log": log}
         program_file(directory, node.name).write_text(json.dumps(program, indent=1), encoding="utf-8")
-        port = around.machines[node.name]
-        spec = ProcessSpec(node.name, Role.NODE, (), around.host, port, log, node=node.id, data=str(data))
+        port = hosts.machines[node.name]
+        spec = ProcessSpec(node.name, Role.NODE, (), hosts.host, port, log, node=node.id, data=str(data))
         records.append(ProcessRecord(spec))
     vms, services = clients(guest, ports)
     return Runtime(definition, boot_id(), tuple(records), vms, services=services)
 
 
 def clients(lab: Lab, ports: Sequence[int]) -> tuple[tuple[VmPort, ...], tuple[VmPort, ...]]:
-    """Where clients of VMs and of roles connect; `ports` in that order."""
+    """Return the client addresses of the VMs and of the roles. `ports` lists the VMs' ports first."""
     names = [*(vm.name for vm in lab.vms), *lab.services]
-    all_of_them = [VmPort(name, lab.bind, port) for name, port in zip(names, ports, strict=True)]
-    return tuple(all_of_them[: len(lab.vms)]), tuple(all_of_them[len(lab.vms) :])
+    addresses = [VmPort(name, lab.bind, port) for name, port in zip(names, ports, strict=True)]
+    return tuple(addresses[: len(lab.vms)]), tuple(addresses[len(lab.vms) :])
 
 
 def program_file(directory: LabDir, vm: str) -> Path:
-    """Where a VM's program is described, for every host."""
+    """Return the file that describes a VM's program. All hosts read the same file."""
     return directory.path / f"{vm}.program.json"
 
 
-def _arguments(guest: Lab, node: LabNode, directory: LabDir, around: Around) -> list[str]:
+def _arguments(guest: Lab, node: LabNode, directory: LabDir, hosts: HostLabPorts) -> list[str]:
     others = [other for other in guest.nodes if other.id != node.id]
     kinds = [node.transport(at) for at in range(len(guest.paths))]
-    found = [(around.iscsi if kind is Transport.ISCSI else around.san)[at] for at, kind in enumerate(kinds)]
-    ways = [kind.url(f"{around.host}:{port}") for kind, port in zip(kinds, found, strict=True)]
+    found = [(hosts.iscsi if kind is Transport.ISCSI else hosts.san)[at] for at, kind in enumerate(kinds)]
+    ways = [kind.url(f"{hosts.host}:{port}") for kind, port in zip(kinds, found, strict=True)]
     return [
         *("--definition", str(directory.definition), "--node", str(node.id), "--data", str(directory.data(node.name))),
-        *("--genesis-marker", str(directory.marker(node.name)), "--system-disk", "--bind", f"{around.host}:0"),
-        *pairs("--peer", [f"{other.id}={around.host}:{around.machines[other.name]}" for other in others]),
-        *pairs("--bus", named(BUS_NAMES, around.host, around.buses)),
+        *("--genesis-marker", str(directory.marker(node.name)), "--system-disk", "--bind", f"{hosts.host}:0"),
+        *pairs("--peer", [f"{other.id}={hosts.host}:{hosts.machines[other.name]}" for other in others]),
+        *pairs("--bus", named(BUS_NAMES, hosts.host, hosts.buses)),
         *pairs("--path", [f"{path}={way}" for path, way in zip(guest.paths, ways, strict=True)]),
-        *("--guest-bind", around.host, "--advertise", around.host),
-        *(("--allow-chaos",) if around.chaos else ()),
+        *("--guest-bind", hosts.host, "--advertise", hosts.host),
+        *(("--allow-chaos",) if hosts.chaos else ()),
     ]
 
 
 CLUSTER_ID_BYTES: Final = 6
-"""Tells clusters on shared wires apart; shown in topics, so it is short."""
+"""The cluster id distinguishes clusters that share a bus. It is short because it appears in MQTT topics."""
 
 
 @dataclass(frozen=True, slots=True)
-class Where:
-    """The addresses of a lab's processes."""
+class LabPorts:
+    """The ports assigned to a lab's processes."""
 
     host: str
     buses: tuple[int, ...]
@@ -124,15 +124,15 @@ class Where:
     switch: tuple[int, ...]
     witness: tuple[int, ...] = ()
     iscsi: tuple[int, ...] = ()
-    """The array's portals, one beside each of its ports, where a node needs them."""
+    """One iSCSI portal for each array port, if any node uses iSCSI."""
     portal: tuple[int, ...] = ()
-    """The portal for initiators that are no nodes."""
+    """The portal for initiators outside the cluster."""
     roles: tuple[int, ...] = ()
-    """The client ports of guest clusters' roles, one cluster after the other."""
+    """The client ports of guest cluster roles, grouped by cluster."""
 
 
 class PortsBusy(Exception):
-    """Ports the lab file names are taken; `busy` says by whom where it can be known."""
+    """Ports that the lab file specifies are in use. `busy` lists them, with the process using each if known."""
 
     def __init__(self, busy: list[tuple[str, ports.PortBusy]]) -> None:
         self.busy = tuple(busy)
@@ -140,24 +140,24 @@ class PortsBusy(Exception):
 
 
 def runtime_of(lab: Lab, directory: LabDir, chaos: bool, tied_to: int, tied_started: int, file: str) -> Runtime:
-    """The record of a lab about to start, nothing started yet. Writes the definition and the broker files.
+    """Return the record for a lab that is about to start, and write its definition and broker configurations.
 
-    A lab that ran before keeps its cluster id: its nodes' saved state and its LUNs belong to that cluster. Raises
-    PortsBusy, brokers.NoMosquitto.
+    A lab that has run before keeps its cluster id, because its saved state and LUNs belong to that cluster. Raises
+    PortsBusy or NoMosquitto.
     """
-    where = _choose_ports(lab, ports_of_other_labs(directory))
+    assigned = _choose_ports(lab, ports_of_other_labs(directory))
     definition = lab.definition(_cluster_id(directory, lab.name))
     stored.save_cluster(directory, definition)
-    guests = _guests(lab, directory, where, chaos)
+    guests = _guests(lab, directory, assigned, chaos)
     specs = [
-        *_buses(lab, directory, where, definition),
-        _san(lab, directory, where, chaos),
-        *_witness(lab, directory, where),
-        *_nodes(lab, directory, where, chaos),
-        _switch(lab, directory, where, definition, "switch"),
+        *_buses(lab, directory, assigned, definition),
+        _san(lab, directory, assigned, chaos),
+        *_witness(lab, directory, assigned),
+        *_nodes(lab, directory, assigned, chaos),
+        _switch(lab, directory, assigned, definition, "switch"),
         *guests,
     ]
-    vms, services = clients(lab, where.switch)
+    vms, services = clients(lab, assigned.switch)
     return Runtime(
         definition=definition,
         boot=boot_id(),
@@ -176,7 +176,7 @@ def _cluster_id(directory: LabDir, name: str) -> str:
 
 
 def ports_of_other_labs(directory: LabDir) -> set[int]:
-    """Ports of the labs beside this one: one whose process is dead is free, and its process will want it again."""
+    """Return the ports recorded by other labs. The port of a dead process is free now, but needed when it restarts."""
     taken: set[int] = set()
     beside = [other for other in labs(directory.path.parent) if other.path != directory.path]
     for other in [each for lab in beside for each in (lab, *lab.guests())]:
@@ -189,7 +189,7 @@ def ports_of_other_labs(directory: LabDir) -> set[int]:
     return taken
 
 
-def _choose_ports(lab: Lab, avoid: set[int]) -> Where:
+def _choose_ports(lab: Lab, avoid: set[int]) -> LabPorts:
     portals = len(lab.san_ports) if lab.uses_iscsi else 0
     wanted = [
         *((f"bus {BUS_NAMES[at]}", port) for at, port in enumerate(lab.bus_ports)),
@@ -220,7 +220,7 @@ def _choose_ports(lab: Lab, avoid: set[int]) -> Where:
     def take(count: int) -> tuple[int, ...]:
         return tuple(next(at) for _ in range(count))
 
-    return Where(
+    return LabPorts(
         lab.bind,
         take(len(lab.bus_ports)),
         take(len(lab.san_ports)),
@@ -233,9 +233,9 @@ def _choose_ports(lab: Lab, avoid: set[int]) -> Where:
     )
 
 
-def _buses(lab: Lab, directory: LabDir, where: Where, definition: ClusterDefinition) -> list[ProcessSpec]:
+def _buses(lab: Lab, directory: LabDir, assigned: LabPorts, definition: ClusterDefinition) -> list[ProcessSpec]:
     specs = []
-    for name, port in zip(BUS_NAMES, where.buses, strict=True):
+    for name, port in zip(BUS_NAMES, assigned.buses, strict=True):
         process = f"bus-{name}"
         config = directory.path / f"{process}.conf"
         broker = launch.command(lab.bus_kind, name, port, config, lab.bind)
@@ -250,33 +250,33 @@ def _buses(lab: Lab, directory: LabDir, where: Where, definition: ClusterDefinit
     return specs
 
 
-def _san(lab: Lab, directory: LabDir, where: Where, chaos: bool) -> ProcessSpec:
+def _san(lab: Lab, directory: LabDir, assigned: LabPorts, chaos: bool) -> ProcessSpec:
     data = directory.data("array")
-    levels = (lab, *lab.guests)  # a LUN is shown to the nodes of one cluster alone
+    levels = (lab, *lab.guests)  # each LUN is unmasked for the nodes of only one cluster
     argv = python_child.command(
         "san",
         *("--data", str(data), "--bind", lab.bind, NO_FSYNC),
-        *pairs("--port", [str(port) for port in where.san]),
-        *pairs("--iscsi-port", [str(port) for port in where.iscsi]),
+        *pairs("--port", [str(port) for port in assigned.san]),
+        *pairs("--iscsi-port", [str(port) for port in assigned.iscsi]),
         *pairs("--lun", [f"{lun.id}:{lun.blocks}" for level in levels for lun in level.luns]),
         *(
             each
             for level in levels
             for each in storage.unmask_arguments([lun.id for lun in level.luns], level.initiators())
         ),
-        *storage.portal_arguments(lab.portal, where.portal),
+        *storage.portal_arguments(lab.portal, assigned.portal),
         *(("--metrics-port", str(lab.metrics_port)) if lab.metrics_port else ()),
         *(("--write-cache", "on") if lab.write_cache else ()),
         *(() if lab.aptpl else ("--no-aptpl",)),
         *(("--allow-chaos",) if chaos else ()),
     )
-    return ProcessSpec("san", Role.SAN, argv, lab.bind, where.san[0], str(directory.log("san")), data=str(data))
+    return ProcessSpec("san", Role.SAN, argv, lab.bind, assigned.san[0], str(directory.log("san")), data=str(data))
 
 
-def _witness(lab: Lab, directory: LabDir, where: Where) -> list[ProcessSpec]:
+def _witness(lab: Lab, directory: LabDir, assigned: LabPorts) -> list[ProcessSpec]:
     if lab.own_witness is None:
         return []
-    data, port = directory.data("witness"), where.witness[0]
+    data, port = directory.data("witness"), assigned.witness[0]
     argv = python_child.command(
         "san.witness",
         *("--kind", lab.own_witness.value, "--data", str(data), "--bind", lab.bind, "--port", str(port)),
@@ -285,16 +285,16 @@ def _witness(lab: Lab, directory: LabDir, where: Where) -> list[ProcessSpec]:
     return [ProcessSpec("witness", Role.WITNESS, argv, lab.bind, port, str(directory.log("witness")), data=str(data))]
 
 
-def _nodes(lab: Lab, directory: LabDir, where: Where, chaos: bool) -> list[ProcessSpec]:
+def _nodes(lab: Lab, directory: LabDir, assigned: LabPorts, chaos: bool) -> list[ProcessSpec]:
     specs = []
     programs = [
         f"{vm.name}={program_file(directory.guest(guest.name), vm.name)}" for guest in lab.guests for vm in guest.nodes
     ]
-    for node, port in zip(lab.nodes, where.nodes, strict=True):
+    for node, port in zip(lab.nodes, assigned.nodes, strict=True):
         data = directory.data(node.name)
         peers = [
             f"{other.id}={lab.bind}:{there}"
-            for other, there in zip(lab.nodes, where.nodes, strict=True)
+            for other, there in zip(lab.nodes, assigned.nodes, strict=True)
             if other.id != node.id
         ]
         argv = python_child.command(
@@ -302,9 +302,9 @@ def _nodes(lab: Lab, directory: LabDir, where: Where, chaos: bool) -> list[Proce
             *("--definition", str(directory.definition), "--node", str(node.id), "--data", str(data)),
             *("--genesis-marker", str(directory.marker(node.name)), "--bind", f"{lab.bind}:{port}", NO_FSYNC),
             *pairs("--peer", peers),
-            *pairs("--bus", named(BUS_NAMES, lab.bind, where.buses)),
-            *pairs("--path", _paths(lab, node, where)),
-            *pairs("--witness", [f"{lab.bind}:{there}" for there in where.witness]),
+            *pairs("--bus", named(BUS_NAMES, lab.bind, assigned.buses)),
+            *pairs("--path", _paths(lab, node, assigned)),
+            *pairs("--witness", [f"{lab.bind}:{there}" for there in assigned.witness]),
             *pairs("--witness-account", [str(lab.witness_account)] if lab.witness_account is not None else []),
             *pairs("--witness-directory", [str(lab.witness_directory)] if lab.witness_directory is not None else []),
             *pairs("--program", programs),
@@ -319,42 +319,42 @@ def _nodes(lab: Lab, directory: LabDir, where: Where, chaos: bool) -> list[Proce
     return specs
 
 
-def _paths(lab: Lab, node: LabNode, where: Where) -> list[str]:
+def _paths(lab: Lab, node: LabNode, assigned: LabPorts) -> list[str]:
     kinds = [node.transport(at) for at in range(len(lab.paths))]
-    found = [where.iscsi[at] if kind is Transport.ISCSI else where.san[at] for at, kind in enumerate(kinds)]
+    found = [assigned.iscsi[at] if kind is Transport.ISCSI else assigned.san[at] for at, kind in enumerate(kinds)]
     return [
         f"{path}={kind.url(f'{lab.bind}:{port}')}" for path, kind, port in zip(lab.paths, kinds, found, strict=True)
     ]
 
 
-def _guests(lab: Lab, directory: LabDir, where: Where, chaos: bool) -> list[ProcessSpec]:
-    """Writes the records of all guest clusters; returns their switches."""
-    machines = {vm.vm: vm.port for vm in clients(lab, where.switch)[0]}
-    around = Around(lab.bind, where.buses, where.san, where.iscsi, machines, chaos)
-    specs, ports_left = [], list(where.roles)
+def _guests(lab: Lab, directory: LabDir, assigned: LabPorts, chaos: bool) -> list[ProcessSpec]:
+    """Write the records of all guest clusters, and return the specs of their switches."""
+    machines = {vm.vm: vm.port for vm in clients(lab, assigned.switch)[0]}
+    hosts = HostLabPorts(lab.bind, assigned.buses, assigned.san, assigned.iscsi, machines, chaos)
+    specs, ports_left = [], list(assigned.roles)
     for guest in lab.guests:
         inner = directory.guest(guest.name)
         definition = guest.definition(_cluster_id(inner, guest.name))
         count = len(guest.vms) + len(guest.services)
         own, ports_left = ports_left[:count], ports_left[count:]
-        inner.save(guest_runtime(guest, inner, definition, around, own))
+        inner.save(guest_runtime(guest, inner, definition, hosts, own))
         nodes = tuple(machines[node.name] for node in guest.nodes)
-        inside = replace(where, nodes=nodes, switch=tuple(own))
+        inside = replace(assigned, nodes=nodes, switch=tuple(own))
         switch = _switch(guest, directory, inside, definition, f"switch-{guest.name}")
         specs.append(replace(switch, argv=(*switch.argv, "--rotate-logs", str(inner.logs))))
     return specs
 
 
-def _switch(lab: Lab, directory: LabDir, where: Where, definition: ClusterDefinition, name: str) -> ProcessSpec:
-    nodes = [f"{node.id}={lab.bind}:{port}" for node, port in zip(lab.nodes, where.nodes, strict=True)]
+def _switch(lab: Lab, directory: LabDir, assigned: LabPorts, definition: ClusterDefinition, name: str) -> ProcessSpec:
+    nodes = [f"{node.id}={lab.bind}:{port}" for node, port in zip(lab.nodes, assigned.nodes, strict=True)]
     argv = python_child.command(
         "orchestrator.switch",
         *("--cluster-id", definition.id, "--rotate-logs", str(directory.logs)),
-        *pairs("--bus", named(BUS_NAMES, lab.bind, where.buses)),
+        *pairs("--bus", named(BUS_NAMES, lab.bind, assigned.buses)),
         *pairs("--node", nodes),
-        *pairs("--port", named([*(vm.name for vm in lab.vms), *lab.services], lab.bind, where.switch)),
+        *pairs("--port", named([*(vm.name for vm in lab.vms), *lab.services], lab.bind, assigned.switch)),
     )
-    port = where.switch[0] if where.switch else 0
+    port = assigned.switch[0] if assigned.switch else 0
     return ProcessSpec(name, Role.SWITCH, argv, lab.bind, port, str(directory.log(name)))
 
 

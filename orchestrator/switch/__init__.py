@@ -1,1 +1,1 @@
-"""The clients' network: one port for each VM, wherever it runs."""
+"""The virtual switch, which gives each VM a client port that stays the same when the VM moves."""

@@ -1,8 +1,7 @@
-"""`hvc --module orchestrator.switch`: the clients' network, one port per VM.
+"""The virtual switch process (`hvc --module orchestrator.switch`).
 
-Forwards every VM's port to its newest owner. It decides nothing: it believes the highest announced generation, heard on
-the buses, or asked of the nodes where a bus is missing. It outlives the orchestrator, so it also rotates
-the logs of a local lab.
+It forwards each VM's port to the owner with the highest fencing token. It learns of owners from announcements on the
+buses, and by polling the nodes. Because it outlives the orchestrator, it also rotates the logs of a local lab.
 """
 
 from __future__ import annotations
@@ -25,85 +24,89 @@ from runtime.process import log_rotation, logs, loop, parent, ports, ready, term
 from runtime.process.logs import Logger
 from runtime.rpc import channels
 
-from .relay import Heard, Port, Routes, connection_limit, split_address
+from .relay import Port, connection_limit
+from .routes import RouteChange, Routes, split_address
 
 BUSY_EXIT_STATUS: Final = 3
 RECONNECT_S: Final = 0.25
-"""Between two attempts to reach a bus: a restarted broker is heard again within a heartbeat or so."""
-ASK_S: Final = 2.0
-"""Nodes are asked this often even when both buses are up: a node cut from the buses still serves its VMs."""
-ASK_SILENT_S: Final = 0.2
-"""Nodes are asked this often while a bus is missing."""
-ASK_GAP_S: Final = 0.05
-"""Least time between two rounds: a storm of refused clients must not become a storm of questions."""
-ASK_DEADLINE_S: Final = 0.5
+"""Delay between attempts to connect to a bus. A restarted broker is reconnected within about one heartbeat."""
+POLL_S: Final = 2.0
+"""Poll interval while both buses are up. Polling is still needed: a node cut off from the buses keeps serving its VMs.
+"""
+FAST_POLL_S: Final = 0.2
+"""Poll interval while a bus is down."""
+MIN_POLL_GAP_S: Final = 0.05
+"""Minimum time between polls, so that a burst of refused clients does not flood the nodes with requests."""
+POLL_TIMEOUT_S: Final = 0.5
 MAX_PAYLOAD_BYTES: Final = 4096
-"""An announcement has a few names and numbers."""
+"""An announcement contains only a few names and numbers."""
 
 _Caller: TypeAlias = "channels.Caller[node_pb2_grpc.NodeAdminAsyncStub]"
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
-    """NAME=HOST:PORT of the command line."""
+class NamedAddress:
+    """A NAME=HOST:PORT argument."""
 
     name: str
     host: str
     port: int
 
 
-def place(text: str) -> Place:
-    """Parse NAME=HOST:PORT (for argparse)."""
+def named_address(text: str) -> NamedAddress:
+    """Parse NAME=HOST:PORT. Raises ArgumentTypeError."""
     name, _, address = text.partition("=")
     host, colon, port = address.rpartition(":")
     if not name or not colon or not port.isdigit() or int(port) > 65535:
         raise argparse.ArgumentTypeError(f"{text!r} is not NAME=HOST:PORT")
-    return Place(name, host.removeprefix("[").removesuffix("]"), int(port))
+    return NamedAddress(name, host.removeprefix("[").removesuffix("]"), int(port))
 
 
 class Switch:
-    """Ports, routes and the tasks that keep the routes current."""
+    """The switch's ports, its routes, and the tasks that keep the routes up to date."""
 
-    def __init__(self, cluster_id: str, vms: Sequence[Place], node_count: int, log: Logger) -> None:
+    def __init__(self, cluster_id: str, vms: Sequence[NamedAddress], node_count: int, log: Logger) -> None:
         self._cluster_id = cluster_id
-        self._places = vms
+        self._vms = vms
         self._log = log
         self._bad = logs.OncePerSender(log)
         self.routes = Routes(vm.name for vm in vms)
         limit = connection_limit(len(vms), node_count)
-        self._ports = {vm.name: Port(partial(self.routes.owner, vm.name), self._ask_soon, limit) for vm in vms}
-        self._silent: set[str] = set()
-        self._ask = asyncio.Event()
+        self._ports = {vm.name: Port(partial(self.routes.owner, vm.name), self._poll_soon, limit) for vm in vms}
+        self._buses_down: set[str] = set()
+        self._poll_requested = asyncio.Event()
 
     async def listen(self) -> dict[str, int]:
-        """Open every port; returns the real ones by VM. Raises ports.PortBusy or OSError."""
+        """Open every port and return the actual port numbers by VM. Raises ports.PortBusy or OSError."""
         found: dict[str, int] = {}
-        for vm in self._places:
+        for vm in self._vms:
             try:
                 found[vm.name] = await self._ports[vm.name].listen(vm.host, vm.port)
             except OSError as error:
                 raise (ports.busy(vm.host, vm.port) if ports.is_busy(error) else error) from None
         return found
 
-    async def run(self, buses: Sequence[Place], nodes: Sequence[Place], log_folders: Sequence[Path]) -> None:
+    async def run(
+        self, buses: Sequence[NamedAddress], nodes: Sequence[NamedAddress], log_folders: Sequence[Path]
+    ) -> None:
         """Listen to the buses, query the nodes and rotate the logs, until cancelled."""
-        self._silent = {bus.name for bus in buses}
+        self._buses_down = {bus.name for bus in buses}
         try:
             async with asyncio.TaskGroup() as group:
                 for bus in buses:
-                    group.create_task(self._hear(bus), name=f"bus {bus.name}")
-                group.create_task(self._ask_nodes(nodes), name="ask the nodes")
+                    group.create_task(self._subscribe(bus), name=f"bus {bus.name}")
+                group.create_task(self._poll_nodes(nodes), name="poll the nodes")
                 for folder in log_folders:
                     group.create_task(log_rotation.keep_rotating(folder), name="rotate logs")
         finally:
             for port in self._ports.values():
                 await port.close()
 
-    def _ask_soon(self) -> None:
-        self._ask.set()
+    def _poll_soon(self) -> None:
+        self._poll_requested.set()
 
-    async def _hear(self, bus: Place) -> None:
-        """One bus: connect, subscribe, listen; again and again."""
+    async def _subscribe(self, bus: NamedAddress) -> None:
+        """Receive announcements from one bus, reconnecting whenever the connection is lost."""
         topic = f"hvcluster/{self._cluster_id}/vm/"
         while True:
             try:
@@ -116,16 +119,16 @@ class Switch:
                     keepalive=5,
                 ) as client:
                     await client.subscribe(topic + "+", qos=1)
-                    self._silent.discard(bus.name)
-                    self._log.info("bus is heard", bus=bus.name)
+                    self._buses_down.discard(bus.name)
+                    self._log.info("connected to bus", bus=bus.name)
                     async for message in client.messages:
                         if message.topic.value.startswith(topic):
                             self._message(bus.name, message.topic.value[len(topic) :], message.payload)
             except (aiomqtt.MqttError, OSError) as error:
-                if bus.name not in self._silent:
-                    self._log.warning("bus is silent", bus=bus.name, error=str(error))
-                self._silent.add(bus.name)
-                self._ask_soon()
+                if bus.name not in self._buses_down:
+                    self._log.warning("lost connection to bus", bus=bus.name, error=str(error))
+                self._buses_down.add(bus.name)
+                self._poll_soon()
             await asyncio.sleep(RECONNECT_S)
 
     def _message(self, bus: str, vm: str, payload: object) -> None:
@@ -133,21 +136,28 @@ class Switch:
             self._bad.report("announcement too large", bus)
             return
         if not payload:
-            return  # a cleared retained message: nobody is announced, which changes no route
+            return  # a retained message was cleared; the route stays as it is
         try:
-            said = heartbeat_pb2.VmAnnouncement.FromString(bytes(payload))
+            announcement = heartbeat_pb2.VmAnnouncement.FromString(bytes(payload))
         except DecodeError:
             self._bad.report("malformed announcement", bus)
             return
-        if said.cluster_id != self._cluster_id or said.vm != vm:
-            self._bad.report("announcement of another cluster or VM", f"{bus} {said.cluster_id[:40]}")
+        if announcement.cluster_id != self._cluster_id or announcement.vm != vm:
+            self._bad.report("announcement for another cluster or VM", f"{bus} {announcement.cluster_id[:40]}")
             return
-        self._heard(said.vm, said.generation, said.node, said.address, f"bus {bus}", resumed=said.resumed)
+        self._update_route(
+            announcement.vm,
+            announcement.generation,
+            announcement.node,
+            announcement.address,
+            f"bus {bus}",
+            resumed=announcement.resumed,
+        )
 
-    def _heard(self, vm: str, generation: int, node: int, address: str, source: str, *, resumed: bool) -> None:
-        heard = self.routes.hear(vm, generation, node, address)
-        if heard is Heard.NEW:
-            # After a live migration the old host passes on what it still holds, and closes each connection itself.
+    def _update_route(self, vm: str, generation: int, node: int, address: str, source: str, *, resumed: bool) -> None:
+        change = self.routes.update(vm, generation, node, address)
+        if change is RouteChange.NEW:
+            # After a live migration, the old host forwards pending requests and closes its connections itself.
             dropped = 0 if resumed else self._ports[vm].drop_older(generation)
             self._log.info(
                 "new owner",
@@ -155,53 +165,58 @@ class Switch:
                 generation=generation,
                 node=node,
                 address=address,
-                heard_from=source,
+                source=source,
                 dropped=dropped,
             )
-        elif heard in (Heard.UNKNOWN_VM, Heard.BAD_ADDRESS):
-            self._bad.report(heard.value, source, vm[:64])
+        elif change in (RouteChange.UNKNOWN_VM, RouteChange.BAD_ADDRESS):
+            self._bad.report(change.value, source, vm[:64])
 
-    async def _ask_nodes(self, nodes: Sequence[Place]) -> None:
-        """Rounds of NodeAdmin.Serving: rarely while the buses are up, often while one is missing."""
-        callers: dict[Place, _Caller]
+    async def _poll_nodes(self, nodes: Sequence[NamedAddress]) -> None:
+        """Call NodeAdmin.Serving on all nodes periodically, and more often while a bus is down."""
+        callers: dict[NamedAddress, _Caller]
         callers = {node: channels.Caller(node.host, node.port, node_pb2_grpc.NodeAdminStub) for node in nodes}
         try:
             while True:
                 began = time.monotonic()
-                await asyncio.gather(*(self._ask_node(node, caller) for node, caller in callers.items()))
-                await asyncio.sleep(max(0.0, ASK_GAP_S - (time.monotonic() - began)))
+                await asyncio.gather(*(self._poll_node(node, caller) for node, caller in callers.items()))
+                await asyncio.sleep(max(0.0, MIN_POLL_GAP_S - (time.monotonic() - began)))
                 try:
-                    async with asyncio.timeout(ASK_SILENT_S if self._silent else ASK_S):
-                        await self._ask.wait()
+                    async with asyncio.timeout(FAST_POLL_S if self._buses_down else POLL_S):
+                        await self._poll_requested.wait()
                 except TimeoutError:
                     pass
-                self._ask.clear()
+                self._poll_requested.clear()
         finally:
             for caller in callers.values():
                 await caller.close()
 
-    async def _ask_node(self, node: Place, caller: _Caller) -> None:
-        answer = await caller.unary(lambda stub: stub.Serving, node_pb2.ServingRequest(), ASK_DEADLINE_S)
-        if answer.reply is None:
+    async def _poll_node(self, node: NamedAddress, caller: _Caller) -> None:
+        result = await caller.unary(lambda stub: stub.Serving, node_pb2.ServingRequest(), POLL_TIMEOUT_S)
+        if result.reply is None:
             return
         number = int(node.name) if node.name.isdigit() else 0
-        for vm in answer.reply.vms:
+        for vm in result.reply.vms:
             if split_address(vm.address) is not None:
-                self._heard(vm.vm, vm.generation, number, vm.address, f"node {node.name}", resumed=vm.resumed)
+                self._update_route(vm.vm, vm.generation, number, vm.address, f"node {node.name}", resumed=vm.resumed)
 
 
 def _arguments(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="hvc --module orchestrator.switch",
-        description="The virtual switch of a lab: one port per VM, forwarded to the newest announced owner",
+        description="The lab's virtual switch. Forwards one port per VM to the VM's current owner.",
     )
     parser.add_argument("--cluster-id", required=True, help="announcements of other clusters are ignored")
-    parser.add_argument("--bus", action="append", type=place, default=[], metavar="NAME=HOST:PORT")
-    parser.add_argument("--node", action="append", type=place, default=[], metavar="ID=HOST:PORT")
+    parser.add_argument("--bus", action="append", type=named_address, default=[], metavar="NAME=HOST:PORT")
+    parser.add_argument("--node", action="append", type=named_address, default=[], metavar="ID=HOST:PORT")
     parser.add_argument(
-        "--port", action="append", type=place, default=[], metavar="VM=HOST:PORT", help="port 0: a free one"
+        "--port",
+        action="append",
+        type=named_address,
+        default=[],
+        metavar="VM=HOST:PORT",
+        help="use port 0 to pick a free port",
     )
-    parser.add_argument("--log", type=Path, help="default: standard error")
+    parser.add_argument("--log", type=Path, help="log file (default: standard error)")
     parser.add_argument(
         "--rotate-logs", action="append", type=Path, default=[], metavar="DIR", help="rotate every *.log in this folder"
     )
@@ -229,7 +244,7 @@ async def _serve(options: argparse.Namespace) -> int:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Serve until SIGTERM or SIGINT. Exit status 0, or 3 where a port cannot be had."""
+    """Serve until SIGTERM or SIGINT. Return the exit status: 0, or 3 if a port cannot be opened."""
     options = _arguments(arguments)
     parent.tie(options.die_with_parent, options.parent_fd)
     termination.install(options.termination_file)

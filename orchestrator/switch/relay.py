@@ -1,7 +1,7 @@
-"""Knows who serves each VM, and relays bytes between it and its clients: both ways, with bounded buffers.
+"""Relay TCP connections between clients and a VM's owner, with bounded buffers in both directions.
 
-Keeps a half-close, counts connections, and never looks into the bytes. Written with asyncio protocols, because
-streams would copy every byte once more.
+The relay preserves half-closes, limits the number of connections, and never inspects the data. It uses asyncio
+protocols because streams would copy every byte once more.
 """
 
 from __future__ import annotations
@@ -10,94 +10,25 @@ import asyncio
 import contextlib
 import socket
 import time
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
-from enum import Enum
+from collections.abc import Callable
 from typing import Final, cast
 
 from runtime.process.connections import ConnectionLimit, enable_keepalive, raise_open_file_limit, reset
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Remembers who serves each VM, as far as the switch has heard.
-#
-# Plain decisions, no I/O. Generations only rise: what an older owner says is never believed again.
-
-
-@dataclass(frozen=True, slots=True)
-class Owner:
-    """Where one generation of a VM is served."""
-
-    generation: int
-    node: int
-    host: str
-    port: int
-
-
-class Heard(Enum):
-    """What an announcement changed."""
-
-    NEW = "a newer generation: connections to the older one are dropped"
-    SAME = "known already"
-    OLD = "from an older owner: ignored"
-    UNKNOWN_VM = "not a VM of this switch: ignored"
-    BAD_ADDRESS = "no host:port: ignored"
-
-
-class Routes:
-    """The newest announced owner of each VM."""
-
-    def __init__(self, vms: Iterable[str]) -> None:
-        self._owners: dict[str, Owner | None] = dict.fromkeys(sorted(vms))
-
-    @property
-    def vms(self) -> tuple[str, ...]:
-        """The VMs this switch has a port for."""
-        return tuple(self._owners)
-
-    def owner(self, vm: str) -> Owner | None:
-        """Where to forward now, None while nobody was announced."""
-        return self._owners[vm]
-
-    def hear(self, vm: str, generation: int, node: int, address: str) -> Heard:
-        """One announcement, from a bus or from a node that was asked."""
-        if vm not in self._owners:
-            return Heard.UNKNOWN_VM
-        place = split_address(address)
-        if place is None:
-            return Heard.BAD_ADDRESS
-        known = self._owners[vm]
-        owner = Owner(generation, node, *place)
-        if known is not None and generation < known.generation:
-            return Heard.OLD
-        if owner == known:
-            return Heard.SAME
-        self._owners[vm] = owner
-        return Heard.NEW
-
-
-def split_address(address: str) -> tuple[str, int] | None:
-    """`host:port` or `[v6]:port` taken apart; None for anything else."""
-    host, colon, port = address.rpartition(":")
-    if not colon or not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 65536:
-        return None
-    return host.removeprefix("[").removesuffix("]"), int(port)
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# The connections.
+from .routes import Owner
 
 BUFFER_BYTES: Final = 256 * 1024
-"""What one direction may hold for a slow reader; beyond it the faster side is told to wait by TCP itself."""
+"""Buffer size per direction. When a slow reader fills it, TCP flow control pauses the sender."""
 CONNECT_S: Final = 1.0
-"""An owner on the cluster's own network answers at once or not at all."""
+"""Connection timeout. An owner on the local network accepts immediately or not at all."""
 MAX_CONNECTIONS: Final = 4096
-"""Per VM."""
+"""The maximum number of connections per VM."""
 SPARE_FILES: Final = 128
-"""File descriptors that clients cannot take: for the buses, the log and the event loop."""
+"""File descriptors reserved for the buses, the log and the event loop."""
 LINGER_S: Final = 5.0
 """After the owner has closed its side, a silent client is disconnected after this time (nginx's lingering_timeout)."""
 REPLY_S: Final = 120.0
-"""After the client has closed its side, a silent owner has this long. A VM waits up to 60 s for its disk."""
+"""How long to wait for a silent owner after the client has closed its side. A VM waits up to 60 s for its disk."""
 
 
 def connection_limit(ports: int, nodes: int) -> ConnectionLimit:
@@ -130,7 +61,7 @@ class _Half(asyncio.Protocol):
         if self.peer is not None and self.peer.transport is not None:
             self.peer.transport.write(data)
             return
-        self._early += data  # a loop may read although told to wait before the other side is there
+        self._early += data  # data can arrive before the other side is connected
         if len(self._early) >= BUFFER_BYTES and self.transport is not None:
             self.transport.pause_reading()
 
@@ -144,11 +75,11 @@ class _Half(asyncio.Protocol):
         return True
 
     def join(self, peer: _Half) -> None:
-        """The other side is there: hand over what came early, and begin to relay."""
+        """Start relaying to `peer`, beginning with any data that arrived before it was connected."""
         assert self.transport is not None
         assert peer.transport is not None
         self.peer, peer.peer = peer, self
-        for half, other in ((self, peer.transport), (peer, self.transport)):  # a server may speak first, as gRPC's does
+        for half, other in ((self, peer.transport), (peer, self.transport)):  # a server may send first, as gRPC does
             if half._early:
                 other.write(bytes(half._early))
                 half._early.clear()
@@ -160,7 +91,7 @@ class _Half(asyncio.Protocol):
                 transport.resume_reading()
 
     def pause_writing(self) -> None:
-        """This side is slow: stop reading from the other."""
+        """Stop reading from the other side until this side has caught up."""
         if self.peer is not None and self.peer.transport is not None:
             with contextlib.suppress(RuntimeError):
                 self.peer.transport.pause_reading()
@@ -184,7 +115,7 @@ class _Half(asyncio.Protocol):
 class _Link:
     """A relayed connection. It counts towards the limit until both of its sockets are closed."""
 
-    busy = False  # the switch does not parse the bytes, so it cannot tell
+    busy = False  # unknown, because the switch does not parse the data
 
     def __init__(self, port: Port) -> None:
         self._port = port
@@ -238,10 +169,10 @@ class _Link:
 
 
 class Port:
-    """The listener of one VM, and the connections that go through it.
+    """The listening port of one VM, and the connections relayed through it.
 
-    `owner` answers where to forward now; `failed` is told when an owner cannot be reached, which is how the switch
-    learns early that it should ask around. `limit` is shared by all ports of the switch.
+    `owner` returns the current forwarding target. `failed` is called when a client cannot be forwarded, so that the
+    switch can poll the nodes early. `limit` is shared by all ports of the switch.
     """
 
     def __init__(self, owner: Callable[[], Owner | None], failed: Callable[[], None], limit: ConnectionLimit) -> None:
@@ -254,11 +185,11 @@ class Port:
 
     @property
     def connections(self) -> int:
-        """How many clients are connected through this port."""
+        """The number of clients connected through this port."""
         return len(self._open)
 
     async def listen(self, host: str, port: int) -> int:
-        """Start listening; returns the port really used. Raises OSError."""
+        """Start listening and return the actual port number. Raises OSError."""
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(lambda: _Link(self).client, host, port, backlog=512)
         enable_keepalive(self._server)
@@ -266,7 +197,7 @@ class Port:
         return int(address[1])
 
     def accept(self, link: _Link) -> None:
-        """A client connected: forward it, or refuse it quickly."""
+        """Forward a new client to the owner, or reset the connection immediately if that is not possible."""
         owner = self._owner()
         if owner is None or not self.limit.admit(link, self):
             link.evict()
@@ -281,7 +212,7 @@ class Port:
         try:
             async with asyncio.timeout(CONNECT_S):
                 await asyncio.get_running_loop().create_connection(lambda: link.far, owner.host, owner.port)
-        except OSError:  # a TimeoutError is one
+        except OSError:  # includes TimeoutError
             link.evict()
             self._failed()
             return
@@ -297,7 +228,7 @@ class Port:
         self.limit.release(link, self)
 
     def drop_older(self, generation: int) -> int:
-        """Reset every connection to an owner of an older generation; returns how many."""
+        """Reset all connections to owners with a lower fencing token, and return their number."""
         old = [link for link, owner in self._open.items() if owner.generation < generation]
         for link in old:
             self.release(link)
@@ -305,7 +236,7 @@ class Port:
         return len(old)
 
     async def close(self) -> None:
-        """Stop listening and reset what is open."""
+        """Stop listening and reset all open connections."""
         if self._server is not None:
             self._server.close()
         self.drop_older(1 << 62)

@@ -1,4 +1,4 @@
-"""The Docker engine, for tests that need one: whether it is there, and compose.yaml of this tree."""
+"""Helpers for tests that need a Docker engine."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ IMAGE = os.environ.get("HVC_IMAGE", "hvcluster:latest")
 
 
 def missing() -> str:
-    """Why tests cannot run here; empty if they can."""
+    """Return why Docker tests cannot run here, or "" if they can."""
     if shutil.which("docker") is None:
         return "docker is not installed"
     for command in (["docker", "info"], ["docker", "compose", "version"]):
@@ -26,8 +26,8 @@ def missing() -> str:
 
 
 def compose(project: str, *arguments: str, status: int = 0) -> str:
-    """Run a command of this tree's compose project, which ends with that status; what it printed, errors last."""
-    # The published ports are the one thing two projects cannot share.
+    """Run `docker compose`, assert its exit status, and return stdout (plus stderr if `status` is not 0)."""
+    # Use free ports, so that several projects can run side by side.
     environment = {**os.environ, "HVC_VM_PORT": str(VM_PORT), "HVC_CONSOLE_PORT": str(CONSOLE_PORT)}
     command = ["docker", "compose", "-p", project, *arguments]
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=540, check=False)

@@ -1,4 +1,4 @@
-"""compose/campaign.yaml: a campaign of the simulator on two workers, of which one is killed."""
+"""compose/campaign.yaml: a simulator campaign on two workers, one of which is killed."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ SEEDS = 100
 
 pytestmark = [
     pytest.mark.timeout(600),
-    pytest.mark.skipif(not WHOLE, reason="the usual run kills a worker that is no container"),
+    pytest.mark.skipif(not WHOLE, reason="set HVC_TESTS=all; the default run covers this with a local worker"),
 ]
 
 
 @pytest.fixture
 def project() -> Iterator[None]:
-    """Its image is there, and nothing of it afterwards."""
+    """Build the image, and remove the project afterwards."""
     if reason := engine.missing():
         pytest.skip(f"no engine: {reason}")
     if "HVC_IMAGE" not in os.environ:
@@ -37,21 +37,18 @@ def project() -> Iterator[None]:
 
 
 def done() -> list[int]:
-    """The seeds in the journal: its first line says which campaign it is, and its last one may be half written."""
+    """Return the seeds in the journal, skipping its header line and a partly written last line."""
     read = ("sh", "-c", "! test -e /data/campaign.jsonl || cat /data/campaign.jsonl")
     text = engine.compose(PROJECT, *FILE, "run", "--rm", "--no-deps", "-T", "campaign", *read)
     return [json.loads(line)["seed"] for line in text.splitlines(keepends=True)[1:] if line.endswith("\n")]
 
 
-def test_a_worker_that_is_killed_loses_no_seed_and_counts_none_twice(
-    project: None, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The other one does all that is left, and the campaign ends well."""
+def test_killed_worker_loses_no_seed_and_duplicates_none(project: None, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SEEDS", str(SEEDS))
     engine.compose(PROJECT, *FILE, "up", "-d")
     while len(before := done()) < SEEDS // 10:
         pass
     subprocess.run(["docker", "kill", f"{PROJECT}-worker-1"], check=True, capture_output=True, timeout=60)
-    assert len(before) < SEEDS, "it was killed too late"
-    engine.compose(PROJECT, *FILE, "wait", "campaign")  # it ends with the campaign's own status
+    assert len(before) < SEEDS, "the campaign finished before the worker was killed"
+    engine.compose(PROJECT, *FILE, "wait", "campaign")  # exits with the campaign's status
     assert sorted(done()) == list(range(1, SEEDS + 1))

@@ -1,8 +1,6 @@
-"""compose.yaml on a real engine: the failure table through `docker kill`, `pause` and `network disconnect`.
+"""compose.yaml on a real engine, with faults injected through Docker, the console's API and a browser.
 
-The project's own console does the same through its HTTP API, and in a browser.
-
-Needs a Docker engine, compose v2 and the image (built here unless HVC_IMAGE names one). Skipped with the reason if not.
+Needs a Docker engine and compose v2. The image is built unless HVC_IMAGE names one.
 """
 
 from __future__ import annotations
@@ -48,7 +46,7 @@ def _compose(*arguments: str) -> None:
 
 @pytest.fixture(scope="module")
 def project() -> Iterator[None]:
-    """The project up and healthy for all tests of this module, and nothing of it afterwards."""
+    """Run the project for all tests in this module."""
     if reason := engine.missing():
         pytest.skip(f"no engine: {reason}")
     image = os.environ.get("HVC_IMAGE", "")
@@ -59,27 +57,25 @@ def project() -> Iterator[None]:
 
 @dataclass(frozen=True, slots=True)
 class Lab:
-    """A healthy project and a client that writes."""
+    """A healthy project and a client that writes to D1."""
 
     driver: Compose
     observer: Observer
     probe: Probe
 
     async def owner(self) -> tuple[str, NodeId, int]:
-        """Name, id and generation of D1's owner."""
+        """Return the name and id of D1's owner, and its fencing token."""
         snapshot = await self.observer.until_healthy(WAIT_S)
         group = snapshot.group("D1")
         assert group is not None
         return snapshot.node_name(group.owner), NodeId(group.owner), group.generation
 
     async def moved(self, generation: int) -> Snapshot:
-        """Wait until D1 is online in a newer generation."""
+        """Wait until D1 is online with a higher fencing token."""
         return await self.observer.until_online_after("D1", generation, WAIT_S)
 
     async def stays(self, generation: int) -> None:
-        """D1 is healthy where it was in that generation, unless its host has fallen silent: any does that gets no
-        processor for a second, whatever a test is about.
-        """
+        """Assert that D1 has not moved, except after missed heartbeats, which a busy machine can cause in any test."""
         _, _, newest = await self.owner()
         for each in range(generation + 1, newest + 1):
             account = (await explanation.why(self.observer, "D1", each)).account
@@ -87,14 +83,14 @@ class Lab:
             assert any("none on any route" in reason for reason in reasons), reasons
 
     async def served(self) -> None:
-        """The client is answered again."""
+        """Wait until another write is acknowledged."""
         last = self.probe.stats["D1"].last_s or 0.0
         assert await self.probe.until_acknowledged("D1", last, WAIT_S)
 
 
 @pytest.fixture
 async def lab(project: None) -> AsyncIterator[Lab]:
-    """Healthy before; after the test nothing that was acknowledged is lost and the chain is one."""
+    """Yield a healthy lab. Afterwards, verify that no acknowledged write was lost and D1 had one writer at a time."""
     driver = Compose(PROJECT)
     async with Observer(driver) as observer:
         await observer.until_healthy(WAIT_S)
@@ -112,13 +108,12 @@ async def lab(project: None) -> AsyncIterator[Lab]:
             assert one_writer(executed(await observer.journal()), groups) == []
 
 
-def _on_every_bus(look: Snapshot) -> bool:
-    routes = [up for node in look.replies for _, _, up in look.routes(node)]
+def _on_every_bus(snapshot: Snapshot) -> bool:
+    routes = [up for node in snapshot.replies for _, _, up in snapshot.routes(node)]
     return len(routes) > 0 and all(routes)
 
 
 async def test_docker_kill_of_the_owner_moves_its_vm(lab: Lab) -> None:
-    """Failure table: node killed (`docker kill`)."""
     name, node, generation = await lab.owner()
     await faults.kill(lab.driver, name)
     after = await lab.moved(generation)
@@ -127,11 +122,10 @@ async def test_docker_kill_of_the_owner_moves_its_vm(lab: Lab) -> None:
     assert group.owner != node
     await lab.served()
     await faults.start(lab.driver, name)
-    await lab.stays(group.generation)  # it takes nothing back
+    await lab.stays(group.generation)  # no failback
 
 
-async def test_docker_pause_of_the_owner_and_its_late_writes(lab: Lab) -> None:
-    """Failure table: node frozen (`docker pause`) then thawed: no write of it is executed after the takeover."""
+async def test_paused_owner_cannot_write_after_failover(lab: Lab) -> None:
     name, _, generation = await lab.owner()
     await faults.freeze(lab.driver, name)
     await lab.moved(generation)
@@ -144,20 +138,18 @@ async def test_docker_pause_of_the_owner_and_its_late_writes(lab: Lab) -> None:
 
 
 async def test_dead_buses_move_no_vm(lab: Lab) -> None:
-    """Failure table: one bus dead, both buses dead, buses back. Without any heartbeat D1 would not be served."""
     _, _, generation = await lab.owner()
     await faults.kill(lab.driver, "bus-A")
     await lab.served()
     await faults.kill(lab.driver, "bus-B")
-    await asyncio.sleep(2.5)  # longer than detection takes: what must not happen needs time not to happen
+    await asyncio.sleep(2.5)  # longer than failure detection, so that a failover would have begun
     await lab.served()
     for bus in ("bus-A", "bus-B"):
         await faults.start(lab.driver, bus)
     await lab.stays(generation)
 
 
-async def test_a_bus_is_enough_where_no_direct_call_gets_through(lab: Lab) -> None:
-    """Failure table, with the network `cluster` gone: a bus carries what nodes decide, and clients reach the VM."""
+async def test_failover_works_over_bus_without_cluster_network(lab: Lab) -> None:
     name, node, generation = await lab.owner()
     nodes = [each.name for each in lab.driver.definition.nodes]
     await lab.observer.until(_on_every_bus, "every node on every bus", WAIT_S)
@@ -170,21 +162,22 @@ async def test_a_bus_is_enough_where_no_direct_call_gets_through(lab: Lab) -> No
     assert after.owner != node
     await lab.served()
     await faults.start(lab.driver, name)
-    await lab.observer.until(lambda look: look.replies.keys() == {1, 2, 3}, "every node", WAIT_S)
-    await lab.stays(after.generation)  # and whoever is back has joined
+    await lab.observer.until(lambda snapshot: snapshot.replies.keys() == {1, 2, 3}, "every node", WAIT_S)
+    await lab.stays(after.generation)  # the restarted node has joined
     for each in nodes:
         await faults.heal(lab.driver, each)
 
 
 async def test_a_disconnected_minority_stops_and_the_majority_runs_its_vm(lab: Lab) -> None:
-    """Failure table: minority cut off (`docker network disconnect`)."""
     name, node, generation = await lab.owner()
     await faults.cut(lab.driver, name, ("bus", "peers"))
     after = await lab.moved(generation)
     assert after.group("D1") is not None
     await lab.served()
     await lab.observer.until(
-        lambda look: node in look.replies and not look.replies[node].vms and not look.replies[node].quorum,
+        lambda snapshot: (
+            node in snapshot.replies and not snapshot.replies[node].vms and not snapshot.replies[node].quorum
+        ),
         f"{name} without a VM and without quorum",
         WAIT_S,
     )
@@ -192,7 +185,6 @@ async def test_a_disconnected_minority_stops_and_the_majority_runs_its_vm(lab: L
 
 
 async def test_a_node_without_a_path_loses_its_vm(lab: Lab) -> None:
-    """Failure table: path from one node to the SAN lost (`docker network disconnect`)."""
     name, node, generation = await lab.owner()
     await faults.cut(lab.driver, name, ("array",))
     after = await lab.moved(generation)
@@ -203,22 +195,20 @@ async def test_a_node_without_a_path_loses_its_vm(lab: Lab) -> None:
     await faults.heal(lab.driver, name)
 
 
-async def test_a_killed_array_comes_back_as_it_was(lab: Lab) -> None:
-    """Failure table: SAN killed and restarted."""
+async def test_vm_serves_again_after_array_restart(lab: Lab) -> None:
     await lab.owner()
     await faults.kill(lab.driver, "san")
     await faults.start(lab.driver, "san")
     await lab.served()
 
 
-@pytest.mark.parametrize("onlooker", ["orchestrator", "console"])
-async def test_a_killed_onlooker_changes_nothing(lab: Lab, onlooker: str) -> None:
-    """Failure table: orchestrator killed; so too the console."""
+@pytest.mark.parametrize("service", ["orchestrator", "console"])
+async def test_killing_orchestrator_or_console_does_not_affect_vm(lab: Lab, service: str) -> None:
     _, _, generation = await lab.owner()
-    _compose("kill", onlooker)
+    _compose("kill", service)
     await lab.served()
     await lab.stays(generation)
-    _compose("start", onlooker)
+    _compose("start", service)
 
 
 @pytest.fixture
@@ -227,12 +217,12 @@ async def console(lab: Lab) -> AsyncIterator[aiohttp.ClientSession]:
     headers = {"Content-Type": "application/json"}
     async with aiohttp.ClientSession(f"{CONSOLE}/api/v1/", headers=headers, raise_for_status=True) as session:
         async with asyncio.timeout(WAIT_S):
-            await _until_it_answers(session)
+            await _wait_for_console(session)
         yield session
 
 
-async def _until_it_answers(console: aiohttp.ClientSession) -> None:
-    """Until the console, which may have been started just now, knows the lab."""
+async def _wait_for_console(console: aiohttp.ClientSession) -> None:
+    """Wait until the console, which may have just started, serves its API."""
     while True:
         try:
             async with console.get("nodes"):
@@ -242,18 +232,18 @@ async def _until_it_answers(console: aiohttp.ClientSession) -> None:
 
 
 async def _post(console: aiohttp.ClientSession, action: str, **wanted: Any) -> tuple[str, str]:
-    """What the console says it has done, and the command that it names next."""
+    """Post an action, and return the console's message and the follow-up command that it suggests."""
     async with console.post(action, json=wanted) as response:
-        answer = await response.json()
-        return answer["message"], answer["command"]
+        reply = await response.json()
+        return reply["message"], reply["command"]
 
 
-async def _lives(lab: Lab, name: str) -> ProcessState:
+async def _state(lab: Lab, name: str) -> ProcessState:
     return next(member.state for member in await lab.driver.members() if member.name == name)
 
 
-async def test_the_console_kills_the_owner_and_says_why_its_vm_moved(lab: Lab, console: aiohttp.ClientSession) -> None:
-    """The console in a container: a host is killed and wiped through the API, and started with the command it names."""
+async def test_console_kills_owner_and_explains_failover(lab: Lab, console: aiohttp.ClientSession) -> None:
+    """The node is also wiped through the API, and restarted with the suggested command."""
     name, node, generation = await lab.owner()
     done, again = await _post(console, "kill", name=name)
     assert done == f"{name} killed"
@@ -267,15 +257,15 @@ async def test_the_console_kills_the_owner_and_says_why_its_vm_moved(lab: Lab, c
     docker, compose, execute, *command = again.split()
     assert (docker, compose, execute) == ("docker", "compose", "exec")
     assert engine.compose(PROJECT, execute, "-T", *command) == f"{name} started\n"
-    assert await _lives(lab, name) is ProcessState.RUNNING
+    assert await _state(lab, name) is ProcessState.RUNNING
 
 
 async def test_the_console_cuts_a_network_and_heals_it(lab: Lab, console: aiohttp.ClientSession) -> None:
-    """The console in a container: what it cuts is a network of the engine, and peers find a healed node again."""
+    """Peers can resolve the node's name again after the heal."""
     name, node, _ = await lab.owner()
     await _post(console, "cut", name=name, wires=["peers", "bus:A"])
     await lab.observer.until(
-        lambda look: node in look.replies and not all(up for _, _, up in look.routes(node)),
+        lambda snapshot: node in snapshot.replies and not all(up for _, _, up in snapshot.routes(node)),
         f"{name} without some routes",
         WAIT_S,
     )
@@ -285,29 +275,27 @@ async def test_the_console_cuts_a_network_and_heals_it(lab: Lab, console: aiohtt
 
 
 async def test_the_console_is_scraped_by_its_name_in_the_project(lab: Lab, console: aiohttp.ClientSession) -> None:
-    """compose/watch/prometheus.yaml asks for console:8088."""
+    """compose/watch/prometheus.yaml scrapes console:8088."""
     name, _, _ = await lab.owner()
     async with console.get("/metrics", headers={"Host": "console:8088"}) as response:
         assert name in await response.text()
 
 
 async def test_the_console_freezes_the_owner_and_thaws_it(lab: Lab, console: aiohttp.ClientSession) -> None:
-    """The console in a container: `docker pause` and `unpause`."""
     name, _, generation = await lab.owner()
     await _post(console, "freeze", name=name)
-    assert await _lives(lab, name) is ProcessState.FROZEN
+    assert await _state(lab, name) is ProcessState.FROZEN
     await lab.moved(generation)
     await _post(console, "thaw", name=name)
-    assert await _lives(lab, name) is ProcessState.RUNNING
+    assert await _state(lab, name) is ProcessState.RUNNING
 
 
-async def test_a_container_without_the_engines_socket_looks_and_says_what_it_lacks(lab: Lab) -> None:
-    """The onlooker, as the console without DOCKER_SOCKET: it sees every process, and a refusal names the remedy."""
+async def test_container_without_docker_socket_shows_status_and_refuses_kill(lab: Lab) -> None:
     inside = ("exec", "-T", "orchestrator", "hvc")
-    shown = engine.compose(PROJECT, *inside, "status", "--json")
+    output = engine.compose(PROJECT, *inside, "status", "--json")
     name, _, _ = await lab.owner()
-    assert f'"owner": "{name}"' in shown
-    assert '"dead"' not in shown
+    assert f'"owner": "{name}"' in output
+    assert '"dead"' not in output
     refused = engine.compose(PROJECT, *inside, "kill", name, status=Exit.REFUSED)
     assert "DOCKER_SOCKET" in refused
 
@@ -356,6 +344,7 @@ for method, path in ("GET", "/metrics"), ("GET", "/"), ("POST", "/api/v1/heal"):
 
 
 THROUGH_PROXY = """
+from hvcluster import bootstrap; bootstrap.activate()
 import asyncio, sys
 from orchestrator.driver import engine, engine_proxy
 from orchestrator.errors import Failure
@@ -396,8 +385,7 @@ async def test_engine_proxy_refuses_containers_and_networks_outside_the_project(
 
 @needs_browser
 @pytest.mark.usefixtures("console")
-async def test_a_newcomer_kills_a_host_with_the_mouse_and_reads_why(lab: Lab) -> None:
-    """`docker compose up`, a browser, a click: the page says why D1 is where it is, as the leader recorded it."""
+async def test_browser_kills_host_and_shows_why_vm_moved(lab: Lab) -> None:
     name, _, generation = await lab.owner()
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=shutil.which(CHROMIUM or ""), args=QUIET)

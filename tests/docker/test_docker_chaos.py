@@ -1,6 +1,6 @@
-"""`make docker-chaos`: its schedule, its judge against invented histories, and a sample of three minutes.
+"""`make docker-chaos`: its schedule, its checks on synthetic histories, and a three-minute sample.
 
-The sample needs a Docker engine, compose v2 and the image (built here unless HVC_IMAGE names one); the rest does not.
+Only the sample needs a Docker engine and compose v2. The image is built unless HVC_IMAGE names one.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Broken = tuple[float, Act, str, str]
 
 
 def history(*steps: Broken, votes: list[tuple[float, Votes]] | None = None) -> History:
-    """What was done, from second 0 on: (instant, command, service, network)."""
+    """Build a history from steps of the form (time in seconds, action, service, network)."""
     made, standing = History(NODES, 0.0, votes=votes or []), WELL
     for at, act, service, network in steps:
         standing = standing.after(act, service, network)
@@ -34,8 +34,7 @@ def history(*steps: Broken, votes: list[tuple[float, Votes]] | None = None) -> H
     return made
 
 
-def test_a_seed_gives_one_schedule_that_can_be_carried_out() -> None:
-    """Repeatable: the same steps for a seed, others for another, each of them possible when its turn comes."""
+def test_schedule_is_deterministic_and_executable() -> None:
     assert plan(7, 30) == plan(7, 30)
     assert plan(7, 30) != plan(8, 30)
     standing = WELL
@@ -46,23 +45,24 @@ def test_a_seed_gives_one_schedule_that_can_be_carried_out() -> None:
     assert acts == set(Act)
 
 
-def test_nothing_is_expected_of_a_minority() -> None:
-    """Two of three nodes dead, and the votes not changed between: whoever is left has no majority."""
+def test_no_service_is_expected_without_majority() -> None:
     made = history((10, Act.KILL, "hyperv-1", ""), (10.1, Act.KILL, "hyperv-2", ""), (40, Act.RESTART, "hyperv-2", ""))
     assert made.should_serve(60) == [Span(0.0, 10.1), Span(40, 60)]
 
 
-def test_a_majority_is_one_of_the_votes_that_were_committed() -> None:
-    """Dynamic quorum: with node 1 gone and the witness voting, one of two nodes and the witness are enough."""
+def test_majority_is_counted_from_committed_votes() -> None:
+    """Dynamic quorum: once node 1 has lost its vote, one node and the witness are enough."""
     votes = [(12.0, Votes(NODES - {"hyperv-1"})), (13.0, Votes(NODES - {"hyperv-1"}, witness=True))]
     steps = ((10.0, Act.KILL, "hyperv-1", ""), (20.0, Act.KILL, "hyperv-2", ""))
     assert history(*steps, votes=votes).should_serve(60) == [Span(0.0, 60)]
     assert history(*steps, votes=votes[:1]).should_serve(60) == [Span(0.0, 20.0)]
     other_way = ((5.0, Act.DISCONNECT, "hyperv-3", "storage"), *steps, (30.0, Act.RESTART, "hyperv-1", ""))
-    assert history(*other_way, votes=votes).should_serve(60) == [Span(0.0, 20.0), Span(30.0, 60)], "by way of node 1"
+    assert history(*other_way, votes=votes).should_serve(60) == [Span(0.0, 20.0), Span(30.0, 60)], (
+        "node 1 restores the majority"
+    )
     no_array = history(*steps, (30.0, Act.PAUSE, "array", ""), votes=votes)
     assert no_array.should_serve(60) == [Span(0.0, 30.0)]
-    assert no_array.should_have("hyperv-3", 60) == [Span(0.0, 30.0)], "its witness does not vote either"
+    assert no_array.should_have("hyperv-3", 60) == [Span(0.0, 30.0)], "the disk witness is lost too"
 
 
 @pytest.mark.parametrize(
@@ -85,13 +85,12 @@ def test_a_majority_is_one_of_the_votes_that_were_committed() -> None:
         ([(5, Act.PAUSE, "hyperv-3", ""), (5, Act.DISCONNECT, "hyperv-1", "heartbeat-a")], True),
     ],
 )
-def test_what_vms_need(steps: list[Broken], up: bool) -> None:
-    """A bus or direct calls are enough; without the array, or a way to it from the majority, nobody can serve."""
+def test_service_is_expected_only_with_majority_and_array(steps: list[Broken], up: bool) -> None:
+    """Either a bus or the cluster network is enough to form a majority."""
     assert history(*steps).should_serve(60) == ([Span(0.0, 60)] if up else [Span(0.0, 5)])
 
 
-def test_the_judge_fires_after_15_s_and_not_before() -> None:
-    """Never down for longer than 15 s while a majority lives: from when it does to when clients are answered."""
+def test_downtime_over_15_s_with_majority_is_reported() -> None:
     made = history((10, Act.KILL, "array", ""), (40, Act.RESTART, "array", ""), (50, Act.KILL, "hyperv-1", ""))
     for back, slow in ((54.0, False), (56.0, True)):
         report = Report(0)
@@ -106,7 +105,7 @@ def _fact(at_s: float, kind: FactKind, **about: str) -> RecordedFact:
 
 
 def test_votes_and_members_are_read_from_facts() -> None:
-    """A node is outside from when a leader removes it until a leader takes it in; who forms a cluster begins anew."""
+    """A node is out from its removal until it is admitted again. Forming a new cluster resets the membership."""
     facts = [
         _fact(1, FactKind.CLUSTER_FORMED),
         _fact(2, FactKind.NODE_UP, peer="2"),
@@ -115,14 +114,13 @@ def test_votes_and_members_are_read_from_facts() -> None:
         _fact(30, FactKind.NODE_UP, peer="3"),
         _fact(47, FactKind.NODE_UP, peer="2"),
         _fact(50, FactKind.CLUSTER_FORMED),
-        _fact(55, FactKind.GROUP_ASSIGNED, owner="2"),  # the leader that took it in did not live to record it
+        _fact(55, FactKind.GROUP_ASSIGNED, owner="2"),  # the leader died before recording NODE_UP
     ]
     assert votes_of(facts, SERVICES, 0.0) == [(20, Votes(frozenset({"hyperv-1", "hyperv-3"}), True))]
     assert outside(facts, 2, 5.0, 60.0, 0.0) == [Span(5.0, 5.0), Span(21, 47), Span(50, 55)]
 
 
-def test_a_node_that_is_not_taken_in_is_found() -> None:
-    """A node that can reach the majority is a member within the bound; one that is cut off need not be."""
+def test_slow_join_is_reported_unless_node_is_cut_off() -> None:
     made = history((20, Act.KILL, "hyperv-2", ""), (25, Act.RESTART, "hyperv-2", ""))
     report = Report(0)
     report.joined("hyperv-2", longest([Span(21, 47)], made.should_have("hyperv-2", 60)), 0.0)
@@ -132,8 +130,7 @@ def test_a_node_that_is_not_taken_in_is_found() -> None:
     assert longest([Span(21, 47)], apart.should_have("hyperv-2", 60)) is None
 
 
-def test_a_standing_knows_what_mends_it() -> None:
-    """Everything that is broken can be mended, networks before the service that needs them."""
+def test_repairs_restore_every_fault_in_valid_order() -> None:
     standing = Standing(frozenset({"array"}), frozenset({"bus-a"}), frozenset({("hyperv-1", "cluster")}))
     for act, service, network in standing.mends():
         assert standing.allows(act, service, network)
@@ -143,11 +140,11 @@ def test_a_standing_knows_what_mends_it() -> None:
 
 @pytest.mark.timeout(1200)
 async def test_three_minutes_of_chaos() -> None:
-    """A sample of the campaign with a seed of its own: nothing lost, nothing twice, never down for too long."""
+    """With a random seed, no write is lost or duplicated, and no outage is too long."""
     if reason := engine.missing():
         pytest.skip(f"no engine: {reason}")
     seed = random.SystemRandom().randrange(1 << 32)
-    print(f"make docker-chaos ARGS='--seed {seed} --minutes {MINUTES:g}' does the same again")
+    print(f"to reproduce: make docker-chaos ARGS='--seed {seed} --minutes {MINUTES:g}'")
     report = await chaos(seed, MINUTES, print)
     assert report.broken == [], figures(report)
     assert report.records_acknowledged > 0

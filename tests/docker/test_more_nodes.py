@@ -1,4 +1,4 @@
-"""compose/four-nodes.yaml: a node and a VM more, in a project that `docker compose down` does not cost its data."""
+"""compose/four-nodes.yaml: a fourth node and a second VM."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.timeout(300)
 
 @pytest.fixture
 def project() -> Iterator[None]:
-    """Nothing of it afterwards."""
+    """Remove the project afterwards."""
     if reason := engine.missing():
         pytest.skip(f"no engine: {reason}")
     yield
@@ -31,13 +31,13 @@ def project() -> Iterator[None]:
 
 
 def up() -> None:
-    """All that can be healthy is, when this returns."""
+    """Start the project and wait for its health checks."""
     built = "--no-build" if os.environ.get("HVC_IMAGE") else "--build"
     engine.compose(PROJECT, *FILES, "up", "-d", built, "--wait", "--wait-timeout", "120")
 
 
 async def written() -> tuple[int, int]:
-    """Have a client of D2 write for a moment; returns how many records D2 has, and on which node it is."""
+    """Write to D2 briefly, and return its record count and its owner."""
     driver = Compose(PROJECT)
     async with Observer(driver) as observer:
         snapshot = await observer.until_healthy(WAIT_S)
@@ -48,15 +48,15 @@ async def written() -> tuple[int, int]:
             await probe.pause()
             assert (await probe.verify("D2")).problems == ()
         there = (await driver.addresses()).vms["D2"]
-        async with aiohttp.ClientSession() as session, session.get(f"http://{there}/") as answer:
-            return (await answer.json())["sequence"], group.owner
+        async with aiohttp.ClientSession() as session, session.get(f"http://{there}/") as response:
+            return (await response.json())["sequence"], group.owner
 
 
-def test_a_project_with_a_fourth_node_keeps_its_data_when_it_is_taken_down(project: None) -> None:
-    """`down` without -v: VMs go on with every record they had. No node is root, or can write beside its volumes."""
+def test_four_node_project_keeps_data_after_compose_down(project: None) -> None:
+    """Nodes also run as a non-root user, with a read-only root file system."""
     up()
     before, owner = asyncio.run(written())
-    if owner != 4:  # its host was the last one to start, and was not waited for for long
+    if owner != 4:  # HyperV-4 may have started too late to get its VM
         engine.compose(PROJECT, *FILES, "exec", "-T", "orchestrator", "hvc", "move", "D2", "--to", "HyperV-4")
         before, owner = asyncio.run(written())
     assert owner == 4

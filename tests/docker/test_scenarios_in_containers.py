@@ -1,6 +1,6 @@
-"""Stories of `examples/scenarios/` in containers, as `hvc run --compose` plays them: a project of its own for each.
+"""Example scenarios in containers, each in its own compose project, as with `hvc run --compose`.
 
-Needs a Docker engine, compose v2 and the image (built here unless HVC_IMAGE names one). Skipped with the reason if not.
+Needs a Docker engine and compose v2. The image is built unless HVC_IMAGE names one.
 """
 
 from __future__ import annotations
@@ -28,103 +28,103 @@ OWN = (
     "array-power-lost",  # an array with a cache, killed
     "slow-network",  # through each node's chaos service
 )
-"""What no other test does to containers; one of them in each run."""
+"""Scenarios with faults that no other Docker test covers. Each run samples one."""
 SHARED = (
     "node-killed",  # docker kill
     "late-write-refused",  # docker pause
     "minority-cut-off",  # docker network disconnect
-    "orchestrator-killed",  # the project's onlooker
+    "orchestrator-killed",  # docker kill of the orchestrator
 )
-"""What `test_compose_project` does to containers as well."""
-STORIES = (*sample(OWN, 1), *(SHARED if WHOLE else ()))
-AT_ONCE = 1
-"""An engine that removes two projects at once often keeps a network of one."""
+"""Scenarios that overlap with test_compose_project.py."""
+SCENARIOS = (*sample(OWN, 1), *(SHARED if WHOLE else ()))
+CONCURRENCY = 1
+"""Removing two projects concurrently often makes the engine leak a network."""
 
 pytestmark = pytest.mark.timeout(600)
 
 
-def things(told: Sequence[str] = ()) -> set[str]:
-    """Containers, volumes and networks of stories, but those of which we were `told` that the engine keeps them."""
+def docker_objects(messages: Sequence[str] = ()) -> set[str]:
+    """Return the containers, volumes and networks of scenarios, except networks reported as leaked in `messages`."""
     found = set()
     for listing, name in ((["ps", "-a"], ".Names"), (["volume", "ls"], ".Name"), (["network", "ls"], ".Name")):
         command = ["docker", *listing, "--format", f'{{{{.Label "com.docker.compose.project"}}}}/{{{{{name}}}}}']
         done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
         found |= {line.partition("/")[2] for line in done.stdout.split() if line.startswith(compose_project.PREFIX)}
-    return {thing for thing in found if not any(line.startswith(f"{compose_project.KEPT}{thing};") for line in told)}
+    return {
+        thing for thing in found if not any(line.startswith(f"{compose_project.KEPT}{thing};") for line in messages)
+    }
 
 
 @pytest.fixture(scope="module")
 def others() -> set[str]:
-    """What was there before: of a run that somebody killed, or that goes on beside this one."""
+    """Objects that existed before, from a killed or concurrent run."""
     if reason := engine.missing():
         pytest.skip(f"no engine: {reason}")
-    return things()
+    return docker_objects()
 
 
 @pytest.fixture(scope="module")
-def told() -> list[str]:
-    """What was told while stories were played."""
+def messages() -> list[str]:
+    """Progress messages from the scenario runs."""
     return []
 
 
 @pytest.fixture(scope="module")
 def verdicts(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, others: set[str], told: list[str]
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, others: set[str], messages: list[str]
 ) -> Mapping[str, str]:
-    """What was wrong with every story that was asked for, "" where nothing was."""
+    """The failure message of each selected scenario, or "" if it passed."""
     if "HVC_IMAGE" not in os.environ:
         engine.compose("hvcluster-build", "build")
-    asked = [name for name in STORIES if any(f"[{name}]" in item.name for item in request.session.items)]
-    home = tmp_path_factory.mktemp("stories")
+    selected = [name for name in SCENARIOS if any(f"[{name}]" in item.name for item in request.session.items)]
+    home = tmp_path_factory.mktemp("scenarios")
 
-    async def tell(name: str, turn: asyncio.Semaphore) -> str:
+    async def run_one(name: str, turn: asyncio.Semaphore) -> str:
         file = engine.ROOT / "examples" / "scenarios" / f"{name}.toml"
         async with turn:
             try:
-                return (await run(parse(str(file), file.read_bytes()), home, told.append, engine.IMAGE)).broken
-            except Failure as error:  # its lab could not even be had
+                return (await run(parse(str(file), file.read_bytes()), home, messages.append, engine.IMAGE)).broken
+            except Failure as error:  # the lab did not start
                 return str(error)
 
-    async def tell_all() -> list[str]:
-        turn = asyncio.Semaphore(AT_ONCE)
-        return await asyncio.gather(*(tell(name, turn) for name in asked))
+    async def run_all() -> list[str]:
+        turn = asyncio.Semaphore(CONCURRENCY)
+        return await asyncio.gather(*(run_one(name, turn) for name in selected))
 
-    return dict(zip(asked, asyncio.run(tell_all()), strict=True))
+    return dict(zip(selected, asyncio.run(run_all()), strict=True))
 
 
-@pytest.mark.parametrize("name", STORIES)
-def test_a_story_ends_in_containers_as_it_says(name: str, verdicts: Mapping[str, str]) -> None:
-    """One language: the same file, the same verdict by the same invariants, also in containers."""
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_scenario_passes_in_containers(name: str, verdicts: Mapping[str, str]) -> None:
     assert verdicts[name] == ""
 
 
 @pytest.mark.usefixtures("verdicts")
-def test_nothing_is_left_of_them(others: set[str], told: list[str]) -> None:
-    """Nothing is left behind: containers, volumes and networks of a story go with it."""
-    assert things(told) <= others
+def test_scenarios_leave_no_docker_objects(others: set[str], messages: list[str]) -> None:
+    assert docker_objects(messages) <= others
 
 
 @pytest.mark.usefixtures("verdicts")
-async def test_an_interrupted_story_leaves_nothing(others: set[str], told: list[str], tmp_path: Path) -> None:
-    """Nothing is left behind: not of a project either that was interrupted while the engine was starting it."""
+async def test_scenario_interrupted_during_startup_leaves_no_docker_objects(
+    others: set[str], messages: list[str], tmp_path: Path
+) -> None:
     starting = asyncio.Event()
-    story = parse("interrupted", 'why = "a test"\n[[step]]\nwait_s = 600\n')
+    scenario = parse("interrupted", 'why = "a test"\n[[step]]\nwait_s = 600\n')
 
-    def tell(line: str) -> None:
-        told.append(line)
+    def report(line: str) -> None:
+        messages.append(line)
         starting.set()
 
-    telling = asyncio.create_task(run(story, tmp_path, tell, engine.IMAGE))
+    running = asyncio.create_task(run(scenario, tmp_path, report, engine.IMAGE))
     await starting.wait()
     await asyncio.sleep(0.5)  # somewhere in the middle of `docker compose up`
-    telling.cancel()
+    running.cancel()
     with pytest.raises(asyncio.CancelledError):
-        await telling
-    assert things(told) <= others
+        await running
+    assert docker_objects(messages) <= others
 
 
-def test_a_made_project_has_the_services_of_compose_yaml() -> None:
-    """compose_project: for the lab of compose.yaml it writes what stands there, down to every argument and network."""
+def test_generated_project_matches_compose_yaml() -> None:
     if reason := engine.missing():
         pytest.skip(f"no engine: {reason}")
     written = json.loads(engine.compose("hvcluster-compare", "config", "--format", "json"))["services"]
@@ -150,14 +150,12 @@ def _networks(service: dict[str, Any]) -> dict[str, list[str]]:
     return {name: (settings or {}).get("aliases", []) for name, settings in networks.items()}
 
 
-def test_brokers_are_set_up_as_in_compose_yaml() -> None:
-    """compose_project: its broker configuration is that of compose/mosquitto.conf, but for the comment."""
+def test_generated_broker_config_matches_mosquitto_conf() -> None:
     lines = (engine.ROOT / "compose" / "mosquitto.conf").read_text(encoding="utf-8").splitlines(keepends=True)
     assert "".join(line for line in lines if not line.startswith("#")) == compose_project.BROKER_CONFIG
 
 
-async def test_an_image_that_is_not_there_is_refused_before_anything_starts(tmp_path: Path) -> None:
-    """Bad input: the image is named, with the command that builds one."""
+async def test_missing_image_is_refused_with_build_command(tmp_path: Path) -> None:
     if reason := engine.missing():
         pytest.skip(f"no engine: {reason}")
     with pytest.raises(Failure, match="docker compose build") as raised:

@@ -1,4 +1,4 @@
-"""compose/stack.yaml: the compose project's lab as a stack of a swarm. With one engine here; it may have several."""
+"""compose/stack.yaml: the lab as a Docker Swarm stack, tested on a single engine."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.timeout(400)
 
 
 def docker(*arguments: str) -> str:
-    """Run a command of the engine; what it printed."""
+    """Run `docker` and return its output."""
     environment = {**os.environ, "HVC_VM_PORT": str(engine.VM_PORT)}
     command = ["docker", *arguments]
     done = subprocess.run(command, cwd=engine.ROOT, env=environment, capture_output=True, text=True, timeout=120)
@@ -32,23 +32,23 @@ def docker(*arguments: str) -> str:
 
 
 def until(seen: Callable[[], object], what: str) -> None:
-    """Look until something is seen."""
+    """Poll until `seen` returns a true value."""
     end = time.monotonic() + WAIT_S
     while not seen():
-        assert time.monotonic() < end, f"not within {WAIT_S:g} s: {what}"
+        assert time.monotonic() < end, f"timed out after {WAIT_S:g} s waiting until {what}"
         time.sleep(0.2)
 
 
 def container(service: str) -> str:
-    """The container of a service that runs; empty if none does."""
+    """Return the id of a service's running container, or "" if there is none."""
     return docker("ps", "--quiet", "--filter", f"label=com.docker.swarm.service.name={STACK}_{service}")
 
 
 @pytest.fixture
 def stack() -> Iterator[None]:
-    """The stack on this engine; nothing of it afterwards, nor of a swarm that was not there before."""
+    """Deploy the stack. Afterwards, remove it and leave the swarm if this fixture created it."""
     if not WHOLE:
-        pytest.skip("HVC_TESTS=all makes this engine a swarm for it")
+        pytest.skip("puts the engine into swarm mode; set HVC_TESTS=all")
     if reason := engine.missing():
         pytest.skip(f"no engine: {reason}")
     had_swarm = docker("info", "--format", "{{.Swarm.LocalNodeState}}") == "active"
@@ -68,20 +68,20 @@ def stack() -> Iterator[None]:
 
 
 def served() -> dict[str, Any]:
-    """What D1 says of itself to its clients; nothing when it does not answer."""
+    """Return D1's description of itself, or {} if it does not reply."""
     try:
-        with urlopen(f"http://127.0.0.1:{engine.VM_PORT}/", timeout=5) as answer:
-            said: dict[str, Any] = json.load(answer)
-            return said
+        with urlopen(f"http://127.0.0.1:{engine.VM_PORT}/", timeout=5) as response:
+            description: dict[str, Any] = json.load(response)
+            return description
     except OSError:
         return {}
 
 
-def test_a_vm_moves_when_its_host_is_killed_on_its_engine(stack: None) -> None:
-    """`docker kill` is the fault; the host stays dead until its service is updated, and joins then."""
-    until(lambda: container("orchestrator"), "there is an onlooker")
-    onlooker = container("orchestrator")
-    docker("exec", onlooker, "hvc", "status", "--wait", str(WAIT_S))
+def test_vm_fails_over_when_its_host_container_is_killed(stack: None) -> None:
+    """The host stays dead until its service is updated, and then rejoins."""
+    until(lambda: container("orchestrator"), "the orchestrator is running")
+    orchestrator = container("orchestrator")
+    docker("exec", orchestrator, "hvc", "status", "--wait", str(WAIT_S))
     before = served()
     host = before["node_name"].lower()
     docker("kill", container(host))
@@ -89,4 +89,4 @@ def test_a_vm_moves_when_its_host_is_killed_on_its_engine(stack: None) -> None:
     assert served()["node_name"].lower() != host
     assert container(host) == ""
     docker("service", "update", "--detach=false", "--quiet", "--force", f"{STACK}_{host}")
-    docker("exec", onlooker, "hvc", "status", "--wait", str(WAIT_S))
+    docker("exec", orchestrator, "hvc", "status", "--wait", str(WAIT_S))

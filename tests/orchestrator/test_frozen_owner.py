@@ -1,4 +1,4 @@
-"""A stopped owner that wakes up late, on real processes: the array's own journal says what became of its writes."""
+"""Fencing of a frozen owner on real processes, verified with the array's journal."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ PATH = PathName("A")
 
 
 def lab(*transports: Transport) -> Lab:
-    """The demo's, its hosts reaching the array by these in turn."""
+    """Return the demo lab, assigning `transports` to its hosts in rotation."""
     plain = lab_files.read(lab_files.HOST_CLUSTER)
     kinds = itertools.cycle(transports)
     return replace(plain, nodes=tuple(replace(node, transports=(next(kinds),)) for node in plain.nodes))
@@ -42,10 +42,7 @@ def lab(*transports: Transport) -> Lab:
 @pytest.mark.conforms("oracle-20")
 @pytest.mark.parametrize("transports", [(Transport.FC,), (Transport.ISCSI, Transport.FC)], ids=["fc", "iscsi-and-fc"])
 async def test_a_resumed_owner_never_gets_a_write_accepted(tmp_path: Path, transports: tuple[Transport, ...]) -> None:
-    """A SIGSTOPped owner resumed after the takeover writes nothing more, however many requests wait in its sockets.
-
-    Whether hosts reach the LUN that they share by one transport or by two, the first owner by iSCSI.
-    """
+    """This holds with requests queued in its sockets, and also when the hosts use different transports."""
     refused = 0
     async with (
         launcher.tied(lab(*transports), LabDir(tmp_path / "FROZEN"), StartOptions(tied=True)) as driver,
@@ -57,7 +54,7 @@ async def test_a_resumed_owner_never_gets_a_write_accepted(tmp_path: Path, trans
                 group = snapshot.group("D1")
                 assert group is not None
                 name = snapshot.node_name(group.owner)
-                served = {vm.group: vm.address for answer in snapshot.replies.values() for vm in answer.vms}
+                served = {vm.group: vm.address for reply in snapshot.replies.values() for vm in reply.vms}
                 async with LateWriter(served["D1"]) as late:
                     await late.warm()
                     await faults.freeze(driver, name)
@@ -66,9 +63,9 @@ async def test_a_resumed_owner_never_gets_a_write_accepted(tmp_path: Path, trans
                     await late.replay_writes()
                     await faults.thaw(driver, name)
                     snapshot = await observer.until_healthy(WAIT_S)
-                    assert await late.acknowledged() == 0, "its old client was told nothing that is not true"
+                    assert await late.acknowledged() == 0, "the old owner should not acknowledge a late write"
                 wanted = writes(await observer.journal(mark + 1), LUN, initiator_name(name))
-                assert accepted(wanted) == [], "no write of the resumed owner was executed"
+                assert accepted(wanted) == [], "the array should execute no write of the resumed owner"
                 refused += len(conflicts(wanted))
                 over_iscsi = name != "HyperV-2" and Transport.ISCSI in transports
                 assert {row.nexus.port for row in wanted} <= {port_of(isid_of(PATH), 1) if over_iscsi else PATH}
@@ -77,4 +74,4 @@ async def test_a_resumed_owner_never_gets_a_write_accepted(tmp_path: Path, trans
         assert verdict.problems == ()
         assert verdict.acknowledged > 0
         assert one_writer(executed(await observer.journal()), {driver.definition.groups[0].lun: "D1"}) == []
-    assert refused > 0, "at least one late write reached the array, and met RESERVATION CONFLICT"
+    assert refused > 0, "at least one late write should get RESERVATION CONFLICT"

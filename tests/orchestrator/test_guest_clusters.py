@@ -1,4 +1,4 @@
-"""A cluster of VMs on a cluster of hosts, as a script drives it: real processes at both levels."""
+"""A guest cluster on a host cluster, driven through the CLI, with real processes at both levels."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ WAIT_S = 120.0
 
 
 class NestedLab:
-    """Both labs and the command."""
+    """Runs `hvc` against the host lab and the guest lab."""
 
     def __init__(self, hvc: Hvc) -> None:
         self.hvc = hvc
@@ -74,30 +74,30 @@ class NestedLab:
         return done.stdout
 
     def group(self, lab: str, name: str) -> dict[str, Any]:
-        """A group as it is now. For a moment after a crash, no guest node may answer."""
+        """Return a group's status. Right after a crash no guest node may reply; the fields are then empty."""
         done = self.hvc("status", "--json", "--lab", lab)
         assert done.returncode in (Exit.OK, Exit.UNREACHABLE), done.stderr
         groups = json.loads(done.stdout)["groups"]
         return next((group for group in groups if group["name"] == name), {"owner": "", "state": "", "generation": 0})
 
     def healthy(self) -> None:
-        """Both levels, the hosts first."""
+        """Wait until the host cluster and then the guest cluster are healthy."""
         for lab in ("HOSTS", "GUESTS"):
             self.ok(lab, "status", "--wait", "120", timeout=150)
 
     def until_owned(self, lab: str, name: str, owner: str) -> dict[str, Any]:
-        """Wait until a group is online there."""
+        """Wait until a group is online on `owner`."""
         end = time.monotonic() + WAIT_S
         while (group := self.group(lab, name))["owner"] != owner or group["state"] != "ONLINE":
             assert time.monotonic() < end, f"{name} is not online on {owner}: {group}"
         return group
 
     def probe(self) -> Seen:
-        """What a client of the role sees: one chain of records, nothing acknowledged missing."""
+        """Write to the role and verify its journal."""
         return self.hvc.probe("Orders", "GUESTS", 1)
 
     def apart(self) -> dict[str, str]:
-        """The host of each guest node, another one for each: one that stood still for a second may have lost its VM."""
+        """Put the guest nodes on different hosts and return the hosts. A busy machine may have caused a failover."""
         hosts = {name: str(self.group("HOSTS", name)["owner"]) for name in ("G1", "G2")}
         if len({*hosts.values()}) == 1:
             hosts["G1"] = "HyperV-2" if hosts["G2"] == "HyperV-1" else "HyperV-1"
@@ -108,12 +108,12 @@ class NestedLab:
 
 @pytest.fixture(scope="module")
 def nest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NestedLab]:
-    """One lab for all tests here; each begins where both levels are healthy."""
+    """One lab shared by all tests in this module."""
     folder = tmp_path_factory.mktemp("nest")
     made = NestedLab(Hvc(folder))
     (folder / "lab.toml").write_text(LAB)
     LabDir(_state(folder)).make()
-    LabDir(_state(folder)).guest("FORMER").make()  # of a start that failed, before the file was changed
+    LabDir(_state(folder)).guest("FORMER").make()  # left by a failed start with an earlier lab file
     done = made.hvc("up", "--timeout", "120", timeout=300)
     assert done.returncode == Exit.OK, done.stderr
     assert "G1 on HyperV-1, a guest node\n" in done.stdout
@@ -128,7 +128,7 @@ def _state(folder: Path) -> Path:
 
 
 def test_a_role_survives_the_crash_of_its_guest_node(nest: NestedLab) -> None:
-    """Guest clusters: a VM dies, the role goes on in the other one; the hosts restart the VM, and it rejoins."""
+    """The hosts restart the crashed VM, and its node rejoins."""
     nest.healthy()
     before, written = nest.group("GUESTS", "Orders"), nest.probe()
     other = "G2" if before["owner"] == "G1" else "G1"
@@ -140,7 +140,7 @@ def test_a_role_survives_the_crash_of_its_guest_node(nest: NestedLab) -> None:
 
 
 def test_a_guest_node_that_is_stopped_comes_back(nest: NestedLab) -> None:
-    """Guest clusters: a polite stop moves the roles; the hosts start the VM again, and its node rejoins."""
+    """A graceful stop moves the roles away. The hosts restart the VM, and its node rejoins."""
     nest.healthy()
     before = nest.group("GUESTS", "Orders")
     nest.ok("GUESTS", "stop", before["owner"])
@@ -152,7 +152,7 @@ def test_a_guest_node_that_is_stopped_comes_back(nest: NestedLab) -> None:
 
 
 def test_a_role_survives_the_death_of_a_host(nest: NestedLab) -> None:
-    """Guest clusters on a host cluster: the role goes on in the other VM, and the lost VM returns on the other host."""
+    """The role fails over to the other guest node, and the lost VM restarts on the other host."""
     nest.healthy()
     hosts = nest.apart()
     role, written = nest.group("GUESTS", "Orders"), nest.probe()
@@ -170,8 +170,7 @@ def test_a_role_survives_the_death_of_a_host(nest: NestedLab) -> None:
     nest.healthy()
 
 
-def test_a_thawed_host_has_a_guest_node_that_does_no_harm(nest: NestedLab) -> None:
-    """Guest clusters: a host stands still and its guest node with it; both go on elsewhere, and the old ones end."""
+def test_guest_node_on_thawed_host_is_fenced(nest: NestedLab) -> None:
     nest.healthy()
     hosts = nest.apart()
     role, written = nest.group("GUESTS", "Orders"), nest.probe()
@@ -185,8 +184,7 @@ def test_a_thawed_host_has_a_guest_node_that_does_no_harm(nest: NestedLab) -> No
     nest.healthy()
 
 
-def test_a_guest_node_is_live_migrated_and_its_cluster_does_not_notice(nest: NestedLab) -> None:
-    """Topologies: live migration of a guest node moves none of its roles, and no client loses a write."""
+def test_live_migration_of_guest_node_moves_no_role(nest: NestedLab) -> None:
     nest.healthy()
     role = nest.group("GUESTS", "Orders")
     host = nest.group("HOSTS", role["owner"])["owner"]
@@ -197,16 +195,14 @@ def test_a_guest_node_is_live_migrated_and_its_cluster_does_not_notice(nest: Nes
     assert nest.group("GUESTS", "Orders") == role
 
 
-def test_guest_nodes_are_no_journals(nest: NestedLab) -> None:
-    """Guest clusters: a client of the hosts' VMs is told that these have none, and where there are some."""
+def test_probe_refuses_guest_node_with_remedy(nest: NestedLab) -> None:
     refused = nest.hvc("probe", "G1", "--lab", "HOSTS")
     assert refused.returncode == Exit.REFUSED
     assert "G1 has no client endpoint" in refused.stderr
     assert "`hvc labs`" in refused.stderr
 
 
-def test_a_shared_disk_of_guests_is_shown_to_them_alone(nest: NestedLab) -> None:
-    """Storage in guests: LUNs over iSCSI, presented to the guests' own initiators, and to no host."""
+def test_guest_lun_is_unmasked_only_for_guest_initiators(nest: NestedLab) -> None:
     rows = {row["LUN"]: row["Initiators"] for row in json.loads(nest.ok("GUESTS", "san", "luns", "-o", "json"))}
     assert [name.rpartition(":")[2] for name in rows[11].split(", ")] == ["g1", "g2"]
     assert [name.rpartition(":")[2] for name in rows[2].split(", ")] == ["hyperv-1", "hyperv-2"]

@@ -1,4 +1,4 @@
-"""Hosts that are no nodes use the array of a running lab, as other people's SCSI tools do; libiscsi speaks for them."""
+"""Foreign initiators (libiscsi) on the array of a running lab."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ NOTICED_S = 60
 
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[Lab]:
-    """D1 on LUN 2, and LUN 9 of nobody; both are shown to everybody."""
+    """A lab with D1 on LUN 2 and an unused LUN 9, both exposed to any initiator."""
     needed()
     made = Lab(Hvc(tmp_path), "SHARED")
     with (tmp_path / "SHARED.toml").open("a") as file:
@@ -41,28 +41,27 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
 
 @contextmanager
 def host(lab: Lab, lun: int) -> Iterator[Initiator]:
-    """A session of a host outside the cluster."""
+    """Open a session as a host outside the cluster."""
     (portal,) = [row for row in json.loads(lab.ok("get", "targets", "-o", "json")) if row["Transport"] == "iSCSI"]
     with initiator(int(portal["Portal"].rpartition(":")[2]), NAME, lun=lun) as session:
         yield session
 
 
 def keys(session: Initiator, lun: int) -> list[int]:
-    """The registered keys."""
+    """Return the registered keys."""
     data = reserve_in(session, lun, KEYS)
     return [int.from_bytes(data[at : at + 8], "big") for at in range(8, len(data), 8)]
 
 
 def until(what: Callable[[], bool], why: str) -> None:
-    """Raises AssertionError when it takes too long."""
+    """Poll until `what` returns True, or fail with the message `why`."""
     end = time.monotonic() + NOTICED_S
     while not what():
         assert time.monotonic() < end, why
 
 
 @pytest.mark.parametrize("aptpl", [0, 1])
-def test_a_registration_outlives_the_power_of_the_array_only_if_asked_to(lab: Lab, aptpl: int) -> None:
-    """`hvc kill san` cuts the power: a script that forgets APTPL finds its keys gone here, not in production."""
+def test_registration_survives_array_power_loss_only_with_aptpl(lab: Lab, aptpl: int) -> None:
     with host(lab, SPARE_LUN) as backup:
         assert out(backup, SPARE_LUN, REGISTER, 0, 0x77, flags=aptpl).status == GOOD
         assert out(backup, SPARE_LUN, RESERVE, 0x77, type=WE).status == GOOD
@@ -71,26 +70,26 @@ def test_a_registration_outlives_the_power_of_the_array_only_if_asked_to(lab: La
     lab.ok("start", "san")
     with host(lab, SPARE_LUN) as backup:
         assert keys(backup, SPARE_LUN) == [0x77] * aptpl
-    assert lab.healthy()["state"] == "ONLINE", "the nodes ask for it"
+    assert lab.healthy()["state"] == "ONLINE", "the nodes register with APTPL"
 
 
 @pytest.mark.conforms("clear-disk-reservation")
-def test_a_disk_that_a_host_outside_has_taken_is_given_back_by_the_products_cmdlet(lab: Lab) -> None:
-    """Every node refuses while the key is there; `hvc status` and `hvc why` name the way out, and it is one."""
+def test_clear_cluster_disk_reservation_recovers_disk_from_foreign_host(lab: Lab) -> None:
+    """The disk cannot come online while the foreign key holds it. `hvc status` and `hvc why` suggest the cmdlet."""
     with host(lab, DISK) as backup:
         (owners,) = {key for key in keys(backup, DISK) if ReservationKey.decode(key) is not None}
         assert out(backup, DISK, REGISTER, 0, ITS_KEY).status == GOOD
         assert out(backup, DISK, PREEMPT, ITS_KEY, owners, type=WE_RO).status == GOOD
-        until(lambda: lab.d1()["state"] == "FAILED", "D1 has lost its disk")
+        until(lambda: lab.d1()["state"] == "FAILED", "D1 should lose its disk")
         refused = lab.run("online", "D1")
         assert refused.returncode != Exit.OK
         cmdlet = f"Clear-ClusterDiskReservation -Disk {DISK}"
         assert cmdlet in refused.stderr
-        until(lambda: cmdlet in lab.ok("status", "--json"), "status names it whenever no node is just trying again")
+        until(lambda: cmdlet in lab.ok("status", "--json"), "status should suggest the cmdlet")
         assert cmdlet in lab.ok("why", "D1")
-        said = lab.run(*cmdlet.split(), "-Force").stderr
-        assert f"{ITS_KEY:#x} of {NAME}" in said
-        assert backup.attentions(DISK), "it hears that it was preempted"
+        output = lab.run(*cmdlet.split(), "-Force").stderr
+        assert f"{ITS_KEY:#x} of {NAME}" in output
+        assert backup.attentions(DISK), "the foreign host should get a unit attention"
         assert ITS_KEY not in keys(backup, DISK)
         lab.ok("online", "D1")
         assert lab.healthy()["state"] == "ONLINE"

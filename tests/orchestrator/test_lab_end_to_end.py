@@ -1,4 +1,4 @@
-"""A lab from `hvc up` to `hvc down`, as a script drives it: real processes, real ports, real signals."""
+"""End-to-end tests of a lab through the CLI, from `hvc up` to `hvc down`, with real processes."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ boot_delay_ms = 500
 
 
 class Group(TypedDict):
-    """What a script reads of a group."""
+    """A group in `hvc status --json`."""
 
     name: str
     state: str
@@ -54,7 +54,7 @@ class Group(TypedDict):
 
 
 class Lab:
-    """A running lab and its command."""
+    """Runs `hvc` against one lab."""
 
     def __init__(self, hvc: Hvc, name: str) -> None:
         self.hvc = hvc
@@ -86,7 +86,7 @@ class Lab:
         return self.d1()
 
     def until(self, holds: Callable[[Group], bool]) -> Group:
-        """D1 as soon as that holds."""
+        """Poll until D1 satisfies `holds`, and return its status."""
         end = time.monotonic() + TIMEOUT_S
         while not holds(d1 := self.d1()):
             assert time.monotonic() < end, d1
@@ -96,8 +96,9 @@ class Lab:
         return self.hvc.probe("D1", self.name, seconds)
 
     def fell_silent(self, since: Group) -> bool:
-        """Whether D1 has lost its node since then, in a test that kills none. Any node falls silent that gets no
-        processor for a second, and then the cluster has to start D1 elsewhere, whatever a test is about.
+        """Return True if D1 has failed over since `since` because its node missed heartbeats.
+
+        On a busy machine this can happen in any test.
         """
         later = range(since["generation"] + 1, self.d1()["generation"] + 1)
         return any(
@@ -107,7 +108,7 @@ class Lab:
 
 @pytest.fixture
 def fresh(tmp_path: Path) -> Iterator[Lab]:
-    """A healthy lab of three nodes that has seen nothing; whatever the test does, it is down afterwards."""
+    """A new, healthy three-node lab, removed after the test."""
     made = Lab(Hvc(tmp_path), "ONE")
     made.up()
     yield made
@@ -117,7 +118,7 @@ def fresh(tmp_path: Path) -> Iterator[Lab]:
 
 @pytest.fixture(scope="module")
 def used(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """One lab for all tests to which it does not matter what others have done there."""
+    """One lab shared by the tests that do not need a new one."""
     made = Lab(Hvc(tmp_path_factory.mktemp("used")), "USED")
     made.up()
     yield made
@@ -127,21 +128,20 @@ def used(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 
 @pytest.fixture
 def lab(used: Lab) -> Lab:
-    """That lab, healthy again: every node is there, and D1 is online on HyperV-1."""
+    """The shared lab, restored to health with D1 online on HyperV-1."""
     now = json.loads(used.ok("status", "--json"))
     for process in now["processes"]:
-        if process["state"] == "dead":  # whether its death was noticed or not
+        if process["state"] == "dead":  # even if the cluster has not noticed yet
             used.ok("start", process["name"])
     for node in now["nodes"]:
-        if node["state"] == "PAUSED":  # the test before has failed in the middle
+        if node["state"] == "PAUSED":  # the previous test failed halfway
             used.ok("resume", node["name"])
     if used.healthy()["owner"] != "HyperV-1":
         used.ok("move", "D1", "--to", "HyperV-1")
     return used
 
 
-def test_a_killed_owner_loses_its_vm_and_takes_nothing_back(fresh: Lab) -> None:
-    """Failure table, node killed: VM elsewhere, rejoined as a new life; a client's journal stays one chain."""
+def test_vm_fails_over_from_killed_owner_and_does_not_fail_back(fresh: Lab) -> None:
     assert fresh.d1()["owner"] == "HyperV-1"
     fresh.ok("kill", "hyperv-1")
     moved = fresh.until(lambda d1: d1["owner"] != "HyperV-1" and d1["state"] == "ONLINE")
@@ -152,8 +152,8 @@ def test_a_killed_owner_loses_its_vm_and_takes_nothing_back(fresh: Lab) -> None:
     assert fresh.healthy() == moved or fresh.fell_silent(moved)
 
 
-def test_a_check_ends_with_how_the_lab_is(fresh: Lab) -> None:
-    """Monitoring: one node down is not no quorum, and `hvc status` alone is content with any answer."""
+def test_status_check_exit_code_reflects_health(fresh: Lab) -> None:
+    """Without --check, `hvc status` succeeds on a degraded lab."""
     seen = []
     for victims in ((), ("HyperV-3",), ("HyperV-1", "HyperV-2")):
         for victim in victims:
@@ -166,12 +166,11 @@ def test_a_check_ends_with_how_the_lab_is(fresh: Lab) -> None:
     assert seen == [(0, "healthy"), (1, "degraded"), (2, "down")]
 
 
-def test_the_lab_outlives_its_command_and_down_ends_it_from_anywhere(fresh: Lab) -> None:
-    """Processes: `hvc up` returns when healthy; `hvc down` ends everything; what was written is still there."""
+def test_lab_outlives_up_and_keeps_data_after_down(fresh: Lab) -> None:
     address = fresh.d1()["address"]
     assert len(marked(fresh.folder)) == 7
     fresh.hvc.folder.joinpath("elsewhere").mkdir()
-    assert fresh.hvc("up", "ONE.toml").returncode == Exit.REFUSED, "it is up already"
+    assert fresh.hvc("up", "ONE.toml").returncode == Exit.REFUSED, "the lab is already running"
     before = fresh.probe()
     fresh.ok("down")
     assert marked(fresh.folder) == []
@@ -184,7 +183,6 @@ def test_the_lab_outlives_its_command_and_down_ends_it_from_anywhere(fresh: Lab)
 
 
 def test_a_changed_lab_file_needs_a_fresh_start(fresh: Lab) -> None:
-    """Saved state belongs to the cluster that wrote it: nothing is guessed about another."""
     fresh.ok("down")
     file = fresh.hvc.folder / "ONE.toml"
     file.write_text(file.read_text().replace("boot_delay_ms = 500", "boot_delay_ms = 600"))
@@ -193,14 +191,13 @@ def test_a_changed_lab_file_needs_a_fresh_start(fresh: Lab) -> None:
     assert "--fresh" in refused.stderr
     file.write_text(LAB.format(name="ONE").replace('id = 2\nsize = "16 MiB"', 'id = 2\nsize = "32 MiB"'))
     larger = fresh.hvc("up", "ONE.toml")
-    assert larger.returncode == Exit.REFUSED, "the VM could not find the footer of its VHD"
+    assert larger.returncode == Exit.REFUSED, "after a resize, the VM would not find its VHD footer"
     assert "LUN 2 from 16 MiB to 32 MiB" in larger.stderr
     assert fresh.hvc("up", "ONE.toml", "--fresh").returncode == Exit.OK
 
 
-def test_names_that_are_not_there_are_answered_with_near_ones(lab: Lab) -> None:
-    """Bad input: unknown names in commands suggest near ones."""
-    for arguments, words in (
+def test_unknown_names_get_suggestions(lab: Lab) -> None:
+    for arguments, expected in (
         (("kill", "HyperV-11"), "HyperV-1"),
         (("move", "D2"), "D1"),
         (("cut", "HyperV-1", "bus:C"), "A, B"),
@@ -208,16 +205,15 @@ def test_names_that_are_not_there_are_answered_with_near_ones(lab: Lab) -> None:
     ):
         done = lab.run(*arguments)
         assert done.returncode == Exit.NOT_FOUND, done.stderr
-        assert words in done.stderr
+        assert expected in done.stderr
     assert lab.run("cut", "HyperV-1", "buss").returncode == Exit.USAGE
 
 
 def test_two_labs_run_side_by_side(lab: Lab) -> None:
-    """Processes: two labs can run side by side; ending one leaves the other alone."""
     other = Lab(lab.hvc, "TWO")
     other.up()
     before = other.healthy()
-    assert lab.hvc("status").returncode == Exit.USAGE, "which one?"
+    assert lab.hvc("status").returncode == Exit.USAGE, "two running labs are ambiguous"
     lab.ok("kill", "HyperV-1")
     assert other.healthy() == before or other.fell_silent(before)
     other.ok("down", "--purge")
@@ -228,8 +224,7 @@ def test_two_labs_run_side_by_side(lab: Lab) -> None:
 
 
 @pytest.mark.conforms("drain")
-def test_planned_work_moves_the_vm(lab: Lab) -> None:
-    """A move goes where it was told; a polite stop moves VMs away first and ends the process."""
+def test_move_and_graceful_stop_move_the_vm(lab: Lab) -> None:
     lab.ok("move", "d1", "--to", "HyperV-3")
     assert lab.d1()["owner"] == "HyperV-3"
     lab.ok("stop", "HyperV-3")
@@ -240,7 +235,6 @@ def test_planned_work_moves_the_vm(lab: Lab) -> None:
 
 @pytest.mark.conforms("drain", "oracle-18")
 def test_a_paused_node_takes_no_vm_until_it_is_resumed(lab: Lab) -> None:
-    """Oracle 18: it keeps what it has; when the owner dies, the VM goes elsewhere."""
     assert lab.ok("drain", "hyperv-2", "--pause-only").strip() == "HyperV-2 is paused"
     refused = lab.run("move", "D1", "--to", "HyperV-2")
     assert refused.returncode == Exit.REFUSED
@@ -255,8 +249,7 @@ def test_a_paused_node_takes_no_vm_until_it_is_resumed(lab: Lab) -> None:
 
 
 @pytest.mark.conforms("drain", "failback")
-def test_a_node_is_drained_and_gets_its_vm_back_by_its_policy(lab: Lab) -> None:
-    """7.1: pause -Drain returns when nothing runs there; resume -Failback Policy brings back what may return."""
+def test_drained_node_gets_vm_back_by_failback_policy(lab: Lab) -> None:
     owner = lab.d1()["owner"]
     assert lab.run("set", "group", "D1", "priority=urgent").returncode == Exit.USAGE
     assert lab.run("set", "group", "D1", "preferred=HyperV-9").returncode == Exit.NOT_FOUND
@@ -272,14 +265,14 @@ def test_a_node_is_drained_and_gets_its_vm_back_by_its_policy(lab: Lab) -> None:
 
 
 @pytest.mark.conforms("cluster-aware-updating")
-def test_an_update_goes_round_the_nodes_and_loses_nobody(lab: Lab) -> None:
-    """Cluster-Aware Updating: each node once, the VM back where it was; refused while the cluster is not healthy."""
+def test_update_restarts_each_node_once_and_restores_owner(lab: Lab) -> None:
+    """Cluster-Aware Updating is refused while the cluster is not healthy."""
     before = lab.d1()
     rows = json.loads(lab.ok("status", "--json"))["nodes"]
     order = lab.ok("update", "--dry-run").split()
     assert sorted(order) == ["HyperV-1", "HyperV-2", "HyperV-3"]
-    told = lab.ok("update")
-    assert [line.split(":")[0] for line in told.splitlines() if line.endswith("drained")] == order
+    output = lab.ok("update")
+    assert [line.split(":")[0] for line in output.splitlines() if line.endswith("drained")] == order
     after = json.loads(lab.ok("status", "--json"))["nodes"]
     assert all(new["incarnation"] > old["incarnation"] for new, old in zip(after, rows, strict=True))
     assert (lab.d1()["owner"], lab.d1()["state"]) == (before["owner"], "ONLINE") or lab.fell_silent(before)
@@ -289,8 +282,7 @@ def test_an_update_goes_round_the_nodes_and_loses_nobody(lab: Lab) -> None:
 
 
 @pytest.mark.conforms("oracle-11", "restart-policy")
-def test_a_crashed_vm_is_restarted_where_it_was(fresh: Lab) -> None:
-    """Oracle 11, from the command line: another generation on the same node."""
+def test_crashed_vm_restarts_on_same_node(fresh: Lab) -> None:
     before = fresh.d1()
     assert fresh.run("break", "vm", "D9").returncode == Exit.NOT_FOUND
     assert before["owner"] in fresh.ok("break", "vm", "d1")
@@ -299,7 +291,7 @@ def test_a_crashed_vm_is_restarted_where_it_was(fresh: Lab) -> None:
 
 
 def test_a_vm_taken_offline_stays_so_until_it_is_brought_online(lab: Lab) -> None:
-    """What an operator shut down no failure starts again."""
+    """A node failure does not restart it."""
     owner = lab.d1()["owner"]
     assert "offline" in lab.ok("offline", "d1")
     lab.ok("kill", owner)
@@ -311,13 +303,13 @@ def test_a_vm_taken_offline_stays_so_until_it_is_brought_online(lab: Lab) -> Non
     assert lab.d1()["state"] == "ONLINE"
 
 
-def test_buses_and_array_come_back(lab: Lab) -> None:
-    """Failure table: buses dead and back: no VM moves; array dead and back: VMs stall, and nothing is lost."""
+def test_lab_recovers_from_bus_and_array_restarts(lab: Lab) -> None:
+    """Losing the buses moves no VM. Losing the array stalls VMs but loses no data."""
     before = lab.d1()
     lab.ok("kill", "bus-A")
     lab.ok("kill", "bus-b")
     probe = lab.probe(2)
-    assert json.loads(lab.ok("status", "--json"))["quorum"]["held"], "nodes call each other instead"
+    assert json.loads(lab.ok("status", "--json"))["quorum"]["held"], "the nodes should fall back to direct heartbeats"
     lab.ok("start", "bus-A")
     lab.ok("start", "bus-B")
     stayed = lab.healthy() == before
@@ -328,8 +320,7 @@ def test_buses_and_array_come_back(lab: Lab) -> None:
     assert lab.probe()["records"] > probe["records"]
 
 
-def test_the_demo_keeps_its_promises(tmp_path: Path) -> None:
-    """The demo: in under a minute; every promise held; nothing is left."""
+def test_demo_passes_and_cleans_up(tmp_path: Path) -> None:
     hvc = Hvc(tmp_path)
     done = hvc("demo", timeout=120)
     assert done.returncode == Exit.OK, done.stdout + done.stderr
@@ -341,8 +332,8 @@ def test_the_demo_keeps_its_promises(tmp_path: Path) -> None:
 
 
 @pytest.mark.conforms("vm-monitoring")
-def test_a_service_in_a_vm_counts_once_it_is_monitored(lab: Lab) -> None:
-    """Add-ClusterVMMonitoredItem, from the command line: before, its failure is the affair of the VM alone."""
+def test_guest_service_failure_restarts_vm_only_if_monitored(lab: Lab) -> None:
+    """Corresponds to Add-ClusterVMMonitoredItem."""
     before = lab.d1()
     assert "service:spooler" in lab.ok("break", "vm", "D1", "--service", "spooler")
     assert lab.run("break", "vm", "D1", "--service", "no/name").returncode == Exit.REFUSED
@@ -352,8 +343,7 @@ def test_a_service_in_a_vm_counts_once_it_is_monitored(lab: Lab) -> None:
 
 
 @pytest.mark.conforms("database")
-def test_settings_of_a_backup_are_put_back_on_every_node(lab: Lab, tmp_path: Path) -> None:
-    """An authoritative restore: what was set since is gone everywhere, and the VM has not been touched."""
+def test_restore_settings_reverts_changes_without_restarting_vm(lab: Lab, tmp_path: Path) -> None:
     kept = str(tmp_path / "kept.json")
     assert "1 groups" in lab.ok("checkpoint", "settings", kept)
     assert lab.run("checkpoint", "settings", kept).returncode == Exit.REFUSED
@@ -361,8 +351,8 @@ def test_settings_of_a_backup_are_put_back_on_every_node(lab: Lab, tmp_path: Pat
     lab.ok("set", "group", "D1", "priority=high", "preferred=HyperV-2")
     lab.ok("set", "node", "HyperV-3", "--weight", "0")
     assert "lower_quorum_priority_node_id is 2" in lab.ok("set", "cluster", "LowerQuorumPriorityNodeID=2")
-    shown = json.loads(lab.ok("get", "cluster", "-o", "json"))[0]["Properties"]
-    assert shown["lower_quorum_priority_node_id"] == 2
+    properties = json.loads(lab.ok("get", "cluster", "-o", "json"))[0]["Properties"]
+    assert properties["lower_quorum_priority_node_id"] == 2
     assert lab.run("set", "cluster", "SameSubnetDelay=500").returncode == Exit.USAGE
     assert lab.run("set", "cluster", "LowerQuorumPriorityNodeID=9").returncode == Exit.NOT_FOUND
     lab.ok("set", "affinityrule", "pair", "--kind", "same-node", "--add", "D1")
@@ -373,8 +363,7 @@ def test_settings_of_a_backup_are_put_back_on_every_node(lab: Lab, tmp_path: Pat
     assert lab.run("restore", "settings", str(lab.folder / "cluster.json")).returncode == Exit.USAGE
 
 
-def test_the_disk_of_a_vm_is_a_file_that_other_tools_open(lab: Lab, tmp_path: Path) -> None:
-    """A fixed VHD of whole MiB with what the array holds; not of a VM that may write, and nothing is left there."""
+def test_vhd_export_writes_fixed_vhd_of_offline_vm(lab: Lab, tmp_path: Path) -> None:
     file = tmp_path / "D1.vhd"
     refused = lab.run("vhd", "export", "D1", str(file))
     assert (refused.returncode, "hvc offline D1" in refused.stderr, file.exists()) == (Exit.REFUSED, True, False)
@@ -395,10 +384,8 @@ def test_the_disk_of_a_vm_is_a_file_that_other_tools_open(lab: Lab, tmp_path: Pa
     assert lab.healthy()["state"] == "ONLINE"
 
 
-def test_a_vm_goes_on_from_a_disk_that_was_imported(lab: Lab, tmp_path: Path) -> None:
-    """A VM is put back to what a file has of it, over the reservation of its last owner; what does not fit is refused
-    and costs nothing.
-    """
+def test_vm_boots_from_imported_disk(lab: Lab, tmp_path: Path) -> None:
+    """The import overrides the last owner's reservation. A disk that is too large is refused."""
     file, blank, large = tmp_path / "D1.vhd", tmp_path / "blank.vhd", tmp_path / "large.vhd"
     lab.probe()
     lab.ok("offline", "D1")
@@ -425,8 +412,7 @@ def test_a_vm_goes_on_from_a_disk_that_was_imported(lab: Lab, tmp_path: Path) ->
     assert lab.healthy()["state"] == "ONLINE"
 
 
-def test_the_array_tells_of_its_luns_sessions_and_reservations(lab: Lab) -> None:
-    """One session for each node, D1's disk held by its owner, and counters that have counted."""
+def test_get_lists_array_luns_sessions_and_reservations(lab: Lab) -> None:
     luns = json.loads(lab.ok("get", "luns", "-o", "json"))
     assert {row["LUN"]: row["Size"] for row in luns} == {1: "16 MiB", 2: "16 MiB"}
     sessions = json.loads(lab.ok("get", "sessions", "-o", "json"))
@@ -442,8 +428,7 @@ def test_the_array_tells_of_its_luns_sessions_and_reservations(lab: Lab) -> None
     lab.healthy()
 
 
-def test_a_stranger_reaches_the_disks_of_a_lab(tmp_path: Path) -> None:
-    """[iscsi]: another program reads the VHD of a VM that runs, may not write there, and administrators see it."""
+def test_foreign_initiator_can_read_but_not_write_vm_disk(tmp_path: Path) -> None:
     image = shutil.which("qemu-io")
     if image is None:
         pytest.skip("qemu-io is not installed (packages qemu-utils, qemu-block-extra)")
@@ -461,13 +446,13 @@ def test_a_stranger_reaches_the_disks_of_a_lab(tmp_path: Path) -> None:
         assert written.returncode != 0
         with subprocess.Popen(
             [image, "-f", "raw", "-r", unit], stdin=subprocess.PIPE, stdout=subprocess.PIPE
-        ) as stranger:
+        ) as foreign:
             try:
                 end = time.monotonic() + 30
                 while "iSCSI" not in (sessions := lab.ok("get", "sessions", "-o", "wide")):
                     assert time.monotonic() < end, sessions
             finally:
-                stranger.kill()
+                foreign.kill()
         (lun,) = [row for row in json.loads(lab.ok("get", "luns", "-o", "json")) if row["LUN"] == 2]
         assert lun["Conflicts"] > 0
         assert lun["ReadBytes"] >= 128 << 10
@@ -477,13 +462,12 @@ def test_a_stranger_reaches_the_disks_of_a_lab(tmp_path: Path) -> None:
     assert marked(lab.folder) == []
 
 
-def test_a_node_leaves_the_cluster_for_good_and_another_joins_it(lab: Lab) -> None:
-    """Evict, clear and add by the cmdlets' names: what is listed, what is refused, and what clients notice: nothing."""
+def test_node_is_evicted_cleared_and_added_without_affecting_vm(lab: Lab) -> None:
     before = lab.d1()
     refused = lab.run("remove", "node", "HyperV-1")
     assert refused.returncode == Exit.REFUSED
     assert "drain it first" in refused.stderr
-    assert lab.run("remove", "config", "HyperV-3").returncode == Exit.REFUSED, "it belongs to the cluster"
+    assert lab.run("remove", "config", "HyperV-3").returncode == Exit.REFUSED, "the node is still a member"
     evicted = lab.run("Remove-ClusterNode", "HyperV-3", "-Force")
     assert (evicted.returncode, evicted.stdout) == (Exit.OK, "")
     assert "is no longer in the cluster" in evicted.stderr

@@ -1,4 +1,4 @@
-"""The judge of a VM's journal believes nothing: each broken promise is found and named."""
+"""The probe's journal verification and downtime measurement."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from orchestrator.observe.downtime import split_downtime
 
 
 def chain(*generations: int) -> list[RecordJson]:
-    """A good journal with one record per generation given."""
+    """Return a valid journal with one record for each fencing token given."""
     return [
         RecordJson(
             sequence=at,
@@ -42,29 +42,28 @@ def check_journal(vm: str, records: list[RecordJson], acknowledged: dict[str, in
 
 
 def test_a_good_journal_has_no_problem() -> None:
-    """One chain, generations never fall, every acknowledged write is in it."""
     verdict = check_journal("D1", chain(1, 1, 2, 3), {"p2": 2, "p4": 4})
     assert verdict.problems == ()
     assert verdict.generations == (1, 2, 3)
 
 
 @pytest.mark.parametrize(
-    ("records", "acknowledged", "words"),
+    ("records", "acknowledged", "expected"),
     [
-        (chain(1, 2, 1), {}, "generation falls from 2 to 1"),
+        (chain(1, 2, 1), {}, "fencing token decreases from 2 to 1"),
         (chain(1, 1, 1), {"p9": 3}, "lost"),
         (chain(1, 1), {"p3": 3}, "lost"),
         ([chain(1, 1, 1)[0], chain(1, 1, 1)[2]], {}, "record 3 follows record 1"),
         ([*chain(1), RecordJson({**chain(1, 1)[1], "previous": "x"})], {}, "does not continue the chain"),
     ],
 )
-def test_a_broken_promise_is_named(records: list[RecordJson], acknowledged: dict[str, int], words: str) -> None:
-    """A gap, a fork, a fallen generation and a lost write are all found."""
-    assert any(words in problem for problem in check_journal("D1", records, acknowledged).problems)
+def test_each_journal_violation_is_reported(
+    records: list[RecordJson], acknowledged: dict[str, int], expected: str
+) -> None:
+    assert any(expected in problem for problem in check_journal("D1", records, acknowledged).problems)
 
 
-def test_a_gap_is_the_time_between_two_answers() -> None:
-    """Downtime is what a client saw: from the last answer before it to the first after."""
+def test_gap_spans_from_last_success_to_next() -> None:
     seen = ClientStats("D1")
     for instant in (1.0, 1.1):
         seen.success(instant)
@@ -75,8 +74,7 @@ def test_a_gap_is_the_time_between_two_answers() -> None:
     assert [round(gap.seconds, 3) for gap in seen.gaps] == [1.9]
 
 
-def test_a_pause_is_no_downtime_and_does_not_shorten_one() -> None:
-    """Who was served before a pause has missed nothing meanwhile; who was not still is not."""
+def test_pause_neither_adds_nor_ends_downtime() -> None:
     served, gone = ClientStats("D1"), ClientStats("D2")
     for seen in (served, gone):
         seen.success(1.0)
@@ -90,7 +88,6 @@ def test_a_pause_is_no_downtime_and_does_not_shorten_one() -> None:
 
 
 def test_outages_at_the_start_and_at_the_end_are_gaps() -> None:
-    """A gap needs no answer before it or after it."""
     seen = ClientStats("D1")
     seen.started(1.0)
     seen.failure()
@@ -101,7 +98,7 @@ def test_outages_at_the_start_and_at_the_end_are_gaps() -> None:
 
 
 def test_a_stalled_request_is_a_gap_although_it_does_not_fail() -> None:
-    """A VM whose array is down, or whose host is frozen, holds requests; a short request in flight is no gap."""
+    """Requests hang while the array is down or the host is frozen. A short request in flight is not a gap."""
     seen = ClientStats("D1", stall_s=0.5)
     seen.started(1.0)
     seen.sent(1.0)
@@ -158,7 +155,7 @@ async def test_probe_forgets_verified_writes_and_still_finds_a_rollback(
     """Neither memory nor the number of records read depends on the length of the run or of the journal."""
     monkeypatch.setattr(probe, "WINDOW", 20)
     monkeypatch.setattr(probe, "HISTORY", 200)
-    monkeypatch.setattr(probe, "ASKED_S", 0.01)
+    monkeypatch.setattr(probe, "CHECK_S", 0.01)
     async with Probe({"D1": journal.address}, interval_s=0.001) as client:
         seen = client.stats["D1"]
         for _ in range(300):
@@ -175,8 +172,8 @@ async def test_probe_forgets_verified_writes_and_still_finds_a_rollback(
         assert "verified earlier and is now lost" in (await client.verify("D1")).problems[0]
 
 
-def test_downtime_is_cut_by_recorded_facts() -> None:
-    """The parts add up to what the client waited for; a missing fact is None and never guessed."""
+def test_downtime_is_split_by_recorded_facts() -> None:
+    """The parts add up to the client's wait. A part whose fact is missing is None."""
 
     def fact(kind: str, at_ms: int, **about: str) -> node_pb2.FactLine:
         return node_pb2.FactLine(kind=kind, monotonic_us=1_000_000 + at_ms * 1000, about=about)

@@ -1,4 +1,4 @@
-"""Commands report what happened, on one lab: a full disk, a failback, an outage, a shared volume, a large disk."""
+"""Commands report the true outcome of a full disk, a failback, an outage, a shared volume and a large disk."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_default_vm_disks_hold_a_week_of_probe_writes(file: str) -> None:
 
 
 def test_full_disk_is_reported_until_it_is_restored(lab: Lab, tmp_path: Path) -> None:
-    """A client reaches `most` exactly; status, log and probe name the cause, on the next host too."""
+    """The journal fills to its reported capacity. Status, log and probe name the cause, even after a move."""
     file = str(tmp_path / "Small.vhd")
     lab.ok("checkpoint", "vm", "Small", file)
     lab.ok("status", "--wait", "30")
@@ -123,7 +123,7 @@ def test_shared_volume_is_not_a_resource_of_its_vms(lab: Lab) -> None:
 
 
 async def test_update_returns_when_the_vms_are_back(lab: Lab) -> None:
-    """Called in this process, so that no migration can finish between its return and the next look."""
+    """Runs in this process, so that no migration can finish between the return and the next snapshot."""
     async with Observer(LabSelector(lab.name, lab.folder.parent, False, "").driver()) as observer:
         before = await observer.until_healthy(30)
         owner = (before.group("D1") or pytest.fail("no D1")).owner

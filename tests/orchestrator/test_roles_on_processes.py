@@ -1,4 +1,4 @@
-"""A role of resources on real processes: in order online, failed by its policy, moved, and gone with its lab."""
+"""A role with several resources on real processes: start order, restart policy, failover and cleanup."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ SERVICE = "sleep 86400"
 
 
 class Shop:
-    """The lab and its command."""
+    """Runs `hvc` against the lab."""
 
     def __init__(self, hvc: Hvc) -> None:
         self.hvc = hvc
@@ -76,55 +76,54 @@ class Shop:
         self.folder = hvc.folder / "state" / "hvcluster" / "SHOP"
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """One command."""
         return self.hvc(*arguments, "--lab", "SHOP")
 
     def ok(self, *arguments: str) -> str:
-        """One command that succeeds."""
+        """Run a command, assert that it succeeds, and return its output."""
         done = self.run(*arguments)
         assert done.returncode == Exit.OK, f"{arguments}: {done.stderr}{done.stdout}"
         return done.stdout
 
     def journal(self) -> list[str]:
-        """What the script was called for."""
+        """Return the entry points of the script that have been called, in order."""
         return (self.hvc.folder / "journal").read_text().split()
 
     def states(self) -> dict[str, str]:
-        """The state of each resource of the role."""
+        """Return the state of each of the role's resources."""
         rows = json.loads(self.ok("get", "resource", "-o", "json"))
         return {row["Name"]: row["State"] for row in rows if row["OwnerGroup"] == "Shop"}
 
     def group(self) -> tuple[str, str, int]:
-        """Owner, state and generation."""
+        """Return the role's owner, state and fencing token."""
         row = json.loads(self.ok("get", "group", "Shop", "-o", "json"))[0]
         return row["OwnerNode"], row["State"], row["Generation"]
 
     def until(self, holds: Callable[[], bool]) -> None:
-        """Look until it is so."""
+        """Poll until `holds` returns True."""
         end = time.monotonic() + TIMEOUT_S
         while not holds():
             assert time.monotonic() < end, (self.group(), self.states())
             time.sleep(0.1)
 
     def online(self, *nodes: str) -> Callable[[], bool]:
-        """Everything is online on one of these nodes."""
+        """Return a predicate that is true when the whole role is online on one of `nodes`."""
         return lambda: (
             self.group()[:2] in [(node, "Online") for node in nodes] and set(self.states().values()) == {"Online"}
         )
 
-    def running(self, words: str) -> list[int]:
-        """Processes of the lab with that in their command line."""
+    def running(self, text: str) -> list[int]:
+        """Return the pids of lab processes whose command line contains `text`."""
         found = []
         for pid in marked(self.folder):
-            with contextlib.suppress(OSError):  # it has just ended
-                if words in Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode():
+            with contextlib.suppress(OSError):  # it has just exited
+                if text in Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode():
                     found.append(pid)
         return found
 
 
 @pytest.fixture
 def shop(tmp_path: Path) -> Iterator[Shop]:
-    """The role runs on HyperV-1; whatever the test does, nothing is left afterwards."""
+    """A lab with the role online on HyperV-1, removed after the test."""
     made = Shop(Hvc(tmp_path))
     up = made.hvc("up", "lab.toml", "--trust")
     assert up.returncode == Exit.OK, up.stderr
@@ -134,8 +133,8 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 
 @pytest.mark.conforms("dependencies")
-def test_a_role_of_resources_from_up_to_down(shop: Shop) -> None:
-    """Restart on the same node, failover when restarts are spent, a monitor that is killed, a node that is killed."""
+def test_role_restarts_fails_over_and_survives_kills(shop: Shop) -> None:
+    """Covers a local restart, failover at the restart limit, a killed resource monitor and a killed node."""
     home, _, generation = shop.group()
     others = [node for node in NODES if node != home]
     assert shop.online(home)()
@@ -152,7 +151,7 @@ def test_a_role_of_resources_from_up_to_down(shop: Shop) -> None:
     (service,) = shop.running(SERVICE)
     (monitor,) = [pid for pid in shop.running("node.rhs") if os.getpgid(pid) in _groups(shop)]
     os.kill(monitor, signal.SIGKILL)
-    shop.until(lambda: len(now := shop.running(SERVICE)) == 1 and now != [service])  # ended with it, and started again
+    shop.until(lambda: len(now := shop.running(SERVICE)) == 1 and now != [service])  # restarted along with its monitor
     shop.until(shop.online(*NODES))
     assert "1146" in shop.ok("get", "events", "--id", "1146")
 
@@ -171,5 +170,5 @@ def test_a_role_of_resources_from_up_to_down(shop: Shop) -> None:
 
 
 def _groups(shop: Shop) -> set[int]:
-    """Process groups in which the service of the role runs: that of the monitor which hosts it."""
+    """Return the process groups of the role's service, which are those of its resource monitor."""
     return {os.getpgid(pid) for pid in shop.running(SERVICE)}

@@ -1,4 +1,4 @@
-"""Roles with their data on the group's disk, on real processes: a host is frozen, another one killed, clients go on."""
+"""Roles that keep their data on the group's disk, through two failovers on real processes."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ properties = {{ {properties} }}
 
 
 class Shop:
-    """The lab and its command."""
+    """Runs `hvc` against the lab."""
 
     def __init__(self, hvc: Hvc) -> None:
         self.hvc = hvc
@@ -68,33 +68,33 @@ class Shop:
         )
 
     def ok(self, *arguments: str) -> str:
-        """One command that succeeds."""
+        """Run a command, assert that it succeeds, and return its output."""
         done: subprocess.CompletedProcess[str] = self.hvc(*arguments, "--lab", "SHOP")
         assert done.returncode == Exit.OK, f"{arguments}: {done.stderr}{done.stdout}"
         return done.stdout
 
     def groups(self) -> dict[str, dict[str, str]]:
-        """All roles, as `hvc get group` shows them."""
+        """Return the rows of `hvc get group` by name."""
         return {row["Name"]: row for row in json.loads(self.ok("get", "group", "-o", "json"))}
 
     def counted(self) -> list[int]:
-        """What the guest has said in each of its generations, one after the other."""
+        """Return the counter values that the guest has printed, across all of its runs."""
         files = sorted(self.hvc.folder.glob("serial.*"), key=lambda file: int(file.suffix[1:]))
         return [int(line.split()[1]) for file in files for line in file.read_text().split("\n")[:-1]]
 
     def has_counted(self, times: int) -> bool:
-        """Whether it has said that many numbers."""
+        """Return True if the guest has printed at least `times` values."""
         return len(self.counted()) >= times
 
     def until(self, holds: Callable[[], bool]) -> None:
-        """Look until it is so."""
+        """Poll until `holds` returns True."""
         end = time.monotonic() + TIMEOUT_S
         while not holds():
             assert time.monotonic() < end, self.groups()
             time.sleep(0.1)
 
     def away_from(self, node: str) -> bool:
-        """Whether all roles are online on other nodes."""
+        """Return True if all roles are online on nodes other than `node`."""
         return all(row["State"] == "Online" and row["OwnerNode"] != node for row in self.groups().values())
 
 
@@ -103,7 +103,7 @@ QEMU = shutil.which("qemu-system-x86_64") is not None
 
 @pytest.fixture
 def shop(tmp_path: Path) -> Iterator[Shop]:
-    """All roles are online on HyperV-1; whatever the test does, nothing is left afterwards."""
+    """A lab with all roles online on HyperV-1, removed after the test."""
     made = Shop(Hvc(tmp_path))
     up = made.hvc("up", "lab.toml", "--trust")
     assert up.returncode == Exit.OK, up.stderr
@@ -113,8 +113,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 
 @pytest.mark.timeout(300)
-async def test_clients_of_a_role_go_on_when_its_owner_is_frozen_and_the_next_one_killed(shop: Shop) -> None:
-    """A role keeps its data on the shared LUN through two failovers, and loses no acknowledged write."""
+async def test_role_loses_no_write_when_owners_are_frozen_and_killed(shop: Shop) -> None:
     address = shop.groups()["Orders"]["Address"]
     async with RoleProbe("Orders", "Database", address) as probe:
         assert await probe.until_acknowledged(10, TIMEOUT_S)
@@ -135,11 +134,13 @@ async def test_clients_of_a_role_go_on_when_its_owner_is_frozen_and_the_next_one
         verdict = await probe.verify()
         assert verdict.problems == ()
         assert verdict.acknowledged >= 30
-    assert all(0 < after - before <= 2 for before, after in itertools.pairwise(shop.counted())), "written, not said"
+    assert all(0 < after - before <= 2 for before, after in itertools.pairwise(shop.counted())), (
+        "a failover may skip at most one value"
+    )
 
 
 def test_a_role_whose_owner_has_no_iscsi_path_is_refused_before_anything_starts(tmp_path: Path) -> None:
-    """Bad input: refused with the reason and the remedy; so is a second user of one disk."""
+    """A second user of the same disk is refused too."""
     hvc = Hvc(tmp_path)
     role = ROLE.format(name="Orders", type="Database", properties="", lun=2)
     file = tmp_path / "lab.toml"

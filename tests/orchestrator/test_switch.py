@@ -1,4 +1,4 @@
-"""The virtual switch over real sockets: newest generation wins, half-close is kept, older owners are dropped."""
+"""The virtual switch on real sockets: routing to the newest owner, half-close, timeouts and connection limits."""
 
 from __future__ import annotations
 
@@ -14,13 +14,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestrator.switch import relay
-from orchestrator.switch.relay import Heard, Owner, Port, Routes, split_address
+from orchestrator.switch.relay import Port
+from orchestrator.switch.routes import Owner, RouteChange, Routes, split_address
 from runtime.process import loop
 from runtime.process.connections import ConnectionLimit
 
 
 async def echo(prefix: bytes) -> tuple[asyncio.Server, str]:
-    """A guest that answers everything it got, once the client has finished, with its own name before it."""
+    """Start a server that reads until end of file and echoes the data after `prefix`."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         data = await reader.read()
@@ -33,7 +34,7 @@ async def echo(prefix: bytes) -> tuple[asyncio.Server, str]:
 
 
 class Bench:
-    """A port over routes, as the switch wires them."""
+    """A port and its routes, connected as in the switch."""
 
     def __init__(self, limit: int = 64) -> None:
         self.routes = Routes(["D1"])
@@ -47,39 +48,38 @@ class Bench:
     async def start(self) -> None:
         self.number = await self.port.listen("127.0.0.1", 0)
 
-    def hear(self, generation: int, address: str) -> None:
-        if self.routes.hear("D1", generation, 1, address) is Heard.NEW:
+    def announce(self, generation: int, address: str) -> None:
+        if self.routes.update("D1", generation, 1, address) is RouteChange.NEW:
             self.port.drop_older(generation)
 
-    async def ask(self, data: bytes) -> bytes:
+    async def request(self, data: bytes) -> bytes:
         reader, writer = await asyncio.open_connection("127.0.0.1", self.number)
         writer.write(data)
         writer.write_eof()
-        answer = await reader.read()
+        reply = await reader.read()
         writer.close()
-        return answer
+        return reply
 
 
 async def test_a_request_reaches_the_newest_owner_and_half_close_is_kept() -> None:
-    """The virtual switch forwards to the newest announced generation."""
     bench = Bench()
     await bench.start()
     old, old_address = await echo(b"old ")
     new, new_address = await echo(b"new ")
-    bench.hear(1, old_address)
-    assert await bench.ask(b"hello") == b"old hello"
-    bench.hear(2, new_address)
-    assert await bench.ask(b"hello") == b"new hello"
-    bench.hear(1, old_address)
-    assert await bench.ask(b"x" * 3_000_000) == b"new " + b"x" * 3_000_000
+    bench.announce(1, old_address)
+    assert await bench.request(b"hello") == b"old hello"
+    bench.announce(2, new_address)
+    assert await bench.request(b"hello") == b"new hello"
+    bench.announce(1, old_address)
+    assert await bench.request(b"x" * 3_000_000) == b"new " + b"x" * 3_000_000
     await bench.port.close()
     old.close()
     new.close()
 
 
 @pytest.mark.parametrize("loop_name", ["asyncio", "uvloop"])
-def test_an_owner_that_speaks_first_is_heard(loop_name: loop.Loop) -> None:
-    """The virtual switch loses no byte: a gRPC server greets its client before that has said a word."""
+def test_data_sent_first_by_owner_reaches_client(loop_name: loop.Loop) -> None:
+    """A gRPC server sends data before its client does."""
     server = socket.create_server(("127.0.0.1", 0), backlog=512)
     greetings = 300
 
@@ -90,48 +90,47 @@ def test_an_owner_that_speaks_first_is_heard(loop_name: loop.Loop) -> None:
             line.shutdown(socket.SHUT_WR)
             line.close()
 
-    async def ask_all() -> list[bytes]:
+    async def request_all() -> list[bytes]:
         bench = Bench()
         await bench.start()
-        bench.hear(1, f"127.0.0.1:{server.getsockname()[1]}")
-        heard = []
+        bench.announce(1, f"127.0.0.1:{server.getsockname()[1]}")
+        received = []
         for _ in range(greetings):
             reader, writer = await asyncio.open_connection("127.0.0.1", bench.number)
             async with asyncio.timeout(20):
-                heard.append(await reader.read())
+                received.append(await reader.read())
             writer.close()
         await bench.port.close()
-        return heard
+        return received
 
     thread = threading.Thread(target=greet)
     thread.start()
     try:
-        assert loop.run(ask_all(), loop_name) == [b"welcome"] * greetings
+        assert loop.run(request_all(), loop_name) == [b"welcome"] * greetings
     finally:
         server.close()
         thread.join()
 
 
-async def test_nobody_serves_and_the_client_is_refused_at_once() -> None:
-    """A client must not wait for an owner that is not there."""
+async def test_client_is_reset_immediately_without_reachable_owner() -> None:
     bench = Bench()
     await bench.start()
     with pytest.raises(OSError, match=r"reset|Connection"):
         async with asyncio.timeout(20):
-            await bench.ask(b"hello")
+            await bench.request(b"hello")
     server, address = await echo(b"")
     server.close()
     await server.wait_closed()
-    bench.hear(1, address)
+    bench.announce(1, address)
     with pytest.raises(OSError, match=r"reset|Connection"):
         async with asyncio.timeout(20):
-            await bench.ask(b"hello")
+            await bench.request(b"hello")
     assert bench.failures == 2
     await bench.port.close()
 
 
-async def test_a_newer_generation_drops_connections_to_the_older() -> None:
-    """A client of a frozen owner learns at once that it has to ask again."""
+async def test_new_owner_resets_connections_to_previous_owner() -> None:
+    """A client of a frozen owner can then retry immediately."""
     bench = Bench()
     await bench.start()
     held = asyncio.Event()
@@ -144,50 +143,48 @@ async def test_a_newer_generation_drops_connections_to_the_older() -> None:
 
     frozen = await asyncio.start_server(hang, "127.0.0.1", 0)
     new, new_address = await echo(b"new ")
-    bench.hear(1, f"127.0.0.1:{frozen.sockets[0].getsockname()[1]}")
-    waiting = asyncio.create_task(bench.ask(b""), name="client of the frozen owner")
+    bench.announce(1, f"127.0.0.1:{frozen.sockets[0].getsockname()[1]}")
+    waiting = asyncio.create_task(bench.request(b""), name="client of the frozen owner")
     reader, writer = await asyncio.open_connection("127.0.0.1", bench.number)
     writer.write(b"GET / HTTP/1.1\r\n")
     async with asyncio.timeout(20):
         await held.wait()
-    bench.hear(2, new_address)
+    bench.announce(2, new_address)
     with pytest.raises(ConnectionResetError):
         async with asyncio.timeout(20):
             await reader.read()
     writer.close()
     await asyncio.gather(waiting, return_exceptions=True)
-    assert await bench.ask(b"again") == b"new again"
+    assert await bench.request(b"again") == b"new again"
     await bench.port.close()
     frozen.close()
     new.close()
 
 
-_NEWS = st.lists(st.tuples(st.integers(0, 6), st.integers(1, 3)), max_size=30)
+_ANNOUNCEMENTS = st.lists(st.tuples(st.integers(0, 6), st.integers(1, 3)), max_size=30)
 
 
-@given(_NEWS)
-def test_generations_only_rise(news: list[tuple[int, int]]) -> None:
-    """Whatever order announcements arrive in, the owner's generation never falls and ends at the highest."""
+@given(_ANNOUNCEMENTS)
+def test_fencing_token_never_decreases(announcements: list[tuple[int, int]]) -> None:
     routes = Routes(["D1"])
     seen: list[int] = []
-    for generation, node in news:
-        routes.hear("D1", generation, node, f"10.0.0.{node}:80")
+    for generation, node in announcements:
+        routes.update("D1", generation, node, f"10.0.0.{node}:80")
         owner = routes.owner("D1")
         assert owner is not None
         seen.append(owner.generation)
     assert all(a <= b for a, b in itertools.pairwise(seen))
-    assert not news or seen[-1] == max(generation for generation, _ in news)
+    assert not announcements or seen[-1] == max(generation for generation, _ in announcements)
 
 
 @pytest.mark.parametrize("text", ["", "host", "host:", ":80", "host:0", "host:65536", "host:8o"])
-def test_what_is_no_address_changes_no_route(text: str) -> None:
-    """Announcements come from the wire and are not trusted."""
+def test_invalid_announcement_changes_no_route(text: str) -> None:
     routes = Routes(["D1"])
     assert split_address(text) is None
-    assert routes.hear("D1", 1, 1, text) is Heard.BAD_ADDRESS
-    assert routes.hear("D2", 1, 1, "h:1") is Heard.UNKNOWN_VM
+    assert routes.update("D1", 1, 1, text) is RouteChange.BAD_ADDRESS
+    assert routes.update("D2", 1, 1, "h:1") is RouteChange.UNKNOWN_VM
     assert routes.owner("D1") is None
-    assert routes.hear("D1", 1, 1, "[::1]:80") is Heard.NEW
+    assert routes.update("D1", 1, 1, "[::1]:80") is RouteChange.NEW
     assert routes.owner("D1") == Owner(1, 1, "::1", 80)
 
 
@@ -196,7 +193,7 @@ async def relaying(server: asyncio.Server, limit: int = 64) -> AsyncIterator[Ben
     """Yield a port that forwards to `server`, and close both afterwards."""
     bench = Bench(limit)
     await bench.start()
-    bench.hear(1, f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+    bench.announce(1, f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
     try:
         async with asyncio.timeout(20):
             yield bench
@@ -221,7 +218,7 @@ def test_connection_is_released_when_both_sides_have_closed(
     async def run() -> None:
         async with relaying((await echo(b""))[0]) as bench:
             for _ in range(20):
-                assert await bench.ask(b"hello") == b"hello"
+                assert await bench.request(b"hello") == b"hello"
             await until_no_connections(bench)
 
     loop.run(run(), loop_name)
@@ -249,7 +246,7 @@ async def test_half_closed_client_is_reset_when_the_owner_stays_silent(monkeypat
     writers: list[asyncio.StreamWriter] = []
     async with relaying(await asyncio.start_server(lambda _, writer: writers.append(writer), "127.0.0.1", 0)) as bench:
         with pytest.raises(ConnectionResetError):
-            await bench.ask(b"hello")
+            await bench.request(b"hello")
         await until_no_connections(bench)
     for writer in writers:
         writer.close()

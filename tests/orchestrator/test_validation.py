@@ -132,7 +132,7 @@ async def test_single_node_is_tested_against_a_second_host(san: SanProcess) -> N
 
 
 async def test_rejected_login_reports_the_reason(san: SanProcess) -> None:
-    with pytest.raises(Failure, match="takes no login"):
+    with pytest.raises(Failure, match="cannot log in"):
         await Session(where(san), " no good name ", "A").__aenter__()
 
 

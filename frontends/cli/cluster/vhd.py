@@ -135,6 +135,7 @@ def check(file: Path) -> None:
     not checked. Exit status 1 if the file is damaged.
     """
     from orchestrator.disks import vhd_file
+    from orchestrator.disks.formats import DIFFERENCING
 
     found = vhd_file.format_of(file)
     if found.name != "VHD":
@@ -145,7 +146,7 @@ def check(file: Path) -> None:
         raise Failure(Exit.FAILED, f"{file}: {vhd_file.COPIED}", remedy)
     if problems:
         raise Failure(Exit.FAILED, f"{file}: {'; '.join(problems)}", "copy it again from the original")
-    if found.kind == vhd_file.DIFFERENCING:
+    if found.kind == DIFFERENCING:
         click.echo(f"{file}: an intact differencing VHD; its parent {found.parent or '(not named)'} was not checked")
         click.echo(f"to import it, {found.remedy(file)}")
     else:

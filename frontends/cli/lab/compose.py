@@ -40,10 +40,11 @@ def definition(lab: Path, output: Path, trust: bool) -> None:
 @click.argument("definition_file", type=click.Path(path_type=Path))
 def switch(definition_file: Path) -> int:
     """Run the virtual switch, with one port per VM starting at 8081."""
-    from orchestrator.driver.compose import FIRST_VM_PORT, Inside, node_address
+    from orchestrator.driver.compose import FIRST_VM_PORT
+    from orchestrator.driver.in_container import InContainer, node_address
     from orchestrator.switch import __main__ as switch_process
 
-    cluster = Inside(definition_file).definition
+    cluster = InContainer(definition_file).definition
     arguments = ["--cluster-id", cluster.id, "--bus", "A=bus-a:1883", "--bus", "B=bus-b:1883"]
     for node in cluster.nodes:
         arguments += ["--node", f"{node.id}={node_address(node.name)}"]

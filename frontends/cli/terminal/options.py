@@ -118,9 +118,9 @@ class LabSelector:
             return Compose(self.project)
         inside = os.environ.get("HVC_INSIDE")
         if inside:
-            from orchestrator.driver import compose
+            from orchestrator.driver import in_container
 
-            return compose.driver(Path(inside), self.project)
+            return in_container.driver(Path(inside), self.project)
         directory = self.directory()
         if directory.hosts is None:
             from orchestrator.driver.local import Local

@@ -194,7 +194,7 @@ async def preempt_and_unregister(array: Address, lun: LunId, holder: int) -> Non
 def test_repeated_host_failures_fire_repeated_failovers(watched: Watched) -> None:
     """Each host restarts before its own alert fires. D2 is offline so that it does not fail over too."""
     watched.done("offline", "D2")
-    with watched.fires_only("ClusterGroupFailsOverAgainAndAgain", "D1"):
+    with watched.fires_only("ClusterGroupFlapping", "D1"):
         for _ in range(3):
             owner = json.loads(watched.done("status", "--json", "--wait", "30"))["groups"][0]["owner"]
             watched.done("kill", owner)

@@ -22,7 +22,7 @@ from node.rhs.lun import PATIENCE_S, DiskGone, Lun
 from node.rhs.services.print_spooler import Group, Message, Tag, read, some, written
 from node.rhs.services.service import Service
 from node.rhs.types import CannotRun, Resource
-from orchestrator.clients.role_probe import OfPrintSpooler, RoleProbe
+from orchestrator.clients.role_probe import PrintSpoolerClient, RoleProbe
 from orchestrator.driver.driver import Address, Addresses
 from orchestrator.observe.client_check import client_errors
 from runtime.process import ports
@@ -170,7 +170,7 @@ async def test_a_job_that_is_printed_while_the_queue_is_read_is_there() -> None:
     app = web.Application()
     app.router.add_post("/", answer)
     async with TestServer(app) as server, ClientSession() as session:
-        assert await OfPrintSpooler().read(session, str(server.make_url("/"))) == ["word"]
+        assert await PrintSpoolerClient().read(session, str(server.make_url("/"))) == ["word"]
 
 
 async def asked(session: ClientSession, verb: str, url: str, data: bytes = b"", **headers: str) -> tuple[int, bytes]:

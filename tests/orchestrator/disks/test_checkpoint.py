@@ -1,4 +1,4 @@
-"""A VM as one file: written from a lab, put back there, and on hardware that has never seen it."""
+"""Saving a VM to a checkpoint file, and restoring it in the same or another cluster."""
 
 from __future__ import annotations
 
@@ -39,10 +39,8 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     assert marked(made.folder) == []
 
 
-def test_a_vm_whose_disk_is_broken_is_recovered_from_one_file(lab: Lab, tmp_path: Path) -> None:
-    """Issue 6: no host mends a corrupted operating system, and its checkpoint does: what was acknowledged before it is
-    there again, what came later is gone.
-    """
+def test_restore_recovers_vm_with_corrupted_os(lab: Lab, tmp_path: Path) -> None:
+    """Writes acknowledged before the checkpoint are restored; later ones are gone."""
     file = tmp_path / "D1.vhd"
     lab.probe()
     kept = json.loads(lab.ok("checkpoint", "vm", "d1", str(file), "--json"))
@@ -57,20 +55,18 @@ def test_a_vm_whose_disk_is_broken_is_recovered_from_one_file(lab: Lab, tmp_path
         assert time.monotonic() < end
     assert lab.d1()["state"] == "FAILED"
     assert "saved D1 to" in lab.ok("checkpoint", "vm", "D1", str(tmp_path / "broken.vhd"))
-    assert lab.d1()["state"] == "OFFLINE", "nobody asked for another start"
+    assert lab.d1()["state"] == "OFFLINE", "a checkpoint should not restart a failed VM"
     refused = lab.run("online", "D1")
     assert (refused.returncode, "cannot boot" in refused.stderr) == (Exit.REFUSED, True), refused.stderr
     same = lab.run("restore", "vm", "D1", str(tmp_path / "broken.vhd"))
     assert (same.returncode, "cannot boot" in same.stderr) == (Exit.REFUSED, True), same.stderr
     back = json.loads(lab.ok("restore", "vm", "D1", str(file), "--json"))
-    assert back["records_after"] == kept["records_before"] + 1, "its saved state is a record as well"
+    assert back["records_after"] == kept["records_before"] + 1, "the saved state should add one record"
     lab.probe(0.2)
 
 
-def test_a_disk_of_another_cluster_begins_anew(lab: Lab, tmp_path: Path) -> None:
-    """Hardware does not matter, nor how often the VM has lived elsewhere. Junk is refused while the VM runs on, and so
-    is the disk of a VM that nobody here knows.
-    """
+def test_restore_accepts_disk_from_another_cluster(lab: Lab, tmp_path: Path) -> None:
+    """Its fencing token may be higher than ours. Junk and another VM's disk are refused while the VM keeps running."""
     file, junk, other = tmp_path / "D1.vhd", tmp_path / "junk.vhd", tmp_path / "other.vhd"
     elsewhere = Generation(1 << 24), NodeId(40)
     booted, tail = encode(genesis("D1"), RecordKind.BOOT, *elsewhere)
@@ -85,53 +81,52 @@ def test_a_disk_of_another_cluster_begins_anew(lab: Lab, tmp_path: Path) -> None
     before = lab.d1()
     for each in (junk, other):
         refused = lab.run("restore", "vm", "D1", str(each))
-        assert (refused.returncode, "does not start from" in refused.stderr) == (Exit.REFUSED, True), refused.stderr
+        assert (refused.returncode, "cannot boot from" in refused.stderr) == (Exit.REFUSED, True), refused.stderr
     assert lab.d1() == before or lab.fell_silent(before)
     assert json.loads(lab.ok("restore", "vm", "D1", str(file), "--json"))["records_after"] == 2
     assert lab.healthy()["generation"] < elsewhere[0]
     lab.probe(0.2)
 
 
-def test_what_cannot_be_done_costs_the_vm_nothing(lab: Lab, tmp_path: Path) -> None:
-    """Bad input is refused while the VM runs on; whoever interrupts a checkpoint finds it online, and no file."""
+def test_refused_or_interrupted_commands_leave_vm_online(lab: Lab, tmp_path: Path) -> None:
+    """An interrupted checkpoint also leaves no file."""
     file, large, damaged = tmp_path / "D1.vhd", tmp_path / "large.vhd", tmp_path / "damaged.vhd"
     vhd_file.create(large, 18 << 20)
     damaged.write_bytes(large.read_bytes()[:-2])
     before = lab.d1()
-    for status, words, arguments in (
-        (Exit.REFUSED, "is there already", ("checkpoint", "vm", "D1", str(large))),
+    for status, message, arguments in (
+        (Exit.REFUSED, "already exists", ("checkpoint", "vm", "D1", str(large))),
         (Exit.REFUSED, "cannot be written", ("checkpoint", "vm", "D1", str(tmp_path / "none" / "D1.vhd"))),
         (Exit.NOT_FOUND, "no VM 'D9'", ("checkpoint", "vm", "D9")),
         (Exit.REFUSED, "give D1 19 MiB", ("restore", "vm", "D1", str(large))),
-        (Exit.REFUSED, "is no virtual disk", ("restore", "vm", "D1", str(damaged))),
-        (Exit.NOT_FOUND, "there is no file", ("restore", "vm", "D1", str(file))),
+        (Exit.REFUSED, "is not a virtual disk", ("restore", "vm", "D1", str(damaged))),
+        (Exit.NOT_FOUND, "does not exist", ("restore", "vm", "D1", str(file))),
     ):
         refused = lab.run(*arguments)
-        assert (refused.returncode, words in refused.stderr) == (status, True), refused.stderr
+        assert (refused.returncode, message in refused.stderr) == (status, True), refused.stderr
     assert lab.d1() == before or lab.fell_silent(before)
 
     program = "from frontends.cli import main; main()"
     line = [sys.executable, "-c", program, "checkpoint", "vm", "D1", str(file), "--lab", lab.name]
-    person, terminal = os.openpty()
-    termios.tcflow(terminal, termios.TCOOFF)  # so that it waits with the first percent until it is interrupted
+    controller, terminal = os.openpty()
+    termios.tcflow(terminal, termios.TCOOFF)  # block the first progress report until the signal is sent
     with subprocess.Popen(line, env=lab.hvc.environment, stderr=terminal) as work:
         end = time.monotonic() + 30
-        while not list(tmp_path.glob("*.part")):  # made right before the VM is taken offline
+        while not list(tmp_path.glob("*.part")):  # created just before the VM is taken offline
             assert time.monotonic() < end
             time.sleep(0.01)
         work.send_signal(signal.SIGTERM)
         termios.tcflow(terminal, termios.TCOON)
         assert work.wait(60) == 130
     os.close(terminal)
-    os.close(person)
+    os.close(controller)
     assert lab.d1()["state"] == "ONLINE"
     assert sorted(tmp_path.glob("*.vhd*")) == [damaged, large]
     assert "saved D1 to" in lab.ok("checkpoint", "vm", "D1", str(large), "--force")
     assert vhd_file.problems(large) == []
 
 
-def test_what_does_not_run_cannot_be_broken(lab: Lab) -> None:
-    """The refusal says why, and how to go on."""
+def test_break_refuses_offline_vm_with_remedy(lab: Lab) -> None:
     lab.ok("offline", "D1")
     refused = lab.run("break", "vm", "D1")
     lab.ok("online", "D1")

@@ -1,4 +1,4 @@
-"""Virtual disks of other makers: named, converted, or refused with the one command that makes them usable."""
+"""Other disk formats are detected, and either converted or refused with a command that converts them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from frontends.cli.cluster.vhd import check
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.storage import vhd
 from orchestrator.disks import vhd_file
-from orchestrator.disks.vhd_file import DIFFERENCING, DYNAMIC, FIXED
+from orchestrator.disks.formats import DIFFERENCING, DYNAMIC, FIXED, detect
 from orchestrator.errors import Failure
 from tests.orchestrator.disks.test_vhd_file import MIB, changed, contents, dynamic, qemu_img, scattered
 
@@ -33,7 +33,7 @@ FORMATS = {
 
 
 def tool(name: str, package: str) -> str:
-    """A program of the machine."""
+    """Return the path of a program, or skip the test if it is not installed."""
     found = shutil.which(name)
     if found is None:
         pytest.skip(f"{name} is not installed (package {package})")
@@ -41,8 +41,8 @@ def tool(name: str, package: str) -> str:
 
 
 @pytest.mark.parametrize("driver", FORMATS)
-def test_a_disk_of_another_format_is_named_and_read(tmp_path: Path, driver: str) -> None:
-    """What QEMU wrote is known by its first bytes, and read through qemu-img, block for block."""
+def test_other_format_is_detected_and_read(tmp_path: Path, driver: str) -> None:
+    """The conversion command in the remedy works too."""
     raw, file = tmp_path / "disk.img", tmp_path / f"a disk.{driver}"
     data = scattered(raw, SIZE)
     qemu_img("convert", "-f", "raw", "-O", driver, raw, file)
@@ -56,8 +56,7 @@ def test_a_disk_of_another_format_is_named_and_read(tmp_path: Path, driver: str)
 
 
 @pytest.mark.parametrize("driver", ["qcow2", "vmdk"])
-def test_a_difference_is_read_with_the_parent_it_names(tmp_path: Path, driver: str) -> None:
-    """The disk is what both say together."""
+def test_differencing_disk_is_read_with_its_parent(tmp_path: Path, driver: str) -> None:
     raw, parent, child = tmp_path / "disk.img", tmp_path / f"parent.{driver}", tmp_path / f"child.{driver}"
     data = scattered(raw, SIZE)
     qemu_img("convert", "-f", "raw", "-O", driver, raw, parent)
@@ -70,8 +69,7 @@ def test_a_difference_is_read_with_the_parent_it_names(tmp_path: Path, driver: s
         contents(child)
 
 
-def test_a_flat_vmdk_is_two_files(tmp_path: Path) -> None:
-    """The descriptor names the disk's size and where it lies."""
+def test_flat_vmdk_is_read_through_its_descriptor(tmp_path: Path) -> None:
     raw, file = tmp_path / "disk.img", tmp_path / "disk.vmdk"
     data = scattered(raw, SIZE)
     qemu_img("convert", "-f", "raw", "-O", "vmdk", "-o", "subformat=monolithicFlat", raw, file)
@@ -81,7 +79,7 @@ def test_a_flat_vmdk_is_two_files(tmp_path: Path) -> None:
 
 
 def test_a_differencing_vhd_names_its_parent_and_how_to_merge(tmp_path: Path) -> None:
-    """Specification, dynamic disk header: the parent's name in UTF-16, big-endian, 64 bytes in."""
+    """The parent's name is at offset 64 of the dynamic disk header, in big-endian UTF-16."""
     file = tmp_path / "child.vhd"
     dynamic(file)
     for at in (0, -BLOCK_BYTES):
@@ -100,7 +98,7 @@ def test_a_differencing_vhd_names_its_parent_and_how_to_merge(tmp_path: Path) ->
 
 
 def vhdx(parent: str) -> bytes:
-    """The metadata of a VHDX that is a difference to `parent`, as [MS-VHDX] 2.2.3 and 2.6 lay it out."""
+    """Return the metadata of a differencing VHDX ([MS-VHDX] 2.2.3 and 2.6)."""
     guids = ("caa16737-fa36-4d43-b3b6-33f0aa44e76b", "2fa54224-cd1b-4876-b211-5dbed83bf4b8",
              "a8d35f2d-b30b-454d-abf7-d3d84834ab0c")  # fmt: skip
     key, value = "relative_path".encode("utf-16-le"), parent.encode("utf-16-le")
@@ -116,19 +114,19 @@ def vhdx(parent: str) -> bytes:
     return (b"vhdxfile".ljust(192 << 10, b"\0") + regions).ljust(MIB, b"\0") + metadata
 
 
-def test_a_differencing_vhdx_is_merged_where_hyper_v_is(tmp_path: Path) -> None:
-    """qemu-img cannot read it: the command is one of Hyper-V's."""
+def test_differencing_vhdx_is_refused_with_convert_vhd_remedy(tmp_path: Path) -> None:
+    """qemu-img cannot read it."""
     file = tmp_path / "child.avhdx"
     file.write_bytes(vhdx("..\\disks\\parent.vhdx"))
     found = vhd_file.format_of(file)
     assert (found.name, found.kind, found.size, found.parent) == ("VHDX", DIFFERENCING, SIZE, "..\\disks\\parent.vhdx")
-    with pytest.raises(Failure, match="the difference to") as refused:
+    with pytest.raises(Failure, match="depends on its parent") as refused:
         contents(file)
     assert "Convert-VHD" in refused.value.remedy
 
 
-def test_the_footer_of_another_vhd_is_no_part_of_the_disk(tmp_path: Path) -> None:
-    """QEMU takes a fixed VHD for a raw disk unless told otherwise, and what it makes of it ends with the old footer."""
+def test_nested_vhd_footer_is_excluded_from_disk(tmp_path: Path) -> None:
+    """By default QEMU treats a fixed VHD as raw, so the converted disk ends with the old footer."""
     first, second, raw = tmp_path / "first.vhd", tmp_path / "second.vhd", tmp_path / "disk.img"
     data = scattered(raw, SIZE)
     vhd_file.create(first, SIZE)
@@ -141,8 +139,8 @@ def test_the_footer_of_another_vhd_is_no_part_of_the_disk(tmp_path: Path) -> Non
         second.unlink()
 
 
-def test_a_footer_of_511_bytes_is_one(tmp_path: Path) -> None:
-    """Virtual PC of before 2004 left out the last byte, which is always 0."""
+def test_511_byte_footer_is_accepted(tmp_path: Path) -> None:
+    """Before 2004, Virtual PC omitted the last byte, which is always 0."""
     file = tmp_path / "old.vhd"
     vhd_file.create(file, MIB)
     os.truncate(file, MIB + BLOCK_BYTES - 1)
@@ -151,36 +149,33 @@ def test_a_footer_of_511_bytes_is_one(tmp_path: Path) -> None:
     assert contents(file) == bytes(MIB)
 
 
-def test_other_tools_open_what_is_made_here(tmp_path: Path) -> None:
-    """vhdiinfo and 7z know it for a fixed VHD of its size."""
+def test_vhdiinfo_and_7z_read_created_vhd(tmp_path: Path) -> None:
     file = tmp_path / "new.vhd"
     vhd_file.create(file, 64 * MIB)
-    asked = ([tool("vhdiinfo", "libvhdi-utils"), str(file)], [tool("7z", "p7zip-full"), "l", str(file)])
-    info, listed = (subprocess.run(each, capture_output=True, text=True, check=True).stdout for each in asked)
+    commands = ([tool("vhdiinfo", "libvhdi-utils"), str(file)], [tool("7z", "p7zip-full"), "l", str(file)])
+    info, listed = (subprocess.run(each, capture_output=True, text=True, check=True).stdout for each in commands)
     assert "Fixed" in info
     assert "67108864 bytes" in info
     assert "Method = Fixed" in listed
 
 
-def test_a_file_that_is_no_disk_is_refused(tmp_path: Path) -> None:
-    """Bad input: notes are no raw disk."""
+def test_text_file_is_refused(tmp_path: Path) -> None:
     file = tmp_path / "notes.txt"
     file.write_text("buy milk")
-    with pytest.raises(Failure, match="is no virtual disk"):
+    with pytest.raises(Failure, match="is not a virtual disk"):
         contents(file)
 
 
-def test_no_damage_makes_the_reader_of_headers_fall_over() -> None:
-    """Bad input: whatever follows the first bytes of a format, it is still named, and nothing else happens."""
-    dice = random.Random(1)
+def test_format_is_detected_despite_damaged_headers() -> None:
+    rng = random.Random(1)
     heads = (b"vhdxfile", b"KDMV", b"# Disk DescriptorFile", bytes(64) + b"\x7f\x10\xda\xbe", b"QFI\xfb\0\0\0\3")
     whole = vhdx("p.vhdx")
     for head in heads:
-        name = vhd_file.recognised(io.BytesIO(head)).name
+        name = detect(io.BytesIO(head)).name
         assert name != "raw"
         for _ in range(50):
-            assert vhd_file.recognised(io.BytesIO(head + dice.randbytes(dice.randrange(2_000)))).name == name
+            assert detect(io.BytesIO(head + rng.randbytes(rng.randrange(2_000)))).name == name
     for _ in range(100):
-        at = dice.choice((192 << 10, MIB, MIB + 65536)) + dice.randrange(120)
-        damaged = whole[:at] + dice.randbytes(4) + whole[at + 4 :]
-        assert vhd_file.recognised(io.BytesIO(damaged)).name == "VHDX"
+        at = rng.choice((192 << 10, MIB, MIB + 65536)) + rng.randrange(120)
+        damaged = whole[:at] + rng.randbytes(4) + whole[at + 4 :]
+        assert detect(io.BytesIO(damaged)).name == "VHDX"

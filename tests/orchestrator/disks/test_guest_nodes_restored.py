@@ -1,4 +1,4 @@
-"""Guest nodes are put back to their checkpoints, and their cluster outlives that."""
+"""A guest cluster survives the restore of its nodes from checkpoints."""
 
 from __future__ import annotations
 
@@ -28,9 +28,7 @@ def nest(tmp_path: Path) -> Iterator[NestedLab]:
 
 @pytest.mark.timeout(600)  # its VMs boot seven times, for 15 s each
 def test_guest_nodes_are_restored_one_after_the_other(nest: NestedLab) -> None:
-    """Guest clusters: whoever is restored has forgotten what it agreed to. Where nobody else knows it, that is refused,
-    and costs nothing.
-    """
+    """A restored node loses its recent state, so the restore is refused unless another node is running."""
     nest.healthy()
     for vm in ("G1", "G2"):
         nest.ok("HOSTS", "checkpoint", "vm", vm)

@@ -1,4 +1,4 @@
-"""VHD files: those made here are read by QEMU with their exact size, and those QEMU makes are read here."""
+"""VHD files: interoperability with QEMU, and detection of damage."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from orchestrator.errors import Exit, Failure
 
 MIB = 1 << 20
 ODD = (1_954, 20_481, 204_801, 2_097_153, 66_059_281)
-"""Blocks of disks whose size no geometry expresses."""
+"""Disk sizes, in blocks, that no CHS geometry can express."""
 
 
 def qemu_img(*command: str | Path) -> str:
@@ -36,24 +36,24 @@ def size_in_qemu(file: Path) -> int:
 
 
 def contents(file: Path) -> bytes:
-    """All of a disk, in pieces that do not fit its blocks."""
+    """Read a whole disk, in chunks that are not aligned with its blocks."""
     with vhd_file.opened(file) as image:
         return b"".join(image.read(at, min(4_099, image.blocks - at)) for at in range(0, image.blocks, 4_099))
 
 
 def scattered(file: Path, size: int) -> bytes:
-    """A raw disk with something here and there, the last block among it."""
-    dice = random.Random(size)
+    """Write a raw disk with random data in a few blocks, including the last, and return its contents."""
+    rng = random.Random(size)
     data = bytearray(size)
-    for at in (0, size - 512, *(dice.randrange(size // 512) * 512 for _ in range(20))):
-        data[at : at + 512] = dice.randbytes(512)
+    for at in (0, size - 512, *(rng.randrange(size // 512) * 512 for _ in range(20))):
+        data[at : at + 512] = rng.randbytes(512)
     file.write_bytes(data)
     return bytes(data)
 
 
 @pytest.mark.parametrize("blocks", ODD)
-def test_qemu_has_the_exact_size_of_what_is_made_here(tmp_path: Path, blocks: int) -> None:
-    """The creator application is one that QEMU trusts: a disk is not cut to its geometry."""
+def test_qemu_reports_exact_size_of_created_vhd(tmp_path: Path, blocks: int) -> None:
+    """QEMU trusts our creator application, so it does not truncate the disk to its geometry."""
     file = tmp_path / "new.vhd"
     vhd_file.create(file, blocks * BLOCK_BYTES)
     cylinders, heads, per_track = vhd.geometry(blocks)
@@ -62,8 +62,7 @@ def test_qemu_has_the_exact_size_of_what_is_made_here(tmp_path: Path, blocks: in
     assert vhd_file.problems(file) == []
 
 
-def test_qemu_converts_a_fixed_disk_to_the_last_block(tmp_path: Path) -> None:
-    """Another tool finds in a file what was put there, none of it missing."""
+def test_qemu_converts_fixed_vhd_including_last_block(tmp_path: Path) -> None:
     file, raw, back = tmp_path / "D1.vhd", tmp_path / "D1.raw", tmp_path / "back.raw"
     data = scattered(raw, 20_481 * BLOCK_BYTES)
     vhd_file.create(file, len(data))
@@ -75,8 +74,7 @@ def test_qemu_converts_a_fixed_disk_to_the_last_block(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("options", ["subformat=dynamic", "subformat=dynamic,force_size=on", "subformat=fixed"])
-def test_what_qemu_made_is_read_as_qemu_reads_it(tmp_path: Path, options: str) -> None:
-    """Dynamic and fixed disks of another creator, with blocks that are there and blocks that are not."""
+def test_vhd_written_by_qemu_reads_same_as_in_qemu(tmp_path: Path, options: str) -> None:
     raw, file, back = tmp_path / "disk.raw", tmp_path / "disk.vhd", tmp_path / "back.raw"
     data = scattered(raw, 33 * MIB)
     qemu_img("convert", "-f", "raw", "-O", "vpc", "-o", options, raw, file)
@@ -88,8 +86,8 @@ def test_what_qemu_made_is_read_as_qemu_reads_it(tmp_path: Path, options: str) -
 
 
 @pytest.mark.parametrize("creator", [b"win ", b"vpc ", b"qemu", b"qem2", b"tap\0", b"what"])
-def test_the_size_that_qemu_makes_of_a_disk_is_told(tmp_path: Path, creator: bytes) -> None:
-    """Of creators it does not trust, QEMU takes the geometry, and the end of the disk is missing."""
+def test_qemu_size_is_predicted_for_each_creator(tmp_path: Path, creator: bytes) -> None:
+    """For creators that it does not trust, QEMU uses the geometry and loses the end of the disk."""
     file = tmp_path / "disk.vhd"
     vhd_file.create(file, 20_481 * BLOCK_BYTES)
     changed(file, -BLOCK_BYTES, 28, creator)
@@ -99,7 +97,7 @@ def test_the_size_that_qemu_makes_of_a_disk_is_told(tmp_path: Path, creator: byt
 
 
 def changed(file: Path, at: int, field: int, value: bytes, mark: int = 64, length: int = BLOCK_BYTES) -> None:
-    """Change a field of a footer or header and set its checksum right."""
+    """Change a field of a footer or header, and update its checksum."""
     with file.open("r+b") as opened:
         start = opened.seek(at, os.SEEK_END if at < 0 else os.SEEK_SET)
         block = bytearray(opened.read(length))
@@ -111,7 +109,7 @@ def changed(file: Path, at: int, field: int, value: bytes, mark: int = 64, lengt
 
 
 def dynamic(file: Path, size: int = 8 * MIB, block: int = 512 << 10) -> list[int]:
-    """A dynamic disk whose every second block is there, full of its number; returns the first sectors of its blocks."""
+    """Write a dynamic disk in which every other block is allocated, and return its block table."""
     count = size // block
     footer = bytearray(vhd.make_footer(size // BLOCK_BYTES, bytes(16)))
     footer[16:24], footer[60:64], footer[64:68] = struct.pack(">Q", 512), struct.pack(">I", vhd.DYNAMIC), bytes(4)
@@ -128,7 +126,7 @@ def dynamic(file: Path, size: int = 8 * MIB, block: int = 512 << 10) -> list[int
 
 
 def test_a_sector_that_was_never_written_reads_as_zeros(tmp_path: Path) -> None:
-    """Specification, sector bitmap: what lies in the file under a bit that is not set is no data."""
+    """The sector bitmap decides, whatever data the file holds for that sector."""
     file = tmp_path / "disk.vhd"
     table = dynamic(file)
     assert vhd_file.problems(file) == []
@@ -142,11 +140,10 @@ def test_a_sector_that_was_never_written_reads_as_zeros(tmp_path: Path) -> None:
     assert contents(file) == wanted
 
 
-def test_each_damage_is_told_by_name(tmp_path: Path) -> None:
-    """Refused with a reason: a table that points nowhere, a file that was cut short, a disk without its parent."""
+def test_each_kind_of_damage_is_reported(tmp_path: Path) -> None:
     file = tmp_path / "disk.vhd"
 
-    def told(text: str) -> None:
+    def assert_reported(text: str) -> None:
         assert text in " ".join(vhd_file.problems(file))
         with pytest.raises(Failure) as refused, vhd_file.opened(file):
             pass
@@ -155,38 +152,39 @@ def test_each_damage_is_told_by_name(tmp_path: Path) -> None:
     table = dynamic(file)
     whole = file.read_bytes()
     for number, sector, text in (
-        (1, table[0], "block 1 lies over block 0"),
-        (1, 1, "block 1 lies over the table"),
-        (1, 1 << 30, "block 1 lies behind the end of the file"),
+        (1, table[0], "block 1 overlaps block 0"),
+        (1, 1, "block 1 overlaps the table"),
+        (1, 1 << 30, "block 1 extends beyond the end of the file"),
     ):
         file.write_bytes(whole[: 1536 + 4 * number] + struct.pack(">I", sector) + whole[1540 + 4 * number :])
-        told(text)
+        assert_reported(text)
     file.write_bytes(whole[:-2])
-    told("the copy at its beginning is whole")
+    assert_reported("the backup footer is intact")
     file.write_bytes(whole[:600] + b"x" + whole[601:])
-    told("header of the dynamic disk is damaged")
+    assert_reported("header of the dynamic disk is damaged")
     file.write_bytes(b"x" + whole[1:])
-    told("the copy of its footer at its beginning differs")
+    assert_reported("the backup footer differs")
     file.write_bytes(whole)
     changed(file, 512, 32, struct.pack(">I", 3), mark=36, length=1024)
-    told("its blocks have 3 bytes")
+    assert_reported("invalid block size of 3 bytes")
     changed(file, 512, 32, struct.pack(">I", 128 << 10), mark=36, length=1024)
-    told("no room for the 64 blocks")
+    assert_reported("too small for the disk's 64 blocks")
     file.write_bytes(whole)
     for at in (0, -BLOCK_BYTES):
         changed(file, at, 60, struct.pack(">I", vhd.DIFFERENCING))
     assert vhd_file.problems(file) == []
     file.write_bytes(whole[-BLOCK_BYTES * 9 :])
     changed(file, -BLOCK_BYTES, 60, struct.pack(">I", vhd.FIXED))
-    told("and there are 4096")
+    assert_reported("but the file has 4096")
     file.write_bytes(b"no disk")
-    told("does not end with a whole footer")
+    assert_reported("does not end with a valid footer")
 
 
 @settings(max_examples=150, deadline=None)
 @given(st.data())
-def test_no_damage_makes_the_reader_fall_over(tmp_path_factory: pytest.TempPathFactory, data: st.DataObject) -> None:
-    """Bad input: whatever is in header and table, a file is refused or read to its end."""
+def test_damaged_header_or_table_is_refused_or_fully_readable(
+    tmp_path_factory: pytest.TempPathFactory, data: st.DataObject
+) -> None:
     file = tmp_path_factory.mktemp("vhd") / "disk.vhd"
     dynamic(file, size=2 * MIB)
     changed(file, 512, data.draw(st.integers(8, 35)), data.draw(st.binary(max_size=8)), mark=36, length=1024)
@@ -200,13 +198,12 @@ def test_no_damage_makes_the_reader_fall_over(tmp_path_factory: pytest.TempPathF
         assert len(contents(file)) == 2 * MIB
 
 
-def test_a_file_that_is_there_is_not_written_over(tmp_path: Path) -> None:
-    """Making a disk never costs one."""
+def test_create_refuses_existing_file_and_invalid_size(tmp_path: Path) -> None:
     file = tmp_path / "disk.vhd"
     vhd_file.create(file, MIB)
-    with pytest.raises(Failure, match="is there already"):
+    with pytest.raises(Failure, match="already exists"):
         vhd_file.create(file, 2 * MIB)
-    with pytest.raises(Failure, match="no size of a VHD"):
+    with pytest.raises(Failure, match="not a valid VHD size"):
         vhd_file.create(tmp_path / "other.vhd", MIB + 1)
     assert [path.name for path in tmp_path.iterdir()] == ["disk.vhd"]
     assert file.stat().st_size == MIB + BLOCK_BYTES

@@ -1,4 +1,4 @@
-"""A VHD that is written to a LUN, when a node takes the LUN meanwhile."""
+"""A VHD import and the reservations on its LUN."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from orchestrator.operate.vm_disk import VmDisk
 from tests.san.san_process import BLOCKS, LUN, array, host
 
 
-async def test_who_brings_the_vm_online_ends_the_import(tmp_path: Path) -> None:
-    """One writer: the owner's preemption holds for an administrator's tool too, and half a disk is no VHD."""
+async def test_import_fails_when_owner_preempts_it(tmp_path: Path) -> None:
+    """Fencing applies to an administrator's tool too, and a partial import is not a valid VHD."""
     disk, mine = VmDisk("D1", LUN, 0, BLOCKS), ReservationKey(Generation(1), NodeId(1)).encode()
     file = tmp_path / "D1.vhd"
     vhd_file.create(file, (BLOCKS - 1) * BLOCK_BYTES)
@@ -29,11 +29,11 @@ async def test_who_brings_the_vm_online_ends_the_import(tmp_path: Path) -> None:
         host("a", san) as owner,
         Session(Address("127.0.0.1", san.port), "b", "A") as tool,
     ):
-        told: list[int] = []
+        percents: list[int] = []
         with vhd_file.opened(file) as image:
             async with vhd_copy.registered(tool, disk):
-                await vhd_copy.write(tool, disk, image, told.append)
-                assert told[-1] == 100
+                await vhd_copy.write(tool, disk, image, percents.append)
+                assert percents[-1] == 100
                 for command in (
                     PersistentReserveOut(ReserveOut.REGISTER, service_key=mine),
                     PersistentReserveOut(ReserveOut.RESERVE, key=mine),
@@ -41,7 +41,7 @@ async def test_who_brings_the_vm_online_ends_the_import(tmp_path: Path) -> None:
                 ):
                     assert (await owner.execute(command)).status is Status.GOOD
                 with pytest.raises(Failure, match="was brought online") as refused:
-                    await vhd_copy.write(tool, disk, image, told.append)
+                    await vhd_copy.write(tool, disk, image, percents.append)
         assert refused.value.status is Exit.REFUSED
         footer = (await owner.execute(Read(BLOCKS - 1, 1))).payload
         assert isinstance(footer, bytes)
@@ -62,10 +62,10 @@ async def test_who_brings_the_vm_online_ends_the_import(tmp_path: Path) -> None:
 async def test_an_import_fences_a_host_that_is_down(
     tmp_path: Path, state: str, admission: int, shared: bool, fenced: bool
 ) -> None:
-    """It may be frozen, and wake up when the import is over: the LUN is still reserved then."""
+    """The host may only be frozen. If it resumes after the import, its writes must be refused."""
     disk, mine = VmDisk("D1", LUN, 0, BLOCKS), ReservationKey(Generation(1), NodeId(1)).encode()
     best = node_pb2.StatusReply(nodes=[node_pb2.NodeRow(id=1, state=state, admission=admission)])
-    observer = Mock(look=AsyncMock(return_value=Mock(best=best)))
+    observer = Mock(snapshot=AsyncMock(return_value=Mock(best=best)))
     observer.driver.definition.volumes = [Mock(lun=LUN)] * shared
     async with (
         array(tmp_path) as san,

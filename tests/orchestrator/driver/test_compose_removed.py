@@ -1,4 +1,4 @@
-"""orchestrator/driver/compose.py `remove`: what an engine says that will not let a network go."""
+"""`compose.remove` when the Docker engine refuses to remove a network."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ case "$1 $2" in
   compose*) echo "failed to remove network hvc-a_cluster: $WHY" >&2; exit 1 ;;
 esac
 """
-"""A docker client whose engine has one network left."""
+"""A fake `docker` command whose engine has one network left."""
 
 
 @pytest.fixture(autouse=True)
 def engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Such a client is the one that is found."""
+    """Put the fake `docker` command first in PATH."""
     client = tmp_path / "docker"
     client.write_text(ENGINE, encoding="utf-8")
     client.chmod(0o755)
@@ -31,8 +31,7 @@ def engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("WHY", "network hvc-a_cluster has active endpoints")
 
 
-async def test_a_network_with_nothing_on_it_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The engine's fault, and no failure of ours: its name comes back."""
+async def test_remove_returns_empty_network_that_engine_keeps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ON_IT", "0")
     assert await remove("hvc-a") == ["hvc-a_cluster"]
 
@@ -40,8 +39,9 @@ async def test_a_network_with_nothing_on_it_is_told(monkeypatch: pytest.MonkeyPa
 @pytest.mark.parametrize(
     ("why", "on_it"), [("network hvc-a_cluster has active endpoints", "1"), ("permission denied", "0")]
 )
-async def test_any_other_reason_is_a_failure(monkeypatch: pytest.MonkeyPatch, why: str, on_it: str) -> None:
-    """Somebody's container is still on the network, or the engine has another reason: it is raised as it was said."""
+async def test_remove_fails_if_network_is_in_use_or_on_other_errors(
+    monkeypatch: pytest.MonkeyPatch, why: str, on_it: str
+) -> None:
     monkeypatch.setenv("WHY", why)
     monkeypatch.setenv("ON_IT", on_it)
     with pytest.raises(Failure, match=why):

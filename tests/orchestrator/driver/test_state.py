@@ -1,4 +1,4 @@
-"""The directory of a lab: what earlier versions have written there is still understood."""
+"""Lab directories written by earlier versions remain readable."""
 
 from __future__ import annotations
 
@@ -9,8 +9,7 @@ from orchestrator.driver import state, stored
 from sim.faults.labs import Plan
 
 
-def test_a_definition_with_the_earlier_word_for_a_file_witness_is_read(tmp_path: Path) -> None:
-    """A lab whose definition cannot be read would get another cluster id, and its nodes would refuse their data."""
+def test_definition_with_old_file_witness_key_is_read(tmp_path: Path) -> None:
     directory, definition = state.LabDir(tmp_path), Plan().definition()
     directory.make()
     earlier = canonical_json.dump(definition).replace(b"file_witness", b"tag_witness")

@@ -1,4 +1,4 @@
-"""A tied lab in a process of its own, for the test that kills it: prints the pids it started, then waits for ever."""
+"""Helper for test_ties.py: start a tied lab, print its pids, and wait until killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever started a lab may die: it takes no part in anything."""
+"""A lab does not depend on the command that started it."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ PROCESSES = 7
 
 
 def recorded(folder: Path) -> int:
-    """How many processes of the lab run, by its own record."""
+    """Return the number of recorded processes that are alive."""
     return len(launcher.alive(LabDir(folder).load())) if folder.is_dir() else 0
 
 
-def test_a_lab_forms_and_fails_over_although_its_orchestrator_was_killed(tmp_path: Path) -> None:
-    """Failure table, orchestrator killed: nothing else happens, and `hvc down` still finds and ends everything."""
+def test_lab_forms_and_fails_over_after_orchestrator_is_killed(tmp_path: Path) -> None:
+    """`hvc down` still finds and stops every process."""
     lab = Lab(Hvc(tmp_path), "ORPHAN")
     folder = lab.folder
     program = "from frontends.cli import main; main()"
@@ -36,16 +36,16 @@ def test_a_lab_forms_and_fails_over_although_its_orchestrator_was_killed(tmp_pat
     )
     try:
         end = time.monotonic() + STARTED_S
-        # Not before all are started: what an orchestrator had not started yet, nobody starts in its place.
+        # Wait until all are started: nothing else would start the remaining ones.
         while recorded(folder) < PROCESSES and starter.poll() is None and time.monotonic() < end:
             time.sleep(0.02)
         starter.send_signal(signal.SIGKILL)
         starter.wait(10)
         end = time.monotonic() + STARTED_S
-        while len(marked(folder)) > PROCESSES and time.monotonic() < end:  # what forked them ends by itself
+        while len(marked(folder)) > PROCESSES and time.monotonic() < end:  # wait for the fork server to exit
             time.sleep(0.02)
-        assert len(marked(folder)) == PROCESSES, "every process of the lab runs on"
-        owner = lab.healthy()["owner"]  # the cluster forms without it
+        assert len(marked(folder)) == PROCESSES, "all lab processes should still be running"
+        owner = lab.healthy()["owner"]
         lab.ok("kill", owner)
         lab.until(lambda d1: d1["owner"] != owner and d1["state"] == "ONLINE")
         lab.probe()

@@ -171,7 +171,7 @@ def test_damage_to_any_file_is_refused_untouched_or_recovered(hvc: Hvc, original
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_up_reports_or_recovers_from_damage_to_any_file(hvc: Hvc, original: Path, damage: str) -> None:
-    """The same through `hvc up` and real processes."""
+    """Like the previous test, but through `hvc up` and real processes."""
     source, directory = directory_of(Hvc(original)).path, directory_of(hvc)
     for file in files_to_damage(source):
         directory.purge()
@@ -248,7 +248,7 @@ def test_a_failed_node_reports_why_and_the_others_run(hvc: Hvc) -> None:
     assert hvc("start", "HyperV-1", "--rejoin-empty").returncode == Exit.OK
     assert hvc("status", "--wait", str(TIMEOUT_S)).returncode == Exit.OK
 
-    resource.prlimit(by_name["HyperV-3"]["pid"], resource.RLIMIT_FSIZE, (0, 0))  # no file takes another byte
+    resource.prlimit(by_name["HyperV-3"]["pid"], resource.RLIMIT_FSIZE, (0, 0))  # make every file write fail
     hvc("drain", "HyperV-2", "--pause-only")  # every node must save this
     deadline = time.monotonic() + TIMEOUT_S
     while "HyperV-3 is dead" not in (line := hvc("status", "--check").stdout):
@@ -257,7 +257,7 @@ def test_a_failed_node_reports_why_and_the_others_run(hvc: Hvc) -> None:
 
 
 def test_concurrent_commands_do_not_interfere(hvc: Hvc) -> None:
-    """Of two `up`s one starts the lab and one is refused; two `start`s start one process; no loser stops the lab."""
+    """One of two concurrent `up`s is refused without stopping the lab, and two `start`s start one process."""
     directory = directory_of(hvc)
     with ThreadPoolExecutor() as pool:
         assert sorted(done.returncode for done in pool.map(hvc, ["up", "up"])) == [Exit.OK, Exit.REFUSED]
@@ -279,7 +279,7 @@ def test_concurrent_commands_do_not_interfere(hvc: Hvc) -> None:
         done = hvc(command)
         assert (done.returncode, "`hvc down --lab demo-1`" in done.stderr) == (Exit.REFUSED, True), done.stderr
     (directory.path / RECORD).unlink()
-    assert "is up already" in hvc("up").stderr
+    assert "is already running" in hvc("up").stderr
     assert hvc("down", "--lab", "demo-1").returncode == Exit.OK
     assert marked(directory.path) == []
     assert has_record(directory)
@@ -329,7 +329,7 @@ def test_demos_remove_only_abandoned_demos(hvc: Hvc) -> None:
 
 @pytest.mark.parametrize("name", ["array", "SAN", "switch", "witness", "bus-A", "bus-b", "console"])
 def test_a_node_cannot_have_the_name_of_another_process(name: str) -> None:
-    """It would share a directory, a log or an entry of the record with that process."""
+    """The node would share a directory, a log or a record entry with that process."""
     with pytest.raises(lab_file.LabInvalid, match="is reserved"):
         lab_file.parse(LAB.replace("HyperV-3", name))
 
@@ -386,7 +386,6 @@ def test_a_changed_lab_file_is_refused_with_its_differences(hvc: Hvc) -> None:
 
 @pytest.mark.parametrize("command", ["explain lab.toml --html ./lab.toml", "compose definition lab.toml lab.toml"])
 def test_an_output_never_overwrites_its_input(hvc: Hvc, command: str) -> None:
-    """A slip on the command line does not cost the user the file that was to be read."""
     done = hvc(*command.split())
     assert (done.returncode, "would be overwritten" in done.stderr) == (Exit.USAGE, True)
     assert (hvc.folder / "lab.toml").read_text() == LAB

@@ -1,4 +1,4 @@
-"""Nothing is left behind: a tied lab ends with its owner, and a signal reaches only the process it is meant for."""
+"""A tied lab stops with its owner, and signals reach only the intended process."""
 
 from __future__ import annotations
 
@@ -21,8 +21,7 @@ SPEC = ProcessSpec("x", Role.NODE, (), "127.0.0.1", 1, "")
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT])
-def test_a_tied_lab_ends_with_its_owner(tmp_path: Path, number: signal.Signals) -> None:
-    """Nothing is left behind: Ctrl-C, an exception or a SIGKILLed parent leaves no process and no port."""
+def test_tied_lab_releases_processes_and_ports_when_owner_exits(tmp_path: Path, number: signal.Signals) -> None:
     owner = subprocess.Popen(
         [sys.executable, str(RUNNER), str(tmp_path)], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
     )
@@ -32,19 +31,19 @@ def test_a_tied_lab_ends_with_its_owner(tmp_path: Path, number: signal.Signals) 
     runtime = LabDir(tmp_path / "TIED").load()
     assert runtime is not None
     taken = [record.spec.port for record in runtime.processes]
-    os.kill(pids[3], signal.SIGSTOP)  # a frozen child ends with its owner too
+    os.kill(pids[3], signal.SIGSTOP)  # a frozen child must exit too
     owner.send_signal(number)
     owner.wait(timeout=20)
     owner.stdout.close()
     end = time.monotonic() + 30
     while still := [pid for pid in pids if start_time(pid)]:
-        assert time.monotonic() < end, f"still there: {still}"
+        assert time.monotonic() < end, f"still running: {still}"
         time.sleep(0.01)
     assert [port for port in taken if not ports.is_free(port)] == []
 
 
 def test_a_reused_pid_is_never_signalled() -> None:
-    """A process is the one of the record only if pid, start time and boot agree."""
+    """A process matches its record only if the pid, start time and boot id all agree."""
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as other:
         real = ProcessRecord(SPEC, other.pid, start_time(other.pid))
         assert process_state(real, boot_id()) is ProcessState.RUNNING
@@ -72,7 +71,7 @@ threading.Event().wait()
 
 
 def test_a_process_is_dead_only_when_its_port_is_free() -> None:
-    """Its first thread may be a zombie while others still hold the sockets: it could not be started again yet."""
+    """The main thread can be a zombie while other threads still hold the sockets, so a restart would fail."""
     for _ in range(25):
         with subprocess.Popen([sys.executable, "-c", THREADS_AND_A_PORT], stdout=subprocess.PIPE, text=True) as other:
             assert other.stdout is not None

@@ -52,7 +52,7 @@ async def test_lab_survives_orchestrator_kill_and_is_removed_after_error(tmp_pat
 async def test_start_failure_keeps_its_status_and_leaves_existing_lab_running(tmp_path: Path) -> None:
     directory = LabDir(tmp_path / "TAKEN")
     async with detached.started(scenario(KILL).definition, directory) as (driver, _):
-        with pytest.raises(Failure, match="is up already") as raised:
+        with pytest.raises(Failure, match="is already running") as raised:
             async with detached.started(scenario(KILL).definition, directory):
                 pass
         assert raised.value.status is Exit.REFUSED

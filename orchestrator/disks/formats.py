@@ -1,0 +1,175 @@
+"""Detect the format of a disk image from its headers.
+
+Sources: Microsoft, Virtual Hard Disk Image Format Specification 1.0 and [MS-VHDX]; VMware, Virtual Disk Format 5.0;
+QEMU, docs/interop/qcow2.txt.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+import struct
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import BinaryIO, Final
+from uuid import UUID
+
+from model.cluster.vocabulary import BLOCK_BYTES
+from model.storage import vhd
+
+TO_FIXED: Final = ("-O", "vpc", "-o", "subformat=fixed,force_size=on")
+"""The `qemu-img convert` options that produce a fixed VHD of exactly the source disk's size."""
+FIXED, DYNAMIC, DIFFERENCING = "Fixed", "Dynamic", "Differencing"
+
+
+@dataclass(frozen=True, slots=True)
+class Format:
+    """The format of a disk image.
+
+    `name`: the vendor's name for the format. `driver`: its name for `qemu-img -f`, or "" if QEMU cannot read it.
+    `size`: the virtual size in bytes, or None if unknown. `parent`: the parent file of a differencing disk.
+    """
+
+    name: str
+    driver: str
+    kind: str = DYNAMIC
+    size: int | None = None
+    parent: str = ""
+
+    def remedy(self, file: Path) -> str:
+        """Return advice with the complete command that converts `file` to a fixed VHD."""
+        whole = shlex.quote(str(file.with_name(f"{file.stem}-whole.vhd")))
+        name = shlex.quote(str(file))
+        if self.name in ("VHD", "VHDX") and self.kind == DIFFERENCING:  # qemu-img would ignore the parent
+            return f"merge it with its parent on a Hyper-V host: Convert-VHD {name} {whole} -VHDType Fixed"
+        if self.name == "VDI" and self.kind == DIFFERENCING:
+            return f"merge it with its parent: VBoxManage clonemedium {name} {whole} --format VHD --variant Fixed"
+        return f"convert it to a VHD: qemu-img convert -f {self.driver} {' '.join(TO_FIXED)} {name} {whole}"
+
+
+def detect(file: BinaryIO) -> Format:
+    """Detect the format of an open file. A file without a known signature is a raw disk."""
+    length = file.seek(0, 2)
+    head = _at(file, 0, BLOCK_BYTES)
+    for mark, at, read in _SIGNATURES:
+        if head[at : at + len(mark)] == mark:
+            try:
+                return read(file, head)
+            except (struct.error, ValueError):  # truncated or damaged: only the format's name is known
+                return read(file, b"")
+    return _vhd(file, length) or Format("raw", "raw", FIXED, length)
+
+
+def _at(file: BinaryIO, at: int, count: int) -> bytes:
+    """Read up to `count` bytes at an untrusted offset, which may be beyond the end of the file."""
+    if at >= 1 << 62:
+        return b""
+    file.seek(at)
+    return file.read(count)
+
+
+def _vhd(file: BinaryIO, length: int) -> Format | None:
+    """Parse the VHD footer in the last block. Virtual PC wrote a 511-byte footer before 2004."""
+    shorter = length % BLOCK_BYTES == BLOCK_BYTES - 1
+    footer = vhd.read_footer(_at(file, max(0, length - BLOCK_BYTES + shorter), BLOCK_BYTES) + b"\0" * shorter)
+    footer = footer or vhd.read_footer(_at(file, 0, BLOCK_BYTES))
+    if footer is None:
+        return None
+    kinds = {vhd.FIXED: FIXED, vhd.DYNAMIC: DYNAMIC, vhd.DIFFERENCING: DIFFERENCING}
+    found = Format("VHD", "vpc", kinds.get(footer.kind, f"type {footer.kind}"), footer.size)
+    if footer.kind != vhd.DIFFERENCING:
+        return found
+    name = _at(file, footer.header_at + 64, 512) if footer.header_at < length else b""
+    return replace(found, parent=name.decode("utf-16-be", "replace").partition("\0")[0])
+
+
+_METADATA: Final = UUID("8b7ca206-4790-4b9a-b8fe-575f050f886e").bytes_le
+_PARAMETERS: Final = UUID("caa16737-fa36-4d43-b3b6-33f0aa44e76b").bytes_le
+_SIZE: Final = UUID("2fa54224-cd1b-4876-b211-5dbed83bf4b8").bytes_le
+_PARENT: Final = UUID("a8d35f2d-b30b-454d-abf7-d3d84834ab0c").bytes_le
+_REGIONS_AT: Final = 192 << 10
+_MAX_ENTRIES: Final = 2_047
+
+
+def _vhdx(file: BinaryIO, head: bytes) -> Format:
+    if not head:
+        return Format("VHDX", "vhdx")
+    regions = {guid: at for guid, at, _ in _table(file, _REGIONS_AT, "<8xI4x", "<16sQI4x")}
+    start = regions.get(_METADATA, 0)
+    items = {guid: start + at for guid, at, _ in _table(file, start, "<10xH20x", "<16sII8x")}
+    (flags,) = struct.unpack("<4xI", _at(file, items[_PARAMETERS], 8)) if _PARAMETERS in items else (0,)
+    (size,) = struct.unpack("<Q", _at(file, items[_SIZE], 8)) if _SIZE in items else (None,)
+    kind = DIFFERENCING if flags & 2 else FIXED if flags & 1 else DYNAMIC
+    return Format("VHDX", "vhdx", kind, size, _vhdx_parent(file, items.get(_PARENT)))
+
+
+def _table(file: BinaryIO, at: int, head: str, entry: str) -> Iterator[tuple[bytes, int, int]]:
+    """Yield the entries of a table whose header holds their count. `head` and `entry` are struct formats."""
+    (count,) = struct.unpack(head, _at(file, at, struct.calcsize(head)))
+    each = struct.calcsize(entry)
+    for number in range(min(count, _MAX_ENTRIES)):
+        yield struct.unpack(entry, _at(file, at + struct.calcsize(head) + number * each, each))
+
+
+def _vhdx_parent(file: BinaryIO, at: int | None) -> str:
+    """Return the parent path of a differencing VHDX, preferring the relative path."""
+    if at is None:
+        return ""
+    (count,) = struct.unpack("<18xH", _at(file, at, 20))
+    found = {}
+    for number in range(min(count, _MAX_ENTRIES)):
+        key, value, key_bytes, value_bytes = struct.unpack("<IIHH", _at(file, at + 20 + number * 12, 12))
+        name = _at(file, at + key, key_bytes).decode("utf-16-le", "replace")
+        found[name] = _at(file, at + value, value_bytes).decode("utf-16-le", "replace")
+    return next((found[key] for key in ("relative_path", "absolute_win32_path", "volume_path") if key in found), "")
+
+
+def _vmdk(file: BinaryIO, head: bytes) -> Format:
+    """Parse a sparse VMDK with an embedded descriptor."""
+    if not head:
+        return Format("VMDK", "vmdk")
+    sectors, at, count = struct.unpack("<12xQ8xQQ", head[:44])
+    return replace(_described(_at(file, at * BLOCK_BYTES, min(count, 64) * BLOCK_BYTES)), size=sectors * BLOCK_BYTES)
+
+
+def _vmdk_text(file: BinaryIO, head: bytes) -> Format:
+    """Parse a standalone VMDK descriptor, whose data is in the extent files that it lists."""
+    return _described(_at(file, 0, 64 * BLOCK_BYTES) if head else b"")
+
+
+def _described(descriptor: bytes) -> Format:
+    text = descriptor.decode("utf-8", "replace")
+    parent = re.search(r'^parentFileNameHint="([^"\n]*)"', text, re.MULTILINE)
+    extents = re.findall(r"^(?:RW|RDONLY) (\d{1,15}) ", text, re.MULTILINE)
+    size = sum(map(int, extents)) * BLOCK_BYTES if extents else None
+    if parent is not None:
+        return Format("VMDK", "vmdk", DIFFERENCING, size, parent[1])
+    return Format("VMDK", "vmdk", FIXED if re.search(r"createType=\"\w*Flat\"", text) else DYNAMIC, size)
+
+
+def _vdi(file: BinaryIO, head: bytes) -> Format:
+    if not head:
+        return Format("VDI", "vdi")
+    (kind,), (size,) = struct.unpack("<I", head[76:80]), struct.unpack("<Q", head[368:376])
+    return Format("VDI", "vdi", {2: FIXED, 4: DIFFERENCING}.get(kind, DYNAMIC), size)
+
+
+def _qcow2(file: BinaryIO, head: bytes) -> Format:
+    if not head:
+        return Format("QCOW2", "qcow2")
+    at, count, size = struct.unpack(">8xQI4xQ", head[:32])
+    if not at:
+        return Format("QCOW2", "qcow2", DYNAMIC, size)
+    return Format("QCOW2", "qcow2", DIFFERENCING, size, _at(file, at, min(count, 1_023)).decode("utf-8", "replace"))
+
+
+_SIGNATURES: Final[tuple[tuple[bytes, int, Callable[[BinaryIO, bytes], Format]], ...]] = (
+    (b"vhdxfile", 0, _vhdx),
+    (b"KDMV", 0, _vmdk),
+    (b"# Disk DescriptorFile", 0, _vmdk_text),
+    (b"\x7f\x10\xda\xbe", 64, _vdi),
+    (b"QFI\xfb\0\0\0\2", 0, _qcow2),
+    (b"QFI\xfb\0\0\0\3", 0, _qcow2),
+)
+"""The signature of each format, its offset, and the format's parser."""

@@ -1,0 +1,129 @@
+"""The driver for commands that run in a container of the compose project.
+
+With the engine proxy, such a command can do everything that one on the host can. Without it, service names serve as
+addresses and an open port shows that a process is alive. Links can still be cut through the nodes' chaos services;
+all other faults are refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Final, NoReturn
+
+from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import NodeId
+from model.formats import canonical_json
+from orchestrator.errors import Exit, Failure
+
+from . import chaos, engine
+from .compose import (
+    FIRST_VM_PORT,
+    NODE_PORT,
+    SAN_PORT,
+    SWITCH_SERVICE,
+    Compose,
+    accepts,
+    port_of,
+    processes_of,
+    service_of,
+)
+from .driver import Address, Addresses, Cut, Driver, LinkQuality, Member, StartMode
+from .state import ProcessState
+
+REMEDY: Final = "use the `console` service (see DOCKER_SOCKET in compose.yaml), or run `docker compose` on the host"
+
+
+def driver(definition: Path, project: str) -> Driver:
+    """Return the driver for a container of `project`, with or without the engine proxy. Raises Failure."""
+    from .engine_proxy import ProxiedEngine  # imports aiohttp, which most commands do not need
+
+    inside = InContainer(definition)
+    if not engine.accepts_connections(engine.PROXY_SOCKET):
+        return inside
+    return Compose(project, inside.definition, ProxiedEngine(engine.PROXY_SOCKET))
+
+
+def node_address(name: str) -> Address:
+    """Return a node's address, which resolves on any network that the node shares with the caller."""
+    return Address(name.lower(), NODE_PORT)
+
+
+class InContainer:
+    """The `Driver` for a container without access to the Docker engine."""
+
+    def __init__(self, definition: Path) -> None:
+        try:
+            self._definition = canonical_json.load(ClusterDefinition, definition.read_bytes())
+        except (OSError, canonical_json.Malformed) as error:
+            raise Failure(Exit.NOT_FOUND, f"{definition}: {error}", f"cannot read {definition}: {error}") from None
+
+    @property
+    def definition(self) -> ClusterDefinition:
+        """The definition of the project's cluster."""
+        return self._definition
+
+    async def members(self) -> tuple[Member, ...]:
+        """Return every process with its state, inferred from its port. A frozen process appears to be running."""
+        processes = processes_of(self._definition)
+        services = [service_of(name, role) for name, role, _ in processes]
+        alive = await asyncio.gather(*(accepts(Address(each, port_of(each))) for each in services))
+        return tuple(
+            Member(name, role, ProcessState.RUNNING if ok else ProcessState.DEAD, NodeId(node))
+            for (name, role, node), ok in zip(processes, alive, strict=True)
+        )
+
+    async def addresses(self) -> Addresses:
+        """Return the host names used on the project's networks."""
+        return Addresses(
+            nodes={node.id: node_address(node.name) for node in self._definition.nodes},
+            san=Address("array.storage", SAN_PORT),
+            vms={
+                group.name: Address(SWITCH_SERVICE, FIRST_VM_PORT + at)
+                for at, group in enumerate(self._definition.groups)
+                if not group.resources
+            },
+        )
+
+    def _refuse(self) -> NoReturn:
+        raise Failure(Exit.REFUSED, "this container has no access to the Docker engine", REMEDY)
+
+    def data_directory(self, name: str) -> Path | None:
+        """Return None: the volumes of other containers are not accessible."""
+        return None
+
+    async def kill(self, name: str) -> None:
+        """Raise Failure: this needs the Docker engine."""
+        self._refuse()
+
+    async def start(self, name: str, how: StartMode = StartMode.NORMAL) -> None:
+        """Raise Failure: this needs the Docker engine."""
+        self._refuse()
+
+    async def freeze(self, name: str) -> None:
+        """Raise Failure: this needs the Docker engine."""
+        self._refuse()
+
+    async def thaw(self, name: str) -> None:
+        """Raise Failure: this needs the Docker engine."""
+        self._refuse()
+
+    async def end(self, name: str, pid: int = 0) -> None:
+        """Raise Failure: this needs the Docker engine."""
+        self._refuse()
+
+    async def wipe(self, name: str) -> None:
+        """Raise Failure: this needs the Docker engine."""
+        self._refuse()
+
+    async def cut(self, name: str, cut: Cut) -> None:
+        """Cut a link through the node's chaos service."""
+        await chaos.cut(node_address(name), name, cut)
+
+    async def heal(self, name: str, cut: Cut | None) -> None:
+        """Restore links through the node's chaos service."""
+        await chaos.heal(node_address(name), name, cut)
+
+    async def degrade(self, name: str, quality: LinkQuality) -> None:
+        """Degrade links through the node's chaos service."""
+        await chaos.degrade(node_address(name), name, quality)
