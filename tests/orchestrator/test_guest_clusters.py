@@ -146,7 +146,7 @@ def test_a_guest_node_that_is_stopped_comes_back(nest: NestedLab) -> None:
     nest.ok("GUESTS", "stop", before["owner"])
     nest.until_owned("GUESTS", "Orders", "G2" if before["owner"] == "G1" else "G1")
     nest.ok("HOSTS", "status", "--wait", "120", timeout=150)
-    for command in (("freeze", "switch"), ("thaw", "switch"), ("bus", "kill", "A"), ("bus", "start", "A")):
+    for command in (("freeze", "switch"), ("thaw", "switch"), ("kill", "bus-A"), ("start", "bus-A")):
         nest.ok("GUESTS", *command)
     nest.healthy()
 
@@ -203,9 +203,9 @@ def test_probe_refuses_guest_node_with_remedy(nest: NestedLab) -> None:
 
 
 def test_guest_lun_is_unmasked_only_for_guest_initiators(nest: NestedLab) -> None:
-    rows = {row["LUN"]: row["Initiators"] for row in json.loads(nest.ok("GUESTS", "san", "luns", "-o", "json"))}
+    rows = {row["LUN"]: row["Initiators"] for row in json.loads(nest.ok("GUESTS", "get", "luns", "-o", "json"))}
     assert [name.rpartition(":")[2] for name in rows[11].split(", ")] == ["g1", "g2"]
     assert [name.rpartition(":")[2] for name in rows[2].split(", ")] == ["hyperv-1", "hyperv-2"]
-    sessions = json.loads(nest.ok("GUESTS", "san", "sessions", "-o", "json"))
+    sessions = json.loads(nest.ok("GUESTS", "get", "sessions", "-o", "json"))
     carried = {row["Initiator"].rpartition(":")[2]: row["Transport"] for row in sessions}
     assert (carried["g1"], carried["g2"]) == ("iSCSI", "iSCSI")

@@ -94,7 +94,7 @@ class Watched:
 
     def array(self) -> Address:
         """Return the array's gRPC address."""
-        portals = json.loads(self.done("san", "targets", "-o", "json"))
+        portals = json.loads(self.done("get", "targets", "-o", "json"))
         host, _, port = next(row["Portal"] for row in portals if row["Transport"] == "gRPC").rpartition(":")
         return Address(host, int(port))
 
@@ -158,8 +158,8 @@ def test_killed_node_fires_node_down(watched: Watched) -> None:
 
 def test_killed_heartbeat_network_fires_network_down(watched: Watched) -> None:
     with watched.fires_only("ClusterNetworkDown", "Cluster Network A"):
-        watched.done("bus", "kill", "A")
-    watched.done("bus", "start", "A")
+        watched.done("kill", "bus-A")
+    watched.done("start", "bus-A")
     watched.clears("ClusterNetworkDown")
 
 
@@ -173,7 +173,7 @@ def test_unbootable_vm_fires_group_not_online_until_restored(watched: Watched) -
 
 def test_foreign_preempt_fires_disk_lost(watched: Watched) -> None:
     """The foreign initiator leaves immediately, so the VM recovers before another alert fires."""
-    rows = json.loads(watched.done("san", "reservations", "-o", "json"))
+    rows = json.loads(watched.done("get", "reservations", "-o", "json"))
     holder = int(next(row["Key"] for row in rows if row["LUN"] == 1 and row["Holds"]), 16)
     with watched.fires_only("ClusterDiskLost", "D1"):
         asyncio.run(preempt_and_unregister(watched.array(), LunId(1), holder))
