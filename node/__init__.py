@@ -1,1 +1,1 @@
-"""A cluster node as a process. The modules directly in this folder join the other folders, which never import them."""
+"""A cluster node process. The top-level modules connect the subpackages, which never import them."""

@@ -1,6 +1,6 @@
-"""`hvc --module node`: one Hyper-V node as a process.
+"""`hvc --module node`: run one Hyper-V node.
 
-Finds the saved state, joins driver and adapters, and serves until the node has left the cluster or cannot go on.
+Loads the saved state, connects the driver to the adapters, and serves until the node leaves the cluster or fails.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ EXIT_CORRUPT: Final = 65  # EX_DATAERR
 EXIT_BUG: Final = 70  # EX_SOFTWARE
 EXIT_DISK: Final = 74  # EX_IOERR
 SERVER_GRACE_S: Final = 0.1
-"""At the end: enough for an answer under way, not noticed by whoever waits for the process."""
+"""Shutdown grace period: long enough to finish a reply, too short to delay the exit noticeably."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the node; returns the exit status (see --help)."""
+    """Run the node and return its exit status (see --help)."""
     made = options.parser()
     parsed = made.parse_args(arguments)
     termination.install(parsed.termination_file)
@@ -72,12 +72,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return EXIT_CORRUPT
     except (CannotSave, OSError) as error:
         termination.report(str(error))
-        log.error("the saved state cannot be made", error=str(error))
+        log.error("cannot create the saved state", error=str(error))
         return EXIT_DISK
     refused = refusal(chosen.node, beginning.state) if chosen.start is Start.FORCED else None
     if refused is not None:
         beginning.store.close()
-        print(f"{made.prog}: --force-quorum: {name} cannot be forced: {refused}", file=sys.stderr)
+        print(f"{made.prog}: --force-quorum: cannot force quorum on {name}: {refused}", file=sys.stderr)
         return EXIT_USAGE
     tell = log.info if beginning.origin in (Origin.KEPT, Origin.FOUNDED) else log.warning
     tell(beginning.origin.value, set_aside=[str(path) for path in beginning.set_aside])
@@ -93,11 +93,11 @@ async def _run(chosen: Options, beginning: Beginning, log: Logger) -> int:
         facts = FactLog(chosen.data, log)
     except OSError as error:
         termination.report(error)
-        log.error("the fact log cannot be opened", error=str(error))
+        log.error("cannot open the fact log", error=str(error))
         return EXIT_DISK
     adapters = Adapters(chosen.definition, chosen.node, chosen.addresses, facts, log, chosen.programs)
 
-    lives: list[NodeCore] = []  # the present one
+    lives: list[NodeCore] = []  # holds only the current core
 
     def make(state: SavedState) -> NodeCore:
         start = lives.pop().next_start if lives else chosen.start
@@ -150,14 +150,14 @@ async def _serve(chosen: Options, service: Service, adapters: Adapters, facts: F
 
 
 async def _drive(service: Service, adapters: Adapters, stop: loop.Stop, chosen: Options, log: Logger) -> int:
-    """Until the core ends the process, or a stop that was asked for is over. Returns the exit status."""
+    """Run until the core ends the process or a requested stop completes. Return the exit status."""
     try:
         async with asyncio.TaskGroup() as tasks:
-            wires = tasks.create_task(adapters.run(), name="wires")
+            wires = tasks.create_task(adapters.run(), name="links")
             driver = tasks.create_task(service.run(), name="driver")
-            leaving = tasks.create_task(_leave(stop, service, driver, chosen, log), name="polite stop")
+            leaving = tasks.create_task(_leave(stop, service, driver, chosen, log), name="graceful stop")
             await asyncio.wait((driver,))
-            adapters.end_vms("the node's process ends")
+            adapters.end_vms("the node process is exiting")
             leaving.cancel()
             wires.cancel()
     except ExceptionGroup as failures:
@@ -166,14 +166,14 @@ async def _drive(service: Service, adapters: Adapters, stop: loop.Stop, chosen: 
 
 
 def _explained(error: Exception, log: Logger) -> int:
-    """Log why the node cannot go on; returns the exit status."""
+    """Log a fatal error and return the matching exit status."""
     termination.report(str(error) if isinstance(error, CorruptState | CannotSave) else error)
     match error:
         case CorruptState():
             log.error("the saved state is corrupt", error=str(error))
             return EXIT_CORRUPT
         case CannotSave():
-            log.error("the disk refused a save", error=str(error))
+            log.error("cannot write the saved state", error=str(error))
             return EXIT_DISK
         case _:
             log.error("the node failed; this is a bug", exc_info=error)
@@ -187,7 +187,7 @@ async def _leave(
     chosen: Options,
     log: Logger,
 ) -> None:
-    """When asked to stop: let the core leave the cluster, within the time given; then end anyway."""
+    """Wait for a stop signal, then leave the cluster gracefully. Cancel the driver if that fails or times out."""
     await stop.event.wait()
     log.info("leaving the cluster", reason=stop.reason, timeout_s=chosen.stop_timeout_s)
     try:
@@ -196,9 +196,9 @@ async def _leave(
             if reply.ok:
                 await asyncio.wait((driver,))
                 return
-        log.warning("the node ends without leaving politely", code=reply.code, reason=reply.text)
+        log.warning("graceful stop failed; exiting anyway", code=reply.code, reason=reply.text)
     except TimeoutError:
-        log.warning("the node ends without leaving politely", reason=f"not done in {chosen.stop_timeout_s:g} s")
+        log.warning("graceful stop failed; exiting anyway", reason=f"timed out after {chosen.stop_timeout_s:g} s")
     driver.cancel()
 
 

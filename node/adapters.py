@@ -1,7 +1,7 @@
-"""The outside of one node: performs the effects of its core, and reports to the core what happens outside.
+"""Connects the driver to the buses, peers, array, VMs and resources.
 
-Joins the adapters for buses, peers, the array, VMs and resources to `driver`, and decides nothing. What adapters hear
-goes into the driver's inbox as events: events that may be lost are offered, all others are posted.
+Executes the core's effects and turns I/O into events, without making decisions. Events that may be dropped go to the
+driver through `offer`, all others through `post`.
 """
 
 from __future__ import annotations
@@ -47,9 +47,9 @@ ANNOUNCED_BY: Final = frozenset({
     FactKind.SERVICE_STARTED, FactKind.SERVICE_STOPPED, FactKind.QUORUM_LOST, FactKind.QUORUM_HELD, FactKind.NODE_UP,
     FactKind.NODE_DOWN, FactKind.NODE_LEAVING, FactKind.LEADER_ELECTED, FactKind.LEADER_RESIGNED,
 })  # fmt: skip
-"""Facts after which a node's announcement may read differently."""
+"""Facts that may change the node's announcement."""
 MIN_KEEPALIVE_S: Final = 1
-"""MQTT counts whole seconds. A bus that dies is found by its closed connection; this finds one that is silent."""
+"""MQTT keep-alive is in whole seconds. It detects a silent broker; a dead one closes the connection."""
 
 _ARRAY_CUTS: Final = {
     Direction.OUT: Lost.OUT,
@@ -59,7 +59,7 @@ _ARRAY_CUTS: Final = {
 
 
 class Adapters:
-    """The outside of one node, made before its driver; `attach` joins the two, `run` keeps the wires going."""
+    """All I/O of one node. Create it before the driver, then call `attach` and `run`. Implements `EffectHandler`."""
 
     def __init__(
         self,
@@ -109,7 +109,7 @@ class Adapters:
             definition.file_witness, addresses.witness, definition.id, self.cuts, timing.witness_call / US_PER_S
         )
         self._logins: dict[PathName, int] = dict.fromkeys(addresses.paths, 0)
-        self._paths: dict[PathName, int] = dict.fromkeys(addresses.paths, 0)  # the login that is up, or 0
+        self._paths: dict[PathName, int] = dict.fromkeys(addresses.paths, 0)  # current login number; 0 if down
         placement = Placement(node, definition.node_name(node), addresses.guest_bind, addresses.advertise)
         disks = DiskRelay(node, self.initiator, addresses.target, log)
         self.vms = VmHost(
@@ -135,17 +135,16 @@ class Adapters:
         )
 
     def attach(self, service: Service) -> None:
-        """Give what is heard to this driver."""
+        """Set the driver that receives events."""
         self._service = service
 
     @property
     def service(self) -> Service:
-        """The driver that was attached."""
-        assert self._service is not None, "attach comes first"
+        assert self._service is not None, "call attach() first"
         return self._service
 
     async def run(self) -> None:
-        """Keep all wires going until cancelled; then disconnect politely."""
+        """Keep all links connected until cancelled, then disconnect gracefully."""
         try:
             await self._run()
         finally:
@@ -163,22 +162,22 @@ class Adapters:
                 await self.memory.close()
                 await self.contagion.close()
 
-    # --- effects (driver.Outside)
+    # Effects (driver.EffectHandler)
 
     def identify(self, store: StoreId, incarnation: Incarnation) -> None:
-        """Speak under this identity from now on."""
+        """Use this identity for all further messages."""
         self.peers.identify(store, incarnation)
         for bus in self.buses:
             bus.identify(incarnation)
 
     def publish(self, heartbeat: Heartbeat, to: NodeId) -> None:
-        """Publish a heartbeat on every bus, for one node or for all (NO_NODE); it is encoded once."""
+        """Publish a heartbeat on every bus, addressed to one node or to all (NO_NODE)."""
         payload = codec.heartbeat_bytes(self._definition.id, heartbeat)
         for bus in self.buses:
             bus.publish(payload, to)
 
     def send(self, to: NodeId, message: Message) -> None:
-        """Send a message to one peer: directly, or over the buses where that fails."""
+        """Send a message to a peer, falling back to the buses if direct calls fail."""
         self.peers.send(to, message)
 
     def probe(self, node: NodeId, answer: Callable[[ev.ProbeOutcome], None]) -> None:
@@ -186,7 +185,7 @@ class Adapters:
         self.peers.probe(node, answer)
 
     def submit(self, path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:
-        """Send a command on one path. A path for which this process was given no address counts as down."""
+        """Send a SCSI command on a path. A path without a configured address counts as down."""
         if path in self._paths:
             self.initiator.submit(path, lun, command, answer)
         else:
@@ -195,7 +194,7 @@ class Adapters:
     _submit = submit
 
     def redirect(self, effect: fx.OpenRedirection) -> None:
-        """Open one more path to the array, through a peer."""
+        """Open a redirected path to the array through a peer."""
         address = self._peer_addresses.get(effect.carrier)
         if address is not None:
             self._logins.setdefault(effect.path, 0)
@@ -203,12 +202,11 @@ class Adapters:
             self.initiator.open(effect.path, address, _ARRAY_CUTS.get(self.cuts.of(Wire.PEER, str(effect.carrier))))
 
     def end_redirection(self, path: PathName) -> None:
-        """Close a path through a peer."""
         self._paths.pop(path, None)
         self.initiator.close(path)
 
     def end_redirections(self) -> None:
-        """Close all paths through peers."""
+        """Close all redirected paths."""
         for path in tuple(self._paths):
             if is_redirected(path):
                 self.end_redirection(path)
@@ -218,7 +216,6 @@ class Adapters:
         self._share.ask(request, answer)
 
     def start_vm(self, effect: fx.StartVm) -> None:
-        """Power a VM on."""
         paths = tuple(path for path, login in effect.paths if self._paths.get(path) == login)
         self.vms.start(
             effect.group, effect.generation, effect.lun, effect.boot_delay_us, paths, effect.format_blank,
@@ -226,7 +223,7 @@ class Adapters:
         )  # fmt: skip
 
     def use_path(self, effect: fx.UsePath) -> None:
-        """A VM may use one more path, if that has not logged in anew since."""
+        """Allow a VM to use a path, unless the path has logged in again since the effect was issued."""
         if self._paths.get(effect.path) == effect.login:
             self.vms.use_path(effect.group, effect.generation, effect.path)
 
@@ -239,15 +236,15 @@ class Adapters:
             self.vms.stop(effect.group, effect.generation, *how)
 
     def call_resource(self, effect: fx.CallResource) -> None:
-        """Call a resource, by way of the resource monitor."""
+        """Call a resource entry point through the resource monitor."""
         self.roles.call(effect, lambda name: next(g.lun for g in self.service.view().groups if g.name == name))
 
     def restart_monitor(self, reason: str) -> None:
-        """End the resource monitor; the next call starts another."""
+        """Kill the resource monitor. The next call starts a new one."""
         self.roles.monitor.restart(reason)
 
     def migrate_vm(self, effect: fx.PauseVm | fx.ContinueVm | fx.RedirectVm) -> None:
-        """Pause a VM, let it go on, or send on what it held."""
+        """Pause or resume a migrating VM, or forward its pending requests to the new owner."""
         match effect:
             case fx.PauseVm(group, generation, move):
                 self.vms.pause(group, generation, move)
@@ -257,76 +254,71 @@ class Adapters:
                 self.vms.redirect(group, generation, address)
 
     def send_memory(self, effect: fx.SendMemory, answer: Callable[[bool, str], None]) -> None:
-        """Send the memory of a VM over the migration network."""
+        """Send a VM's memory over the migration network."""
         self.memory.send(effect, answer)
 
     def cancel_memory(self, token: int) -> None:
-        """Stop sending the memory of a VM."""
         self.memory.cancel(token)
 
     def check_vm(self, effect: fx.CheckVm) -> None:
-        """Ask a VM how it is, if it runs."""
+        """Report a VM's health to the core, if the VM is running."""
         injected = self.vms.injected(effect.group, effect.generation)
         if injected is not None:
             self.service.post(ev.VmChecked(effect.group, effect.generation, injected.health, injected.failed))
 
     def break_vm(self, group: str, how: str) -> bool:
-        """Break a VM, or the resource monitor; False where there is none."""
+        """Inject a fault into a VM or the resource monitor. Return False if the target is not running."""
         if how == CAUGHT and group in self.vms.unplugged:
             return False
         return self.roles.monitor.break_(how) if how in WAYS_TO_BREAK else self.vms.break_vm(group, how)
 
     def end_vms(self, reason: str) -> None:
-        """Power all VMs off, and end the resource monitor."""
+        """Power off all VMs and kill the resource monitor."""
         self.vms.kill_all(reason)
         self.roles.end()
 
     def announce(self, group: str, generation: Generation) -> None:
-        """Where a VM is served, retained on every bus. A VM that has gone off meanwhile is not announced."""
+        """Publish a VM's address as a retained message on every bus, unless the VM has stopped."""
         address = self.vms.address(group, generation)
         if address is None:
             return
         self._announcer.vm(group, generation, address, self.vms.resumed(group, generation))
 
     def paths(self) -> Mapping[PathName, int]:
-        """The login of every path that is up, 0 for one that is down."""
+        """Return each path's current login number, or 0 if the path is down."""
         return self._paths
 
     def record(self, fact: Fact) -> None:
-        """Keep a fact, and tell onlookers if the node's own state reads differently now."""
+        """Record a fact and update the node's announcement if necessary."""
         self._facts.record(fact)
         if fact.kind in ANNOUNCED_BY:
             self.announce_node()
 
     def announce_node(self) -> None:
-        """The node's own retained announcement, if it says something new."""
+        """Publish the node's state as a retained message if it changed."""
         view = self.service.view(brief=True)
         self._announcer.node(view.service.name, view.incarnation, self.admin_address)
 
-    # --- what adapters hear
+    # Callbacks (bus.Listener, peers.Receiver, the initiator, the VM host and the resource monitor)
 
     def heartbeat(self, bus: str, heartbeat: Heartbeat) -> None:
-        """bus.Listener."""
         self.service.offer(ev.HeartbeatReceived(bus, heartbeat))
 
     def will(self, bus: str, node: NodeId, incarnation: Incarnation) -> None:
-        """bus.Listener."""
         self.service.offer(ev.LastWillReceived(bus, node, incarnation))
 
     def part(self, bus: str, message: bytes) -> None:
-        """bus.Listener."""
         payload = self._parts[1].take(bus, message)
         if payload is not None:
             hand_on(payload, f"bus {bus}", self.membership, self, self.cuts, self.ignored)
 
     def _tell(self, node: NodeId, payload: bytes) -> None:
-        """Send a message over the buses, to a peer that direct calls do not reach."""
+        """Send a message over the buses to a peer that direct calls cannot reach."""
         for part in self._parts[0].parts(payload):
             for bus in self.buses:
                 bus.tell(node, part)
 
     def message(self, delivery: Delivery) -> None:
-        """peers.Receiver."""
         self.service.offer(ev.MessageReceived(delivery.sender, delivery.store, delivery.incarnation, delivery.message))
 
     def _path_changed(self, path: PathName, up: bool) -> None:
@@ -366,7 +358,7 @@ class Adapters:
     def _cut_array(self, kind: Wire, name: str, direction: Direction) -> None:
         path = PathName(name) if kind is Wire.ARRAY else None
         if kind is Wire.PEER and path_through(NodeId(int(name))) in self._paths:
-            path = path_through(NodeId(int(name)))  # what a peer carries goes over the wire to it
+            path = path_through(NodeId(int(name)))  # redirected I/O uses the link to that peer
         if path is None:
             return
         if direction:
@@ -375,11 +367,11 @@ class Adapters:
             self.initiator.heal(path)
 
     def unplugged(self) -> tuple[str, ...]:
-        """Networks of VMs to which this node's cable is out."""
+        """Return the VM networks from which this node is disconnected."""
         return tuple(name for wire, name, _ in self.cuts.now() if wire is Wire.NETWORK)
 
     def _cut_network(self, kind: Wire, name: str, direction: Direction) -> None:
-        """A cable that loses even one direction counts as unplugged."""
+        """Treat a cut in either direction as an unplugged cable."""
         if kind is Wire.NETWORK:
             out = self.unplugged()
             self.vms.unplugged = frozenset(g.name for g in self._definition.groups if g.network in out)

@@ -1,8 +1,7 @@
-"""The NodeAdmin service: what an operator, the virtual switch and an onlooker may ask of a node.
+"""The NodeAdmin gRPC service, used by operators, the virtual switch and observers.
 
-Translates between the wire and the driver, and decides nothing. A request that makes no sense is refused with a
-sentence that says why. A request is waited for until the caller's deadline, or for `DEFAULT_DEADLINE_S` where there is
-none.
+Translates between protobuf and the driver. An invalid request is refused with a reason. A valid one is awaited until
+the caller's deadline, or for `DEFAULT_DEADLINE_S` if the call has none.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ from .state.fact_log import FactLog, Numbered
 
 SERVICE: Final = node_pb2.DESCRIPTOR.services_by_name["NodeAdmin"].full_name
 DEFAULT_DEADLINE_S: Final = 30.0
-"""For a call without a deadline: a planned move takes seconds, and an operator who waits longer asks again."""
+"""Applies to calls without a deadline. A planned move takes only seconds."""
 MAX_DEADLINE_S: Final = 600.0
 DISK_MODE: Final = "NodeAndDiskMajority"
 DISK_ONLY_MODE: Final = "DiskOnly"
@@ -55,7 +54,7 @@ ReplyT = TypeVar("ReplyT")
 
 
 class Driver(Protocol):
-    """What answers requests: `driver.Service`."""
+    """The part of `driver.ClusterService` that handles requests."""
 
     def view(self, *, brief: bool = False) -> View: ...
 
@@ -63,7 +62,7 @@ class Driver(Protocol):
 
 
 class Vms(Protocol):
-    """Where VMs are served: `guest.host.VmHost`."""
+    """The part of `guest.host.VmHost` that knows the VMs' addresses."""
 
     def running(self) -> tuple[tuple[str, Generation], ...]: ...
 
@@ -73,7 +72,7 @@ class Vms(Protocol):
 
 
 class Admin(node_pb2_grpc.NodeAdminServicer):
-    """One node's administration. `ignored` gives the counted messages by (reason, sender)."""
+    """The NodeAdmin service of one node."""
 
     def __init__(
         self,
@@ -86,7 +85,11 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         transports: Mapping[PathName, Transport],
         services: Mapping[str, tuple[Generation, str]],
     ) -> None:
-        """`services`: where the services of roles are, as `rhs.monitor.Roles` keeps them."""
+        """Create the service.
+
+        `ignored` returns the number of ignored messages by (reason, sender). `services` maps each role to its fencing
+        token and address (`rhs.roles.Roles.serving`).
+        """
         self._definition = definition
         self._node = node
         self._driver = driver
@@ -101,11 +104,11 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         request: node_pb2.StatusRequest,
         context: grpc.aio.ServicerContext[node_pb2.StatusRequest, node_pb2.StatusReply],
     ) -> node_pb2.StatusReply:
-        """The node's own view."""
+        """Return this node's view of the cluster."""
         return self.reply_of(self._driver.view(brief=request.brief))
 
     def reply_of(self, view: View) -> node_pb2.StatusReply:
-        """A view of this node as it goes over the wire."""
+        """Convert a view to protobuf."""
         rejected: Counter[str] = Counter()
         for (reason, _), count in self._ignored().items():
             rejected[reason] += count
@@ -140,7 +143,7 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         )
 
     def _path(self, name: PathName, up: bool) -> node_pb2.PathRow:
-        transport = self._transports.get(name)  # none: it goes through another node
+        transport = self._transports.get(name)  # None for a redirected path
         return node_pb2.PathRow(name=name, up=up, transport="" if transport is None else transport.value)
 
     async def Request(
@@ -148,14 +151,14 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         request: node_pb2.OperatorRequest,
         context: grpc.aio.ServicerContext[node_pb2.OperatorRequest, node_pb2.OperatorReply],
     ) -> node_pb2.OperatorReply:
-        """Hand the request to the core and wait for its answer until the caller's deadline."""
+        """Pass the request to the core and wait for the reply until the caller's deadline."""
         asked = request_of(request)
         if isinstance(asked, str):
             return node_pb2.OperatorReply(ok=False, code="refused", text=asked)
         try:
             reply = await self._driver.request(asked, _deadline_s(context))
         except TimeoutError:
-            text = "no answer within the deadline; it may still be carried out: look at the status before asking again"
+            text = "the request timed out but may still take effect; check the status before retrying"
             return node_pb2.OperatorReply(ok=False, code="timeout", text=text)
         return node_pb2.OperatorReply(ok=reply.ok, code=reply.code, text=reply.text)
 
@@ -164,7 +167,7 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         request: node_pb2.FactsRequest,
         context: grpc.aio.ServicerContext[node_pb2.FactsRequest, node_pb2.FactLine],
     ) -> AsyncIterator[node_pb2.FactLine]:
-        """Facts from a sequence number on; with `follow` for as long as the caller listens."""
+        """Stream facts from a sequence number on. With `follow`, continue until the caller disconnects."""
         if request.follow:
             async for item in self._facts.follow(request.from_sequence):
                 yield _fact(item)
@@ -177,7 +180,7 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         request: node_pb2.ServingRequest,
         context: grpc.aio.ServicerContext[node_pb2.ServingRequest, node_pb2.ServingReply],
     ) -> node_pb2.ServingReply:
-        """Where the VMs that run here are served, and the services of roles."""
+        """Return the addresses of the VMs and role services running on this node."""
         return node_pb2.ServingReply(
             vms=[
                 node_pb2.Serving(
@@ -260,7 +263,7 @@ def _reason(problem: ProblemView | None) -> str:
 
 
 def _retry_ms(problem: ProblemView | None) -> int | None:
-    """Rounded up: 0 means as soon as the problem is gone."""
+    """Return the time until the next retry, rounded up. 0 means as soon as the problem clears."""
     return None if problem is None or problem.retry_us is None else -(-problem.retry_us // US_PER_MS)
 
 
@@ -307,29 +310,24 @@ def _deadline_s(context: grpc.aio.ServicerContext[RequestT, ReplyT]) -> float:
     left_s = context.time_remaining()
     if left_s is None:
         return DEFAULT_DEADLINE_S
-    return min(max(left_s - 0.05, 0.01), MAX_DEADLINE_S)  # answer just before the caller gives up
+    return min(max(left_s - 0.05, 0.01), MAX_DEADLINE_S)  # reply just before the caller times out
 
-
-# ----------------------------------------------------------------------------------------------------------------------
-# Reads operators' requests from the wire: each becomes an event for the core, or a sentence that says what is wrong.
-#
-# Whether a request is carried out is decided in `node/core/requests`.
 
 MAX_NAME: Final = 256
 MOVE_TYPES: Final = {"": MoveKind.LIVE, **MOVE_KINDS}
 
 
 def request_of(request: node_pb2.OperatorRequest) -> ev.Request | str:
-    """What is asked for, or a sentence that says why it cannot be."""
+    """Return the core event for a request, or an error message if the request is invalid."""
     match request.WhichOneof("request"):
         case None:
-            return "the request is empty, or from a newer version than this node's"
+            return "the request is empty or comes from a newer version of hvcluster"
         case "move_group":
             move = request.move_group
             kind = MOVE_TYPES.get(move.type)
             if kind is None:
                 known = ", ".join(filter(None, MOVE_TYPES))
-                return f"there is no move of the type {move.type[:40]!r}; it is one of {known}"
+                return f"unknown move type {move.type[:40]!r}; choose from {known}"
             return _problem(move.group, move.target, 0) or ev.MoveGroup(
                 move.group, NodeId(move.target), kind, move.ignore_locked
             )
@@ -385,11 +383,11 @@ def request_of(request: node_pb2.OperatorRequest) -> ev.Request | str:
 def _set_group(asked: node_pb2.SetGroupRequest) -> ev.SetGroup | str:
     for name, owners in (("preferred", asked.preferred), ("possible", asked.possible)):
         if len(set(owners)) != len(owners) or not all(1 <= node <= MAX_NODES for node in owners):
-            return f"{name} owners are different node ids from 1 to {MAX_NODES}"
+            return f"{name} owners must be distinct node ids from 1 to {MAX_NODES}"
     try:
         policy = canonical_json.load(Policy, asked.policy.encode())
     except canonical_json.Malformed as error:
-        return f"the policy cannot be read: {error}"
+        return f"invalid policy: {error}"
     if wrong := read_policy(policy_values(policy))[1]:
         return wrong[0][1]
     preferred = tuple(NodeId(node) for node in asked.preferred)
@@ -399,9 +397,9 @@ def _set_group(asked: node_pb2.SetGroupRequest) -> ev.SetGroup | str:
 def _pause(asked: node_pb2.SetNodePausedRequest) -> ev.SetNodePaused | str:
     failback = asked.failback or Failback.NO_FAILBACK.name
     if failback not in Failback.__members__:
-        return f"{failback[:MAX_NAME]!r} is no failback; one of {', '.join(Failback.__members__)}"
+        return f"unknown failback type {failback[:MAX_NAME]!r}; choose from {', '.join(Failback.__members__)}"
     if (asked.drain and not asked.paused) or ((asked.force or asked.target) and not asked.drain):
-        return "only a node that is paused is drained, and only a drain can be forced or have a target"
+        return "drain requires pausing the node, and force and target require drain"
     return ev.SetNodePaused(
         NodeId(asked.node), asked.paused, asked.drain, asked.force, Failback[failback], NodeId(asked.target)
     )
@@ -410,17 +408,17 @@ def _pause(asked: node_pb2.SetNodePausedRequest) -> ev.SetNodePaused | str:
 def _rule(asked: node_pb2.AffinityRuleRow) -> ev.SetAffinityRule | str:
     kinds = {kind.value: kind for kind in RuleKind}
     if asked.kind not in kinds:
-        return f"{asked.kind[:MAX_NAME]!r} is no kind of rule; one of {', '.join(kinds)}"
+        return f"unknown rule type {asked.kind[:MAX_NAME]!r}; choose from {', '.join(kinds)}"
     levels = {"": FaultDomain.SITE, **{level.value: level for level in FaultDomain}}
     if asked.level not in levels:
-        return f"{asked.level[:MAX_NAME]!r} is no level of fault domains; one of {', '.join(filter(None, levels))}"
+        return f"unknown fault domain level {asked.level[:MAX_NAME]!r}; choose from {', '.join(filter(None, levels))}"
     rule = AffinityRule(asked.name, kinds[asked.kind], tuple(sorted(asked.groups)), asked.soft, levels[asked.level])
     return ev.SetAffinityRule(rule)
 
 
 def _problem(group: str, node: int, least: int, what: str = "group") -> str | None:
     if not group or len(group) > MAX_NAME:
-        return f"name a {what}, with 1 to {MAX_NAME} characters"
+        return f"the {what} name must have 1 to {MAX_NAME} characters"
     if not least <= node <= MAX_NODES:
-        return f"{node} is not a node id; they go from {least} to {MAX_NODES}"
+        return f"node id {node} is out of range ({least} to {MAX_NODES})"
     return None

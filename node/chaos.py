@@ -1,6 +1,6 @@
-"""The Chaos service: faults an operator puts into this node's own wires and VMs. Registered only with --allow-chaos.
+"""The Chaos gRPC service: injects faults into this node's links and VMs. Registered only with --allow-chaos.
 
-Translates between the wire, `net/wire_faults.py` and the VM host. The adapters make a cut take effect.
+Link faults are stored in `net.link_faults` and applied by the adapters.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ _DIRECTIONS_BACK: Final = {direction: number for number, direction in _DIRECTION
 
 
 class ChaosService(chaos_pb2_grpc.ChaosServicer):
-    """Every call answers with how the wires are afterwards; a wire that does not exist is INVALID_ARGUMENT."""
+    """Every call returns the resulting link faults. An unknown link gives INVALID_ARGUMENT."""
 
     def __init__(self, cuts: Cuts, break_vm: Callable[[str, str], bool]) -> None:
-        """`break_vm`: breaks the VM of a group in one of WAYS_TO_BREAK, or a service in it; False where none runs."""
+        """Create the service. `break_vm(group, fault)` injects a fault and returns False if the VM is not running."""
         self._cuts = cuts
         self._break_vm = break_vm
 
@@ -52,11 +52,11 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         request: chaos_pb2.CutRequest,
         context: grpc.aio.ServicerContext[chaos_pb2.CutRequest, chaos_pb2.ChaosReply],
     ) -> chaos_pb2.ChaosReply:
-        """Cut a wire; an unspecified direction means both."""
+        """Cut a link, by default in both directions."""
         wire = _WIRES.get(request.wire)
         if wire is None:
             await context.abort(
-                grpc.StatusCode.INVALID_ARGUMENT, "say which wire: bus, peer, array, network or witness"
+                grpc.StatusCode.INVALID_ARGUMENT, "specify a link type: bus, peer, array, network or witness"
             )
         direction = _DIRECTIONS.get(request.direction, Direction.BOTH)
         try:
@@ -70,7 +70,7 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         request: chaos_pb2.HealRequest,
         context: grpc.aio.ServicerContext[chaos_pb2.HealRequest, chaos_pb2.ChaosReply],
     ) -> chaos_pb2.ChaosReply:
-        """Heal a wire, or all."""
+        """Heal one link, or all links."""
         try:
             self._cuts.heal(_WIRES.get(request.wire), request.name)
         except UnknownWire as error:
@@ -82,7 +82,7 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         request: chaos_pb2.DegradeRequest,
         context: grpc.aio.ServicerContext[chaos_pb2.DegradeRequest, chaos_pb2.ChaosReply],
     ) -> chaos_pb2.ChaosReply:
-        """Let wires lose, double and delay; without a quality they are perfect again."""
+        """Set loss, duplication and delay for all links. An empty quality restores them."""
         asked = request.quality
         quality = Quality(
             asked.loss, asked.doubling, asked.message_delay_us, asked.array_delay_us, asked.witness_delay_us
@@ -97,7 +97,7 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         request: chaos_pb2.ListRequest,
         context: grpc.aio.ServicerContext[chaos_pb2.ListRequest, chaos_pb2.ChaosReply],
     ) -> chaos_pb2.ChaosReply:
-        """What is cut now, and how well the rest works."""
+        """Return the current cuts and link quality."""
         return self._reply()
 
     async def BreakVm(
@@ -105,13 +105,14 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         request: chaos_pb2.BreakVmRequest,
         context: grpc.aio.ServicerContext[chaos_pb2.BreakVmRequest, chaos_pb2.ChaosReply],
     ) -> chaos_pb2.ChaosReply:
-        """Break a VM of this node."""
+        """Inject a fault into a VM on this node."""
         if request.how not in (*WAYS_TO_BREAK, CAUGHT) and not SERVICE_WAY.fullmatch(request.how):
-            text = f"{request.how[:80]!r} is no way to break a VM; one of {', '.join(WAYS_TO_BREAK)}, service:NAME"
+            text = f"unknown VM fault {request.how[:80]!r}; choose from {', '.join(WAYS_TO_BREAK)}, service:NAME"
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, text)
         if not self._break_vm(request.group, request.how):
             await context.abort(
-                grpc.StatusCode.INVALID_ARGUMENT, f"no VM {request.group!r}, or no resource monitor, runs on this node"
+                grpc.StatusCode.INVALID_ARGUMENT,
+                f"VM {request.group!r} or its resource monitor is not running on this node",
             )
         return self._reply()
 

@@ -1,13 +1,12 @@
-"""The driver of a node's core: hands events to the core one by one, and performs the core's effects in their order.
+"""Drives a node's core: feeds it events one at a time and executes its effects in order.
 
-What a Save holds is durable before any later effect leaves. An answer to a question of an earlier life of the core is
-dropped. `now` is CLOCK_MONOTONIC in microseconds.
+- A Save is durable before any later effect is executed.
+- Each turn handles a bounded number of queued events and commits all their saves together, at the position of the
+  first. Saving early is harmless: a crash right after it looks like one that lost the effects in between.
+- A timer fires once and never early. A rescheduled or cancelled timer is not delivered, even if it is already queued.
+- After a service restart, replies to the previous core's requests are dropped.
 
-A turn handles the events that wait, up to a limit, and commits all their saves at once, where the first of them stands.
-To save too early is harmless: a crash just after it looks like one that lost the effects in between.
-
-A timer is never early and fires once. One that was moved or cancelled is not heard of again, not even if it waits in
-the inbox already.
+`now` is CLOCK_MONOTONIC in microseconds.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ from .core.interface.view import View
 
 
 class Due:
-    """One setting of a timer. When due it goes into the inbox, and counts only if `Timers.take` says so in its turn."""
+    """One scheduled timer. When due it is queued, and it is delivered only if `Timers.take` still accepts it."""
 
     __slots__ = ("at", "fired", "handle", "name")
 
@@ -48,7 +47,7 @@ class Due:
 
 
 class Timers:
-    """All timers of one core. `due` is called with each timer that is due, on the loop's thread."""
+    """The timers of one core. `due` is called on the event loop's thread for each timer that expires."""
 
     def __init__(self, due: Callable[[Due], None]) -> None:
         self._due = due
@@ -56,9 +55,9 @@ class Timers:
         self._set: dict[str, Due] = {}
 
     def set(self, name: str, at: Instant) -> None:
-        """Set or move a timer to an instant (CLOCK_MONOTONIC, microseconds).
+        """Set or reschedule a timer (CLOCK_MONOTONIC, microseconds).
 
-        Moving one later, by far the most frequent case, only notes the instant: the handle finds out when it fires.
+        Postponing, by far the most common case, only updates the deadline. The handle re-arms itself when it fires.
         """
         timer = self._set.get(name)
         if timer is not None and not timer.fired and at >= timer.at:
@@ -70,25 +69,25 @@ class Timers:
         self._arm(timer)
 
     def cancel(self, name: str) -> None:
-        """Forget a timer, if there is one."""
+        """Cancel a timer if it exists."""
         timer = self._set.pop(name, None)
         if timer is not None and timer.handle is not None:
             timer.handle.cancel()
 
     def take(self, timer: Due) -> bool:
-        """Whether a due timer still stands; it is used up then."""
+        """Consume an expired timer. Return False if it has since been rescheduled or cancelled."""
         if self._set.get(timer.name) is not timer:
             return False
         del self._set[timer.name]
         return True
 
     def clear(self) -> None:
-        """Forget all timers."""
+        """Cancel all timers."""
         for name in tuple(self._set):
             self.cancel(name)
 
     def _arm(self, timer: Due) -> None:
-        # Whole milliseconds, rounded up: uvloop counts in them and would round down.
+        # Round up to whole milliseconds; uvloop would round down.
         left_ms = max(0, -((time.monotonic_ns() // 1000 - timer.at) // 1000))
         timer.handle = self._loop.call_later(left_ms / 1000, self._fire, timer)
 
@@ -102,23 +101,24 @@ class Timers:
 
 
 MAX_INBOX: Final = 20_000
-"""Beyond it heartbeats and messages are dropped (they may be lost anyway): about a minute of a cluster of 16."""
+"""Above this, heartbeats and peer messages are dropped. It is about a minute of traffic in a 16-node cluster."""
 EVENTS_PER_TURN: Final = 64
-"""A turn handles no more, so that sockets are served and saves are committed in between."""
+"""Limits a turn so that sockets are served and saves are committed regularly."""
 HELD_UP_US: Final = 200_000
-"""A timer this late, or so long between two events of a turn, means that the whole process stood still (SIGSTOP, a
-suspended machine), not a busy loop."""
+"""A timer this late, or a gap this long within a turn, indicates a stalled process (SIGSTOP, machine suspend)."""
 WAKE_TURNS: Final = 20
 WAKE_S: Final = 0.001
-"""How often, and how far apart, everything else has its turn first when the process goes on after that: a real VM is a
-process of its own and does not wait for the cluster service to look at its lease. What keeps its late writes off the
-disk is the array's reservation."""
+"""After a stall, the driver yields this many times, for this long, so that other tasks run first.
+
+A real VM is a separate process and does not wait for the cluster service to check its lease. Only the array's
+reservation keeps its late writes off the disk.
+"""
 MAX_TICKETS: Final = 1_024
-"""Operators' requests under way; there are few operators."""
+"""Limit on concurrent operator requests."""
 
 
 class Core(Protocol):
-    """What is driven: `core.node.NodeCore`."""
+    """The interface of `core.node.NodeCore`."""
 
     def handle(self, now: Instant, event: Event) -> Sequence[Effect]: ...
 
@@ -126,7 +126,7 @@ class Core(Protocol):
 
 
 class Keeper(Protocol):
-    """Where the saved state is kept: `state.store.Store`, or `state.vm_disk_store.SystemDisk` for a guest node."""
+    """Storage for the saved state: `state.store.Store`, or `state.vm_disk_store.SystemDisk` for a guest node."""
 
     def save(self, saves: Sequence[fx.Save]) -> None: ...
 
@@ -134,7 +134,7 @@ class Keeper(Protocol):
 
 
 class Outside(Protocol):
-    """What effects become. Each `answer` is called exactly once, later; nothing here blocks or raises."""
+    """Executes effects. No method blocks or raises, and each callback is called exactly once, asynchronously."""
 
     def identify(self, store: StoreId, incarnation: Incarnation) -> None: ...
 
@@ -171,7 +171,7 @@ class Outside(Protocol):
     def cancel_memory(self, token: int) -> None: ...
 
     def end_vms(self, reason: str) -> None:
-        """Turn all VMs off and end the resource monitor; when it returns, nothing of them runs any more."""
+        """Power off all VMs and kill the resource monitor. All have stopped when this returns."""
 
     def announce(self, group: str, generation: Generation) -> None: ...
 
@@ -185,7 +185,7 @@ class Outside(Protocol):
 
 
 class CoreFailed(Exception):
-    """The core raised: our bug. The process must end, for its state can no longer be trusted."""
+    """The core raised an exception. This is a bug; the process must exit because its state cannot be trusted."""
 
 
 Waiting: TypeAlias = "Event | Due"
@@ -193,7 +193,7 @@ MakeCore: TypeAlias = Callable[[SavedState], Core]
 
 
 class Service:
-    """Drives cores of one node, one life after the other, until EndProcess."""
+    """Drives a node's core until EndProcess, creating a new core on each service restart."""
 
     def __init__(
         self,
@@ -220,27 +220,28 @@ class Service:
         self.dropped = 0
         self.events = 0
 
-    # --- for adapters
-
     def post(self, event: Event) -> None:
-        """Hand in an event that must not be lost."""
+        """Queue an event that must not be lost."""
         self._put(event)
 
     def offer(self, event: Event) -> None:
-        """Hand in an event that may be lost: dropped when far too many wait."""
+        """Queue an event, or drop it if the inbox is full."""
         if len(self._inbox) >= MAX_INBOX:
             self.dropped += 1
         else:
             self._put(event)
 
     def view(self, *, brief: bool = False) -> View:
-        """The core's view of things, now. `brief`: of the groups, only those that this node owns."""
+        """Return the core's current view. With `brief`, include only the groups that this node owns."""
         return self._core.view(monotonic_us(), brief=brief)
 
     async def request(self, request: ev.Request, deadline_s: float) -> Reply:
-        """Ask the core for something. Raises TimeoutError: it may still be carried out."""
+        """Send an operator request to the core and return the reply.
+
+        Raises TimeoutError after `deadline_s`; the request may still take effect.
+        """
         if len(self._tickets) >= MAX_TICKETS:
-            return Reply(0, False, "busy", "this node is busy with many requests; ask again")
+            return Reply(0, False, "busy", "this node has too many pending requests; try again")
         ticket, self._next_ticket = self._next_ticket, self._next_ticket + 1
         answer: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
         self._tickets[ticket] = answer
@@ -252,21 +253,19 @@ class Service:
             self._tickets.pop(ticket, None)
 
     async def run(self) -> None:
-        """Drive until the core ends the process. Raises CoreFailed, CannotSave, CorruptState."""
+        """Run until the core ends the process. Raises CoreFailed, CannotSave or CorruptState."""
         try:
             while True:
                 await self._wake.wait()
                 if self._held_up:
                     self._held_up = False
-                    for _ in range(WAKE_TURNS):  # not one long pause: a busy machine would let nobody run in it
+                    for _ in range(WAKE_TURNS):  # on a busy machine, one long sleep might let nothing run
                         await asyncio.sleep(WAKE_S)
                 if self._turn():
                     return
-                await asyncio.sleep(0)  # sockets and timers get their turn
+                await asyncio.sleep(0)  # let sockets and timers run
         finally:
             self._timers.clear()
-
-    # --- one turn
 
     def _put(self, event: Waiting) -> None:
         if isinstance(event, Due) and time.monotonic_ns() // 1000 - event.at > HELD_UP_US and self._stood_still():
@@ -275,19 +274,19 @@ class Service:
         self._wake.set()
 
     def _stood_still(self) -> bool:
-        """Whether the process has been asleep since it last was late, and did not only work or wait for a core.
+        """Return True if the process was suspended since the last check, rather than running or waiting for a CPU.
 
-        A node that is late for load must not let everything else go first: it would never catch up.
+        A node that is late because of load must not yield to other tasks, or it would never catch up.
         """
         before, self._asleep_us = self._asleep_us, monotonic_us() - _runnable_us()
         return self._asleep_us - before > HELD_UP_US
 
     def _turn(self) -> bool:
-        """Handle what waits; True when the process is to end."""
+        """Handle queued events. Return True if the process must exit."""
         effects: list[Effect] = []
         saves: list[fx.Save] = []
         inbox = self._inbox
-        before = int(asyncio.get_running_loop().time() * 1e6)  # uvloop says when this round of the loop began
+        before = int(asyncio.get_running_loop().time() * 1e6)  # uvloop: the start of this loop iteration
         for _ in range(min(len(inbox), EVENTS_PER_TURN)):
             now = monotonic_us()
             if now - before > HELD_UP_US and self._stood_still():
@@ -306,15 +305,15 @@ class Service:
         return self._perform(effects, saves)
 
     def _collect(self, event: Event, effects: list[Effect], saves: list[fx.Save]) -> bool:
-        """Let the core handle one event; True when its last effect ends this life."""
+        """Pass one event to the core and collect its effects. Return True if it restarts the service or exits."""
         self.events += 1
         try:
             answer = self._core.handle(monotonic_us(), event)
         except Exception as error:
             raise CoreFailed(f"the core failed on {type(event).__name__}") from error
         for effect in answer:
-            # Timers stay inside the process, so no Save has to come first; and a later event of this turn must
-            # not meet a timer that an earlier one has moved.
+            # Apply timer effects immediately. They are internal, so they need not wait for a Save, and a later event in
+            # this turn must not see a stale timer.
             if isinstance(effect, fx.SetTimer):
                 self._timers.set(effect.name, effect.at)
             elif isinstance(effect, fx.CancelTimer):
@@ -374,11 +373,11 @@ class Service:
                 case fx.EndProcess():
                     return True
                 case fx.SetTimer() | fx.CancelTimer():
-                    raise AssertionError("timers are set when they are collected")
+                    raise AssertionError("timer effects are handled in _collect")
         return False
 
     def _save(self, saves: list[fx.Save]) -> None:
-        """At the first Save of a turn: all of them; at the others: nothing is left to do."""
+        """Commit all saves of this turn. Later calls in the same turn do nothing."""
         if not saves:
             return
         self._keeper.save(saves)
@@ -421,15 +420,15 @@ class Service:
             future.set_result(reply)
 
     def _restart(self, reason: str) -> None:
-        """A new life from saved state. Nothing of the old one reaches the new core: no VM, timer, question or event."""
-        self._log.warning("the cluster service starts again", reason=reason)
+        """Create a new core from the saved state, discarding all VMs, timers, pending requests and events."""
+        self._log.warning("restarting the cluster service", reason=reason)
         self._life += 1
         self._timers.clear()
         self._outside.end_vms(reason)
         self._outside.end_redirections()
         self._inbox.clear()
         for ticket in tuple(self._tickets):
-            text = f"the cluster service of this node started again ({reason}); it may have been carried out"
+            text = f"the cluster service on this node restarted ({reason}); the request may have taken effect"
             self._reply(Reply(ticket, False, "restarted", text))
         self._core = self._make(self._keeper.load())
         self._put(ev.Started(_day_us()))
@@ -441,7 +440,7 @@ class Service:
 
 
 def _runnable_us() -> int:
-    """For how long this thread has run or waited for a core; 0 where the system does not say (Linux does)."""
+    """Return how long this thread has run or waited for a CPU, or 0 if unavailable (Linux only)."""
     try:
         ran, waited, _ = Path("/proc/thread-self/schedstat").read_text().split()
     except (OSError, ValueError):
@@ -450,11 +449,11 @@ def _runnable_us() -> int:
 
 
 def _day_us() -> int:
-    """Microseconds since midnight, by this machine's own time of day."""
+    """Return the microseconds since local midnight."""
     now = datetime.now().astimezone()
     return int((now - now.replace(hour=0, minute=0, second=0, microsecond=0)).total_seconds() * 1_000_000)
 
 
 def monotonic_us() -> Instant:
-    """CLOCK_MONOTONIC in microseconds."""
+    """Return CLOCK_MONOTONIC in microseconds."""
     return Instant(time.monotonic_ns() // 1000)

@@ -1,7 +1,4 @@
-"""The command line of a node process, and the checks that need more than one of its arguments.
-
-Reports everything that is wrong at once. Nothing is started here.
-"""
+"""Parses and validates the command line of a node process. All errors are reported together."""
 
 from __future__ import annotations
 
@@ -27,16 +24,13 @@ from .guest import program
 from .guest.program import ProgramFile
 from .net.witness_client import WitnessAddress
 
-# ----------------------------------------------------------------------------------------------------------------------
-# The addresses of everything that a node talks to.
-
 TARGET_NAME: Final = "iqn.2026-01.lab.hvcluster:array"
-"""The array's name when none is given: the default of `hvc --module san`."""
+"""The array's default target name, as in `hvc --module san`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Addresses:
-    """Where everything is. `advertise` is the host that others reach this node's guests and gRPC server by."""
+    """The addresses a node uses. `advertise` is the host at which others reach its VMs and gRPC server."""
 
     peers: Mapping[NodeId, tuple[str, int]]
     buses: Mapping[str, tuple[str, int]]
@@ -45,27 +39,25 @@ class Addresses:
     advertise: str
     target: str = TARGET_NAME
     witness: WitnessAddress | None = None
-    """Of the file share or cloud witness, where the cluster has one."""
+    """The file share or cloud witness, if any."""
     transports: Mapping[PathName, Transport] = field(default_factory=dict)
-    """Of the paths that are not Fibre Channel."""
+    """Paths not listed use Fibre Channel."""
     credentials: Credentials | None = None
-    """With what this node proves who it is over iSCSI."""
+    """This node's iSCSI CHAP credentials."""
     life: int = 0
-    """Which life of its VM a guest node is, 0 for a host: each life has ports of its own at the array."""
+    """For a guest node, the fencing token of its VM's current run; 0 for a host. Each run has its own initiator ports.
+    """
 
-
-# ----------------------------------------------------------------------------------------------------------------------
-# The command line.
 
 STOP_TIMEOUT_S = 30.0
 T = TypeVar("T")
 
 DESCRIPTION = """\
-The cluster service of one Hyper-V node, and the VMs that run on it.
+Run the cluster service of one Hyper-V node, and the VMs that the node hosts.
 
-A node knows the cluster from its definition, its peers and the buses from the command line, and everything else from
-its saved state and from the other nodes. It is ready as soon as its gRPC server listens; it joins or forms the cluster
-afterwards (see the service state in its status)."""
+The node reads the cluster's configuration from --definition, and the addresses of peers and buses from the command
+line. It is ready as soon as its gRPC server listens, and then joins or forms the cluster (see the service state in its
+status)."""
 
 EPILOG = """\
 example:
@@ -73,21 +65,21 @@ example:
       --bind 127.0.0.1:7001 --peer 2=127.0.0.1:7002 --peer 3=127.0.0.1:7003 \\
       --bus A=127.0.0.1:1883 --bus B=127.0.0.1:1884 --path A=127.0.0.1:7100
 
-signals: the first SIGTERM or SIGINT asks the node to leave politely (its VMs move first, as far as that is possible
-within --stop-timeout); the second ends the process at once.
+signals: the first SIGTERM or SIGINT stops the node gracefully (its VMs are moved first, if possible within
+--stop-timeout); a second one exits immediately.
 
-exit status: 0 the node has left or was stopped; 2 bad arguments or definition, or quorum cannot be forced here (the
-message says why); 3 the port is busy; 65 the saved state is corrupt (the message names the file and the way back);
-70 a bug; 74 the disk refused a save."""
+exit status: 0 the node left the cluster or was stopped; 2 invalid arguments or definition, or quorum cannot be forced;
+3 the port is in use; 65 the saved state is corrupt (the message names the file and how to recover); 70 internal error;
+74 the saved state could not be written."""
 
 
 class BadOptions(Exception):
-    """What is wrong with the arguments, all of it, a line each."""
+    """Invalid arguments. The message has one error per line."""
 
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """A checked command line."""
+    """Validated command-line options."""
 
     definition: ClusterDefinition
     node: NodeId
@@ -112,7 +104,6 @@ class Options:
 
 
 def parser() -> argparse.ArgumentParser:
-    """The arguments, with the help that explains them."""
     made = argparse.ArgumentParser(
         prog="hvc --module node",
         description=DESCRIPTION,
@@ -120,55 +111,55 @@ def parser() -> argparse.ArgumentParser:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = made.add_argument
-    add("--definition", type=Path, required=True, metavar="FILE", help="the cluster's definition, as JSON")
-    add("--node", type=int, required=True, metavar="ID", help="which of its nodes this one is")
-    add("--data", type=Path, required=True, metavar="DIR", help="the node's disk: saved state and facts")
+    add("--definition", type=Path, required=True, metavar="FILE", help="cluster definition (JSON)")
+    add("--node", type=int, required=True, metavar="ID", help="id of this node in the definition")
+    add("--data", type=Path, required=True, metavar="DIR", help="directory for the saved state and fact log")
     add(
         "--genesis-marker",
         type=Path,
         required=True,
         metavar="FILE",
-        help="kept outside DIR; tells a wiped disk (the node joins empty) from a new one (it is founded)",
+        help="file outside DIR that distinguishes a wiped disk (the node joins empty) from a new one",
     )
     add(
         "--power-loss-safe",
         action=argparse.BooleanOptionalAction,
         default=True,
-        help="let every save wait for the disk, and heartbeats with it; without it a killed node loses nothing, a "
-        "killed machine may",
+        help=(
+            "sync every save to disk, which also delays heartbeats; otherwise saves survive a killed process "
+            "but may not survive a power failure"
+        ),
     )
     _add_ways_to_start(made)
-    add("--bind", type=address, default=(ports.LOOPBACK, 0), metavar="HOST:PORT", help="gRPC server; port 0: any")
+    add("--bind", type=address, default=(ports.LOOPBACK, 0), metavar="HOST:PORT", help="gRPC address; port 0: any")
     add(
         "--peer",
         type=named,
         action="append",
         default=[],
         metavar="ID=HOST:PORT",
-        help="another node; repeat. *={}.lab:7001: all others, each by its name in lower case",
+        help="peer address (repeatable); *={}.lab:7001 covers all peers, where {} is the lowercase node name",
     )
-    add("--bus", type=named, action="append", default=[], metavar="NAME=HOST:PORT", help="an MQTT broker; repeat")
-    text = "to the array; repeat. KIND: fc (the default) or sas, over gRPC, or iscsi"
+    add("--bus", type=named, action="append", default=[], metavar="NAME=HOST:PORT", help="MQTT broker (repeatable)")
+    text = "path to the array (repeatable); KIND is fc (default) or sas, both over gRPC, or iscsi"
     add("--path", type=to_array, action="append", default=[], metavar="NAME=[KIND://]HOST:PORT", help=text)
-    text = "a line NAME SECRET: who this node is to an array that asks over iSCSI; =NAME SECRET: who the array must be"
+    text = "iSCSI CHAP secrets: a line 'NAME SECRET' for this node, and optionally '=NAME SECRET' for the array"
     add("--chap", type=Path, metavar="FILE", help=text)
-    add("--witness", type=address, metavar="HOST:PORT", help="of the file share or cloud witness, if there is one")
-    text = "the same for a cloud witness of a blob service: FILE holds the connection string of its account"
+    add("--witness", type=address, metavar="HOST:PORT", help="address of the file share or cloud witness")
+    text = "use a cloud witness in a blob service; FILE contains the account's connection string"
     add("--witness-account", type=Path, metavar="FILE", help=text)
-    text = "the same for a file share witness in a directory that every node has mounted"
+    text = "use a file share witness in a directory that every node has mounted"
     add("--witness-directory", type=Path, metavar="DIR", help=text)
-    add("--target", default=TARGET_NAME, metavar="NAME", help="the array's name (%(default)s)")
-    add("--guest-bind", default=ports.LOOPBACK, metavar="HOST", help="where VMs listen (%(default)s)")
-    add("--advertise", metavar="HOST", help="the host others reach this node and its VMs by (default: --guest-bind)")
-    text = "what runs in a VM besides its journal, the same file on every node; repeat"
+    add("--target", default=TARGET_NAME, metavar="NAME", help="target name of the array (%(default)s)")
+    add("--guest-bind", default=ports.LOOPBACK, metavar="HOST", help="host on which VMs listen (%(default)s)")
+    add("--advertise", metavar="HOST", help="host at which others reach this node and its VMs (default: --guest-bind)")
+    text = "program to run in a VM (repeatable); use the same file on every node"
     add("--program", type=to_program, action="append", default=[], metavar="VM=FILE", help=text)
-    text = (
-        "this node is a VM: its saved state lies on the VM's disk, whose journal service is there (default: $HVC_DISK)"
-    )
+    text = "run as a guest node and save state to the VM's journal service at URL (default: $HVC_DISK)"
     add("--system-disk", nargs="?", const="", metavar="URL", help=text)
-    add("--allow-chaos", action="store_true", help="serve the calls that cut this node's own wires")
-    add("--stop-timeout", type=float, default=STOP_TIMEOUT_S, metavar="S", help="for a polite stop (%(default)g)")
-    add("--log", type=Path, metavar="FILE", help="default: standard error")
+    add("--allow-chaos", action="store_true", help="enable the fault injection service")
+    add("--stop-timeout", type=float, default=STOP_TIMEOUT_S, metavar="S", help="graceful stop limit (%(default)g)")
+    add("--log", type=Path, metavar="FILE", help="log file (default: standard error)")
     add("--log-level", choices=logs.LEVELS, default="info")
     ready.add_arguments(made)
     parent.add_arguments(made)
@@ -178,29 +169,29 @@ def parser() -> argparse.ArgumentParser:
 
 
 def _add_ways_to_start(made: argparse.ArgumentParser) -> None:
-    """What an operator may want of one start, as `Start-ClusterNode` has it."""
+    """Add the start modes of `Start-ClusterNode`."""
     made.add_argument(
-        "--rejoin-empty", action="store_true", help="set the saved state aside and join as after a wiped disk"
+        "--rejoin-empty", action="store_true", help="set the saved state aside and join with an empty database"
     )
     made.add_argument(
         "--force-quorum",
         "-fq",
         action="store_true",
-        help="form the cluster by itself, whatever the votes say; its database replaces that of all others",
+        help="form the cluster without quorum; this node's database replaces those of the other nodes",
     )
     made.add_argument(
-        "--prevent-quorum", "-pq", action="store_true", help="only join a cluster, never help to form one"
+        "--prevent-quorum", "-pq", action="store_true", help="join an existing cluster, but never form one"
     )
     made.add_argument(
         "--ignore-persistent-state",
         "-ips",
         action="store_true",
-        help="if it helps to form the cluster, all groups stay offline until somebody wants them online",
+        help="if this node helps form the cluster, keep all groups offline until they are started",
     )
 
 
 def address(text: str) -> tuple[str, int]:
-    """HOST:PORT; an IPv6 host may stand in brackets."""
+    """Parse HOST:PORT. An IPv6 host may be in brackets."""
     host, _, port = text.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
     if not host or not port.isdecimal() or int(port) > 65535:
@@ -209,7 +200,7 @@ def address(text: str) -> tuple[str, int]:
 
 
 def named(text: str) -> tuple[str, tuple[str, int]]:
-    """NAME=HOST:PORT."""
+    """Parse NAME=HOST:PORT."""
     name, equals, rest = text.partition("=")
     if not name or not equals:
         raise argparse.ArgumentTypeError(f"{text!r} is not NAME=HOST:PORT, for example A=127.0.0.1:1883")
@@ -217,7 +208,7 @@ def named(text: str) -> tuple[str, tuple[str, int]]:
 
 
 def to_program(text: str) -> tuple[str, ProgramFile]:
-    """VM=FILE."""
+    """Parse VM=FILE and load the program file."""
     name, _, file = text.partition("=")
     if not name or not file:
         raise argparse.ArgumentTypeError(f"{text!r} is not VM=FILE")
@@ -228,7 +219,7 @@ def to_program(text: str) -> tuple[str, ProgramFile]:
 
 
 def to_array(text: str) -> tuple[str, tuple[Transport, tuple[str, int]]]:
-    """NAME=HOST:PORT, or NAME=KIND://HOST:PORT."""
+    """Parse NAME=HOST:PORT or NAME=KIND://HOST:PORT."""
     name, equals, rest = text.partition("=")
     kind, separator, where = rest.rpartition("://")
     try:
@@ -242,38 +233,38 @@ def to_array(text: str) -> tuple[str, tuple[Transport, tuple[str, int]]]:
 
 
 def checked(arguments: argparse.Namespace) -> Options:
-    """The arguments, if they fit together and to the definition. Raises BadOptions."""
+    """Validate the arguments against each other and the cluster definition. Raises BadOptions."""
     problems: list[str] = []
     try:
         definition = canonical_json.load(ClusterDefinition, arguments.definition.read_bytes())
     except OSError as error:
-        raise BadOptions(f"--definition: {arguments.definition} cannot be read: {error.strerror}") from None
+        raise BadOptions(f"--definition: cannot read {arguments.definition}: {error.strerror}") from None
     except canonical_json.Malformed as error:
         raise BadOptions(f"--definition: {arguments.definition} is not a cluster definition: {error}") from None
     node = NodeId(arguments.node)
     known = {n.id for n in definition.nodes}
     if node not in known:
-        problems.append(f"--node: {node} is not a node of {definition.name}; there are {_list(known)}")
+        problems.append(f"--node: {node} is not a node of {definition.name}; choose from {_list(known)}")
     if not definition.id or set("/+#") & set(definition.id):
-        problems.append("--definition: the cluster id must be a word without / + #, for it is part of bus topics")
+        problems.append("--definition: the cluster id is used in MQTT topics, so it must not be empty or contain / + #")
     buses = _unique("--bus", arguments.bus, problems)
     paths = _unique("--path", arguments.path, problems)
     peers = _peers(_unique("--peer", arguments.peer, problems), node, definition, problems)
-    longest = MAX_PATH_NAME if arguments.system_disk is None else 1  # a guest node's port tells its life as well
+    longest = MAX_PATH_NAME if arguments.system_disk is None else 1  # a guest node's ISID also encodes its VM run
     problems.extend(
-        f"--path: {name!r} is no name for iSCSI: letters, digits and hyphens, {longest} at most"
+        f"--path: invalid iSCSI path name {name!r}; use at most {longest} letters, digits or hyphens"
         for name, (transport, _) in paths.items()
         if transport is Transport.ISCSI and (not is_encodable(name) or len(name) > longest)
     )
     problems.extend(f"--bus: {name!r} must not contain / + #" for name in buses if set("/+#") & set(name))
     problems.extend(
-        f"--path: {path} is a path of the cluster and has no address" for path in definition.paths if path not in paths
+        f"--path: no address for the cluster's path {path}" for path in definition.paths if path not in paths
     )
     programs, system_disk = _programs(arguments, definition, problems), _system_disk(arguments, problems)
     credentials = _credentials(arguments.chap, problems)
     witness = _witness(arguments, definition.file_witness, problems)
     if arguments.genesis_marker.resolve().is_relative_to(arguments.data.resolve()):
-        problems.append("--genesis-marker: must lie outside --data, or it would be wiped with it")
+        problems.append("--genesis-marker: must be outside --data, so that it survives a wipe")
     start = _start(arguments, problems)
     if problems:
         raise BadOptions("\n".join(problems))
@@ -307,13 +298,12 @@ def checked(arguments: argparse.Namespace) -> Options:
 
 
 def _start(arguments: argparse.Namespace, problems: list[str]) -> Start:
-    """The kind of start that the arguments ask for."""
     if arguments.force_quorum and arguments.prevent_quorum:
-        problems.append("--force-quorum, --prevent-quorum: a node forms the cluster or joins it; leave one of them out")
+        problems.append("--force-quorum: cannot be combined with --prevent-quorum")
     if arguments.force_quorum and arguments.rejoin_empty:
-        problems.append("--force-quorum: with --rejoin-empty there is no database to force; leave one of them out")
+        problems.append("--force-quorum: cannot be combined with --rejoin-empty, which discards the database")
     if arguments.ignore_persistent_state and (arguments.force_quorum or arguments.prevent_quorum):
-        problems.append("--ignore-persistent-state: neither with --force-quorum nor with --prevent-quorum")
+        problems.append("--ignore-persistent-state: cannot be combined with --force-quorum or --prevent-quorum")
     if arguments.ignore_persistent_state:
         return Start.IGNORING
     if arguments.prevent_quorum:
@@ -324,26 +314,25 @@ def _start(arguments: argparse.Namespace, problems: list[str]) -> Start:
 def _programs(
     arguments: argparse.Namespace, definition: ClusterDefinition, problems: list[str]
 ) -> dict[str, ProgramFile]:
-    """What runs in VMs, by their names."""
+    """Return the programs by VM name."""
     programs = _unique("--program", arguments.program, problems)
     vms = {group.name for group in definition.groups if not group.resources}
-    problems.extend(f"--program: {name!r} is no VM of {definition.name}" for name in programs if name not in vms)
+    problems.extend(f"--program: {name!r} is not a VM of {definition.name}" for name in programs if name not in vms)
     return programs
 
 
 def _system_disk(arguments: argparse.Namespace, problems: list[str]) -> str:
-    """The address of the journal in which this node saves its state; "" for a node that is no VM."""
+    """Return the URL of the journal that holds a guest node's state, or "" for a host."""
     asked: str | None = arguments.system_disk
     if asked is None:
         return ""
     found = asked or os.environ.get("HVC_DISK", "")
     if not found:
-        problems.append("--system-disk: HVC_DISK is not set, so this is no VM; write the address")
+        problems.append("--system-disk: HVC_DISK is not set; specify a URL")
     return found
 
 
 def _credentials(file: Path | None, problems: list[str]) -> Credentials | None:
-    """With what the node proves over iSCSI who it is."""
     try:
         return None if file is None else chap_secrets.credentials(file)
     except chap_secrets.BadChapFile as error:
@@ -352,7 +341,7 @@ def _credentials(file: Path | None, problems: list[str]) -> Credentials | None:
 
 
 def _witness(arguments: argparse.Namespace, kind: FileWitnessKind | None, problems: list[str]) -> WitnessAddress | None:
-    """Where the file share or cloud witness is: at one place, of its kind."""
+    """Return the address of the file share or cloud witness, which must match the definition."""
     account: Path | None = arguments.witness_account
     directory: Path | None = arguments.witness_directory
     given = [where for where in (arguments.witness, account, directory) if where is not None]
@@ -361,7 +350,7 @@ def _witness(arguments: argparse.Namespace, kind: FileWitnessKind | None, proble
     elif directory is not None and kind is not FileWitnessKind.FILE_SHARE:
         problems.append("--witness-directory: the cluster has no file share witness")
     elif len(given) > 1:
-        problems.append("--witness, --witness-account, --witness-directory: a witness is at one place: give one")
+        problems.append("--witness, --witness-account, --witness-directory: specify only one")
     elif account is not None:
         try:
             return blob_account.load(account)
@@ -374,7 +363,7 @@ def _witness(arguments: argparse.Namespace, kind: FileWitnessKind | None, proble
 
 
 EVERY_PEER: Final = "*"
-"""Stands for the ids of all other nodes; in the host behind it, {} stands for the name of each."""
+"""Wildcard for all peers in --peer. In its host, {} is replaced by each node's name."""
 
 
 def _unique(option: str, pairs: list[tuple[str, T]], problems: list[str]) -> dict[str, T]:
@@ -396,7 +385,7 @@ def _peers(
         if name.isdecimal() and int(name) <= MAX_NODES and int(name) in others:
             peers[NodeId(int(name))] = where
         else:
-            problems.append(f"--peer: {name!r} is not another node; there are {_list({*others})}")
+            problems.append(f"--peer: {name!r} is not a peer of this node; choose from {_list({*others})}")
     missing = others.keys() - peers.keys()
     if missing:
         problems.append(f"--peer: no address for {_list(missing)}")

@@ -1,6 +1,6 @@
-"""One iSCSI session for a thread that waits for its answers, such as a service that keeps its data on a LUN.
+"""A blocking iSCSI session, for threads such as a role service that stores its data on a LUN.
 
-Calls block, and a session belongs to one thread at a time. A session that broke stays broken: its commands are UNKNOWN.
+Only one thread may use a session at a time. A broken session does not reconnect; its commands return UNKNOWN.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from node.iscsi.login import LoginOptions
 from .path import COMMAND_TIMEOUT_S
 
 LOGIN_S: Final = 10.0
-"""Unlike a node, a program has one way to its disk: it gains nothing by giving up on a machine that is busy."""
+"""Longer than a node's login timeout: a program has only one path, so giving up early gains nothing."""
 
 LOGOUT_S: Final = 0.5
-"""An array that does not answer a logout learns of it when the connection ends."""
+"""If the logout times out, the array ends the session when the connection closes."""
 
 
 class CannotLogIn(Exception):
-    """There is no session; the text says why. `status`: of the login response that refused it, 0 without one."""
+    """The login failed. `status` is the status of the login response, or 0 if there was none."""
 
     def __init__(self, why: str, status: int = 0) -> None:
         super().__init__(why)
@@ -33,7 +33,7 @@ class CannotLogIn(Exception):
 
 
 class DiskSession:
-    """One session. The constructor waits for its login, and raises CannotLogIn."""
+    """An iSCSI session. The constructor blocks until it is logged in, or raises CannotLogIn."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class DiskSession:
         self._socket.settimeout(command_s)
 
     def ask(self, lun: LunId, command: Command) -> Result:
-        """The answer to a command; UNKNOWN where none came in time, and for all that follow."""
+        """Execute a command. After a timeout or connection failure, this and all later commands return UNKNOWN."""
         self._tag += 1
         if self._connection.closing:
             return UNKNOWN
@@ -76,13 +76,13 @@ class DiskSession:
                 if self._connection.closing and self._tag not in self._results:
                     return UNKNOWN
         except OSError as error:
-            self._connection.closing = str(error) or "the connection broke"
+            self._connection.closing = str(error) or "the connection was lost"
             self._socket.close()
             return UNKNOWN
         return self._results.pop(self._tag)
 
     def close(self) -> None:
-        """Log out, if that still gets through."""
+        """Log out if possible, and close the connection."""
         with contextlib.suppress(OSError):
             if not self._connection.closing:
                 self._socket.settimeout(LOGOUT_S)
@@ -92,12 +92,12 @@ class DiskSession:
         self._socket.close()
 
     def abort(self) -> None:
-        """Break the connection from another thread: whoever waits for an answer stops waiting."""
+        """Shut down the connection from another thread, unblocking a pending command."""
         with contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 
     def _exchange(self) -> None:
-        """Send what waits, and take what comes. Raises OSError."""
+        """Send pending output and receive once. Raises OSError."""
         out, self._connection.out = self._connection.out, []
         if out:
             self._socket.sendall(b"".join(out))

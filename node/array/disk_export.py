@@ -1,11 +1,11 @@
-"""The disk relay: lends the disks of a node's groups to programs, each at an `iscsi://` address on loopback.
+"""Exports the disks of a node's groups to local programs, each at a loopback `iscsi://` URL.
 
-Each session of a program is a nexus of its own. It is registered under the key under which the node holds the disk, or
-it does not come about. After its login, bytes are passed on unread: what may be written is decided by the array.
+Each program session is a separate I_T nexus. It is registered with the node's reservation key, or else the login is
+refused. After login, bytes are forwarded unparsed, and the array decides which writes to accept.
 
-A nexus is registered in the same steps as one more path of the node (`join_path` in
-`node/core/fencing/disk_online.py`): look who holds the disk, register, look again. So whoever preempts the node's key
-fences the program with it, and a program that comes later is refused.
+Registration follows the same steps as adding a path (`join_path` in `node/core/fencing/disk_online.py`): check the
+reservation holder, register, and check again. Preempting the node's key therefore also fences the program, and later
+logins are refused.
 """
 
 from __future__ import annotations
@@ -40,16 +40,16 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """A disk that a node owns: its LUN, and the key under which the node holds it."""
+    """A disk that a node owns: the LUN and the node's reservation key."""
 
     lun: LunId
     key: ReservationKey
 
 
 def admit(session: DiskSession, claim: Claim) -> bool:
-    """Register the nexus of a session, if the node still holds the disk then. Blocks.
+    """Register the session's nexus. Return False if the node no longer holds the disk. Blocks.
 
-    Whenever the disk is taken while this goes on, nothing is registered in the end.
+    If the disk is preempted at any point during the call, no registration is left behind.
     """
     if _carried_out(join_path(PROGRAM, claim.lun, claim.key), session):
         return True
@@ -58,13 +58,13 @@ def admit(session: DiskSession, claim: Claim) -> bool:
 
 
 def let_in(line: Line, isid: bytes, claim: Claim) -> bool:
-    """Register the port `isid` of this node, which a program is about to use. Blocks; raises CannotLogIn."""
+    """Register the initiator port `isid` for a program. Blocks; raises CannotLogIn."""
     with contextlib.closing(_as(line, isid)) as session:
         return admit(session, claim)
 
 
 def let_out(line: Line, isid: bytes, claim: Claim) -> None:
-    """Take that registration back: its program has left. Blocks; what does not work is left to the next owner."""
+    """Unregister a program's port. Blocks. If this fails, the next owner removes the registration."""
     with contextlib.suppress(CannotLogIn), contextlib.closing(_as(line, isid)) as session:
         _carried_out(_take_back(claim), session)
 
@@ -74,12 +74,12 @@ def _as(line: Line, isid: bytes) -> DiskSession:
 
 
 def _take_back(claim: Claim) -> Steps[ScsiResults]:
-    """Only what is registered under this key. It is never the holder's registration: that one is the node's own."""
+    """Unregister the nexus if it has this key. The reservation holder is the node's own nexus and is unaffected."""
     return register_on_path(PROGRAM, claim.lun, 0, old=claim.key.encode())
 
 
 def _carried_out(steps: Steps[T], session: DiskSession) -> T:
-    """Perform a procedure of the core over one session."""
+    """Run one of the core's SCSI procedures on a blocking session."""
     answers: ScsiResults = ()
     try:
         step = next(steps)
@@ -101,13 +101,13 @@ AGAIN_S: Final = 0.1
 
 
 class Ways(Protocol):
-    """This node's own paths: `initiator.Initiator`."""
+    """The part of `initiator.Initiator` that provides this node's own paths."""
 
     def way(self, transport: Transport | None = None) -> Way | None: ...
 
 
 class DiskRelay:
-    """All disks that a node lends. Use it on one event loop."""
+    """The disks that a node exports. Use it from one event loop only."""
 
     def __init__(self, node: NodeId, ways: Ways, target: str, log: Logger) -> None:
         self._node = node
@@ -117,9 +117,9 @@ class DiskRelay:
         self._lent: dict[str, tuple[Generation, _Lent]] = {}
 
     def lend(self, group: str, generation: Generation, lun: LunId) -> str:
-        """Where programs of this generation of a group find its disk. Raises OSError if nothing can listen here.
+        """Export a group's disk and return its URL, ending any export under another fencing token.
 
-        What an older generation was lent ends now.
+        Raises OSError if the listening socket cannot be opened.
         """
         found = self._lent.get(group)
         if found is None or found[0] != generation:
@@ -130,21 +130,21 @@ class DiskRelay:
         return f"iscsi://{LOOPBACK}:{found[1].port}/{self._target}/{lun}"
 
     def end(self) -> None:
-        """Lend nothing any more; every connection is dropped."""
+        """End all exports and drop their connections."""
         lent, self._lent = self._lent, {}
         for _, each in lent.values():
             each.end()
 
 
 class _Lent:
-    """One disk, and the programs that use it."""
+    """One exported disk and its connections."""
 
     def __init__(self, claim: Claim, ways: Ways, log: Logger) -> None:
         self._claim = claim
         self._ways = ways
         self._log = log
-        self._admission = asyncio.Lock()  # one at a time registers or leaves
-        self._newest: dict[bytes, asyncio.Task[None] | None] = {}  # by ISID: whose the registration is
+        self._admission = asyncio.Lock()  # serializes registering and unregistering
+        self._newest: dict[bytes, asyncio.Task[None] | None] = {}  # by ISID: the task that owns the registration
         self._connections: set[asyncio.Task[None]] = set()
         self._over = False
         self._socket = socket.create_server((LOOPBACK, 0), backlog=BACKLOG)
@@ -153,7 +153,7 @@ class _Lent:
         self._listening = asyncio.get_running_loop().create_task(self._listen(), name=f"disk {claim.lun} for programs")
 
     def end(self) -> None:
-        """Drop everybody. Their registrations go with the key."""
+        """Drop all connections. Their registrations are removed along with the key."""
         self._over = True
         self._listening.cancel()
         self._socket.close()
@@ -165,7 +165,7 @@ class _Lent:
         while True:
             try:
                 connection, _ = await loop.sock_accept(self._socket)
-            except OSError:  # this process has too many files open; the program waits in the backlog
+            except OSError:  # out of file descriptors; the program waits in the backlog
                 await asyncio.sleep(AGAIN_S)
                 continue
             task = loop.create_task(self._serve(connection), name=f"program on disk {self._claim.lun}")
@@ -181,25 +181,25 @@ class _Lent:
                 return
             async with asyncio.timeout(LOGIN_S):
                 who = await _introduction(reader, way.line.initiator)
-            if who is None or path_of(who.isid) is not None:  # that would be a port of the node's own
+            if who is None or path_of(who.isid) is not None:  # that ISID belongs to one of the node's own paths
                 writer.write(refusal(FORBIDDEN))
                 return
             await self._carry(who, way, reader, writer)
         except (OSError, TimeoutError, asyncio.IncompleteReadError):
-            pass  # either side has left
+            pass  # either side disconnected
         finally:
             writer.close()
 
     async def _carry(
         self, who: RewrittenLogin, way: Way, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Register the program, then pass on what both sides say until one of them ends."""
+        """Register the program, then forward bytes in both directions until either side closes."""
         me = self._newest[who.isid] = asyncio.current_task()
         try:
             async with self._admission:
                 admitted = await asyncio.to_thread(let_in, way.line, who.isid, self._claim)
             if not admitted:
-                self._log.warning("a program came too late for its disk", lun=self._claim.lun)
+                self._log.warning("refused a program's login: this node no longer holds the disk", lun=self._claim.lun)
                 writer.write(refusal(FORBIDDEN))
                 return
             to_array = await asyncio.open_connection(*way.line.address, limit=CHUNK)
@@ -212,13 +212,13 @@ class _Lent:
             finally:
                 to_array[1].transport.abort()
         except CannotLogIn as error:
-            self._log.warning("a program does not reach its disk", lun=self._claim.lun, reason=str(error))
+            self._log.warning("cannot connect a program to its disk", lun=self._claim.lun, reason=str(error))
             writer.write(refusal(UNAVAILABLE))
         finally:
             await self._leave(who.isid, me, way)
 
     async def _leave(self, isid: bytes, me: asyncio.Task[None] | None, way: Way) -> None:
-        """Take the registration back, unless the program has logged in anew: then it is that session's."""
+        """Unregister the port, unless the program has logged in again and a newer session owns the registration."""
         if self._over:
             return
         async with self._admission:
@@ -234,7 +234,7 @@ async def _introduction(reader: asyncio.StreamReader, name: str) -> RewrittenLog
 
 
 async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, lost: Callable[[], bool]) -> None:
-    """Until the sender ends, or its path is cut: a session cannot go on behind bytes that are missing."""
+    """Forward bytes until EOF or until the path is cut: a session cannot continue after lost bytes."""
     with contextlib.suppress(OSError):
         while (data := await reader.read(CHUNK)) and not lost():
             writer.write(data)
@@ -242,7 +242,7 @@ async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, lost
 
 
 async def _until_one_ends(*directions: Coroutine[None, None, None]) -> None:
-    tasks = [asyncio.create_task(each, name="a program and its disk") for each in directions]
+    tasks = [asyncio.create_task(each, name="disk export forwarding") for each in directions]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:

@@ -1,6 +1,6 @@
-"""A path over gRPC, which stands for Fibre Channel and SAS: one bidirectional stream is one session.
+"""A path over gRPC, which emulates Fibre Channel and SAS. Each session is one bidirectional stream.
 
-What every path promises is said in `path`.
+See `path` for the guarantees that all paths give.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Stream = grpc.aio.StreamStreamCall[san_pb2.PathRequest, san_pb2.PathResponse]
 
 
 class GrpcPath(Path):
-    """Commands wait in a queue until the stream takes them, many in one message."""
+    """A path that queues commands and sends them in batches."""
 
     def __init__(
         self, name: PathName, line: Line, on_path: Callable[[PathName, bool], None], patience: Patience
@@ -38,7 +38,7 @@ class GrpcPath(Path):
                 port=port_name(name, line.life),
             )
         )
-        self._queue: deque[tuple[int, LunId, Command, float]] = deque()  # the float: when it leaves, 0.0 at once
+        self._queue: deque[tuple[int, LunId, Command, float]] = deque()  # the float is the send time; 0.0: now
         self._queued = asyncio.Event()
 
     def _leave(self, tag: int, lun: LunId, command: Command, leaves: float) -> None:
@@ -46,7 +46,7 @@ class GrpcPath(Path):
         self._queued.set()
 
     async def session(self) -> bool:
-        """Every session has a connection of its own: a new one must not wait behind what is stuck on the old."""
+        """Run a session on a new connection, so that it is not blocked by data stuck on the previous one."""
         channel = channels.channel(*self.line.address)
         call: Stream | None = None
         try:
@@ -71,13 +71,13 @@ class GrpcPath(Path):
 
     async def _log_in(self, channel: grpc.aio.Channel) -> Stream | None:
         if self.loses(Direction.OUT):
-            await asyncio.Event().wait()  # until the deadline: the login never arrives
+            await asyncio.Event().wait()  # the login is lost: wait for the timeout
         call: Stream = san_pb2_grpc.SanStub(channel).Path()
         try:
             await call.write(self._login)
             response = await call.read()
             if self.cut is not None:
-                await asyncio.Event().wait()  # until the deadline: the answer was lost
+                await asyncio.Event().wait()  # the response is lost: wait for the timeout
         except BaseException:
             call.cancel()
             raise
@@ -90,7 +90,7 @@ class GrpcPath(Path):
         return None
 
     async def _carry(self, call: Stream) -> None:
-        """Send and receive until the stream breaks or an answer is late."""
+        """Send and receive until the stream breaks or a command times out."""
         tasks = (
             asyncio.create_task(self._send(call), name=f"path {self._name} sends"),
             asyncio.create_task(self._receive(call), name=f"path {self._name} receives"),
@@ -117,7 +117,7 @@ class GrpcPath(Path):
                 if leaves and (wait_s := leaves - asyncio.get_running_loop().time()) > 0.0:
                     if batch:
                         break
-                    await asyncio.sleep(wait_s)  # those behind it wait as well: a path keeps order
+                    await asyncio.sleep(wait_s)  # delays later commands too, to preserve order
                 self._queue.popleft()
                 batch.append(scsi_codec.command_to_wire(tag, lun, command))
                 size += _data_bytes(command)

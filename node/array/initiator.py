@@ -1,6 +1,6 @@
-"""The node's SCSI initiator: all its paths to the array, whatever carries each of them.
+"""The node's SCSI initiator: all its paths to the array, on any transport.
 
-Carries commands and answers, and decides nothing. What every path promises is said in `path`.
+See `path` for the guarantees that all paths give.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _KINDS: Final[dict[Transport, type[GrpcPath] | type[IscsiPath]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """A path over which a node carries what another one sends: where it leads, if it is up, what a cut of it loses."""
+    """One of this node's paths, used to carry the I/O of a peer or a local program."""
 
     line: Line
     up: Callable[[], bool]
@@ -35,7 +35,7 @@ class Way:
 
 
 class Initiator:
-    """All paths of one node to one array. Use it on one event loop; `run` it as one task."""
+    """All paths from one node to the array. Use it from one event loop, with `run` as a task."""
 
     def __init__(
         self,
@@ -50,9 +50,10 @@ class Initiator:
         login_timeout_s: float = LOGIN_TIMEOUT_S,
         life: int = 0,
     ) -> None:
-        """`paths` gives each path its address and port; `on_path` hears when one goes up or down.
+        """Create the paths, without connecting.
 
-        `transports`: of the paths that are not Fibre Channel; `credentials`: for those over iSCSI; `life`: as in Line.
+        `paths` maps each path to its host and port. `on_path` is called when a path goes up or down. Paths not in
+        `transports` use Fibre Channel. For `credentials` and `vm_run`, see PathConfig.
         """
         self._life = life
         self._name = name
@@ -74,57 +75,56 @@ class Initiator:
         return _KINDS[transport](path, line, self._on_path, self._patience)
 
     async def run(self) -> None:
-        """Keep every path logged in, until cancelled."""
+        """Keep every path logged in until cancelled."""
         async with asyncio.TaskGroup() as self._group:
             for name, path in self._paths.items():
                 self._tasks[name] = self._group.create_task(path.run(), name=f"path {name}")
-            await asyncio.get_running_loop().create_future()  # until cancelled, also while there is no path
+            await asyncio.get_running_loop().create_future()  # until cancelled, even without any paths
 
     def open(self, path: PathName, address: tuple[str, int], cut: Direction | None) -> None:
-        """One more path, through a node that carries it. Needs a running `run`."""
-        assert self._group is not None, "a path is opened while `run` runs"
+        """Open a redirected path through a peer. `run` must be running."""
+        assert self._group is not None, "run() is not running"
         self.close(path)
         made = self._paths[path] = self._make(path, address, Transport.FC)
         made.cut, made.delay_s = cut, self._delay_s
         self._tasks[path] = self._group.create_task(made.run(), name=f"path {path}")
 
     def close(self, path: PathName) -> None:
-        """Give up a path that was opened; what is outstanding is UNKNOWN, and `on_path` hears that it is down."""
+        """Close a redirected path. Outstanding commands return UNKNOWN, and `on_path` reports the path as down."""
         if path not in self._own and self._paths.pop(path, None) is not None:
             self._tasks.pop(path).cancel()
 
     def way(self, transport: Transport | None = None) -> Way | None:
-        """A path of this node's own that is up, over that transport if it matters; None while there is none."""
+        """Return a direct path that is up, optionally on the given transport, or None."""
         up = (path for path in map(self._paths.__getitem__, self._own) if path.up and path.cut is None)
         path = next((path for path in up if transport in (None, path.line.transport)), None)
         return None if path is None else Way(path.line, path.is_up, path.loses)
 
     def submit(self, path: PathName, lun: LunId, command: Command, answer: Answer) -> None:
-        """Send a command; `answer` is called exactly once, later, on the loop.
+        """Send a command. `callback` is called exactly once, asynchronously, on the event loop.
 
-        UNKNOWN means that no answer came in time, or that the path is down (then it was not sent); BUSY, without
-        anything sent, that too many commands are outstanding. Raises KeyError for a path that does not exist.
+        The result is UNKNOWN if the command timed out, or was not sent because the path is down. It is BUSY if the
+        command was not sent because too many are outstanding. Raises KeyError for an unknown path.
         """
         self._paths[path].submit(lun, command, answer)
 
     def is_up(self, path: PathName) -> bool:
-        """Whether the path is logged in."""
+        """Return True if the path is logged in."""
         return self._paths[path].up
 
     def cut(self, path: PathName, direction: Direction) -> None:
-        """Lose messages of a path on purpose, until `heal`."""
+        """Drop a path's messages until `heal` is called."""
         self._paths[path].cut = direction
 
     def heal(self, path: PathName) -> None:
-        """Lose no more messages of a path."""
         self._paths[path].cut = None
 
     def slow(self, delay_s: float) -> None:
-        """Let every command of every path wait that long before it leaves; 0: not at all."""
+        """Delay every command on every path by `delay_s`."""
         self._delay_s = delay_s
         for path in self._paths.values():
             path.delay_s = delay_s
 
     def cuts(self) -> dict[PathName, Direction]:
-        """The paths that are cut now."""
+        """Return the paths that are currently cut."""
         return {name: path.cut for name, path in self._paths.items() if path.cut is not None}

@@ -1,7 +1,7 @@
-"""A path over iSCSI: one TCP connection is one session.
+"""A path over iSCSI. Each session is one TCP connection.
 
-Commands that are submitted together leave together, and an answer is handed on in the call that receives it, without a
-task in between. What every path promises is said in `path`.
+Commands submitted together are sent together. Results are delivered directly from the receive callback, without a task
+in between. See `path` for the guarantees that all paths give.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from .path import Direction, Line, Path, Patience
 
 
 class IscsiPath(Path):
-    """Commands wait only while the path is slow on purpose."""
+    """A path that queues commands only while a delay is injected."""
 
     def __init__(
         self,
@@ -36,11 +36,10 @@ class IscsiPath(Path):
         super().__init__(name, line, on_path, patience)
         self._who = LoginOptions(line.initiator, line.target, isid_of(name, line.life), line.credentials)
         self._wire: _Wire | None = None
-        self._queue: deque[tuple[int, LunId, Command, float]] = deque()  # the float: when it leaves
+        self._queue: deque[tuple[int, LunId, Command, float]] = deque()  # the float is the send time
         self._timer: asyncio.TimerHandle | None = None
 
     async def session(self) -> bool:
-        """See Path."""
         wire = _Wire(Connection(self._who, os.urandom, self._answered), self.loses)
         try:
             try:
@@ -71,14 +70,14 @@ class IscsiPath(Path):
 
     async def _log_in(self, wire: _Wire) -> None:
         if self.loses(Direction.OUT):
-            await asyncio.Event().wait()  # until the deadline: the login never arrives
+            await asyncio.Event().wait()  # the login is lost: wait for the timeout
         await asyncio.get_running_loop().create_connection(lambda: wire, *self.line.address)
         await wire.settled.wait()
         if self.cut is not None:
-            await asyncio.Event().wait()  # until the deadline: the answer was lost
+            await asyncio.Event().wait()  # the response is lost: wait for the timeout
 
     async def _until_over(self, wire: _Wire) -> None:
-        """Until the connection breaks or an answer is late."""
+        """Wait until the connection breaks or a command times out."""
         tasks = (
             asyncio.create_task(wire.ended.wait(), name=f"path {self._name} connection"),
             asyncio.create_task(self._late.wait(), name=f"path {self._name} deadline"),
@@ -91,7 +90,7 @@ class IscsiPath(Path):
             await asyncio.wait(tasks)
 
     def _leave(self, tag: int, lun: LunId, command: Command, leaves: float) -> None:
-        if leaves or self._queue:  # those behind one that waits, wait as well: a path keeps order
+        if leaves or self._queue:  # queue behind delayed commands to preserve order
             self._queue.append((tag, lun, command, leaves))
             self._send_due()
         else:
@@ -122,7 +121,7 @@ class _Wire(asyncio.Protocol):
     def __init__(self, connection: Connection, loses: Callable[[Direction], bool]) -> None:
         self.connection = connection
         self.settled = asyncio.Event()
-        """The login has come to its end, good or bad."""
+        """Set when the login has succeeded or failed."""
         self.ended = asyncio.Event()
         self._loses = loses
         self._transport: asyncio.Transport | None = None
@@ -131,7 +130,7 @@ class _Wire(asyncio.Protocol):
         self._failure: Exception | None = None
 
     def check(self) -> None:
-        """Raise what went wrong in whoever heard an answer: a bug of ours, which must not pass for a broken path."""
+        """Re-raise an exception from a result callback, so that a bug is not mistaken for a path failure."""
         if self._failure is not None:
             raise self._failure
 
@@ -144,7 +143,7 @@ class _Wire(asyncio.Protocol):
         self.flush()
 
     def data_received(self, data: bytes) -> None:
-        self._receiving = True  # what answers lead to leaves together with all the rest
+        self._receiving = True  # batch the commands that these results trigger
         try:
             self.connection.receive(data, lost=self._loses(Direction.IN))
         except Exception as error:  # noqa: BLE001 - the loop would only log it; see `check`
@@ -163,13 +162,13 @@ class _Wire(asyncio.Protocol):
         self._over()
 
     def flush_soon(self) -> None:
-        """Write what waits, with all that is submitted until then: the array makes durable once what comes together."""
+        """Flush on the next loop iteration. The array syncs only once for commands that arrive together."""
         if not self._receiving and not self._flushing:
             self._flushing = True
             asyncio.get_running_loop().call_soon(self.flush)
 
     def flush(self) -> None:
-        """Write what waits; a cut path loses it."""
+        """Write pending output, or drop it if the path is cut."""
         self._flushing = False
         if not self.connection.out:
             return
@@ -178,7 +177,7 @@ class _Wire(asyncio.Protocol):
             self._transport.writelines(out)
 
     def close(self) -> None:
-        """End the connection at once, with a logout if that still gets through."""
+        """Send a logout if possible, then abort the connection."""
         if self._transport is not None:
             if self.connection.up and not self.connection.closing:
                 self.connection.log_out()

@@ -1,8 +1,8 @@
-"""One path of a node to the array, whatever carries it: at most one session, and the commands that wait for an answer.
+"""The transport-independent part of a path to the array: at most one session, and its outstanding commands.
 
-Every command is answered exactly once. When one is not answered in time the whole session ends: all that is outstanding
-is UNKNOWN, and nothing else is sent on that path before a new login is accepted. The array forgets the old session at
-that login, so no command whose answer was UNKNOWN can be executed after a later command of the same path.
+Every command completes exactly once. If one times out, the session ends, all outstanding commands return UNKNOWN, and
+nothing more is sent until a new login succeeds. That login makes the array discard the old session, so a command that
+returned UNKNOWN cannot execute after a later command on the same path.
 """
 
 from __future__ import annotations
@@ -20,31 +20,31 @@ from runtime.iscsi import isid
 from runtime.iscsi.chap import Credentials
 from runtime.process import logs
 
-COMMAND_TIMEOUT_S: Final = 5.0  # an array answers in milliseconds; Windows waits up to 60 s for real disks
-LOGIN_TIMEOUT_S: Final = 1.0  # one connection and one round trip
-BACKOFF_MIN_S: Final = 0.05  # a restarted array is back within a few of these
-BACKOFF_MAX_S: Final = 0.5  # so that a path is never down much longer than its cause
-MAX_TAG: Final = 1 << 31  # a tag has 32 bits on some transports
-MAX_OUTSTANDING: Final = 1_024  # of one path, as the array allows; beyond it, BUSY without sending
+COMMAND_TIMEOUT_S: Final = 5.0  # the array responds in milliseconds; Windows waits up to 60 s for real disks
+LOGIN_TIMEOUT_S: Final = 1.0  # one connect and one round trip
+BACKOFF_MIN_S: Final = 0.05  # a restarted array is back within a few retries
+BACKOFF_MAX_S: Final = 0.5  # a path recovers soon after its fault is repaired
+MAX_TAG: Final = 1 << 31  # tags are 32 bits on some transports
+MAX_OUTSTANDING: Final = 1_024  # the array's limit per path; further commands return BUSY without being sent
 
 Answer = Callable[[Result], None]
 _BUSY: Final = Result(Status.BUSY)
 
 
 class Direction(Enum):
-    """Which way a cut path loses messages, as the node sees it."""
+    """The direction in which a cut path drops messages, from the node's point of view."""
 
     BOTH = "nothing gets through"
-    OUT = "what the node sends is lost"
-    IN = "what the array answers is lost"
+    OUT = "commands are lost"
+    IN = "responses are lost"
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """Where a path leads, and for whom: the array's port, the array's name, the initiator's name.
+    """The array's address, and the target and initiator names for a login.
 
-    `credentials`: who this node says it is where the array asks, also when it carries a path for another one.
-    `life`: of a guest node, as in isid_of.
+    `credentials` are this node's CHAP credentials, also used when it carries a peer's I/O. `vm_run` distinguishes the
+    runs of a guest node (see `isid_of`).
     """
 
     address: tuple[str, int]
@@ -57,14 +57,14 @@ class Line:
 
 @dataclass(frozen=True, slots=True)
 class Patience:
-    """How long a path waits for an answer, in seconds."""
+    """The command and login timeouts of a path."""
 
     command_s: float = COMMAND_TIMEOUT_S
     login_s: float = LOGIN_TIMEOUT_S
 
 
 class Path(ABC):
-    """What all transports share. One of them adds a session, and how a command leaves on it."""
+    """Base class of paths. Each transport implements `session` and `_enqueue`."""
 
     def __init__(
         self, name: PathName, line: Line, on_path: Callable[[PathName, bool], None], patience: Patience
@@ -77,18 +77,18 @@ class Path(ABC):
         self._on_path = on_path
         self._patience = patience
         self._tag = 0
-        self._outstanding: dict[int, tuple[Answer, float]] = {}  # by tag, oldest first; the float is a deadline
+        self._outstanding: dict[int, tuple[Answer, float]] = {}  # by tag, oldest first, with deadline
         self._late = asyncio.Event()
         self._watch: asyncio.TimerHandle | None = None
         self._last_refusal = ""
 
     @abstractmethod
     async def session(self) -> bool:
-        """One session from login to its end; False if the login failed."""
+        """Log in and run one session until it ends. Return False if the login failed."""
 
     @abstractmethod
     def _leave(self, tag: int, lun: LunId, command: Command, leaves: float) -> None:
-        """Send a command, in its turn and not before the instant `leaves` (0.0: at once)."""
+        """Send a command in order, no earlier than loop time `send_at` (0.0: immediately)."""
 
     def submit(self, lun: LunId, command: Command, answer: Answer) -> None:
         """See `Initiator.submit`."""
@@ -106,15 +106,15 @@ class Path(ABC):
         self._leave(self._tag, lun, command, loop.time() + self.delay_s if self.delay_s else 0.0)
 
     def is_up(self) -> bool:
-        """Whether the path is logged in."""
+        """Return True if the path is logged in."""
         return self.up
 
     def loses(self, way: Direction) -> bool:
-        """Whether what goes that way is lost on purpose."""
+        """Return True if a cut drops messages in this direction."""
         return self.cut in (Direction.BOTH, way)
 
     async def run(self) -> None:
-        """Log in again and again, with a short pause that grows while logins fail."""
+        """Reconnect forever, with exponential backoff while logins fail."""
         pause_s = BACKOFF_MIN_S
         while True:
             pause_s = BACKOFF_MIN_S if await self.session() else min(2 * pause_s, BACKOFF_MAX_S)
@@ -128,7 +128,7 @@ class Path(ABC):
             waiting[0](result)
 
     def _named(self, status: FullStatus) -> FullStatus:
-        """This node's own ports by the names of their paths: over iSCSI the array knows their ISIDs."""
+        """Replace this node's port names with path names; over iSCSI the array reports ISIDs."""
         rows = sorted(map(self._row, status.registrations), key=lambda row: row.nexus)
         return replace(status, registrations=tuple(rows))
 
@@ -139,7 +139,7 @@ class Path(ABC):
         return replace(row, nexus=Nexus(row.nexus.initiator, path))
 
     def _check_deadlines(self) -> None:
-        """One timer for all: commands have the same timeout, so the oldest is the first to be late."""
+        """Check the oldest command. All commands have the same timeout, so one timer is enough."""
         self._watch = None
         oldest = next(iter(self._outstanding.values()), None)
         if oldest is None:
@@ -151,7 +151,7 @@ class Path(ABC):
             self._watch = loop.call_at(oldest[1], self._check_deadlines)
 
     def _abandon(self) -> None:
-        """The session is over: nothing queued will be sent, nothing outstanding will be answered."""
+        """Complete all outstanding commands with UNKNOWN after the session has ended."""
         if self._watch is not None:
             self._watch.cancel()
             self._watch = None
@@ -166,7 +166,7 @@ class Path(ABC):
             self._on_path(self._name, up)
 
     def _refused(self, why: str) -> None:
-        """Log once why the array lets nobody in; empty: it did."""
+        """Log each new reason for a refused login once. An empty reason means that the login succeeded."""
         if why != self._last_refusal:
             self._last_refusal = why
             if why:

@@ -1,11 +1,10 @@
-"""Redirected I/O as its carrier sees it: paths of other nodes to the array, passed on over a path of this node.
+"""The serving side of redirected I/O: forwards peers' SCSI traffic over one of this node's paths.
 
-Only nodes of this cluster are let through, only under their own name, and only over a path that is up. What they may do
-is decided by the array. When one side of a stream ends, the other one does.
+Only nodes of this cluster are accepted, under their own initiator name, and only while a local path is up. The array
+enforces reservations. When either side of a stream ends, the other is closed.
 
-Over gRPC the messages are passed on unread. Where this node's own path is iSCSI, each stream of another node becomes
-one iSCSI session, under that node's name and the port of this carrier (`carry`). What was outstanding when it ends is
-unknown to whoever asked.
+Over gRPC, messages are forwarded unparsed. If the local path is iSCSI, each peer stream becomes an iSCSI session with
+the peer's name and this node's relay port (`relay_over_iscsi`). Commands outstanding when it ends get no response.
 """
 
 from __future__ import annotations
@@ -42,23 +41,26 @@ async def carry(
     line: Line,
     loses: Callable[[Lost], bool],
 ) -> AsyncGenerator[san_pb2.PathResponse, None]:
-    """Carry one stream over iSCSI; yields its answers, first to its login. `loses`: what goes that way is lost."""
+    """Relay one stream over iSCSI, yielding the login response and then the command results.
+
+    `loses` returns True if a cut drops messages in the given direction.
+    """
     if loses(Lost.OUT):
-        await asyncio.Event().wait()  # the login never arrives: only the other node ends this
+        await asyncio.Event().wait()  # the login is lost: wait until the peer gives up
     answers: Answers = asyncio.Queue()
     up = asyncio.Event()
     path = IscsiPath(
         PathName(login.port), replace(line, initiator=login.initiator), lambda _path, _up: up.set(), Patience()
     )
-    session = asyncio.create_task(path.session(), name=f"carries {login.initiator}")
+    session = asyncio.create_task(path.session(), name=f"relay for {login.initiator}")
     session.add_done_callback(lambda _: answers.put_nowait(None))
-    tasks: list[asyncio.Task[object]] = [session, asyncio.create_task(up.wait(), name="carried login")]
+    tasks: list[asyncio.Task[object]] = [session, asyncio.create_task(up.wait(), name="relayed login")]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        reason = "" if path.up else "the array does not let the other node in"
+        reason = "" if path.up else "the array refused the redirected login"
         yield san_pb2.PathResponse(login=san_pb2.PathLoginAnswer(accepted=path.up, reason=reason))
         if path.up:
-            tasks.append(asyncio.create_task(_pump(requests, path, answers, session, loses), name="carried commands"))
+            tasks.append(asyncio.create_task(_pump(requests, path, answers, session, loses), name="relayed commands"))
             while (response := await answers.get()) is not None:
                 yield response
     finally:
@@ -74,7 +76,7 @@ async def _pump(
     session: asyncio.Task[bool],
     loses: Callable[[Lost], bool],
 ) -> None:
-    """Hand on what the other node sends, until it leaves."""
+    """Submit the peer's commands until it disconnects."""
     async for request in requests:
         if loses(Lost.OUT):
             continue
@@ -83,7 +85,8 @@ async def _pump(
             answer = _answer(wire.tag, answers)
             if isinstance(command, Result):
                 answer(command)
-            elif isinstance(command, GetLbaStatus | Unmap):  # no node sends these, and not every path carries them
+            # nodes never send these, and not all transports support them
+            elif isinstance(command, GetLbaStatus | Unmap):
                 answer(scsi_codec.INVALID_OPCODE)
             else:
                 path.submit(LunId(wire.lun), command, answer)
@@ -92,7 +95,7 @@ async def _pump(
 
 def _answer(tag: int, answers: Answers) -> Callable[[Result], None]:
     def answer(result: Result) -> None:
-        if result.status is not Status.UNKNOWN:  # UNKNOWN is told by not answering
+        if result.status is not Status.UNKNOWN:  # UNKNOWN is conveyed by sending no response
             answers.put_nowait(san_pb2.PathResponse(results=[scsi_codec.result_to_wire(tag, result)]))
 
     return answer
@@ -105,13 +108,13 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class Ways(Protocol):
-    """This node's own paths: `initiator.Initiator`."""
+    """The part of `initiator.Initiator` that provides this node's own paths."""
 
     def way(self) -> Way | None: ...
 
 
 class Relay(san_pb2_grpc.SanServicer):
-    """Carries the paths of nodes that have none of their own."""
+    """Relays I/O for peers that have no direct path to the array."""
 
     def __init__(self, definition: ClusterDefinition, me: NodeId, ways: Ways, cuts: Cuts) -> None:
         self._port = path_through(me)
@@ -122,18 +125,18 @@ class Relay(san_pb2_grpc.SanServicer):
     async def Path(
         self, request_iterator: AsyncIterator[san_pb2.PathRequest], context: Context
     ) -> AsyncIterator[san_pb2.PathResponse]:
-        """One stream of another node, from its login on."""
+        """Relay one peer's stream, starting with its login."""
         first = await anext(request_iterator, None)
         if first is None:
             return
         sender = self._nodes.get(first.login.initiator)
         if sender is None or first.login.port != self._port:
-            reason = f"this node carries {self._port} for the other nodes of its cluster, and nothing else"
+            reason = f"this node relays only port {self._port}, and only for other nodes of its cluster"
             yield san_pb2.PathResponse(login=san_pb2.PathLoginAnswer(accepted=False, reason=reason))
             return
         way = self._ways.way()
         if way is None:
-            reason = "this node has no path to the array itself"
+            reason = "this node has no direct path to the array"
             yield san_pb2.PathResponse(login=san_pb2.PathLoginAnswer(accepted=False, reason=reason))
             return
         if way.line.transport is Transport.ISCSI:
@@ -160,10 +163,10 @@ class Relay(san_pb2_grpc.SanServicer):
         except asyncio.CancelledError:
             task = asyncio.current_task()
             if task is None or task.cancelling():
-                raise  # the node that is carried for has left
-            await context.abort(grpc.StatusCode.UNAVAILABLE, "this node's own way to the array is gone")
+                raise  # the peer disconnected
+            await context.abort(grpc.StatusCode.UNAVAILABLE, "this node lost its path to the array")
         except (TimeoutError, grpc.aio.AioRpcError, asyncio.InvalidStateError):
-            await context.abort(grpc.StatusCode.UNAVAILABLE, "the array does not answer this node either")
+            await context.abort(grpc.StatusCode.UNAVAILABLE, "the array is not responding to this node either")
         finally:
             if pump is not None:
                 pump.cancel()
@@ -172,21 +175,21 @@ class Relay(san_pb2_grpc.SanServicer):
             await channel.close()
 
     def _losses(self, sender: str, way: Way) -> Callable[[Lost], bool]:
-        """What is lost between the other node and the array, seen from that node."""
+        """Return a check for cuts between the peer and the array, with directions as the peer sees them."""
         ours = {Lost.OUT: Direction.IN, Lost.IN: Direction.OUT}
         return lambda lost: way.loses(lost) or self._cuts.loses(Wire.PEER, sender, ours[lost])
 
     async def _requests(
         self, requests: AsyncIterator[san_pb2.PathRequest], call: Stream, sender: str, way: Way
     ) -> None:
-        """Pass on what the node sends until either side ends."""
+        """Forward the peer's requests until either side closes."""
         try:
             async for request in requests:
                 if not way.up():
                     break
                 await self._pass(call, request, sender, way)
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
-            pass  # the array has ended it, which the reader of its answers sees as well
+            pass  # the array closed the stream; the response reader also sees that
         finally:
             call.cancel()
 
@@ -196,5 +199,5 @@ class Relay(san_pb2_grpc.SanServicer):
 
 
 def add_to_server(server: grpc.aio.Server, relay: Relay) -> None:
-    """Serve San for the other nodes."""
+    """Register the San service for peers."""
     san_pb2_grpc.add_SanServicer_to_server(relay, server)

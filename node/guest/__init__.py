@@ -1,1 +1,1 @@
-"""VMs as the host runs them: timers, sockets, memory and programs around the core in `node/core/guest`."""
+"""Runs VMs on a host: the timers, sockets and programs around the guest core in `node/core/guest`."""

@@ -1,8 +1,7 @@
-"""The VMs of one node: runs guest cores on the event loop, with real timers, the node's paths and a socket for each.
+"""Runs a node's VMs on the event loop, with real timers, the node's paths, and one socket per VM.
 
-Performs what guests ask for, in order, and decides nothing. Every `start` is answered by exactly one `on_stopped`, and
-by one `on_started` before it if the VM came online. Both may be called from within any method here, so they must do no
-more than put an event into the node's inbox. All methods belong to the thread of the event loop.
+Every `start` leads to exactly one `on_stopped`, preceded by one `on_started` if the VM came online. Callbacks may be
+called from inside any method, so they must only queue an event. Call all methods on the event loop's thread.
 """
 
 from __future__ import annotations
@@ -30,13 +29,13 @@ from .program import ProgramFile
 from .vm import VirtualMachine
 
 MAX_VMS: Final = 256
-"""VMs of one node at a time: there are no more LUNs than that."""
+"""Limit on concurrent VMs per node, equal to the maximum number of LUNs."""
 
 Lend: TypeAlias = Callable[[str, Generation, LunId], str]
 
 
 class VmHost:
-    """All VMs of one node, one life of a VM under each (group, generation)."""
+    """The VMs of one node. Each run of a VM is identified by its group and fencing token (`generation`)."""
 
     def __init__(
         self,
@@ -51,9 +50,9 @@ class VmHost:
         programs: Mapping[str, ProgramFile] | None = None,
         lend: Lend = lambda _group, _generation, _lun: "",
     ) -> None:
-        """`disk_timeout_us`, `freeze_us`: as in Guest. `programs`: what runs in VMs besides their journals.
+        """Create the host. For `disk_timeout_us` and `freeze_us`, see Guest.
 
-        `lend`: gives such a program an address of its VM's LUN.
+        `programs` maps VM names to the programs that run in them. `export` returns a URL of a VM's LUN for its program.
         """
         self._lend = lend
         self._programs = dict(programs or {})
@@ -70,7 +69,7 @@ class VmHost:
         self._tasks: set[asyncio.Task[None]] = set()
         self.on_ill: Callable[[str, Generation, Damaged | Infects], None] = lambda _group, _generation, _what: None
         self.unplugged: frozenset[str] = frozenset()
-        """VMs that clients do not reach: the cable to their network is out."""
+        """VMs that clients cannot reach because their network is disconnected."""
 
     def start(
         self,
@@ -84,14 +83,14 @@ class VmHost:
         restore_us: int = 0,
         extent: Extent | None = None,
     ) -> None:
-        """Power a VM on. `paths`, `format_blank`, `image`, `restore_us` and `extent` as in Guest.
+        """Power on a VM. For `paths`, `format_blank`, `image`, `restore_us` and `extent`, see Guest.
 
-        The same group and generation must not have run here before.
+        The VM must not have run here before with the same fencing token.
         """
         key = (group, generation)
-        assert key not in self._machines, f"{group} of generation {generation} runs already"
+        assert key not in self._machines, f"{group} is already running with fencing token {generation}"
         if len(self._machines) >= MAX_VMS:
-            self._on_stopped(group, generation, "crashed", f"this node runs {MAX_VMS} VMs already")
+            self._on_stopped(group, generation, "crashed", f"this node already runs the maximum of {MAX_VMS} VMs")
             return
         guest = Guest(
             group,
@@ -122,9 +121,10 @@ class VmHost:
         moved: bool = False,
         forced: bool = False,
     ) -> None:
-        """Turn a VM off; `polite` lets it finish its writes first. Nothing happens if it is off already.
+        """Stop a VM, if it is running.
 
-        `moved`: what it holds waits for `redirect`. `forced`: what waits in it is refused.
+        With `graceful`, the VM finishes its writes first, and `forced` then refuses its queued requests. With `moved`,
+        its pending requests are held until `redirect`.
         """
         machine = self._machines.get((group, generation))
         if machine is not None and polite:
@@ -133,30 +133,30 @@ class VmHost:
             machine.feed(PowerOff(reason, "moved" if moved else "terminated"))
 
     def save(self, group: str, generation: Generation, reason: str, lasts_us: int) -> None:
-        """Save the memory of a VM on its disk, then turn it off."""
+        """Save a VM's memory to its disk, then turn it off."""
         self._feed(group, generation, Save(reason, lasts_us))
 
     def pause(self, group: str, generation: Generation, move: int) -> None:
-        """Hold a VM between two writes; `on_paused` follows, unless it stops or goes on before."""
+        """Pause a VM between two writes. `on_paused` follows, unless the VM stops or resumes first."""
         self._feed(group, generation, Pause(move))
 
     def go_on(self, group: str, generation: Generation) -> None:
-        """Let a paused VM go on."""
+        """Resume a paused VM."""
         self._feed(group, generation, Continue())
 
     def redirect(self, group: str, generation: Generation, address: str) -> None:
-        """A VM that has moved is served at `address` now: pass on what its clients still ask here."""
+        """Forward the client requests of a migrated VM to its new `address`."""
         service = self._moved.get((group, generation))
         if service is not None:
             service.redirect(address)
 
     def resumed(self, group: str, generation: Generation) -> bool:
-        """Whether a VM that serves here goes on from its memory, and has not booted."""
+        """Return True if the VM resumed from its memory instead of booting."""
         machine = self._machines.get((group, generation))
         return machine is not None and machine.resumed
 
     def restored(self, group: str, generation: Generation) -> bool:
-        """Whether a VM that serves here goes on from a saved state."""
+        """Return True if the VM was restored from a saved state."""
         machine = self._machines.get((group, generation))
         return machine is not None and machine.restored
 
@@ -166,68 +166,64 @@ class VmHost:
             machine.feed(event)
 
     def break_vm(self, group: str, how: str) -> bool:
-        """Break the VM of a group, in a way that `InjectedFaults` knows; False when none runs here."""
+        """Inject a fault (see `InjectedFaults`) into a group's VM. Return False if the VM is not running here."""
         found = [machine for key, machine in sorted(self._machines.items()) if key[0] == group]
         for machine in found:
             machine.inject_fault(how)
         return bool(found)
 
     def injected(self, group: str, generation: Generation) -> InjectedFaults | None:
-        """What is wrong inside a VM, None when it is off."""
+        """Return the faults injected into a VM, or None if it is off."""
         machine = self._machines.get((group, generation))
         return machine.injected if machine is not None else None
 
     def kill_all(self, reason: str) -> None:
-        """Turn every VM off before returning; each calls on_stopped with cause terminated."""
+        """Power off all VMs before returning. Each reports `on_stopped` with cause "terminated"."""
         for key in sorted(self._machines):
             self.stop(*key, polite=False, reason=reason)
         for service in self._moved.values():
             service.abort()
 
     def use_path(self, group: str, generation: Generation, path: PathName) -> None:
-        """A VM may use one more path."""
+        """Allow a VM to use another path."""
         machine = self._machines.get((group, generation))
         if machine is not None:
             machine.feed(PathChanged(path, True))
 
     def path_lost(self, path: PathName) -> None:
-        """A path to the array was lost, for every VM."""
+        """Notify all VMs that a path to the array is down."""
         for key in sorted(self._machines):
             machine = self._machines.get(key)
             if machine is not None:
                 machine.feed(PathChanged(path, False))
 
     def address(self, group: str, generation: Generation) -> str | None:
-        """Where a VM serves (host:port), or None while it does not."""
+        """Return a VM's HOST:PORT, or None if it is not serving."""
         machine = self._machines.get((group, generation))
         return machine.address if machine is not None else None
 
     def running(self) -> tuple[tuple[str, Generation], ...]:
-        """The VMs that are not off, sorted."""
+        """Return the group and fencing token of every VM that is not off, sorted."""
         return tuple(sorted(self._machines))
 
-    async def close(self, reason: str = "the node's VM host ends") -> None:
-        """Turn every VM off and wait until the last connection is gone."""
+    async def close(self, reason: str = "the VM host is shutting down") -> None:
+        """Power off all VMs and wait for their connections to close."""
         self.kill_all(reason)
         while self._tasks:
             await asyncio.wait(tuple(self._tasks))
 
-    # -- for machines --------------------------------------------------------------------------------------
+    # interface.MachineHost
 
     def submit(self, path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:
-        """Pass a guest's command on."""
         self._submit(path, lun, command, answer)
 
     def came_online(self, group: str, generation: Generation, address: str) -> None:
-        """A machine serves."""
         self._on_started(group, generation, address)
 
     def frozen(self, group: str, generation: Generation, reason: str | None) -> None:
-        """A machine is frozen, or goes on."""
         self._on_frozen(group, generation, reason)
 
     async def linger(self, group: str, generation: Generation, service: GuestService) -> None:
-        """Keep the service of a VM that has moved, for those who still ask here."""
         self._moved[(group, generation)] = service
         try:
             await service.linger()
@@ -235,28 +231,20 @@ class VmHost:
             del self._moved[(group, generation)]
 
     def went_off(self, group: str, generation: Generation, cause: str, reason: str) -> None:
-        """A machine is off for good."""
         del self._machines[(group, generation)]
         self._on_stopped(group, generation, cause, reason)
 
     def keep(self, work: Coroutine[None, None, None], name: str) -> None:
-        """Run a task of a machine; `close` waits for it."""
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Lets a virus get from VM to VM over their network, wherever the other VM runs.
-#
-# It travels by the Chaos service, so the VMs of a peer that takes no chaos calls catch nothing. When an infected VM
-# tries the next one is decided by its guest core.
-
 PATIENCE_S: Final = 1.0
 
 
 class Contagion:
-    """Acts for the infected VMs of one node. `here`: infects a VM of this node, False where it does not run here."""
+    """Spreads infections from this node's VMs. `infect_local` returns False if the target is not running here."""
 
     def __init__(
         self,
@@ -270,7 +258,7 @@ class Contagion:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def infects(self, vm: str, number: int) -> None:
-        """An infected VM tries the next one."""
+        """Try to infect the next target of `vm`."""
         other = infection_target(vm, number, self._groups)
         if other is None or self._here(other, CAUGHT):
             return
@@ -279,7 +267,7 @@ class Contagion:
         task.add_done_callback(self._tasks.discard)
 
     async def close(self) -> None:
-        """End all attempts that are under way."""
+        """Cancel all pending attempts."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -288,7 +276,7 @@ class Contagion:
         await asyncio.gather(*(self._at(vm, address) for address in self._peers.values()))
 
     async def _at(self, vm: str, address: tuple[str, int]) -> None:
-        """The peer that runs the VM lets it be infected; all others refuse, and so does one that is no laboratory."""
+        """Ask one peer to infect the VM. It refuses unless it runs the VM and has the Chaos service enabled."""
         wire = channels.channel(*address)
         try:
             call = chaos_pb2_grpc.ChaosStub(wire).BreakVm

@@ -1,18 +1,17 @@
-"""What a VM serves its clients: HTTP on one listening socket, open while the guest is online.
+"""The HTTP service that a VM offers its clients while it is online.
 
-Translates requests into guest events and their answers into JSON, errors included. What is acknowledged, refused or
-read is decided by the guest core.
+Translates requests into guest events, and replies and errors into JSON. The guest core decides every outcome.
 
     GET /                          {vm, node, node_name, generation, sequence, boots, most}; the disk is full
                                    when `sequence` reaches `most`
-    POST /append                   {sequence, generation} once the LUN has it; 400 empty, 413 more than 400 bytes,
-                                   503 not known or not possible now, 507 journal or disk full
+    POST /append                   {sequence, generation} once stored on the LUN; 400 empty, 413 over 400 bytes,
+                                   503 unavailable or outcome unknown, 507 journal or disk full
     GET /records?from=N&limit=M    [{sequence, generation, node, kind, boots, payload, encoding, previous, checksum,
-                                   anew}], N from 1 (default 1), M up to 128 (default 128); shorter at the end
+                                   anew}], N from 1 (default 1), M up to 128 (default 128); fewer at the end
 
-When a VM has moved, its old host holds the requests that still reach it until the new address is known, and passes them
-on (`Forwarder`). It passes on only what was surely never begun here, once, and gives the new owner's answer as it is.
-Then it closes the connection, so that the client comes by the VM's own address the next time.
+After a live migration, the old host holds incoming requests until it knows the new address (`Forwarder`). It forwards
+only requests that it never started, forwards each once, and returns the response unchanged. It then closes the
+connection, so that the client reconnects through the VM's own address.
 """
 
 from __future__ import annotations
@@ -34,14 +33,14 @@ from runtime.process.connections import ConnectionLimit, raise_open_file_limit
 from runtime.process.http_server import HttpConnection
 
 WAIT_S: Final = 10.0
-"""How long a request is held for the new address: longer than any hand-over that ends well."""
+"""How long a request waits for the new address; longer than any successful handover."""
 LINGER_S: Final = 5.0
-"""How long the old host answers after that: clients with a connection that they rarely use learn of the move."""
-ANSWER_S: Final = 60.0  # the new owner's disk may stall as long as a guest waits for its disk
+"""How long the old host keeps forwarding after that, for clients with mostly idle connections."""
+ANSWER_S: Final = 60.0  # the new owner may stall for as long as the guest's disk timeout
 
 
 class Forwarder:
-    """Passes requests on to a VM that has moved."""
+    """Forwards requests to a migrated VM."""
 
     def __init__(self) -> None:
         self._address: asyncio.Future[str] = asyncio.get_running_loop().create_future()
@@ -49,17 +48,17 @@ class Forwarder:
         self._session: aiohttp.ClientSession | None = None
 
     def redirect(self, address: str) -> None:
-        """It is served at `address` (host:port); the first word counts."""
+        """Set the VM's new HOST:PORT. Later calls are ignored."""
         if not self._address.done():
             self._address.set_result(address)
 
     def end(self) -> None:
-        """Stop waiting for the new address, and for clients."""
+        """Stop waiting for the new address and for clients."""
         self._over.set()
         self._address.cancel()
 
     async def until_quiet(self) -> None:
-        """Wait as long as this host has to answer for the VM."""
+        """Wait until the forwarding period is over."""
         try:
             async with asyncio.timeout(WAIT_S):
                 await asyncio.wait((self._address,))
@@ -69,25 +68,25 @@ class Forwarder:
             pass
 
     async def forward(self, method: str, path: str, body: bytes) -> web.Response:
-        """The new owner's answer, or 503 where there is none."""
+        """Return the new owner's response, or 503 if there is none."""
         try:
             async with asyncio.timeout(WAIT_S):
                 address = await asyncio.shield(self._address)
         except (TimeoutError, asyncio.CancelledError) as error:
             if isinstance(error, asyncio.CancelledError) and not self._address.cancelled():
                 raise
-            return _last_answer(503, b'{"error": "moved", "reason": "the VM moves, and is not served yet"}')
+            return _last_answer(503, b'{"error": "moved", "reason": "the VM is migrating and not yet online"}')
         if self._session is None:
             self._session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=ANSWER_S))
         try:
             async with self._session.request(method, f"http://{address}{path}", data=body or None) as answer:
                 return _last_answer(answer.status, await answer.read())
         except (aiohttp.ClientError, TimeoutError):
-            reason = b'{"error": "unknown", "reason": "the new host of the VM gave no answer"}'
+            reason = b'{"error": "unknown", "reason": "the new host of the VM did not respond"}'
             return _last_answer(503, reason)
 
     async def close(self) -> None:
-        """Give up the connections to the new owner."""
+        """Close the connections to the new owner."""
         if self._session is not None:
             await self._session.close()
 
@@ -99,11 +98,11 @@ def _last_answer(status: int, body: bytes) -> web.Response:
 
 
 MAX_CONNECTIONS: Final = 256
-"""Per VM. All VMs of a node together get at most half of its file descriptors."""
+"""Per VM. All VMs of a node together may use at most half of its file descriptors."""
 
-BACKLOG: Final = 128  # connections the kernel holds while the loop is busy with a failover
+BACKLOG: Final = 128  # connections that the kernel queues while the loop is busy with a failover
 BODY_TIMEOUT_S: Final = 10.0  # a client that takes longer to send 400 bytes is stuck
-GRACE_S: Final = 1.0  # the last answers of a VM that stopped by itself may take this long to leave
+GRACE_S: Final = 1.0  # time for a stopped VM to send its last responses
 
 Answer: TypeAlias = Acknowledge | Fetched | Refuse
 
@@ -117,7 +116,7 @@ STATUS_OF_REFUSAL: Final = {
     "stopping": 503,
     "stopped": 503,
     "application": 500,
-    "virus": 200,  # nothing tells the answer from a good one but what it says
+    "virus": 200,  # only the content distinguishes this from a good response
     "unknown": 503,
     "damaged": 500,
     "moved": 503,
@@ -125,7 +124,7 @@ STATUS_OF_REFUSAL: Final = {
 
 
 class GuestService:
-    """The HTTP service of one VM. `append(payload)` and `fetch(first, limit)` give the future of the one answer."""
+    """The HTTP service of one VM. `append(payload)` and `fetch(first, limit)` each return a future of the reply."""
 
     def __init__(
         self,
@@ -134,7 +133,7 @@ class GuestService:
         fetch: Callable[[int, int], asyncio.Future[Answer]],
         reached: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`reached`: whether what clients send arrives; what does not is lost with its connection."""
+        """Create the service. While `reachable` returns False, each request's connection is dropped."""
         self._reached = reached
         self._describe = describe
         self._append = append
@@ -145,7 +144,7 @@ class GuestService:
         self._forwarder: Forwarder | None = None
 
     def bind(self, host: str) -> int:
-        """Listen on an ephemeral port of `host` and return it; clients may connect from now on. Raises OSError."""
+        """Listen on an ephemeral port of `host` and return the port. Raises OSError."""
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         listening = socket.socket(family, socket.SOCK_STREAM)
         try:
@@ -160,7 +159,7 @@ class GuestService:
         return port
 
     async def serve(self) -> None:
-        """Start to answer. `bind` comes first; nothing happens if the service was closed since."""
+        """Start handling requests. Call `bind` first. Does nothing if the service has been closed."""
         if self._socket is None:
             return
         loop = asyncio.get_running_loop()
@@ -171,7 +170,7 @@ class GuestService:
         self._listener = listener
 
     def close(self) -> None:
-        """Take no more connections, from this moment on."""
+        """Stop accepting connections immediately."""
         self._server.closed = True
         if self._listener is not None:
             self._listener.close()
@@ -180,24 +179,24 @@ class GuestService:
         self._listener = self._socket = None
 
     def moved(self) -> None:
-        """The VM goes on elsewhere: from now on every request waits until `redirect` says where, and is passed on."""
+        """Mark the VM as migrated. Requests now wait for `redirect` and are then forwarded."""
         self._forwarder = Forwarder()
 
     def redirect(self, address: str) -> None:
-        """The VM is served at `address` (host:port)."""
+        """Set the VM's new HOST:PORT."""
         if self._forwarder is not None:
             self._forwarder.redirect(address)
 
     async def linger(self) -> None:
-        """Stay for those who have not heard yet that the VM has moved; then end."""
-        assert self._forwarder is not None, "moved comes first"
+        """Keep forwarding requests for a while after a migration, then close."""
+        assert self._forwarder is not None, "call moved() first"
         await self._forwarder.until_quiet()
         self.close()
         await self.drain()
         await self._forwarder.close()
 
     def abort(self) -> None:
-        """Drop every connection at once, as a power failure would."""
+        """Drop all connections immediately, as a power failure would."""
         if self._forwarder is not None:
             self.close()
             self._forwarder.end()
@@ -206,7 +205,7 @@ class GuestService:
                 connection.transport.abort()
 
     async def drain(self) -> None:
-        """Let answers already given leave, then drop every connection."""
+        """Finish sending responses, then close all connections."""
         await self._server.shutdown(GRACE_S)
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
@@ -225,14 +224,14 @@ class GuestService:
             case "/records", "GET":
                 return await self._handle_records(request)
             case "/" | "/records", _:
-                return _error(405, "method", f"{request.path} is read with GET", {"Allow": "GET"})
+                return _error(405, "method", f"{request.path} requires GET", {"Allow": "GET"})
             case "/append", _:
-                return _error(405, "method", "/append takes POST", {"Allow": "POST"})
+                return _error(405, "method", "/append requires POST", {"Allow": "POST"})
             case path, _:
-                return _error(404, "path", f"there is no {path[:80]}; try /, /append or /records")
+                return _error(404, "path", f"unknown path {path[:80]}; try /, /append or /records")
 
     async def _handle_append(self, request: web.BaseRequest) -> web.StreamResponse:
-        too_large = f"a record has at most {MAX_PAYLOAD_BYTES} bytes"
+        too_large = f"a record must not exceed {MAX_PAYLOAD_BYTES} bytes"
         if (request.content_length or 0) > MAX_PAYLOAD_BYTES:
             return _closing(_error(413, "size", too_large))
         try:
@@ -254,7 +253,7 @@ class GuestService:
             first = int(request.query.get("from", FIRST_SEQUENCE))
             limit = int(request.query.get("limit", MAX_FETCH))
         except ValueError:
-            return _error(400, "query", "from and limit are whole numbers")
+            return _error(400, "query", "from and limit must be integers")
         answer = await self._fetch(first, limit) if self._forwarder is None else MOVED
         if isinstance(answer, Refuse) and answer.code == "moved" and self._forwarder is not None:
             return await self._forwarder.forward("GET", f"/records?from={first}&limit={limit}", b"")
@@ -272,7 +271,7 @@ class GuestService:
 
 
 def record_json(record: Record) -> dict[str, int | str | bool]:
-    """A record for people and scripts: payload is text where it is UTF-8, else hexadecimal like the checksums."""
+    """Return a record as JSON data. The payload is text if it is valid UTF-8, otherwise hexadecimal."""
     try:
         payload, encoding = record.payload.decode(), "utf-8"
     except UnicodeDecodeError:
@@ -301,7 +300,7 @@ def _closing(response: web.Response) -> web.Response:
 
 
 async def _body(request: web.BaseRequest) -> bytes:
-    """The body, or its first bytes when it is longer than a record may be."""
+    """Read the body, stopping early once it exceeds the maximum record size."""
     body = bytearray()
     while len(body) <= MAX_PAYLOAD_BYTES:
         part = await request.content.readany()
@@ -312,7 +311,7 @@ async def _body(request: web.BaseRequest) -> bytes:
 
 
 class _Connection(HttpConnection):
-    """A client's connection, whose protocol errors are JSON too and of interest to nobody else."""
+    """A client connection that reports protocol errors as JSON and does not log them."""
 
     def handle_error(
         self,
@@ -322,9 +321,9 @@ class _Connection(HttpConnection):
         message: str | None = None,
     ) -> web.StreamResponse:
         if request.writer.output_size > 0:
-            raise ConnectionError("the answer has begun already")
+            raise ConnectionError("the response has already started")
         if status < 500:
-            return _closing(_error(status, "request", "this is not a well-formed HTTP/1.1 request"))
+            return _closing(_error(status, "request", "malformed HTTP/1.1 request"))
         return super().handle_error(request, status, exc, message)
 
 
@@ -335,10 +334,10 @@ def _connection_limit() -> ConnectionLimit:
 
 
 class _Server(web.Server):
-    """The library's low-level server with a limit on connections and without an access log."""
+    """aiohttp's low-level server, with a connection limit and no access log."""
 
     closed = False
-    """Whether connections that the kernel had already taken are dropped."""
+    """If True, connections that the kernel has already accepted are dropped."""
 
     def __call__(self) -> web.RequestHandler:
         return _Connection(self, _connection_limit(), lingering_time=0.0)

@@ -1,6 +1,6 @@
-"""What the VMs of a node are given: where they run, their clock, a way to the array, and whom they tell.
+"""The interfaces between a VM and its host: placement, clock, SCSI access and callbacks.
 
-A listener is called in the middle of other work, so it must do no more than put an event into the node's inbox.
+Callbacks run in the middle of other work, so they must only queue an event for the node.
 """
 
 from __future__ import annotations
@@ -19,75 +19,75 @@ from .http import GuestService
 
 
 class Submit(Protocol):
-    """Sends one SCSI command down a path and calls `answer` exactly once, with UNKNOWN when no answer came."""
+    """Sends a SCSI command on a path and calls `callback` exactly once, with UNKNOWN if there is no response."""
 
     def __call__(self, path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None], /) -> None: ...
 
 
 class OnStarted(Protocol):
-    """The VM is online and serves at `address` (host:port)."""
+    """Called when the VM is online and serving at `address` (HOST:PORT)."""
 
     def __call__(self, group: str, generation: Generation, address: str, /) -> None: ...
 
 
 class OnFrozen(Protocol):
-    """The VM is frozen, for `reason` (its disk does not answer), or goes on (None)."""
+    """Called with a reason when the VM freezes because its disk is unresponsive, and with None when it thaws."""
 
     def __call__(self, group: str, generation: Generation, reason: str | None, /) -> None: ...
 
 
 class OnPaused(Protocol):
-    """The VM is paused for that move, and this is its memory."""
+    """Called with the VM's memory image once it has paused for the given move."""
 
     def __call__(self, group: str, generation: Generation, move: int, image: GuestImage, /) -> None: ...
 
 
 def nobody(group: str, generation: Generation, move: int, image: GuestImage, /) -> None:
-    """The `OnPaused` of a host that migrates no VMs."""
+    """Do nothing. This is the `OnPaused` callback of a host that does not migrate VMs."""
 
 
 class OnStopped(Protocol):
-    """The VM is off; `cause` as in VmStopped."""
+    """Called when the VM is off. For `cause`, see VmStopped."""
 
     def __call__(self, group: str, generation: Generation, cause: str, reason: str, /) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """Where VMs run: the node, the address their services listen at, and the host name told to clients."""
+    """The node that runs the VMs, the host on which they listen, and the host advertised to clients."""
 
     node: NodeId
     node_name: str
     bind_host: str = "127.0.0.1"
-    advertise_host: str = ""  # empty: bind_host
+    advertise_host: str = ""  # defaults to bind_host
 
 
 def now_us() -> Instant:
-    """The monotonic clock in microseconds."""
+    """Return the monotonic clock in microseconds."""
     return Instant(time.monotonic_ns() // 1000)
 
 
 class MachineHost(Protocol):
-    """What a VM asks of the host that runs it, and tells it."""
+    """The host, as a VM sees it."""
 
     on_paused: OnPaused
     on_ill: Callable[[str, Generation, Damaged | Infects], None]
     unplugged: frozenset[str]
 
     def submit(self, path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:
-        """Pass a guest's command on to the array."""
+        """Send a guest's SCSI command to the array."""
 
     def came_online(self, group: str, generation: Generation, address: str) -> None:
-        """The VM serves at `address`."""
+        """Report that the VM is serving at `address`."""
 
     def frozen(self, group: str, generation: Generation, reason: str | None) -> None:
-        """The VM is frozen, or goes on (None)."""
+        """Report that the VM has frozen, or thawed if `reason` is None."""
 
     async def linger(self, group: str, generation: Generation, service: GuestService) -> None:
-        """Keep the service of a VM that has moved, for those who still ask here."""
+        """Keep a migrated VM's service running, to forward late requests."""
 
     def went_off(self, group: str, generation: Generation, cause: str, reason: str) -> None:
-        """The VM is off for good."""
+        """Report that this run of the VM has ended."""
 
     def keep(self, work: Coroutine[None, None, None], name: str) -> None:
-        """Run a task of the VM; the host waits for it when it ends."""
+        """Run a background task for the VM. The host waits for it when closing."""

@@ -1,16 +1,18 @@
-"""The program of a VM: what runs in it besides its journal, one process and whatever that starts.
+"""Runs a VM's program: one process, with its descendants, that runs alongside the VM's journal.
 
-A program lives while its VM lives. It is started once the VM's boot record is on the disk; if it ends by itself, the VM
-has crashed; once the VM is off, nothing of it runs any more. It stays in the session of its node, so that what happens
-to the host happens to it, and carries a mark in its environment, by which everything it has started is found.
+The program starts once the VM's boot record is on disk, and is killed when the VM stops. If it exits by itself, the VM
+has crashed. It stays in the node's session, so faults that hit the host also hit the program. A marker in the
+environment identifies all its descendants.
 
-A program is told HVC_VM, HVC_GENERATION, HVC_DISK (the address of the VM's own journal service), HVC_LUN (its LUN as an
-`iscsi://` address, "" on a shared volume) and HVC_READY_FD, where it writes one line of `runtime/process/ready.py` once
-it serves: the first port in it is where clients of the VM are sent.
+The program's environment contains:
 
-A guest node goes along in a live migration. `Movable` is the host's side of its worker process (`worker`). A host that
-lets go leaves the program standing still. The host that resumes the VM takes the program over from there, and starts it
-anew where nobody has it any more.
+- HVC_VM and HVC_GENERATION: the VM's name and fencing token.
+- HVC_DISK: the URL of the VM's journal service.
+- HVC_LUN: the `iscsi://` URL of its LUN, or "" on a shared volume.
+- HVC_READY_FD: the descriptor for its ready line (`runtime/process/ready.py`). Clients are sent to the first port.
+
+A guest node survives a live migration; `MigratableProgram` is the host's side of its `worker` process. The source host
+releases the frozen program. The destination host adopts it, or starts a new one if it no longer exists.
 """
 
 from __future__ import annotations
@@ -34,27 +36,30 @@ from model.formats import canonical_json
 from runtime.process import parent, python_child, ready
 
 READY_S: Final = 60.0
-"""A guest node needs a second on an idle core; a real operating system under software emulation takes far longer."""
+"""Startup timeout. A guest node needs a second; a real operating system under software emulation needs far longer."""
 END_S: Final = 5.0
-"""The kernel ends a killed process within milliseconds; a process in an uninterruptible call may take longer."""
+"""Time to wait after SIGKILL. It normally takes milliseconds, but longer in an uninterruptible system call."""
 LEAVE_S: Final = 30.0
-"""How long a program that is asked to end may take, as a node may that leaves its cluster."""
+"""Time to wait after SIGTERM, long enough for a guest node to leave its cluster."""
 LIFE: Final = "HVC_LIFE"
 OFFER: Final = b"\n"
-"""What a worker process says to the next host when the one before has let go: only then is it told whose it is."""
+"""Sent by a worker to the next host once the previous host has released it. Only then does the host identify itself."""
 DRIVERS: Final = ("node", "process", "qemu")
 
 
 class BadProgram(Exception):
-    """What is wrong with a program's file."""
+    """A program file is unreadable or invalid."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProgramFile:
-    """How the program of a VM is run, the same on every host. `log`: for what it writes on its own, "" for nowhere.
+    """How to run a VM's program; the same on every host. `log` receives its output ("" discards it).
 
-    `driver`: "node", a guest node, whose `arguments` are those of `hvc --module node`; "process": any command;
-    "qemu": a guest of QEMU's, whose `arguments` are those of `hvc --module node.rhs.services.qemu_program`.
+    `driver` determines the meaning of `arguments`:
+
+    - "node": a guest node, with the arguments of `hvc --module node`.
+    - "process": any command line.
+    - "qemu": a QEMU guest, with the arguments of `hvc --module node.rhs.services.qemu_program`.
     """
 
     driver: str
@@ -62,7 +67,7 @@ class ProgramFile:
     log: str
 
     def command(self, ready_fd: int) -> list[str]:
-        """The command line, tied to this process."""
+        """Return a command line whose process exits when this one does."""
         own = [*parent.arguments(), "--ready-fd", str(ready_fd)]
         if self.driver == "node":
             return list(python_child.command("node", *self.arguments, *own))
@@ -72,22 +77,22 @@ class ProgramFile:
 
 
 def load(path: Path) -> ProgramFile:
-    """Read a program's file. Raises BadProgram."""
+    """Read a program file. Raises BadProgram."""
     try:
         file = canonical_json.load(ProgramFile, path.read_bytes())
     except OSError as error:
-        raise BadProgram(f"{path} cannot be read: {error.strerror}") from None
+        raise BadProgram(f"cannot read {path}: {error.strerror}") from None
     except canonical_json.Malformed as error:
-        raise BadProgram(f"{path} describes no program: {error}") from None
+        raise BadProgram(f"{path} is not a valid program file: {error}") from None
     if file.driver not in DRIVERS:
-        raise BadProgram(f"{path}: there is no driver {file.driver!r}, but {', '.join(DRIVERS)}")
+        raise BadProgram(f"{path}: unknown driver {file.driver!r}; choose from {', '.join(DRIVERS)}")
     if file.driver == "process" and not file.arguments:
-        raise BadProgram(f"{path}: a process needs a command")
+        raise BadProgram(f"{path}: the process driver requires a command")
     return file
 
 
 class Program:
-    """The program of one life of a VM. `started` hears its port, `ended` why it is gone; neither after `end`."""
+    """The program of one VM run. `started` receives its port, `ended` its exit reason. `end` suppresses both."""
 
     def __init__(
         self,
@@ -108,13 +113,14 @@ class Program:
 
     @property
     def runs(self) -> bool:
-        """Whether it was started and has not been ended here."""
+        """True if the program has been started and this host has not stopped it."""
         return self._process is not None and not self._over
 
     async def run(self, disk: str, lun: str, before: int = 0) -> None:
-        """Start it, tell when it serves, and tell when it has ended. `disk`, `lun`: HVC_DISK and HVC_LUN.
+        """Start the program, and report when it is ready and when it exits.
 
-        `before`: the generation from whose memory the VM goes on; this one starts anew all the same.
+        `disk` and `lun` become HVC_DISK and HVC_LUN. `previous` is the fencing token of the run that the VM resumes
+        from; this class ignores it and always starts a new process.
         """
         if self._over:
             return
@@ -122,7 +128,7 @@ class Program:
             try:
                 process = self._start(disk, lun, announcement.fd)
             except OSError as error:
-                self._tell(f"its program cannot be run: {error.strerror}")
+                self._tell(f"its program could not be started: {error.strerror}")
                 return
             watched = Watched(process)
             try:
@@ -132,22 +138,22 @@ class Program:
                 return
         if not self._over:
             self._started(next(iter(said.ports.values()), 0))
-        self._tell(f"its program has ended with status {await watched.wait()}")
+        self._tell(f"its program exited with status {await watched.wait()}")
 
     def freeze(self) -> None:
-        """It stands still, as its VM does."""
+        """Suspend the program along with its VM."""
         self._signal(signal.SIGSTOP)
 
     def thaw(self) -> None:
-        """It goes on."""
+        """Resume the program."""
         self._signal(signal.SIGCONT)
 
     async def leave(self) -> None:
-        """Ask it to end, and wait until it has, within LEAVE_S."""
+        """Send SIGTERM and wait up to SHUTDOWN_TIMEOUT_S for the program to exit."""
         process = self._process
         if process is None or self._over:
             return
-        self._over = True  # its end is no crash now
+        self._over = True  # from now on, an exit is not a crash
         with contextlib.suppress(ProcessLookupError):
             process.send_signal(signal.SIGTERM)
         with contextlib.suppress(TimeoutError):
@@ -155,7 +161,7 @@ class Program:
                 await Watched(process).wait()
 
     def end(self) -> None:
-        """End it without a word. Nothing that it has started runs when this returns."""
+        """Kill the program and all its descendants before returning, without calling `ended`."""
         self._over = True
         process, self._process = self._process, None
         if process is None:
@@ -165,13 +171,13 @@ class Program:
             process.wait(END_S)
 
     def let_go(self) -> None:
-        """The VM goes on elsewhere, where its program is started anew."""
+        """Kill the program of a migrated VM. The destination starts a new one."""
         self.end()
 
     def _end_all(self) -> None:
         last = time.monotonic() + END_S
         while signal_all(self._mark, signal.SIGKILL) and time.monotonic() < last:
-            time.sleep(0.001)  # the kernel needs a moment to end them
+            time.sleep(0.001)  # give the kernel time to end them
 
     def _told(self, lun: str) -> dict[str, str]:
         return {"HVC_VM": self._vm, "HVC_GENERATION": str(self._generation), "HVC_LUN": lun}
@@ -199,7 +205,7 @@ class Program:
 
 
 def signal_all(mark: str, number: signal.Signals) -> int:
-    """Signal all processes that carry a mark; returns how many there were."""
+    """Signal all processes that have the marker, and return their number."""
     found = marked(mark)
     for pid in found:
         with contextlib.suppress(ProcessLookupError, PermissionError):
@@ -208,7 +214,7 @@ def signal_all(mark: str, number: signal.Signals) -> int:
 
 
 def marked(mark: str) -> list[int]:
-    """The processes that carry a mark in their environment; the dead have none."""
+    """Return the PIDs of live processes that have the marker in their environment."""
     wanted = f"{LIFE}={mark}".encode()
     found = []
     for entry in os.listdir("/proc") if os.path.isdir("/proc") else ():
@@ -220,18 +226,17 @@ def marked(mark: str) -> list[int]:
 
 
 class Watched:
-    """A child as `ready` wants to see it, watched without a thread."""
+    """Adapts a child process for `ready`, waiting on a pidfd instead of in a thread."""
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self._process = process
 
     @property
     def pid(self) -> int:
-        """The process id."""
         return self._process.pid
 
     async def wait(self) -> int:
-        """The exit status, negative for a signal."""
+        """Wait for the exit status, which is negative for a signal."""
         if self._process.poll() is None:
             loop = asyncio.get_running_loop()
             ended = asyncio.Event()
@@ -246,33 +251,31 @@ class Watched:
 
 
 TAKE_S: Final = 5.0
-"""A host lets go within milliseconds, or not before it is thawed."""
+"""Time to wait for the source host to release a program. It takes milliseconds, unless that host is frozen."""
 
 
 class Movable(Program):
-    """The program of one life of a VM, which may have begun in an earlier one elsewhere."""
+    """A program that runs under a worker process, and so can be adopted from an earlier run on another host."""
 
     _writer: asyncio.StreamWriter | None = None
     _gone: asyncio.Event | None = None
 
     @property
     def runs(self) -> bool:
-        """Whether it was started and has not been ended here."""
         return self._writer is not None and not self._over
 
     async def run(self, disk: str, lun: str, before: int = 0) -> None:
-        """Take it over from the VM's generation `before`, or start it; tell when it serves and when it has ended."""
+        """Adopt the program of the run with fencing token `previous`, or start a new one. See `Program.run`."""
         self._gone = asyncio.Event()
         why = ""
         if before:
             why = await self._belong(await self._found(before), disk)
         if not why and not self._over:
-            why = await self._belong(self._started_anew(lun), disk) or "its worker process has ended"
+            why = await self._belong(self._started_anew(lun), disk) or "its worker process exited"
         self._gone.set()
         self._tell(why)
 
     async def leave(self) -> None:
-        """Ask it to end, and wait until it has, within LEAVE_S."""
         if not self.runs or self._gone is None:
             return
         self._over = True
@@ -282,21 +285,20 @@ class Movable(Program):
                 await self._gone.wait()
 
     def let_go(self) -> None:
-        """The VM goes on elsewhere, and its program with it."""
+        """Release the program, so that the destination host can adopt it."""
         self._over = True
         self._say({"do": "free"})
         if self._writer is not None:
             self._writer.close()
 
     def end(self) -> None:
-        """End it without a word. Nothing that it has started runs when this returns."""
         self._over = True
         if self._writer is not None:
             self._writer.close()
         self._end_all()
 
     async def _belong(self, line: socket.socket | None, disk: str) -> str:
-        """Own the program behind a socket, until it ends; why it did, "" where there is none."""
+        """Own the worker on this socket until its program exits. Return the exit reason, or "" if there is none."""
         if line is None:
             return ""
         reader, self._writer = await asyncio.open_unix_connection(sock=line)
@@ -312,7 +314,7 @@ class Movable(Program):
         return ""
 
     async def _found(self, before: int) -> socket.socket | None:
-        """The worker of that generation, once its host has let go of it; None if nobody has it, or keeps it."""
+        """Connect to an earlier run's worker. Return None if it is gone, or its host does not release it in time."""
         line = socket.socket(socket.AF_UNIX)
         line.setblocking(False)
         offered = b""
@@ -335,13 +337,13 @@ class Movable(Program):
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                start_new_session=True,  # it may outlive this host
+                start_new_session=True,  # the worker may outlive this host
                 pass_fds=(theirs.fileno(),),
             )
         return ours
 
     def _name(self, generation: int) -> str:
-        """Where the worker of that generation is found by whoever has the same program's file."""
+        """Return the worker's socket name, which every host with the same program file can derive."""
         digest = hashlib.sha256(canonical_json.dump(self._file)).hexdigest()[:24]
         return f"hvcluster-{digest}-{self._vm}-{generation}"
 

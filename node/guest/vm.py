@@ -1,7 +1,7 @@
-"""One VM as it runs on a node: its guest core with real timers and a socket, and its program if it has one.
+"""One running VM: its guest core, timers, HTTP service and optional program.
 
-Performs what the guest core asks for, in order, and decides nothing. The program is frozen with the guest and ends with
-it. A VM with a program is online once both serve, and its clients are sent to the program's port if that has one.
+Executes the guest core's effects in order. The program freezes and stops with the guest. A VM with a program is online
+once both are ready, and clients are sent to the program's port if it has one.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ from .program import Movable, Program, ProgramFile
 
 
 class VirtualMachine:
-    """One guest with its timers, its socket and those who wait for its answers."""
+    """A guest core with its timers, its socket and its pending client requests."""
 
     def __init__(
         self,
@@ -57,9 +57,10 @@ class VirtualMachine:
         lend: Callable[[], str] = str,
         before: int = 0,
     ) -> None:
-        """`lend`: gives the program an address of the VM's LUN, "" for none.
+        """Create the VM, powered off.
 
-        `before`: the generation from whose memory the VM goes on, 0 for none.
+        `export` returns the URL of the VM's LUN for its program, or "". `previous` is the fencing token of the run
+        whose memory the VM resumes from, or 0.
         """
         self._before = before
         self._lend = lend
@@ -80,7 +81,7 @@ class VirtualMachine:
         if program is not None:
             kind = Movable if program.driver == "node" else Program
             self._program = kind(program, group, guest.generation, self._program_serves, self._program_ended)
-        # A program reaches its own disk without any cable.
+        # A program's access to its own disk does not depend on the network.
         reached = (lambda: True) if program is not None else (lambda: group not in host.unplugged)
         self._service = GuestService(self._describe, self._append, self._fetch, reached)
         self.address: str | None = None
@@ -89,7 +90,7 @@ class VirtualMachine:
         self.restored = False
 
     def feed(self, event: GuestEvent) -> None:
-        """Take in an event. One that arises while effects are performed waits for its turn."""
+        """Handle an event. Events raised while effects are being executed are queued and handled in order."""
         if isinstance(event, Pause | Save | Continue):
             self._still(not isinstance(event, Continue))
         self._inbox.append(event)
@@ -107,11 +108,11 @@ class VirtualMachine:
             self._draining = False
 
     def shut_down(self, event: ShutDown) -> None:
-        """Let the program end first: what it still writes belongs on the disk."""
+        """Shut down the VM, stopping its program first so that the program's last writes reach the disk."""
         if self._program is None or not self._program.runs:
             self.feed(event)
         else:
-            self._host.keep(self._leave(self._program, event), f"{self._group}: its program leaves")
+            self._host.keep(self._leave(self._program, event), f"{self._group}: program shutdown")
 
     async def _leave(self, program: Program, event: ShutDown) -> None:
         await program.leave()
@@ -119,7 +120,7 @@ class VirtualMachine:
             self.feed(event)
 
     def inject_fault(self, how: str) -> None:
-        """Something in the VM breaks; in one that hangs nothing goes on."""
+        """Inject a fault. A hang also freezes the program."""
         heard = self.injected.inject_fault(how)
         if heard is not None:
             self.feed(heard)
@@ -180,7 +181,7 @@ class VirtualMachine:
             port = self._service.bind(self._placement.bind_host)
             lun = "" if self._program is None else self._lend()
         except OSError as error:
-            self._failure = f"the guest's service cannot listen at {self._placement.bind_host}: {error.strerror}"
+            self._failure = f"the guest's service cannot listen on {self._placement.bind_host}: {error.strerror}"
             self._inbox.append(PowerOff(self._failure))
             return
         self._host.keep(self._service.serve(), f"{self._group}: guest service")
@@ -214,19 +215,19 @@ class VirtualMachine:
         if cause == "moved":
             self._service.moved()
             work = self._host.linger(self._group, self._guest.generation, self._service)
-            self._host.keep(work, f"{self._group}: passes requests on")
+            self._host.keep(work, f"{self._group}: request forwarding")
             self._host.went_off(self._group, self._guest.generation, cause, reason)
             return
         self._service.close()
         if cause == "terminated":
             self._service.abort()
         else:
-            self._host.keep(self._service.drain(), f"{self._group}: last answers")
+            self._host.keep(self._service.drain(), f"{self._group}: draining")
         if self._failure is not None:
             cause = "crashed"
         self._host.went_off(self._group, self._guest.generation, cause, reason)
 
-    # -- for the service -----------------------------------------------------------------------------------
+    # Callbacks of the HTTP service
 
     def _describe(self) -> dict[str, int | str]:
         return {

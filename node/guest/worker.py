@@ -1,13 +1,15 @@
-"""`hvc --module node.guest.worker`: the worker process of a VM whose program may change hosts.
+"""`hvc --module node.guest.worker`: the worker process of a VM whose program can migrate between hosts.
 
-The program belongs to one host at a time. It stands still while that host does, and ends with all it has started when
-that host dies. It outlives a host in one case: the host has let go of it, and another one takes it within FREE_S. Then
-it keeps its memory and its port, and still finds its disk at the same address, which now leads to the next host.
+The program belongs to one host at a time. It is frozen while that host is stopped, and killed with its descendants when
+that host dies. It outlives a host only if the host releases it and another adopts it within ADOPTION_TIMEOUT_S. It then
+keeps its memory, its port and its disk URL, which now leads to the new host.
 
-Host and worker exchange lines of JSON. A host says who it is, {"host": PID, "disk": "HOST:PORT", "name": ...}, and
-later {"do": "leave"} (the program is asked to end) or {"do": "free"}. It hears {"port": N, "mark": ...} once the
-program serves, and {"ended": ...}. Every host but the first hears OFFER before all that, and says nothing if it no
-longer waits.
+Host and worker exchange JSON lines:
+
+- The host sends {"host": PID, "disk": "HOST:PORT", "name": ...}, and later {"do": "leave"} to stop the program or
+  {"do": "free"} to release it.
+- The worker sends {"port": N, "mark": ...} when the program is ready, and {"ended": ...} when it exits.
+- Every host except the first must wait for OFFER before sending. A host that has given up sends nothing.
 """
 
 from __future__ import annotations
@@ -30,17 +32,19 @@ from runtime.process import ready
 from .program import LIFE, OFFER, READY_S, ProgramFile, Watched, signal_all
 
 FREE_S: Final = 30.0
-"""A host that is given a VM takes it within milliseconds, or never."""
+"""A destination host adopts the program within milliseconds, or never."""
 LOOK_S: Final = 0.02
-"""Between two looks at the host: nothing tells a process that another one was stopped. What a VM does until then is
-late, and fenced as such."""
+"""Interval for polling the host, because a process is not notified when another is stopped.
+
+Writes that the VM makes in the meantime are late, and are fenced like any other late write.
+"""
 
 
 class Worker:
-    """A program, its disk, and the host it belongs to now."""
+    """A program, the proxy for its disk, and its current host."""
 
     def __init__(self, file: ProgramFile, told: dict[str, str]) -> None:
-        """`told`: what the program finds in its environment."""
+        """Create the worker. `env` is added to the program's environment."""
         self._file = file
         self._told = told
         self._host = 0
@@ -55,10 +59,10 @@ class Worker:
         self._lines: set[asyncio.StreamWriter] = set()
 
     async def run(self, first: socket.socket) -> None:
-        """Run the program until it has ended."""
+        """Run the program until it exits. `first` is the connection to the first host."""
         async with asyncio.TaskGroup() as tasks:
             host = tasks.create_task(self._belong(*await asyncio.open_unix_connection(sock=first)), name="host")
-            watch = tasks.create_task(self._watch(), name="how the host is")
+            watch = tasks.create_task(self._watch(), name="host watcher")
             async with await asyncio.start_server(self._relay, "127.0.0.1", 0) as disk:
                 await self._owned.wait()
                 ended = await self._run(f"http://127.0.0.1:{disk.sockets[0].getsockname()[1]}")
@@ -75,14 +79,14 @@ class Worker:
             try:
                 watched = Watched(self._start(disk, announcement.fd))
             except OSError as error:
-                return f"cannot be run: {error.strerror}"
+                return f"could not be started: {error.strerror}"
             try:
                 said = await announcement.wait(watched, "the program", READY_S, Path(self._file.log or os.devnull))
             except ready.NotReady as error:
                 return "; ".join((error.why, *error.log_tail))
         self._port = next(iter(said.ports.values()), 0)
         self._greet()
-        return f"has ended with status {await watched.wait()}"
+        return f"exited with status {await watched.wait()}"
 
     def _start(self, disk: str, ready_fd: int) -> subprocess.Popen[bytes]:
         self._program = subprocess.Popen(
@@ -95,12 +99,12 @@ class Worker:
         return self._program
 
     async def _belong(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Belong to one host until it lets go; the next one waits for that."""
+        """Serve one host until it releases the program. The next host waits on the lock."""
         async with self._turn:
             if self._owned.is_set():
                 writer.write(OFFER)
             hello = await _line(reader)
-            if not hello:  # it did not wait for its turn
+            if not hello:  # the host gave up waiting
                 writer.close()
                 return
             if self._free is not None:
@@ -119,17 +123,17 @@ class Worker:
             self._owner, self._host = None, 0
             writer.close()
             for line in tuple(self._lines):
-                line.close()  # what is asked from now on goes to the next host
+                line.close()  # further disk requests go to the next host
             self._free = asyncio.get_running_loop().call_later(FREE_S, self._end)
 
     async def _listen(self, name: str) -> None:
-        """Where the next host finds this VM: an abstract socket, which leaves nothing behind."""
+        """Listen for the next host on an abstract socket, which leaves no file behind."""
         if self._next is not None:
             self._next.close()
         self._next = await asyncio.start_unix_server(self._belong, f"\0{name}")
 
     async def _relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One line from the program to its disk."""
+        """Proxy one connection from the program to its disk."""
         try:
             answers, far = await asyncio.open_connection(*self._disk)
         except OSError:
@@ -140,7 +144,7 @@ class Worker:
         self._lines -= {writer, far}
 
     async def _watch(self) -> None:
-        """Stand still with the host."""
+        """Freeze the program while its host is stopped."""
         still = False
         while True:
             await asyncio.sleep(LOOK_S)
@@ -165,7 +169,7 @@ class Worker:
 
 
 async def _line(reader: asyncio.StreamReader) -> dict[str, Any]:
-    """What a host says next; nothing once it is gone."""
+    """Return the host's next message, or {} if it has disconnected."""
     try:
         said: dict[str, Any] = json.loads(await reader.readline() or b"{}")
     except OSError:
@@ -189,7 +193,7 @@ def _is_stopped(pid: int) -> bool:
 
 
 def main(arguments: Sequence[str]) -> None:
-    """The socket of the first host, the program as in its file, and what it is told: `program` starts it."""
+    """Run a worker. The arguments are the first host's socket descriptor, the program file and the environment."""
     descriptor, file, told = arguments
     worker = Worker(canonical_json.load(ProgramFile, file.encode()), json.loads(told))
     asyncio.run(worker.run(socket.socket(fileno=int(descriptor))))

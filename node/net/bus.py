@@ -1,15 +1,13 @@
-"""A heartbeat network: the `HeartbeatBus` protocol, its MQTT 3.1.1 adapter, and what a node announces there.
+"""Heartbeat networks: the `HeartbeatBus` protocol, its MQTT 3.1.1 implementation, and the node's announcements.
 
-There is one client per bus, which reconnects for ever. Nothing that a broker does or omits blocks the event loop or the
-other bus. What is published while there is no connection is lost, except retained announcements, which go out again
-with the next connection.
+Each bus has one client, which reconnects forever. A broker can never block the event loop or the other bus. Messages
+published while disconnected are lost, except retained announcements, which are resent on reconnection.
 
-Messages that arrive are handed on by a queue of our own, which aiomqtt lets its users choose (`queue_type`): its
-`put_nowait` hands a message on at once. That costs half of iterating over `Client.messages`, which makes two tasks per
-message.
+Incoming messages go to a custom aiomqtt `queue_type` whose `put_nowait` delivers them immediately. This costs half as
+much as iterating over `Client.messages`, which creates two tasks per message.
 
-`Announcer` tells onlookers how the node is and where its VMs are served. Nobody in the cluster acts on an announcement
-but the clients' switch.
+`Announcer` publishes the node's state and its VMs' addresses for observers and the virtual switch. Nodes never act on
+announcements.
 """
 
 from __future__ import annotations
@@ -38,7 +36,7 @@ from .wire_faults import PERFECT, Cuts, Direction, Wire
 
 
 class Announcer:
-    """The announcements of one node."""
+    """Publishes one node's retained announcements."""
 
     def __init__(self, definition: ClusterDefinition, node: NodeId, buses: Sequence[HeartbeatBus]) -> None:
         self._definition = definition
@@ -47,7 +45,7 @@ class Announcer:
         self._said: tuple[str, Incarnation] | None = None
 
     def vm(self, group: str, generation: Generation, address: str, resumed: bool = False) -> None:
-        """Announce where a VM or role is served."""
+        """Announce the address of a VM or role."""
         payload = heartbeat_pb2.VmAnnouncement(
             cluster_id=self._definition.id,
             vm=group,
@@ -60,7 +58,7 @@ class Announcer:
             bus.announce("vm", group, payload)
 
     def node(self, state: str, incarnation: Incarnation, admin_address: str) -> None:
-        """Announce how the node is, if that has changed."""
+        """Announce the node's state if it changed."""
         if (state, incarnation) == self._said:
             return
         self._said = (state, incarnation)
@@ -78,63 +76,63 @@ class Announcer:
 
 FIRST_BACKOFF_S: Final = 0.05
 MAX_BACKOFF_S: Final = 1.0
-"""A restarted broker is found again within a second (times time_scale); a dead one costs one attempt per second."""
+"""A restarted broker is found within a second (times time_scale); a dead one costs one attempt per second."""
 MIN_BACKOFF_S: Final = 0.02
 CONNECT_S: Final = 1.0
-"""One TCP connect (it runs in a thread): a broker that drops packets must not hold the next attempt up for long."""
+"""TCP connect timeout. It is short so that a broker that drops packets does not delay the next attempt."""
 ANSWER_S: Final = 2.0
-"""CONNACK, SUBACK and the last write at the end: local brokers need a millisecond, a busy machine some hundred."""
+"""Timeout for CONNACK, SUBACK and the final write. A local broker needs 1 ms, or a few hundred on a busy machine."""
 MAX_UNWRITTEN: Final = 128
-"""Messages a socket has not taken yet: more than a turn ever makes, and few enough to be worthless when late."""
+"""Limit on messages not yet written to the socket: more than one turn produces, but no backlog of stale ones."""
 RECEIVE_BYTES: Final = 64 * 1024
 MAX_READ: Final = 64
-"""Messages that are read in one turn of the loop, after the first."""
+"""Limit on additional messages read in one loop iteration."""
 MAX_RETAINED: Final = 2_048
-"""Announcements of one node: itself and its VMs; a lab has some hundred at most."""
+"""Limit on a node's announcements, for itself and its VMs. A lab has a few hundred at most."""
 
 
 _LIBRARY_LOG: Final = logging.getLogger("hvcluster.bus.library")
-"""What the libraries would print of every broken connection; ours is told once, by `MqttBus`."""
+"""Silences the libraries' logging of every lost connection. `MqttBus` logs each change once."""
 _LIBRARY_LOG.addHandler(logging.NullHandler())
 _LIBRARY_LOG.propagate = False
 _LIBRARY_LOG.setLevel(logging.CRITICAL)
 
 
 class Listener(Protocol):
-    """Who wants to know what a bus delivered; called on the loop's thread, must not raise."""
+    """Receives messages from a bus. Methods are called on the event loop's thread and must not raise."""
 
     def heartbeat(self, bus: str, heartbeat: Heartbeat) -> None: ...
 
     def will(self, bus: str, node: NodeId, incarnation: Incarnation) -> None: ...
 
     def part(self, bus: str, message: bytes) -> None:
-        """Part of a message from a peer to this node alone; see `peers.Fragmenter`."""
+        """Handle a fragment of a direct message from a peer (see `fragments`)."""
 
 
 class HeartbeatBus(Protocol):
-    """What a node needs of a heartbeat network."""
+    """A heartbeat network, as a node uses it."""
 
     @property
     def name(self) -> str: ...
 
     def identify(self, incarnation: Incarnation) -> None:
-        """Speak under this incarnation from now on (its last will names it). Nothing is connected before."""
+        """Set the incarnation that the MQTT will names. The bus does not connect before the first call."""
 
     def publish(self, heartbeat: bytes, to: NodeId) -> None:
-        """Publish a heartbeat for one node or for all (NO_NODE), or lose it."""
+        """Publish a heartbeat to one node or to all (NO_NODE). It may be lost."""
 
     def tell(self, node: NodeId, part: bytes) -> None:
-        """Publish part of a message to one peer alone, or lose it; see `peers.Fragmenter`."""
+        """Publish a fragment of a direct message to one peer (see `fragments`). It may be lost."""
 
     def announce(self, kind: str, name: str, payload: bytes) -> None:
-        """Retain a fact for onlookers, now and after every reconnection."""
+        """Publish a retained message for observers, now and after every reconnection."""
 
     async def run(self) -> None:
-        """Keep connected until cancelled; then disconnect politely, without a last will."""
+        """Stay connected until cancelled, then disconnect gracefully so that the will is not published."""
 
 
 class MqttBus:
-    """One bus over aiomqtt. `scale` is time_scale; `keepalive_s` bounds how long a silent broker goes unnoticed."""
+    """A HeartbeatBus on aiomqtt. `scale` is time_scale; `keepalive_s` bounds the time to detect a silent broker."""
 
     def __init__(
         self,
@@ -149,7 +147,7 @@ class MqttBus:
         scale: float = 1.0,
         keepalive_s: int = 1,
     ) -> None:
-        assert not set("/+#") & set(membership.cluster_id), "a cluster id is one level of a topic"
+        assert not set("/+#") & set(membership.cluster_id), "the cluster id must be a single topic level"
         self._name = name
         self._address = address
         self._membership = membership
@@ -176,28 +174,27 @@ class MqttBus:
         self._told = ""
         self._lookups = 0
         self.delivered = 0
-        self.connections = 0  # made so far
+        self.connections = 0  # total so far
         cuts.observe(self._cut_changed)
 
     @property
     def name(self) -> str:
-        """The bus's name in the definition of the lab, such as A."""
+        """The name of the bus in the lab file, such as A."""
         return self._name
 
     @property
     def connected(self) -> bool:
-        """Whether a broker has accepted us and our subscriptions."""
+        """True if the broker has accepted the connection and the subscriptions."""
         return self._client is not None
 
     def identify(self, incarnation: Incarnation) -> None:
-        """See HeartbeatBus."""
         if incarnation != self._incarnation:
             self._incarnation = incarnation
             self._identified.set()
             self._changed.set()
 
     def publish(self, heartbeat: bytes, to: NodeId) -> None:
-        """See HeartbeatBus. Lost as well while the socket takes no more bytes: late heartbeats are worthless."""
+        """Publish a heartbeat, or drop it if the socket is congested: a late heartbeat is useless."""
         client = self._client
         if client is None or self._cuts.loses(Wire.BUS, self._name, Direction.OUT):
             return
@@ -207,13 +204,11 @@ class MqttBus:
             self._flush()
 
     def tell(self, node: NodeId, part: bytes) -> None:
-        """See HeartbeatBus."""
         client = self._client
         if client is not None and not self._cuts.loses(Wire.BUS, self._name, Direction.OUT) and client.writable():
             client.put(f"{self._peers}{node}", part)
 
     def announce(self, kind: str, name: str, payload: bytes) -> None:
-        """See HeartbeatBus."""
         topic = f"{self._root}{kind}/{name}"
         if topic not in self._retained and len(self._retained) >= MAX_RETAINED:
             self._ignored.report("too-many-announcements", self._name, topic)
@@ -222,7 +217,6 @@ class MqttBus:
         self._flush()
 
     async def run(self) -> None:
-        """See HeartbeatBus."""
         backoff_s = FIRST_BACKOFF_S
         while True:
             _end_if_cancelled()
@@ -231,7 +225,7 @@ class MqttBus:
             try:
                 await self._session()
                 backoff_s = FIRST_BACKOFF_S
-                continue  # a new incarnation: connect again at once
+                continue  # new incarnation: reconnect immediately
             except (aiomqtt.MqttError, OSError) as error:
                 lost = self._client is not None
                 if lost:
@@ -243,7 +237,7 @@ class MqttBus:
             backoff_s = min(backoff_s * 2, self._max_backoff_s)
 
     async def _session(self) -> None:
-        """Connected until a new incarnation is set. Raises MqttError when the connection is lost or cannot be made."""
+        """Stay connected until the incarnation changes. Raises MqttError if the connection fails or is lost."""
         assert self._incarnation is not None
         will = codec.will_bytes(self._membership.cluster_id, self._membership.node, self._incarnation)
         client = _Client(
@@ -273,13 +267,14 @@ class MqttBus:
             _end_if_cancelled()
             await self._until_changed(client)
         finally:
-            with contextlib.suppress(aiomqtt.MqttError):  # it would hide why we leave, and that we were cancelled
+            with contextlib.suppress(aiomqtt.MqttError):  # would mask the original error or cancellation
                 await client.__aexit__(None, None, None)
 
     async def _found(self) -> tuple[str, int]:
-        """The broker's address as numbers; one that has several is tried at the next one each time.
+        """Resolve the broker's address, rotating through the results on successive calls.
 
-        paho counts the keep-alive from before it looks the name up. It would close a connection whose name took longer.
+        paho starts the keep-alive timer before resolving the name, so it would close the connection after a slow
+        lookup.
         """
         host, port = self._address
         rows = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
@@ -300,7 +295,7 @@ class MqttBus:
             await asyncio.gather(*tasks, return_exceptions=True)
 
     def _flush(self) -> None:
-        """Send the announcements that wait, as long as the socket takes them; each heartbeat tries again."""
+        """Send pending announcements while the socket accepts them. Each heartbeat retries the rest."""
         client = self._client
         if client is None or self._cuts.loses(Wire.BUS, self._name, Direction.OUT):
             return
@@ -333,9 +328,9 @@ class MqttBus:
     def _read(self, topic: str, message: aiomqtt.Message) -> None:
         payload = message.payload
         if not isinstance(payload, bytes):
-            raise Rejected(Reason.MALFORMED, "no bytes", topic)
+            raise Rejected(Reason.MALFORMED, "the payload is not bytes", topic)
         if message.retain:
-            raise Rejected(Reason.MALFORMED, "retained, hence of unknown age", topic)
+            raise Rejected(Reason.MALFORMED, "retained message of unknown age", topic)
         if topic.startswith(self._beats):
             beat = codec.read_heartbeat(payload, self._membership)
             if topic not in (f"{self._beats}{beat.node}", f"{self._beats_to_us}{beat.node}"):
@@ -357,20 +352,20 @@ class MqttBus:
             self._flush()
 
     def _tell(self, what: str, why: str) -> None:
-        """Log a change of the connection once, however often an attempt repeats it."""
+        """Log a change of connection state, skipping repeats."""
         if what != self._told:
             self._told = what
             self._log.info(what, bus=self._name, address="{}:{}".format(*self._address), reason=why)
 
 
 class _Written(Protocol):
-    """paho's handle of a message that was queued."""
+    """paho's handle for a queued message."""
 
     def is_published(self) -> bool: ...
 
 
 class _Client(aiomqtt.Client):
-    """The only place that uses what aiomqtt keeps private of the library below it, paho."""
+    """An aiomqtt client. All access to its private paho client is confined to this class."""
 
     def __init__(self, hostname: str, port: int, **options: object) -> None:
         super().__init__(hostname, port, **options)  # type: ignore[arg-type]  # passed through as they are
@@ -383,7 +378,7 @@ class _Client(aiomqtt.Client):
         self._client.loop_read = self._read  # type: ignore[method-assign, assignment]
 
     def _receive(self, bufsize: int) -> bytes:
-        """paho asks for each byte of a header by itself; the socket is asked once, for all that waits."""
+        """Buffer socket reads, because paho reads headers one byte at a time."""
         if not self._received:
             self._received += self._receive_more(RECEIVE_BYTES)
         taken = bytes(self._received[:bufsize])
@@ -391,10 +386,10 @@ class _Client(aiomqtt.Client):
         return taken
 
     def _read(self, max_packets: int = 1) -> int:
-        """Read the messages that have come, and see to it that the end of the connection is read as well.
+        """Read the buffered messages, and schedule another read if data or a socket error is pending.
 
-        uvloop tells only once that a connection was reset, whatever is left to read. A node that wakes from a freeze
-        would read the first message, and not notice for a second that its broker has given it up.
+        uvloop reports a connection reset only once, even if data is left to read. A node waking from a freeze would
+        otherwise read one message and take a second to notice that the broker has disconnected it.
         """
         failed = self._read_one(max_packets)
         for _ in range(MAX_READ):
@@ -404,34 +399,34 @@ class _Client(aiomqtt.Client):
         connection = self._client.socket()
         if not failed and connection is not None:
             state = select.poll()
-            state.register(connection, 0)  # of nothing but errors, such as a reset
+            state.register(connection, 0)  # errors only, such as a reset
             if self._received or state.poll(0):
                 asyncio.get_running_loop().call_soon(self._client.loop_read)
         return failed
 
     def writable(self) -> bool:
-        """Whether the socket keeps up with what was put."""
+        """Return True unless too many messages are waiting to be written."""
         while self._unwritten and self._unwritten[0].is_published():
             self._unwritten.popleft()
         return len(self._unwritten) < MAX_UNWRITTEN
 
     def put(self, topic: str, payload: bytes, retain: bool = False) -> None:
-        """Publish with quality of service 0, without waiting; it is written in the loop's next turn.
+        """Queue a QoS 0 message for the next loop iteration.
 
-        Nothing is raised when the connection is lost: its reader tells.
+        Does not raise if the connection is lost; the reader reports that.
         """
         info = self._client.publish(topic, payload, 0, retain)
         if info.rc == 0:
             self._unwritten.append(info)
 
     def abandon(self) -> None:
-        """Close the socket of a connection that was never acknowledged; aiomqtt would leave it open."""
+        """Close a connection that never received CONNACK. aiomqtt would leave its socket open."""
         self._client.disconnect()
 
 
 def _handing_to(deliver: Callable[[aiomqtt.Message], None]) -> type[asyncio.Queue[aiomqtt.Message]]:
     class Handing(asyncio.Queue[aiomqtt.Message]):
-        """Never holds a message."""
+        """A queue that delivers each message instead of storing it."""
 
         def put_nowait(self, item: aiomqtt.Message) -> None:
             deliver(item)
@@ -440,13 +435,14 @@ def _handing_to(deliver: Callable[[aiomqtt.Message], None]) -> type[asyncio.Queu
 
 
 async def _next(client: aiomqtt.Client) -> None:
-    """Ends only by raising MqttError: the queue behind `messages` never holds one."""
+    """Wait for the connection to be lost and raise MqttError. The queue behind `messages` is always empty."""
     await anext(client.messages)
 
 
 def _end_if_cancelled() -> None:
-    """Raise the cancellation that `asyncio.wait_for`, which aiomqtt uses, loses before Python 3.12 when the answer that
-    it waits for comes at the same moment.
+    """Re-raise a swallowed cancellation.
+
+    Before Python 3.12, `asyncio.wait_for` (used by aiomqtt) loses a cancellation that coincides with the result.
     """
     task = asyncio.current_task()
     if task is not None and task.cancelling():

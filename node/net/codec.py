@@ -1,8 +1,7 @@
-"""Messages between nodes as protobuf bytes, and back: heartbeats and last wills on the buses, envelopes to one peer.
+"""Protobuf encoding of messages between nodes: heartbeats and MQTT wills on the buses, and envelopes to one peer.
 
-An envelope says who speaks to whom, under which identity. Bytes from a wire are never trusted: whatever does not fit is
-`Rejected` with a reason that is counted, and nothing else happens. What the core is handed afterwards is within the
-limits named here.
+An envelope names the sender, its identity and the receiver. Received bytes are untrusted: an invalid message is
+`Rejected`, counted, and otherwise ignored. Everything that reaches the core is within the limits defined here.
 """
 
 from __future__ import annotations
@@ -25,17 +24,17 @@ from node.core.interface.messages import MIGRATION_MESSAGES
 from runtime.rpc import channels
 
 MAX_NUMBER: Final = 2**63 - 1
-"""Terms, indexes and the like: saved state keeps signed 64-bit integers (a million a second last 290,000 years)."""
+"""Limit for terms, indexes and other counters, which the saved state stores as signed 64-bit integers."""
 MAX_HEARTBEAT_BYTES: Final = 8 * 1024
-"""64 nodes hear 63 peers at about 25 bytes each, plus identifiers: below 2 KiB; four times that is not ours."""
+"""Four times the largest real heartbeat: 63 peers at about 25 bytes each, plus identifiers, is under 2 KiB."""
 MAX_NETWORKS, MAX_NETWORK = 64, 32
-"""Each VM is on one network, and a name has no more characters."""
+"""Limits on the number of VM networks and on the length of their names."""
 MAX_TEXT: Final = 1_024
-"""A reason is one sentence. Ours are cut to this length, longer ones from elsewhere are refused."""
+"""Limit for a reason text. Outgoing texts are truncated; longer incoming ones are rejected."""
 
 
 class Reason(Enum):
-    """Why a message was ignored; the values are the words that status and metrics show."""
+    """Why a message was ignored. The values appear in status output and metrics."""
 
     OVERSIZED = "oversized"
     MALFORMED = "malformed"
@@ -47,7 +46,7 @@ class Reason(Enum):
 
 
 class Rejected(Exception):
-    """A message that must be ignored. `sender` is who it claims to be from, as far as it could be read."""
+    """A message that must be ignored. `sender` is the claimed sender, if it could be read."""
 
     def __init__(self, reason: Reason, detail: str, sender: str = "unreadable") -> None:
         super().__init__(f"{reason.value}: {detail}")
@@ -58,26 +57,23 @@ class Rejected(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """Who may speak to whom here: our cluster, ourselves, and all nodes of the definition (ourselves included)."""
+    """The cluster id, this node, and all nodes in the definition (including this one)."""
 
     cluster_id: str
     node: NodeId
     nodes: frozenset[NodeId]
 
 
-# --- heartbeats and wills (MQTT payloads)
-
-
 def heartbeat_bytes(cluster_id: str, beat: m.Heartbeat) -> bytes:
-    """The MQTT payload of a heartbeat."""
+    """Encode a heartbeat as an MQTT payload."""
     return heartbeat_out(cluster_id, beat).SerializeToString()
 
 
-@lru_cache(maxsize=MAX_NODES)  # it comes once from each bus
+@lru_cache(maxsize=MAX_NODES)  # each heartbeat arrives once per bus
 def read_heartbeat(payload: bytes, membership: Membership) -> m.Heartbeat:
-    """A peer's (or our own) heartbeat. Raises Rejected."""
+    """Decode a heartbeat, which may be this node's own. Raises Rejected."""
     if len(payload) > MAX_HEARTBEAT_BYTES:
-        raise Rejected(Reason.OVERSIZED, f"{len(payload)} bytes; a heartbeat has {MAX_HEARTBEAT_BYTES} at most")
+        raise Rejected(Reason.OVERSIZED, f"heartbeat of {len(payload)} bytes; the limit is {MAX_HEARTBEAT_BYTES}")
     try:
         proto = heartbeat_pb2.Heartbeat.FromString(payload)
     except DecodeError:
@@ -87,14 +83,14 @@ def read_heartbeat(payload: bytes, membership: Membership) -> m.Heartbeat:
 
 
 def will_bytes(cluster_id: str, node: NodeId, incarnation: Incarnation) -> bytes:
-    """The MQTT payload of a last will."""
+    """Encode an MQTT will."""
     return heartbeat_pb2.Will(cluster_id=cluster_id, node=node, incarnation=incarnation).SerializeToString()
 
 
 def read_will(payload: bytes, membership: Membership) -> tuple[NodeId, Incarnation]:
-    """Whose connection was lost. Raises Rejected."""
+    """Decode an MQTT will into the node and incarnation that lost its connection. Raises Rejected."""
     if len(payload) > MAX_HEARTBEAT_BYTES:
-        raise Rejected(Reason.OVERSIZED, f"{len(payload)} bytes; a will has {MAX_HEARTBEAT_BYTES} at most")
+        raise Rejected(Reason.OVERSIZED, f"will of {len(payload)} bytes; the limit is {MAX_HEARTBEAT_BYTES}")
     try:
         proto = heartbeat_pb2.Will.FromString(payload)
     except DecodeError:
@@ -106,7 +102,7 @@ def read_will(payload: bytes, membership: Membership) -> tuple[NodeId, Incarnati
 def check_origin(cluster_id: str, sender: int, membership: Membership) -> None:
     if cluster_id != membership.cluster_id:
         raise Rejected(
-            Reason.FOREIGN_CLUSTER, f"of cluster {cluster_id[:64]!r}", f"node {sender} of {cluster_id[:64]!r}"
+            Reason.FOREIGN_CLUSTER, f"from cluster {cluster_id[:64]!r}", f"node {sender} of {cluster_id[:64]!r}"
         )
     if sender not in membership.nodes:
         raise Rejected(
@@ -140,10 +136,10 @@ def heartbeat_out(cluster_id: str, beat: m.Heartbeat) -> heartbeat_pb2.Heartbeat
 
 
 class _Hears(Sequence[m.Heard]):
-    """What a heartbeat from the wire says of peers, made into values only when somebody asks.
+    """A heartbeat's list of heard peers, decoded lazily. Invalid entries are skipped.
 
-    Each node asks what others hear of itself, so that comes first; the rest is hardly ever asked for. Of 64 nodes it
-    would take four fifths of the time for a heartbeat. What cannot be true is left out.
+    A node mostly needs only its own entry, so that one comes first. With 64 nodes, decoding all entries would take 80%
+    of the time spent on a heartbeat.
     """
 
     __slots__ = ("_entries", "_us")
@@ -153,7 +149,7 @@ class _Hears(Sequence[m.Heard]):
         self._us = us
 
     def _ours(self) -> int:
-        """The index of what is said of us; -1: nothing. Entries are in order of node ids, and few ids are missing."""
+        """Return the index of this node's entry, or -1. Entries are sorted by node id, with few gaps."""
         at = min(len(self._entries), self._us) - 1
         while at >= 0 and self._entries[at].node > self._us:
             at -= 1
@@ -190,11 +186,11 @@ def heartbeat_in(proto: heartbeat_pb2.Heartbeat, us: NodeId) -> m.Heartbeat:
         proto.store, proto.incarnation, proto.sequence, proto.term, proto.last_index, proto.commit
     )  # fmt: skip
     if max(numbers) > MAX_NUMBER or proto.leader > MAX_NODES or not 1 <= proto.node <= MAX_NODES:
-        raise Rejected(Reason.OUT_OF_RANGE, "a number of the heartbeat", f"node {proto.node}")
+        raise Rejected(Reason.OUT_OF_RANGE, "a heartbeat field is out of range", f"node {proto.node}")
     if len(proto.hears) > MAX_NODES:
-        raise Rejected(Reason.OUT_OF_RANGE, f"hears {len(proto.hears)} peers", f"node {proto.node}")
+        raise Rejected(Reason.OUT_OF_RANGE, f"the heartbeat lists {len(proto.hears)} peers", f"node {proto.node}")
     if len(proto.unlinked) > MAX_NETWORKS or any(len(network) > MAX_NETWORK for network in proto.unlinked):
-        raise Rejected(Reason.OUT_OF_RANGE, "its networks", f"node {proto.node}")
+        raise Rejected(Reason.OUT_OF_RANGE, "its networks", "too many networks, or a network name is too long")
     store, incarnation, sequence, term, last_index, commit = numbers
     return m.Heartbeat(
         NodeId(proto.node),
@@ -229,23 +225,23 @@ def text(value: str, limit: int = MAX_TEXT) -> str:
 
 
 MAX_ENVELOPE_BYTES: Final = channels.MAX_MESSAGE_BYTES - 64 * 1024
-"""What fits into one gRPC message with room for its framing; gRPC itself refuses more."""
+"""The gRPC message size limit, less space for framing."""
 MAX_ENTRIES: Final = 8_192
-"""Entries of one AppendEntries: the smallest entry takes some 30 bytes on the wire and ten times that in memory."""
+"""Limit on entries per AppendEntries. The smallest entry takes about 30 bytes encoded and 300 in memory."""
 MAX_NAME: Final = 256
-"""Names of groups, codes and outcomes; Windows allows 64 characters for a VM's name, JSON may escape them."""
+"""Limit for group names, codes and outcomes. Windows allows 64 characters in a VM name, and JSON may escape them."""
 
 MAX_MIGRATION_BYTES: Final = 8 * 1024
-"""Names, numbers, the end of a journal and a sentence: below 2 KiB; four times that is not ours."""
+"""Four times the largest real migration message, which is under 2 KiB."""
 
 _OUTCOMES: Final = frozenset({"ONLINE", "OFFLINE", "FAILED", "PENDING"})
 MAX_RESOURCES: Final = 256
-"""Resources of one group in a report; real groups have far fewer."""
+"""Limit on resources per group report; real groups have far fewer."""
 
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """A message from a peer, with the identity of the peer that sent it."""
+    """A message from a peer, with the sender's identity."""
 
     sender: NodeId
     store: StoreId
@@ -256,9 +252,9 @@ class Delivery:
 def envelope_bytes(
     membership: Membership, store: StoreId, incarnation: Incarnation, to: NodeId, message: m.Message
 ) -> bytes:
-    """One message, addressed. Raises Rejected(OVERSIZED) for one that no peer would take.
+    """Encode a message for one peer. Raises Rejected(OVERSIZED) if the peer would reject its size.
 
-    Envelopes to one peer may be sent together: `join`.
+    Use `join` to send several envelopes together.
     """
     envelope = consensus_pb2.Envelope(
         cluster_id=membership.cluster_id, sender=membership.node, store=store, incarnation=incarnation, receiver=to
@@ -271,9 +267,9 @@ def envelope_bytes(
 
 
 def join(envelopes: Sequence[bytes]) -> bytes:
-    """Several encoded envelopes to one receiver as one payload: the later ones travel in the first one's `more`.
+    """Combine encoded envelopes for one receiver into one payload, using the first envelope's `more` field.
 
-    (Encoded protobuf messages are merged by putting them one after the other.)
+    Concatenating encoded protobuf messages merges them.
     """
     if len(envelopes) == 1:
         return envelopes[0]
@@ -281,9 +277,9 @@ def join(envelopes: Sequence[bytes]) -> bytes:
 
 
 def read(data: bytes, membership: Membership) -> Iterator[Delivery | Rejected]:
-    """The messages of one payload, in order; what must be ignored comes as its reason. Raises nothing."""
+    """Yield each message of a payload in order, or a Rejected for an invalid one. Never raises."""
     if len(data) > MAX_ENVELOPE_BYTES:
-        yield Rejected(Reason.OVERSIZED, f"{len(data)} bytes; a payload has {MAX_ENVELOPE_BYTES} at most")
+        yield Rejected(Reason.OVERSIZED, f"payload of {len(data)} bytes; the limit is {MAX_ENVELOPE_BYTES}")
         return
     envelope = _parsed(data)
     if isinstance(envelope, Rejected):
@@ -311,7 +307,7 @@ def _delivery(envelope: consensus_pb2.Envelope, membership: Membership) -> Deliv
     if envelope.receiver != membership.node:
         return Rejected(Reason.WRONG_RECEIVER, f"addressed to node {envelope.receiver}", sender)
     if envelope.sender == membership.node:
-        return Rejected(Reason.UNKNOWN_SENDER, "claims to come from this very node", sender)
+        return Rejected(Reason.UNKNOWN_SENDER, "the sender claims to be this node", sender)
     try:
         store = StoreId(number(envelope.store, "store"))
         incarnation = Incarnation(number(envelope.incarnation, "incarnation"))
@@ -379,11 +375,11 @@ def _fill(envelope: consensus_pb2.Envelope, message: m.Message, cluster_id: str)
 def _message(envelope: consensus_pb2.Envelope, membership: Membership) -> m.Message:
     match envelope.WhichOneof("message"):
         case None:
-            raise Rejected(Reason.MALFORMED, "an envelope without a message that this version knows")
+            raise Rejected(Reason.MALFORMED, "the envelope is empty or has an unknown message type")
         case "heartbeat":
             beat = envelope.heartbeat
             if beat.cluster_id != membership.cluster_id or beat.node != envelope.sender:
-                raise Rejected(Reason.MALFORMED, "a heartbeat that is not its sender's own")
+                raise Rejected(Reason.MALFORMED, "the heartbeat does not match the envelope's sender")
             return heartbeat_in(beat, membership.node)
         case "pre_vote":
             v = envelope.pre_vote
@@ -425,16 +421,16 @@ def _message(envelope: consensus_pb2.Envelope, membership: Membership) -> m.Mess
 
 def _migration_in(data: bytes) -> m.MigrationMessage:
     if len(data) > MAX_MIGRATION_BYTES:
-        raise Rejected(Reason.OVERSIZED, f"a message about a migration of {len(data)} bytes")
+        raise Rejected(Reason.OVERSIZED, f"migration message of {len(data)} bytes")
     try:
         return canonical_json.load_tagged(MIGRATION_MESSAGES, data)
     except canonical_json.Malformed as error:
-        raise Rejected(Reason.MALFORMED, f"about a migration: {error}") from None
+        raise Rejected(Reason.MALFORMED, f"migration message: {error}") from None
 
 
 @lru_cache(maxsize=4 * MAX_ENTRIES)
 def _entry_out(entry: m.Entry) -> consensus_pb2.Entry:
-    """A leader sends the same entry to each follower; what takes this one makes a copy."""
+    """Encode an entry. It is cached because the leader sends it to every follower; protobuf copies the result."""
     return consensus_pb2.Entry(index=entry.index, term=entry.term, command=canonical_json.dump_tagged(entry.command))
 
 
@@ -451,12 +447,12 @@ def _append_out(message: m.AppendEntries) -> consensus_pb2.AppendEntries:
 
 def _append_in(proto: consensus_pb2.AppendEntries) -> m.AppendEntries:
     if len(proto.entries) > MAX_ENTRIES:
-        raise Rejected(Reason.OUT_OF_RANGE, f"{len(proto.entries)} entries; {MAX_ENTRIES} at most")
+        raise Rejected(Reason.OUT_OF_RANGE, f"{len(proto.entries)} entries; the limit is {MAX_ENTRIES}")
     previous = number(proto.prev_index, "previous index")
     entries = []
     for at, entry in enumerate(proto.entries, previous + 1):
         if entry.index != at:
-            raise Rejected(Reason.MALFORMED, f"entry {entry.index} where {at} should be")
+            raise Rejected(Reason.MALFORMED, f"expected entry {at}, got {entry.index}")
         try:
             command: Command = canonical_json.load_tagged(COMMANDS, entry.command)
         except canonical_json.Malformed as error:
@@ -499,21 +495,21 @@ def _snapshot_in(proto: consensus_pb2.InstallSnapshot) -> m.InstallSnapshot:
 def _voters(protos: Iterable[consensus_pb2.Voter]) -> tuple[Voter, ...]:
     voters = tuple(Voter(_node(v.node), StoreId(number(v.store, "store"))) for v in protos)
     if len(voters) > MAX_NODES or any(a.node >= b.node for a, b in pairwise(voters)):
-        raise Rejected(Reason.MALFORMED, "voters that are too many or not sorted by node")
+        raise Rejected(Reason.MALFORMED, "too many voters, or voters not sorted by node")
     return voters
 
 
 def _report_in(proto: consensus_pb2.GroupReport) -> m.GroupReport:
     if proto.outcome not in _OUTCOMES:
-        raise Rejected(Reason.MALFORMED, f"no such outcome: {proto.outcome[:40]!r}")
+        raise Rejected(Reason.MALFORMED, f"unknown outcome {proto.outcome[:40]!r}")
     generation = Generation(number(proto.generation, "generation"))
     group = text(proto.group, MAX_NAME)
     if len(proto.resources) > MAX_RESOURCES:
-        raise Rejected(Reason.OUT_OF_RANGE, f"{len(proto.resources)} resources; {MAX_RESOURCES} at most")
+        raise Rejected(Reason.OUT_OF_RANGE, f"{len(proto.resources)} resources; the limit is {MAX_RESOURCES}")
     states = ResourceState.__members__
     for row in proto.resources:
         if row.state not in states:
-            raise Rejected(Reason.MALFORMED, f"no such state: {row.state[:40]!r}")
+            raise Rejected(Reason.MALFORMED, f"unknown resource state {row.state[:40]!r}")
     resources = tuple((text(row.name, MAX_NAME), states[row.state]) for row in proto.resources)
     revision = number(proto.revision, "revision")
     return m.GroupReport(group, generation, proto.outcome, text(proto.cause), text(proto.reason), revision, resources)

@@ -1,7 +1,7 @@
-"""The migration network: sends the memory of VMs to peers, as streams of bounded chunks.
+"""The live migration network: streams VM memory to peers in bounded chunks.
 
-The bytes mean nothing; what counts is whether all of them arrived. One stream is one question of the core. It ends with
-its answer, with a deadline, or when the core cancels it.
+The bytes are filler; only their complete arrival matters. Each stream serves one SendMemory effect, and ends with a
+response, a timeout or a cancellation by the core.
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ from .codec import Membership, Rejected, check_origin
 from .wire_faults import Cuts, Direction, Wire
 
 CHUNK_BYTES: Final = 512 * 1024
-"""Small enough for heartbeats to get in between, large enough that the calls do not count."""
+"""Small enough not to delay heartbeats, large enough to make the per-message overhead negligible."""
 STALL_S: Final = 2.0
-"""A peer that takes no chunk for so long is gone, or as good as gone."""
+"""A peer that accepts no chunk for this long is considered unreachable."""
 SLOWEST_BYTES_PER_S: Final = 4 << 20
-"""A round on a slower network than this would not end before the VM has changed its memory again."""
+"""On a slower network, the VM would dirty its memory again before a copy round finished."""
 SERVICE: Final = consensus_pb2.DESCRIPTOR.services_by_name["Memory"].full_name
 
 _PAGES: Final = bytes(CHUNK_BYTES)
 
 
 class _WireCut(Exception):
-    """A laboratory has cut the wire that the stream goes over."""
+    """The link that the stream uses was cut by fault injection."""
 
 
 class MemoryStreams:
-    """All streams away from this node. `addresses`: where peers listen."""
+    """The outgoing memory streams of this node. `addresses` are the peers' gRPC addresses."""
 
     def __init__(self, addresses: Mapping[NodeId, tuple[str, int]], membership: Membership, cuts: Cuts) -> None:
         self._addresses = dict(addresses)
@@ -46,7 +46,7 @@ class MemoryStreams:
         self._tasks: dict[int, asyncio.Task[None]] = {}
 
     def send(self, effect: SendMemory, answer: Callable[[bool, str], None]) -> None:
-        """Begin a stream; `answer` is called exactly once, later."""
+        """Start a stream. `callback` is called exactly once, asynchronously."""
         task = asyncio.get_running_loop().create_task(self._send(effect, answer), name=f"memory of {effect.group}")
         self._tasks[effect.token] = task
 
@@ -57,13 +57,12 @@ class MemoryStreams:
         task.add_done_callback(over)
 
     def cancel(self, token: int) -> None:
-        """End a stream early."""
         task = self._tasks.get(token)
         if task is not None:
             task.cancel()
 
     async def close(self) -> None:
-        """End all streams."""
+        """Cancel all streams and wait for them to end."""
         tasks = tuple(self._tasks.values())
         for task in tasks:
             task.cancel()
@@ -73,13 +72,13 @@ class MemoryStreams:
         try:
             answer(*await self._stream(effect))
         except asyncio.CancelledError:
-            answer(False, "it was cancelled")
+            answer(False, "the transfer was cancelled")
             raise
 
     async def _stream(self, effect: SendMemory) -> tuple[bool, str]:
         address = self._addresses.get(effect.to)
         if address is None:
-            return False, f"no address of node {effect.to} is known"
+            return False, f"no address is configured for node {effect.to}"
         deadline_s = STALL_S + effect.size / SLOWEST_BYTES_PER_S
         wire = channels.channel(*address)
         try:
@@ -88,7 +87,7 @@ class MemoryStreams:
         except grpc.aio.AioRpcError as error:
             return False, error.details() or error.code().name
         except _WireCut:
-            return False, "the wire is cut"
+            return False, "the link is cut"
         finally:
             await wire.close()
         return copied.bytes == effect.size, f"{copied.bytes} of {effect.size} bytes arrived"
@@ -112,7 +111,7 @@ class MemoryStreams:
 
 
 class MemoryServer(consensus_pb2_grpc.MemoryServicer):
-    """Takes the memory of VMs that are on their way here."""
+    """Receives the memory of VMs migrating to this node."""
 
     def __init__(self, membership: Membership, cuts: Cuts) -> None:
         self._membership = membership
@@ -123,7 +122,7 @@ class MemoryServer(consensus_pb2_grpc.MemoryServicer):
         request_iterator: AsyncIterator[consensus_pb2.MemoryChunk],
         context: grpc.aio.ServicerContext[consensus_pb2.MemoryChunk, consensus_pb2.MemoryCopied],
     ) -> consensus_pb2.MemoryCopied:
-        """Take one round of the copy of a VM's memory."""
+        """Receive one copy round of a VM's memory."""
         taken, sender = 0, ""
         async for chunk in request_iterator:
             if not sender:
@@ -132,7 +131,7 @@ class MemoryServer(consensus_pb2_grpc.MemoryServicer):
                     await context.abort(grpc.StatusCode.PERMISSION_DENIED, problem)
                 sender = str(chunk.sender)
             if self._cuts.loses(Wire.PEER, sender, Direction.IN):
-                await context.abort(grpc.StatusCode.UNAVAILABLE, "the wire is cut")
+                await context.abort(grpc.StatusCode.UNAVAILABLE, "the link is cut")
             taken += len(chunk.data)
         return consensus_pb2.MemoryCopied(bytes=taken)
 
@@ -147,5 +146,5 @@ class MemoryServer(consensus_pb2_grpc.MemoryServicer):
 
 
 def add_to_server(server: grpc.aio.Server, membership: Membership, cuts: Cuts) -> None:
-    """Serve Memory."""
+    """Register the Memory service."""
     consensus_pb2_grpc.add_MemoryServicer_to_server(MemoryServer(membership, cuts), server)

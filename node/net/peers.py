@@ -1,12 +1,11 @@
-"""Messages between nodes: the Consensus service, the queue to each peer, probes, and the way over the buses.
+"""Direct messages between nodes: the Consensus service, a send queue per peer, and port probes.
 
-Messages to one peer leave in order, with one call in flight. What has waited longer than a call may take is dropped,
-and so is what a failed call carried: messages may be lost, and their answers are messages of their own. Whatever waits
-while a call is in flight travels together in the next one (measured: a call takes 0.4 ms and costs 0.35 ms of CPU on
-both sides together; several in flight gained nothing, so a burst of 20 reports would have cost 20 times that).
+Messages to a peer are sent in order, with one call in flight. Delivery is best effort: a message is dropped if its call
+fails or it waits longer than the call timeout. Replies are separate messages. Messages queued during a call are batched
+into the next one, because a call costs about 0.35 ms of CPU and concurrent calls gave no gain.
 
-From the first call that fails until one succeeds, messages go over the buses as well: whoever is heard there can lead,
-follow and be given VMs. Heartbeats do not, for they are on the buses anyway.
+From the first failed call until one succeeds, messages are also sent over the buses. A node that is reachable only
+there can therefore still lead, follow and own VMs. Heartbeats are not resent, as they already use the buses.
 """
 
 from __future__ import annotations
@@ -36,16 +35,16 @@ from .codec import MAX_ENVELOPE_BYTES, Delivery, Membership, Reason, Rejected
 from .wire_faults import PERFECT, Cuts, Direction, Quality, Wire
 
 MIN_DEADLINE_S: Final = 0.1
-"""A call that a busy machine delays by a scheduling quantum or two is not lost."""
+"""Minimum call timeout, so that a call survives a scheduling delay on a busy machine."""
 MAX_WAITING: Final = 512
-"""Messages waiting for one peer. A peer that answers never has more than a burst waiting (a report per group)."""
+"""Limit on messages queued per peer. A responsive peer never has more than a burst of one report per group."""
 MAX_TOGETHER_BYTES: Final = MAX_ENVELOPE_BYTES - 1024
 MAX_TOGETHER: Final = 256
-"""Messages of one call: above, the receiver would be busy with one peer for too long."""
+"""Limit on messages per call, so that one peer cannot occupy the receiver for too long."""
 SERVICE: Final = consensus_pb2.DESCRIPTOR.services_by_name["Consensus"].full_name
 METHOD: Final = "Deliver"
 ANOTHERS: Final = (Reason.WRONG_RECEIVER, Reason.FOREIGN_CLUSTER)
-"""Reasons that say that a message was meant for another node."""
+"""Reasons that indicate a message was meant for another node."""
 TAKEN: Final = consensus_pb2.Delivered().SerializeToString()
 
 
@@ -53,17 +52,17 @@ ByBus: TypeAlias = Callable[[NodeId, bytes], None]
 
 
 def _nowhere(_: NodeId, __: bytes) -> None:
-    """The `by_bus` of a node without buses."""
+    """Do nothing. This is the `by_bus` callback of a node without buses."""
 
 
 class Receiver(Protocol):
-    """Who wants to know what peers say; called on the loop's thread, must not raise."""
+    """Receives messages from peers. It is called on the event loop's thread and must not raise."""
 
     def message(self, delivery: Delivery) -> None: ...
 
 
 class Peers:
-    """All peers of one node. `run` sends; nothing leaves before `identify`."""
+    """Sends messages to a node's peers while `run` is running. Nothing is sent before `identify`."""
 
     def __init__(
         self,
@@ -75,7 +74,7 @@ class Peers:
         deadline_s: float,
         by_bus: ByBus = _nowhere,
     ) -> None:
-        """`by_bus`: sends a peer a payload over the buses."""
+        """Create the queues. `by_bus` sends a payload to a peer over the buses."""
         self._membership = membership
         self._cuts = cuts
         self._ignored = ignored
@@ -86,7 +85,7 @@ class Peers:
         self._tasks: asyncio.TaskGroup | None = None
 
     def identify(self, store: StoreId, incarnation: Incarnation) -> None:
-        """Speak under this identity from now on."""
+        """Use this identity for all further messages."""
         self._identity = (store, incarnation)
 
     def send(self, to: NodeId, message: Message) -> None:
@@ -108,7 +107,7 @@ class Peers:
             self._send_badly(line, envelope, isinstance(message, Heartbeat), self._cuts.quality)
 
     def _send_badly(self, line: _Line, envelope: bytes, on_buses: bool, quality: Quality) -> None:
-        """On a wire that loses, doubles and delays; what is late may be overtaken."""
+        """Send with injected loss, duplication and delay. Delayed messages may be reordered."""
         if random.random() < quality.loss:
             return
         delay_s = random.uniform(0.0, 2.0 * quality.message_delay_us / US_PER_S)
@@ -118,12 +117,12 @@ class Peers:
             later(delay_s + random.uniform(0.0, self._deadline_s / 2), line.push, envelope, on_buses)
 
     def probe(self, node: NodeId, answer: Callable[[ProbeOutcome], None]) -> None:
-        """Try to connect to a peer's port; `answer` is called exactly once, later."""
-        assert self._tasks is not None, "probes need a running `run`"
+        """Try to connect to a peer's port. `callback` is called exactly once, asynchronously."""
+        assert self._tasks is not None, "run() is not running"
         self._tasks.create_task(self._probe(node, answer), name=f"probe of node {node}")
 
     def lost(self) -> dict[str, int]:
-        """How many messages were dropped, by peer and reason."""
+        """Return the number of dropped messages, by peer and reason."""
         return {
             f"node {node}: {reason}": count
             for node, line in self._lines.items()
@@ -131,7 +130,7 @@ class Peers:
         }
 
     async def run(self) -> None:
-        """Send to every peer until cancelled."""
+        """Send queued messages until cancelled."""
         async with asyncio.TaskGroup() as self._tasks:
             for node, line in self._lines.items():
                 self._tasks.create_task(line.run(*self._addresses[node]), name=f"messages to node {node}")
@@ -145,14 +144,14 @@ class Peers:
 
 
 class _Line:
-    """The way to one peer: a bounded queue, and the task that empties it."""
+    """A bounded send queue for one peer, and the task that drains it."""
 
     def __init__(self, node: NodeId, deadline_s: float, log: Logger, by_bus: ByBus) -> None:
         self._node = node
         self._deadline_s = deadline_s
         self._log = log
         self._by_bus = by_bus
-        self._waiting: deque[tuple[float, bytes, bool]] = deque()  # the last: it is on the buses already
+        self._waiting: deque[tuple[float, bytes, bool]] = deque()  # (expiry, envelope, already sent on the buses)
         self._wake = asyncio.Event()
         self._last = CallOutcome.OK
         self.dropped: Counter[str] = Counter()
@@ -169,7 +168,7 @@ class _Line:
 
     async def run(self, host: str, port: int) -> None:
         while True:
-            await self._wake.wait()  # most followers never call each other
+            await self._wake.wait()  # connect lazily: most followers never call each other
             caller = channels.Caller(host, port, _deliver)
             try:
                 while await self._has_more():
@@ -178,9 +177,9 @@ class _Line:
                 await caller.close()
 
     async def _has_more(self) -> bool:
-        """Wait for something to send. False: the peer does not answer, and nobody speaks to it any more.
+        """Wait for a message to send. Return False if the peer is unreachable and the queue stays empty.
 
-        Its channel is closed then, which would go on trying to connect twice a second.
+        The caller then closes the channel, which would otherwise keep reconnecting twice a second.
         """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(None if self._last is CallOutcome.OK else channels.RENEW_AFTER_S):
@@ -198,7 +197,7 @@ class _Line:
             self._note(answer.outcome, answer.detail)
 
     def _go_around(self, batch: list[tuple[bytes, bool]]) -> None:
-        """Send over the buses what a call did not deliver, and what has waited for it."""
+        """Send a failed batch, and the messages queued behind it, over the buses."""
         late = [envelope for envelope, on_buses in batch if not on_buses]
         late += [envelope for _, envelope, on_buses in self._waiting if not on_buses]
         self._waiting = deque((expires, envelope, True) for expires, envelope, _ in self._waiting)
@@ -206,7 +205,7 @@ class _Line:
             self._by_bus(self._node, envelope)
 
     def _take(self) -> list[tuple[bytes, bool]]:
-        """What travels in the next call: in order, without what is too old."""
+        """Dequeue the next batch, dropping expired messages."""
         batch: list[tuple[bytes, bool]] = []
         size, now = 0, time.monotonic()
         while self._waiting and len(batch) < MAX_TOGETHER:
@@ -222,7 +221,7 @@ class _Line:
         return batch
 
     def _note(self, outcome: CallOutcome, detail: str) -> None:
-        """Log changes only: a dead peer fails every call."""
+        """Log only changes of outcome, because every call to a dead peer fails."""
         if outcome is not self._last:
             self._last = outcome
             self._log.debug("messages to peer", peer=self._node, outcome=outcome.value, detail=detail[:200])
@@ -234,14 +233,14 @@ def _deliver(channel: grpc.aio.Channel) -> grpc.aio.UnaryUnaryMultiCallable[byte
 
 
 async def knock(host: str, port: int, deadline_s: float) -> ProbeOutcome:
-    """Connect to a port and hang up."""
+    """Connect to a port, disconnect, and return the outcome."""
     loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(deadline_s):
             transport, _ = await loop.create_connection(asyncio.Protocol, host, port)
     except ConnectionRefusedError:
         return ProbeOutcome.REFUSED
-    except OSError:  # TimeoutError is one
+    except OSError:  # includes TimeoutError
         return ProbeOutcome.UNKNOWN
     transport.abort()
     return ProbeOutcome.ANSWERED
@@ -250,9 +249,9 @@ async def knock(host: str, port: int, deadline_s: float) -> ProbeOutcome:
 def hand_on(
     payload: bytes, origin: str, membership: Membership, receiver: Receiver, cuts: Cuts, ignored: OncePerSender
 ) -> bool:
-    """Give a receiver the messages of one payload, but for those that are cut off or unreadable.
+    """Deliver the messages of a payload, except invalid ones and those on a cut link.
 
-    False when it was meant for another node.
+    Return False if the payload was meant for another node.
     """
     ours = True
     for item in codec.read(payload, membership):
@@ -267,10 +266,10 @@ def hand_on(
 def add_to_server(
     server: grpc.aio.Server, membership: Membership, receiver: Receiver, cuts: Cuts, ignored: OncePerSender
 ) -> None:
-    """Serve Consensus. Payloads are taken as bytes, so that unreadable ones are counted like all others.
+    """Register the Consensus service. Payloads are received as bytes, so that malformed ones can be counted.
 
-    A sender that means another node is told that this is not the one: a machine may have got the address of a node that
-    is away, and would take its messages for as long as the connection lasts.
+    A payload for another node fails the call. This machine may have taken over the address of an absent node, and would
+    otherwise swallow that node's messages for as long as the connection lasts.
     """
 
     async def deliver(payload: bytes, context: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:
@@ -283,34 +282,28 @@ def add_to_server(
 
 
 def _origin(peer: str) -> str:
-    """`ipv4:10.0.0.1:4711` without the port, which changes with every connection."""
+    """Strip the port, which differs for each connection, from a peer such as `ipv4:10.0.0.1:4711`."""
     return peer.rpartition(":")[0] or peer
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Messages between peers over the heartbeat networks, where direct calls fail: cut into parts that a broker takes.
-#
-# What the messages say is not read here. Parts may be lost, and come once from each bus; a payload is handed on when it
-# is whole, and only once.
-
 MAX_PART_BYTES: Final = 60 * 1024
-"""Brokers are set up for packets of 64 KiB, with a header and a topic."""
+"""Brokers accept packets of 64 KiB, including the header and topic."""
 MAX_PARTS: Final = MAX_ENVELOPE_BYTES // MAX_PART_BYTES + 1
 REMEMBERED: Final = 256
-"""Payloads of one peer that have been handed on; their copies from the other bus are not far behind."""
+"""Completed payloads remembered per peer, to drop the copy that soon follows on the other bus."""
 _HEADER: Final = struct.Struct(">HQHH")
-"""Sender, number of the payload, which part of it this is, and how many there are."""
+"""Sender, payload number, fragment index and fragment count."""
 
 
 class Fragmenter:
-    """Cuts what one node says. Numbers begin anywhere, so that a restarted node is not taken for its old self."""
+    """Splits payloads. Numbering starts at random, so that payloads after a restart are not taken for duplicates."""
 
     def __init__(self, node: NodeId) -> None:
         self._node = node
         self._number = random.getrandbits(63)
 
     def parts(self, payload: bytes) -> Iterator[bytes]:
-        """A payload of up to MAX_ENVELOPE_BYTES as messages for a bus."""
+        """Split a payload of up to MAX_ENVELOPE_BYTES into bus messages."""
         self._number += 1
         count = max(1, -(-len(payload) // MAX_PART_BYTES))
         for at in range(count):
@@ -319,19 +312,19 @@ class Fragmenter:
 
 
 class Reassembler:
-    """Joins what peers say: of each peer and bus the payload that came last."""
+    """Reassembles payloads, keeping only the latest incomplete one per peer and bus."""
 
     def __init__(self) -> None:
         self._begun: dict[tuple[str, int], tuple[int, dict[int, bytes]]] = {}
         self._taken: dict[int, deque[int]] = {}
 
     def take(self, bus: str, message: bytes) -> bytes | None:
-        """The payload that this part completes, if it does. Raises Rejected."""
+        """Add a fragment, and return its payload if that is now complete. Raises Rejected."""
         if not _HEADER.size <= len(message) <= _HEADER.size + MAX_PART_BYTES:
-            raise Rejected(Reason.MALFORMED, f"a part of {len(message)} bytes")
+            raise Rejected(Reason.MALFORMED, f"fragment of {len(message)} bytes")
         sender, number, at, count = _HEADER.unpack_from(message)
         if not 0 < sender <= MAX_NODES or not at < count <= MAX_PARTS:
-            raise Rejected(Reason.OUT_OF_RANGE, f"part {at} of {count} of node {sender}")
+            raise Rejected(Reason.OUT_OF_RANGE, f"fragment {at} of {count} from node {sender}")
         taken = self._taken.setdefault(sender, deque(maxlen=REMEMBERED))
         if number in taken:
             return None

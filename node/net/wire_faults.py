@@ -1,6 +1,6 @@
-"""Says which wires of this node are cut, and how well the others work. Adapters ask before they send or deliver.
+"""The injected cuts and link quality of this node. Adapters check them before sending or delivering.
 
-Nothing here sends. A cut is like a cable pulled at the switch: connections stay, what is sent is lost.
+A cut is like a cable pulled at the switch: connections stay open, but traffic is dropped.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 
 
 class Wire(Enum):
-    """The wires a node has; the names on each are those of its command line."""
+    """The types of link. Individual links have the names given on the node's command line."""
 
     BUS = "bus"
     PEER = "peer"
@@ -23,7 +23,7 @@ class Wire(Enum):
 
 
 class Direction(Flag):
-    """What a cut loses, as this node sees it."""
+    """The direction in which a cut drops traffic, from this node's point of view."""
 
     OUT = 1
     IN = 2
@@ -31,27 +31,27 @@ class Direction(Flag):
 
 
 class UnknownWire(ValueError):
-    """No wire of that name; the text suggests near ones."""
+    """No link has the given name. The message suggests similar names."""
 
 
 Observer: TypeAlias = Callable[[Wire, str, Direction], None]
-"""Told the wire, its name and all directions that are cut now (`Direction(0)`: healed)."""
+"""Called with the link type, its name and the directions now cut (`Direction(0)` if healed)."""
 
 WHOLE = Direction(0)
 
 MAX_SHARE: Final = 0.9
-"""With more than that lost or doubled nothing is learned that a cut would not show."""
+"""Limit on the loss and duplication rates. Use a cut for anything higher."""
 MAX_DELAY_US: Final = 60_000_000
-"""A slower wire is better told as one that is cut."""
+"""Limit on delays. Use a cut for anything slower."""
 
 
 @dataclass(frozen=True, slots=True)
 class Quality:
-    """How well wires work that are not cut. Shares are 0 to MAX_SHARE, delays 0 to MAX_DELAY_US.
+    """The quality of links that are not cut. Rates are 0 to MAX_RATE, delays 0 to MAX_DELAY_US.
 
-    `loss` of heartbeats heard and of direct messages sent; `doubling` of direct messages sent. `message_delay_us` is a
-    mean: a message takes a random time up to twice that longer. `array_delay_us`: of each command, `witness_delay_us`:
-    of each question to a file share or cloud witness, on its way.
+    `loss` applies to received heartbeats and sent direct messages, `duplication` to sent direct messages.
+    `message_delay_us` is the mean of a uniform random delay. `array_delay_us` applies to each SCSI command, and
+    `witness_delay_us` to each request to a file share or cloud witness.
     """
 
     loss: float = 0.0
@@ -61,14 +61,14 @@ class Quality:
     witness_delay_us: int = 0
 
     def problem(self) -> str:
-        """What is out of range; empty if nothing is."""
+        """Return an error message if a value is out of range, otherwise an empty string."""
         for name, share in (("loss", self.loss), ("doubling", self.doubling)):
             if not 0.0 <= share <= MAX_SHARE:
-                return f"{name} is {share}, not 0 to {MAX_SHARE}"
+                return f"{name} must be between 0 and {MAX_SHARE}, not {share}"
         for name in ("message_delay_us", "array_delay_us", "witness_delay_us"):
             delay_us = getattr(self, name)
             if not 0 <= delay_us <= MAX_DELAY_US:
-                return f"{name} is {delay_us}, not 0 to {MAX_DELAY_US}"
+                return f"{name} must be between 0 and {MAX_DELAY_US}, not {delay_us}"
         return ""
 
 
@@ -76,7 +76,7 @@ PERFECT: Final = Quality()
 
 
 class Cuts:
-    """The cuts of one node. Cutting twice is cutting once; cutting out and then in is cutting both."""
+    """The link faults of one node. Cutting is idempotent, and cuts in opposite directions add up."""
 
     def __init__(self, names: Mapping[Wire, tuple[str, ...]]) -> None:
         self._names = dict(names)
@@ -86,40 +86,40 @@ class Cuts:
         self.quality = PERFECT
 
     def observe(self, observer: Observer) -> None:
-        """Be told of every change from now on."""
+        """Call `observer` whenever a cut changes."""
         self._observers.append(observer)
 
     def observe_quality(self, observer: Callable[[Quality], None]) -> None:
-        """Be told how well wires work from now on, whenever that changes."""
+        """Call `observer` whenever the link quality is set."""
         self._degraded.append(observer)
 
     def degrade(self, quality: Quality) -> None:
-        """Let wires work that well from now on, in place of what was set before."""
+        """Replace the link quality."""
         self.quality = quality if quality != PERFECT else PERFECT
         for observer in self._degraded:
             observer(quality)
 
     def loses(self, wire: Wire, name: str, direction: Direction) -> bool:
-        """Whether what goes in `direction` (OUT or IN) on that wire is lost."""
+        """Return True if the link drops traffic in `direction` (OUT or IN)."""
         return bool(self._cut) and bool(self._cut.get((wire, name), WHOLE) & direction)
 
     def of(self, wire: Wire, name: str) -> Direction:
-        """All directions that are cut of one wire."""
+        """Return the directions in which a link is cut."""
         return self._cut.get((wire, name), WHOLE)
 
     def cut(self, wire: Wire, name: str, direction: Direction) -> None:
-        """Cut one wire, or all of a kind (empty name). Raises UnknownWire."""
+        """Cut one link, or all links of a type if `name` is empty. Raises UnknownLink."""
         for each in self._chosen(wire, name):
             self._set(wire, each, self._cut.get((wire, each), WHOLE) | direction)
 
     def heal(self, wire: Wire | None, name: str) -> None:
-        """Heal one wire, all of a kind (empty name), or everything (no wire). Raises UnknownWire."""
+        """Heal one link, all links of a type (empty `name`), or all links (no type). Raises UnknownLink."""
         for kind in Wire if wire is None else (wire,):
             for each in self._chosen(kind, name if wire is not None else ""):
                 self._set(kind, each, WHOLE)
 
     def now(self) -> tuple[tuple[Wire, str, Direction], ...]:
-        """What is cut, sorted."""
+        """Return the current cuts, sorted."""
         return tuple(
             (wire, name, direction)
             for (wire, name), direction in sorted(self._cut.items(), key=lambda item: (item[0][0].value, item[0][1]))
@@ -132,7 +132,7 @@ class Cuts:
         if name in names:
             return (name,)
         near = difflib.get_close_matches(name, names, 3, 0.4) or names[:8]
-        raise UnknownWire(f"this node has no {wire.value} named {name[:64]!r}; there is: {', '.join(near) or 'none'}")
+        raise UnknownWire(f"this node has no {wire.value} named {name[:64]!r}; available: {', '.join(near) or 'none'}")
 
     def _set(self, wire: Wire, name: str, direction: Direction) -> None:
         if self._cut.get((wire, name), WHOLE) == direction:

@@ -1,6 +1,6 @@
-"""The wire to a file share or cloud witness: one question, one answer, within a deadline.
+"""The client for a file share or cloud witness. Each request gets one reply within a deadline.
 
-What may have been carried out is UNKNOWN, also when only the way back was cut.
+The outcome is UNKNOWN whenever the request may have been executed, including when only the reply was lost.
 """
 
 from __future__ import annotations
@@ -35,31 +35,31 @@ from runtime.witness.blob_account import BlobAccount
 from .wire_faults import Cuts, Direction, Wire
 
 NAME: Final = "witness"
-"""The only wire of its kind."""
+"""The name of the only witness link."""
 CONTAINER: Final = "msft-cloud-witness"
 _CHANGED: Final = (404, 409, 412)
-"""Blob services answer a condition that does not hold with one of these."""
+"""HTTP statuses with which blob services report a failed precondition."""
 _BARRED: Final = (401, 403)
 
 
 WitnessAddress: TypeAlias = BlobAccount | Path | tuple[str, int]
-"""An account of a blob service, a directory on a share, or the host and port of a place of the lab."""
+"""A blob service account, a directory on a share, or the host and port of the lab's witness server."""
 
 
 class Place(Protocol):
-    """Where the file lies."""
+    """Storage for the witness file."""
 
     async def ask(self, request: ShareRequest, deadline_s: float) -> ShareReply:
-        """Raises nothing but CancelledError."""
+        """Execute a request. Raises only CancelledError."""
         ...
 
     async def close(self) -> None:
-        """Hang up."""
+        """Close any connections."""
         ...
 
 
 class ShareWire:
-    """A node's wire to the witness. Without an address every question is UNKNOWN."""
+    """A node's witness client. Without an address, every request returns UNKNOWN."""
 
     def __init__(
         self, kind: FileWitnessKind | None, where: WitnessAddress | None, cluster_id: str, cuts: Cuts, call_s: float
@@ -71,13 +71,13 @@ class ShareWire:
         self._make = _place(kind, where, cluster_id)
 
     def ask(self, request: ShareRequest, answer: Callable[[ShareReply], None]) -> None:
-        """Ask; `answer` is called exactly once, within the time that a question may take."""
+        """Send a request. `callback` is called exactly once, within the call timeout."""
         task = asyncio.create_task(self._ask(request, answer), name=f"witness {type(request).__name__}")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     async def close(self) -> None:
-        """End what is under way: nobody is answered any more."""
+        """Cancel pending requests without calling their callbacks, and disconnect."""
         for task in tuple(self._tasks):
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -117,7 +117,7 @@ def _place(kind: FileWitnessKind | None, where: WitnessAddress | None, cluster_i
 
 
 class FileSharePlace:
-    """A file on a share, over gRPC."""
+    """A witness file on the lab's file share, accessed over gRPC."""
 
     def __init__(self, address: tuple[str, int], cluster_id: str) -> None:
         self._cluster_id = cluster_id
@@ -125,7 +125,6 @@ class FileSharePlace:
         self._caller = channels.Caller(*address, share_pb2_grpc.FileShareStub)
 
     async def ask(self, request: ShareRequest, deadline_s: float) -> ShareReply:
-        """One call."""
         answer: channels.CallResult[share_pb2.FileReply]
         match request:
             case ReadFile():
@@ -140,14 +139,13 @@ class FileSharePlace:
         return ShareReply(ShareOutcome.DONE if reply.done else ShareOutcome.CHANGED, reply.data, reply.version)
 
     async def close(self) -> None:
-        """Hang up."""
         await self._caller.close()
 
 
 class DirectoryPlace:
-    """A file in a directory that every node has mounted, changed under a lock of the file system.
+    """A witness file in a directory that every node has mounted, updated under a file lock.
 
-    One question at a time: a share that hangs holds one thread, and whoever asks meanwhile has no answer.
+    Requests run one at a time, so a hung share blocks only one thread. Requests made meanwhile time out.
     """
 
     def __init__(self, directory: Path, cluster_id: str) -> None:
@@ -156,7 +154,7 @@ class DirectoryPlace:
         self._under_way: asyncio.Future[ShareReply] | None = None
 
     async def ask(self, request: ShareRequest, deadline_s: float) -> ShareReply:
-        """One question; a share that is away, hangs, or holds something else is UNKNOWN or unreadable."""
+        """Execute a request. A missing or hung share gives UNKNOWN; a foreign file is returned as unreadable data."""
         loop = asyncio.get_running_loop()
         end = loop.time() + deadline_s
         while self._under_way is not None and not self._under_way.done():
@@ -175,11 +173,11 @@ class DirectoryPlace:
             return NO_REPLY
 
     async def close(self) -> None:
-        """What is under way ends by itself."""
+        """Do nothing; a running request finishes by itself."""
 
 
 class BlobPlace:
-    """A blob named by the cluster's id, written under If-Match, over HTTP or HTTPS."""
+    """A witness blob named after the cluster id, written with If-Match over HTTP or HTTPS."""
 
     def __init__(self, where: BlobAccount | tuple[str, int], cluster_id: str) -> None:
         self._account = where if isinstance(where, BlobAccount) else None
@@ -188,7 +186,7 @@ class BlobPlace:
         self._session = ClientSession(timeout=ClientTimeout(total=None), trust_env=False)
 
     async def ask(self, request: ShareRequest, deadline_s: float) -> ShareReply:
-        """One request; a write whose condition does not hold is followed by a read, which tells what stands there."""
+        """Execute a request. If a write's precondition fails, read and return the current content."""
         try:
             async with asyncio.timeout(deadline_s):
                 match request:
@@ -203,7 +201,7 @@ class BlobPlace:
         self, method: str, url: str, headers: dict[str, str], data: bytes = b""
     ) -> AbstractAsyncContextManager[ClientResponse]:
         sent = dict(headers)
-        if method == "PUT":  # both are sent in any case, and what is sent is signed
+        if method == "PUT":  # both headers are always sent, so they must be signed
             sent |= {"Content-Length": str(len(data)), "Content-Type": "application/octet-stream"}
         if self._account is not None:
             sent = self._account.signed(method, url, sent, datetime.now(UTC))
@@ -244,12 +242,11 @@ class BlobPlace:
             return response.status, response.headers.get("ETag", "")
 
     async def _made(self) -> bool:
-        """Make the container of a new account, as Set-ClusterQuorum does; of two that try, one does."""
+        """Create the container in a new account, as Set-ClusterQuorum does. An existing one counts as success."""
         async with self._send("PUT", f"{self._container}?restype=container", {}) as response:
             return response.status in (201, 409)
 
     async def close(self) -> None:
-        """Hang up."""
         await self._session.close()
 
 

@@ -1,3 +1,1 @@
-"""The resource hosting process: resources run in it, apart from the cluster service, which calls them through a
-monitor.
-"""
+"""The Resource Hosting Subsystem (RHS, or resource monitor), which runs resources outside the cluster service."""

@@ -1,7 +1,7 @@
-"""`hvc --module node.rhs`: the resource monitor (RHS) of one node as a process.
+"""`hvc --module node.rhs`: the resource monitor (RHS) process of one node.
 
-Reads calls from its standard input and answers on its standard output until the node is gone. Then it ends itself and
-everything that its resources have started.
+Reads calls from standard input and writes replies to standard output. When the node exits, the monitor kills itself and
+every process that its resources started.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from .protocol import MAX_LINE, Answer, call_in, line
 
 
 def main() -> int:
-    """Serve until the standard input ends; never returns normally: the whole process group is killed then."""
+    """Serve until standard input closes, then kill the whole process group."""
     answers = os.fdopen(os.dup(sys.stdout.fileno()), "wb", buffering=0)
-    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # what resources print must not be taken for an answer
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # keep output from resources out of the reply stream
     lock = threading.Lock()
 
     def say(answer: Answer) -> None:
@@ -33,7 +33,7 @@ def main() -> int:
         for data in iter(lambda: sys.stdin.buffer.readline(MAX_LINE), b""):
             host.take(call_in(data))
     except Malformed as error:
-        print(f"the node sent no call: {error}", file=sys.stderr)
+        print(f"malformed call from the node: {error}", file=sys.stderr)
     finally:
         if os.getpgrp() == os.getpid():
             os.killpg(os.getpgrp(), signal.SIGKILL)

@@ -1,10 +1,10 @@
-"""The resources of one monitor, each with a worker of its own, so that one that hangs holds up no other.
+"""Hosts resources inside the monitor. Each has its own thread, so a hung resource does not block the others.
 
-Calls of one resource are carried out one after the other. TERMINATE overtakes them, and what it overtook takes no
-effect. Every call is answered once, unless its entry point never returns: for that the node has DeadlockTimeout.
+Calls to one resource run in order. TERMINATE runs immediately and cancels the calls before it. Every call gets one
+reply, unless its entry point never returns, which the node detects with DeadlockTimeout.
 
-`TYPES` holds all resource types, by the names that the product shows. The code of those that serve clients is loaded
-when one is first brought online, so that a monitor starts in a moment.
+`TYPES` maps Windows Server's resource type names to implementations. Role services are imported when first brought
+online, so that the monitor starts quickly.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ Say = Callable[[Answer], None]
 
 
 class Hosted:
-    """One resource and its worker."""
+    """One resource and its worker thread."""
 
     def __init__(self, call: Call, say: Say) -> None:
         self._name = call.name
@@ -56,16 +56,15 @@ class Hosted:
         self._calls: queue.SimpleQueue[tuple[int, Call]] = queue.SimpleQueue()
         self._lock = threading.Lock()
         self._life = 0
-        """How often it was terminated."""
         self._resource: Resource | None = None
         threading.Thread(target=self._work, name=call.name, daemon=True).start()
 
     def take(self, call: Call) -> None:
-        """Carry out a call, later."""
+        """Execute a call asynchronously."""
         if call.entry is EntryPoint.TERMINATE:
             with self._lock:
                 self._life += 1
-            threading.Thread(target=self._terminate, args=(call,), name=f"end {self._name}", daemon=True).start()
+            threading.Thread(target=self._terminate, args=(call,), name=f"terminate {self._name}", daemon=True).start()
         else:
             self._calls.put((self._life, call))
 
@@ -73,7 +72,7 @@ class Hosted:
         self._answer(call, self.end())
 
     def end(self) -> str:
-        """End it at once; what went wrong, if anything did."""
+        """Terminate the resource. Return an error message, or "" on success."""
         resource = self._resource
         return "" if resource is None else _tried(resource.terminate)
 
@@ -81,41 +80,41 @@ class Hosted:
         while True:
             life, call = self._calls.get()
             if life != self._life:
-                self._answer(call, "it was overtaken by its termination")
+                self._answer(call, "the call was cancelled because the resource was terminated")
                 continue
             wrong = self._carry_out(call)
             told = wrong or (self._told() if call.entry is EntryPoint.ONLINE else "")
             if life != self._life and call.entry is EntryPoint.ONLINE:
-                self.end()  # it came online after it had been terminated
-                wrong = told = "it was terminated meanwhile"
+                self.end()  # the resource came online after it was terminated
+                wrong = told = "the resource was terminated while coming online"
             self._say(Answer(call.token, not wrong, told[:MAX_REASON]))
 
     def _told(self) -> str:
-        """Where a resource that has come online serves clients, if it does."""
+        """Return the reply text with the resource's client address, or "" if it has none."""
         serves = getattr(self._resource, "serves", "")
         return f"{SERVES}{serves}" if serves else ""
 
     def _carry_out(self, call: Call) -> str:
-        """Call the entry point; what went wrong, "" for nothing."""
+        """Call the entry point. Return an error message, or "" on success."""
         if call.entry is EntryPoint.ONLINE:
             made = TYPES.get(call.type)
             if made is None:
-                return f"there is no resource type {call.type!r}"
+                return f"unknown resource type {call.type!r}"
             try:
                 self._resource = made(dict(call.properties))
             except (KeyError, ValueError) as error:
-                return f"its properties do not fit: {error}"
+                return f"missing or invalid property: {error}"
             return _tried(self._resource.online)
         resource = self._resource
         if resource is None:
-            return "" if call.entry is EntryPoint.OFFLINE else "it was never brought online"
+            return "" if call.entry is EntryPoint.OFFLINE else "the resource was never brought online"
         match call.entry:
             case EntryPoint.OFFLINE:
                 return _tried(resource.offline)
             case EntryPoint.LOOKS_ALIVE:
-                return _alive(resource.looks_alive, "it does not look alive")
+                return _alive(resource.looks_alive, "the LooksAlive check failed")
             case EntryPoint.IS_ALIVE | EntryPoint.TERMINATE:
-                return _alive(resource.is_alive, "it is not alive")
+                return _alive(resource.is_alive, "the IsAlive check failed")
 
     def _answer(self, call: Call, wrong: str) -> None:
         self._say(Answer(call.token, not wrong, wrong[:MAX_REASON]))
@@ -124,7 +123,7 @@ class Hosted:
 def _tried(entry: Callable[[], None]) -> str:
     try:
         entry()
-    except Exception as error:  # noqa: BLE001  whatever a script raises is its resource's failure
+    except Exception as error:  # noqa: BLE001  any exception from a script fails the resource
         return _why(error)
     return ""
 
@@ -132,12 +131,12 @@ def _tried(entry: Callable[[], None]) -> str:
 def _alive(entry: Callable[[], bool], no: str) -> str:
     try:
         return "" if entry() else no
-    except Exception as error:  # noqa: BLE001  whatever a script raises is its resource's failure
+    except Exception as error:  # noqa: BLE001  any exception from a script fails the resource
         return _why(error)
 
 
 def _why(error: Exception) -> str:
-    """What an administrator reads. A mistake in a script goes to the log as well, with its traceback."""
+    """Return an error message for the administrator. Unexpected exceptions are also logged with a traceback."""
     if isinstance(error, CannotRun):
         return str(error)
     traceback.print_exception(error, file=sys.stderr)
@@ -152,7 +151,7 @@ class Host:
         self._hosted: dict[tuple[str, str], Hosted] = {}
 
     def take(self, call: Call) -> None:
-        """Carry out a call, later."""
+        """Execute a call asynchronously."""
         key = (call.group, call.name)
         hosted = self._hosted.get(key)
         if hosted is None:

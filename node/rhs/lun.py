@@ -1,7 +1,7 @@
-"""The disk of a role as its services use it: blocks of a LUN, over the `iscsi://` address that their node lends them.
+"""Block access to a role's disk, through the `iscsi://` URL that the node exports.
 
-Calls block, and wait as a disk does: a command is repeated until the array has answered it, for PATIENCE_S. A service
-that has lost its disk to another owner is told so at once, and for good.
+Calls block. A command is retried for up to DISK_TIMEOUT_S until the array responds. If another node takes the disk,
+calls fail immediately and permanently.
 """
 
 from __future__ import annotations
@@ -20,31 +20,31 @@ from node.iscsi.login import LoginOptions
 from node.iscsi.login_proxy import FORBIDDEN
 
 PATIENCE_S: Final = 30.0
-"""An array that was killed is back within seconds; a VM waits as long for its disk."""
+"""The same as a VM's disk timeout. A killed array restarts within seconds."""
 PAUSE_S: Final = 0.05
 
 
 class DiskGone(OSError):
-    """The disk cannot be used any more; the text says why."""
+    """The disk is permanently unusable."""
 
 
 class Lun:
-    """One LUN. Threads take turns."""
+    """One LUN. A lock serializes access from multiple threads."""
 
     def __init__(self, url: str) -> None:
-        """`url`: iscsi://HOST:PORT/TARGET/LUN. Raises DiskGone."""
+        """Connect to `url` (iscsi://HOST:PORT/TARGET/LUN). Raises DiskGone."""
         where = urlsplit(url)
         target, _, lun = where.path.strip("/").rpartition("/")
         self._address = (where.hostname or "", where.port or 3260)
         self._lun = LunId(int(lun))
-        # A port of its own: behind 0x80, the last bytes of a node's path are never zero.
+        # Use a distinct initiator port: the ISID of a node's path that starts with 0x80 never ends in zeros.
         self._who = LoginOptions("iqn.2026-01.lab.hvcluster:role", target, b"\x80" + os.urandom(3) + b"\0\0")
         self._session: DiskSession | None = None
         self._lock = threading.Lock()
         self.lost = ""
-        """Why the disk is gone for good; empty while it is not."""
+        """Why the disk is unusable; empty while it is usable."""
         capacity = self._ask(ReadCapacity())
-        assert isinstance(capacity, Capacity), "GOOD has its data"
+        assert isinstance(capacity, Capacity), "READ CAPACITY returned GOOD without data"
         self.blocks = capacity.blocks
 
     def read(self, lba: int, blocks: int) -> bytes:
@@ -52,19 +52,19 @@ class Lun:
         parts = []
         for at in range(lba, lba + blocks, MAX_TRANSFER_BLOCKS):
             part = self._ask(Read(at, min(MAX_TRANSFER_BLOCKS, lba + blocks - at)))
-            assert isinstance(part, bytes), "GOOD has its data"
+            assert isinstance(part, bytes), "READ returned GOOD without data"
             parts.append(part)
         return b"".join(parts)
 
     def write(self, lba: int, data: bytes | bytearray) -> None:
-        """Write whole blocks, which are on the medium afterwards. After DiskGone they may be there or not."""
+        """Write whole blocks durably. If DiskGone is raised, they may or may not have been written."""
         most = MAX_TRANSFER_BLOCKS * BLOCK_BYTES
         for at in range(0, len(data), most):
             self._ask(Write(lba + at // BLOCK_BYTES, bytes(data[at : at + most])))
 
     def close(self) -> None:
-        """Use it no more, from this moment on; nobody waits for an answer that is still to come."""
-        self.lost = self.lost or "it was closed"
+        """Close the LUN immediately, aborting any pending command."""
+        self.lost = self.lost or "the disk was closed"
         session = self._session
         if self._lock.acquire(blocking=False):
             try:
@@ -90,10 +90,10 @@ class Lun:
                 try:
                     if self._session is None:
                         self._session = DiskSession(self._address, self._who)
-                        continue  # that may have taken long: look at `lost` and the time again
+                        continue  # the login may have been slow: check `lost` and the deadline again
                 except CannotLogIn as error:
                     if error.status == FORBIDDEN:
-                        self.lost = "the disk has another owner, who lets nobody in"
+                        self.lost = "the disk has another owner: the login was refused"
                     why = str(error)
                     time.sleep(PAUSE_S)
                     continue
@@ -104,14 +104,14 @@ class Lun:
                 if result.status is Status.RESERVATION_CONFLICT:
                     self.lost = "the disk has another owner: a write was refused"
                 elif result.status is Status.UNKNOWN:
-                    self._drop()  # the next login takes its place, so nothing of it is executed later
+                    self._drop()  # the next login replaces the session, so its commands cannot execute later
                 elif result.status is Status.BUSY:
                     time.sleep(PAUSE_S)
                 elif not should_retry(result):
-                    raise self._gone(f"the array refuses: {why}")
-            raise self._gone(f"the disk has not answered for {PATIENCE_S:g} s: {why}")
+                    raise self._gone(f"the array rejected a command: {why}")
+            raise self._gone(f"the disk has not responded for {PATIENCE_S:g} s: {why}")
 
     def _gone(self, why: str) -> DiskGone:
-        """It is lost for good; the first reason counts."""
+        """Mark the disk as lost, keeping the first reason, and return the exception to raise."""
         self.lost = self.lost or why
         return DiskGone(self.lost)

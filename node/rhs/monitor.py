@@ -1,7 +1,7 @@
-"""The node's side of its resource monitor (RHS): starts it, speaks with it, ends it, and knows the roles in it.
+"""The node's side of the resource monitor (RHS): starts the process, sends it calls, and kills it.
 
-There is one monitor at a time, in a process group of its own, so that ending it ends everything its resources have
-started. Its death is told once, after the process is gone; the next call starts another.
+There is one monitor at a time. It has its own process group, so killing it also kills everything its resources started.
+Its death is reported once, after it has exited. The next call starts a new monitor.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ Died = Callable[[str], None]
 
 WAYS_TO_BREAK: Final = {"crash-monitor": signal.SIGKILL, "hang-monitor": signal.SIGSTOP}
 _END_S: Final = 5.0
-"""The kernel ends a killed process within milliseconds; a process in an uninterruptible call may take longer."""
+"""Time to wait after SIGKILL. It normally takes milliseconds, but longer in an uninterruptible system call."""
 
 
 class Monitor:
@@ -45,42 +45,42 @@ class Monitor:
 
     @property
     def pid(self) -> int:
-        """Of the process; 0 while there is none."""
+        """The monitor's process id, or 0 if it is not running."""
         return self._process.pid if self._process is not None else 0
 
     def call(self, effect: CallResource, more: tuple[tuple[str, str], ...] = ()) -> None:
-        """Pass a call on. A monitor that cannot be started, or has just died, is reported as dead.
+        """Send a call to the monitor, starting it if necessary. A failure to start is reported through `died`.
 
-        `more`: properties that the node adds; those of the resource itself take precedence.
+        `extra` are properties added by the node. The resource's own properties take precedence.
         """
         try:
             process = self._process or self._start()
         except OSError as error:
-            asyncio.get_running_loop().call_soon(self._died, f"it cannot be started: {error}")
+            asyncio.get_running_loop().call_soon(self._died, f"it could not be started: {error}")
             return
         resource = effect.resource
         properties = (*more, *resource.properties)
         call = Call(effect.token, effect.entry, effect.group, resource.name, resource.type, properties)
-        assert process.stdin is not None, "a pipe was asked for"
-        with contextlib.suppress(OSError):  # it is dead: its reader tells
+        assert process.stdin is not None, "opened with PIPE"
+        with contextlib.suppress(OSError):  # the monitor is dead; the reader task reports that
             process.stdin.write(line(call))
             process.stdin.flush()
 
     def restart(self, reason: str) -> None:
-        """End it with all it hosts; its death is reported as always."""
-        self._log.warning("the resource monitor is ended", reason=reason, pid=self.pid)
+        """Kill the monitor and its resources. The death is reported through `died`."""
+        self._log.warning("killing the resource monitor", reason=reason, pid=self.pid)
         if self._process is not None:
             _kill(self._process)
 
     def break_(self, how: str) -> bool:
-        """Kill it, or let it hang; False while there is none."""
+        """Crash or hang the monitor. Return False if it is not running."""
         if self._process is None:
             return False
         self._process.send_signal(WAYS_TO_BREAK[how])
         return True
 
     def end(self) -> None:
-        """End it without a word: the node's life is over. Nothing of it runs when this returns."""
+        """Kill the monitor and its resources before returning, without calling `died`."""
         process, self._process = self._process, None
         reader, self._reader = self._reader, None
         if reader is not None:
@@ -99,12 +99,12 @@ class Monitor:
         )
         self._process = process
         self._reader = asyncio.get_running_loop().create_task(self._read(process), name="resource monitor")
-        self._log.info("the resource monitor is started", pid=process.pid)
+        self._log.info("resource monitor started", pid=process.pid)
         return process
 
     async def _read(self, process: subprocess.Popen[bytes]) -> None:
-        """Answers until it ends; then its death is told."""
-        assert process.stdout is not None, "a pipe was asked for"
+        """Read replies until the monitor exits, then report its death."""
+        assert process.stdout is not None, "opened with PIPE"
         loop = asyncio.get_running_loop()
         stream = asyncio.StreamReader(limit=MAX_LINE)
         transport, _ = await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(stream), process.stdout)
@@ -112,42 +112,36 @@ class Monitor:
             while data := await stream.readline():
                 answer = answer_in(data)
                 self._answered(answer.token, answer.ok, answer.reason)
-            reason = "its process has ended"
+            reason = "its process exited"
         except (Malformed, ValueError) as error:
-            reason = f"it does not speak as it should: {error}"
+            reason = f"it sent a malformed reply: {error}"
         finally:
             transport.close()
         _kill(process)
         status = await asyncio.to_thread(process.wait)
-        self._log.warning("the resource monitor has ended", pid=process.pid, status=status)
+        self._log.warning("resource monitor exited", pid=process.pid, status=status)
         if self._process is process:
             self._process = self._reader = None
             self._died(reason)
 
 
 def _kill(process: subprocess.Popen[bytes]) -> None:
-    """SIGKILL for it and for all in its group."""
+    """Send SIGKILL to the whole process group."""
     with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(process.pid, signal.SIGKILL)
 
-
-# ----------------------------------------------------------------------------------------------------------------------
-# The roles of resources on this node: calls to the resource monitor, the disks lent to it, and where services are.
-#
-# Joins the monitor and the disk relay, and decides nothing. A service's address is told with the generation under which
-# it came online.
 
 Serves: TypeAlias = Callable[[str, Generation, str], None]
 
 
 class Roles:
-    """All roles of this node that consist of resources."""
+    """The resource-based roles of this node."""
 
     def __init__(
         self, placement: Placement, disks: DiskRelay, answered: Answered, died: Died, serves: Serves,
         log: Logger,
     ) -> None:  # fmt: skip
-        """`serves` hears a group, its generation and HOST:PORT when a service has come online."""
+        """Create the roles. `on_serving(group, generation, address)` is called when a service comes online."""
         self._placement = placement
         self._disks = disks
         self._tell = answered
@@ -155,16 +149,16 @@ class Roles:
         self._asked: dict[int, tuple[str, Generation]] = {}
         self.monitor = Monitor(self._answered, died, log)
         self.serving: dict[str, tuple[Generation, str]] = {}
-        """Where the service of a group was last brought online, and under which generation."""
+        """By group: the fencing token and address with which its service last came online."""
 
     def call(self, effect: CallResource, lun_of: Callable[[str], LunId]) -> None:
-        """Pass a call on. A resource that keeps its data on the disk is told where the disk is."""
+        """Send a call to the monitor, adding the disk's URL for a resource that stores data."""
         more: tuple[tuple[str, str], ...] = ()
         if effect.entry is EntryPoint.ONLINE and effect.resource.type in ON_DISK:
             try:
                 disk = self._disks.lend(effect.group, effect.generation, lun_of(effect.group))
             except OSError as error:
-                reason = f"its disk cannot be lent to it: {error.strerror}"
+                reason = f"its disk could not be exported: {error.strerror}"
                 asyncio.get_running_loop().call_soon(self._tell, effect.token, False, reason)
                 return
             more = (
@@ -174,7 +168,7 @@ class Roles:
         self.monitor.call(effect, more)
 
     def end(self) -> None:
-        """End the monitor, and lend nothing any more."""
+        """Kill the monitor and end all disk exports."""
         self.monitor.end()
         self._disks.end()
         self._asked.clear()

@@ -1,6 +1,6 @@
-"""What a node and its resource monitor say to each other: one JSON value per line, over a pipe.
+"""The protocol between a node and its resource monitor: one JSON value per line, over a pipe.
 
-Each call has one answer, in any order.
+Each call gets one reply. Replies may arrive in any order.
 """
 
 from __future__ import annotations
@@ -12,16 +12,16 @@ from model.cluster.resources import EntryPoint
 from model.formats import canonical_json
 
 MAX_LINE: Final = 256 * 1024
-"""Of a call: names and properties, of which each may be some thousand characters long."""
+"""Limit on a call in bytes. Each property may be a few thousand characters long."""
 MAX_REASON: Final = 500
-"""Of a reason: a sentence, or the end of what a script raised."""
+"""Limit on a reply's reason in characters."""
 SERVES: Final = "it serves at "
-"""With it begins the reason of an answer that tells where clients find a resource: HOST:PORT."""
+"""Prefix of a reply's reason that gives the resource's client address (HOST:PORT)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """Call an entry point of a resource."""
+    """A call to a resource's entry point."""
 
     token: int
     entry: EntryPoint
@@ -33,7 +33,7 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What became of a call: whether it succeeded, or the resource is alive. `reason`: why not; or see SERVES."""
+    """The result of a call. `reason` explains a failure, or gives an address (see ADDRESS_PREFIX)."""
 
     token: int
     ok: bool
@@ -41,15 +41,15 @@ class Answer:
 
 
 def line(value: Call | Answer) -> bytes:
-    """One value with its end of line. JSON escapes line ends inside."""
+    """Encode a call or reply as one line. JSON escapes embedded newlines."""
     return canonical_json.dump(value) + b"\n"
 
 
 def call_in(data: bytes) -> Call:
-    """Read a call. Raises canonical_json.Malformed."""
+    """Decode a call. Raises canonical_json.Malformed."""
     return canonical_json.load(Call, data)
 
 
 def answer_in(data: bytes) -> Answer:
-    """Read an answer. Raises canonical_json.Malformed."""
+    """Decode a reply. Raises canonical_json.Malformed."""
     return canonical_json.load(Answer, data)

@@ -1,7 +1,7 @@
-"""The interface of all resource types, and the types that need no disk: addresses, names, applications and scripts.
+"""The resource interface, and the resource types that need no disk: addresses, names, applications and scripts.
 
-Each type does what its five entry points say, blocking as long as it must. `hosting` calls them; what follows from an
-answer is decided in `node/core/owner`. A failure is an exception whose text an administrator understands.
+`hosting` calls the five entry points, which may block. `node/core/owner` acts on the results. An entry point fails by
+raising an exception with a message for the administrator.
 """
 
 from __future__ import annotations
@@ -21,45 +21,45 @@ from types import ModuleType
 from typing import Final, Protocol
 
 STOP_S: Final = 20.0
-"""An application that does not end within this after SIGTERM is killed: well below PendingTimeout."""
+"""Time between SIGTERM and SIGKILL for an application; well below PendingTimeout."""
 CONNECT_S: Final = 2.0
-"""To a listening address of this machine."""
+"""Timeout for connecting to a local address."""
 ACCEPT_RETRY_S: Final = 0.1
 BACKLOG: Final = 16
 
 
 class CannotRun(Exception):
-    """An entry point failed; the text says why."""
+    """An entry point failed."""
 
 
 class Resource(Protocol):
-    """One resource while a monitor hosts it."""
+    """The entry points of a hosted resource."""
 
     def online(self) -> None:
-        """Bring it online; return when it serves. Raises CannotRun, or anything else, when it cannot."""
+        """Bring the resource online and return once it is ready. Any exception, usually CannotRun, is a failure."""
 
     def offline(self) -> None:
-        """Take it offline; return when nothing of it runs any more."""
+        """Take the resource offline and return once it has stopped."""
 
     def terminate(self) -> None:
-        """End it at once, whatever else is under way."""
+        """Stop the resource immediately, even during another call."""
 
     def looks_alive(self) -> bool:
-        """A quick look."""
+        """Run a quick health check."""
 
     def is_alive(self) -> bool:
-        """A thorough look."""
+        """Run a thorough health check."""
 
 
 class IpAddress:
-    """A listening address on this machine: `address` and `port`. Alive while it takes connections."""
+    """A local socket listening on `address` and `port`. It is alive while it accepts connections."""
 
     def __init__(self, properties: Mapping[str, str]) -> None:
         self._at = (properties["address"], int(properties["port"]))
         self._listener: socket.socket | None = None
 
     def online(self) -> None:
-        """Listen. An address that is not this machine's, or a port in use, is a failure."""
+        """Start listening. Raises CannotRun if the address is not local or the port is in use."""
         try:
             self._listener = listener = socket.create_server(self._at, backlog=BACKLOG)
         except OSError as error:
@@ -67,21 +67,20 @@ class IpAddress:
         threading.Thread(target=self._take, args=(listener,), name="connections", daemon=True).start()
 
     def offline(self) -> None:
-        """Listen no more."""
         listener, self._listener = self._listener, None
         if listener is not None:
             with contextlib.suppress(OSError):
-                listener.shutdown(socket.SHUT_RDWR)  # closing alone would not wake who waits for a connection
+                listener.shutdown(socket.SHUT_RDWR)  # close() alone would not unblock accept()
             listener.close()
 
     terminate = offline
 
     def looks_alive(self) -> bool:
-        """Whether the socket is there."""
+        """Return True if the socket is open."""
         return self._listener is not None and self._listener.fileno() >= 0
 
     def is_alive(self) -> bool:
-        """Whether a connection is taken; it is ended at once."""
+        """Return True if a test connection succeeds."""
         if self._listener is None:
             return False
         try:
@@ -91,7 +90,7 @@ class IpAddress:
             return False
 
     def _take(self, listener: socket.socket) -> None:
-        """Take connections and end them: nothing serves here, and a queue that is full would take none."""
+        """Accept and close connections, so that the backlog never fills up."""
         while self._listener is listener:
             try:
                 listener.accept()[0].close()
@@ -100,30 +99,27 @@ class IpAddress:
 
 
 class NetworkName:
-    """A name for addresses that it depends on. Nothing resolves it: it is online while its provider is."""
+    """A network name. It is not registered in DNS, and is online as long as its dependencies are."""
 
     def __init__(self, _: Mapping[str, str]) -> None:
         self._online = False
 
     def online(self) -> None:
-        """Nothing to do."""
         self._online = True
 
     def offline(self) -> None:
-        """Nothing to undo."""
         self._online = False
 
     terminate = offline
 
     def looks_alive(self) -> bool:
-        """Whether it was brought online."""
         return self._online
 
     is_alive = looks_alive
 
 
 class Application:
-    """A command that runs as long as the resource is online: `command_line`, and `current_directory` if need be."""
+    """A process that runs while the resource is online. Properties: `command_line`, optional `current_directory`."""
 
     def __init__(self, properties: Mapping[str, str]) -> None:
         self._command = shlex.split(properties["command_line"])
@@ -131,14 +127,14 @@ class Application:
         self._process: subprocess.Popen[bytes] | None = None
 
     def online(self) -> None:
-        """Start it. That it runs is all that can be known; what it prints goes to the log of the monitor."""
+        """Start the process without waiting for readiness. Its output goes to the monitor's log."""
         try:
             self._process = subprocess.Popen(self._command, cwd=self._directory, stdin=subprocess.DEVNULL)
         except (OSError, ValueError) as error:
             raise CannotRun(f"{self._command[0]}: {error}") from None
 
     def offline(self) -> None:
-        """SIGTERM, and SIGKILL for one that does not listen."""
+        """Send SIGTERM, then SIGKILL if the process has not exited after STOP_S."""
         process = self._process
         if process is None or process.poll() is not None:
             return
@@ -149,23 +145,21 @@ class Application:
             self.terminate()
 
     def terminate(self) -> None:
-        """SIGKILL."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
 
     def looks_alive(self) -> bool:
-        """Whether the process runs."""
         return self._process is not None and self._process.poll() is None
 
     is_alive = looks_alive
 
 
 class Script:
-    """A Python file with functions online, offline, looks_alive, is_alive and terminate, each given the properties.
+    """A Python file that defines online, offline, looks_alive, is_alive and terminate.
 
-    Only `online` must be there; without looks_alive and is_alive it is taken for alive. Private properties reach the
-    script as a dict of texts, the path of its own file as `script_file`.
+    Only `online` is required; a missing health check passes. Each function receives the private properties as a dict of
+    strings, including the script's own path as `script_file`.
     """
 
     def __init__(self, properties: Mapping[str, str]) -> None:
@@ -177,7 +171,7 @@ class Script:
         if self._module is None:
             spec = importlib.util.spec_from_file_location(f"resource_{self._file.stem}", self._file)
             if spec is None or spec.loader is None or not self._file.is_file():
-                raise CannotRun(f"there is no Python file {self._file}")
+                raise CannotRun(f"{self._file} does not exist or is not a Python file")
             module = importlib.util.module_from_spec(spec)
             spec.loader.exec_module(module)
             self._module = module
@@ -190,25 +184,24 @@ class Script:
         return True if function is None else function(self._properties)
 
     def online(self) -> None:
-        """Load the file anew, and call its `online`."""
+        """Reload the script and call its `online`."""
         self._module = None
         if self._call("online", required=True) is False:
-            raise CannotRun(f"online of {self._file.name} returned False")
+            raise CannotRun(f"online() in {self._file.name} returned False")
 
     def offline(self) -> None:
-        """Its `offline`, or what it has instead: its `terminate`."""
+        """Call the script's `offline`, or its `terminate` if it has no `offline`."""
         name = "offline" if hasattr(self._load(), "offline") else "terminate"
         if self._call(name) is False:
-            raise CannotRun(f"{name} of {self._file.name} returned False")
+            raise CannotRun(f"{name}() in {self._file.name} returned False")
 
     def terminate(self) -> None:
-        """Its `terminate`."""
         self._call("terminate")
 
     def looks_alive(self) -> bool:
-        """False only when the script says so."""
+        """Return True unless the script returns False."""
         return self._call("looks_alive") is not False
 
     def is_alive(self) -> bool:
-        """False only when the script says so."""
+        """Return True unless the script returns False."""
         return self._call("is_alive") is not False

@@ -1,1 +1,1 @@
-"""What a node keeps on its disk: saved state, the log of facts, and how a new node begins."""
+"""A node's persistent data: the saved state, the fact log, and the choice of an initial state."""

@@ -1,7 +1,7 @@
-"""Keeps the facts of one node for whoever asks: a bounded ring in memory, a file of JSON lines, and the log.
+"""Records a node's facts in a bounded in-memory ring, a JSON Lines file and the process log.
 
-Facts are written as they come and never changed. Sequence numbers go on where the file ended, so that an onlooker who
-follows a node through a restart misses nothing that was kept.
+The file is append-only. Sequence numbers continue from its last line, so an observer can follow a node across a restart
+without missing any retained fact.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ from runtime.process import log_rotation
 from runtime.process.logs import Logger
 
 FILE_NAME: Final = "facts.jsonl"
-"""At the size limit of logs it is renamed to `facts.jsonl.1`, so no line is lost, and a new file begins."""
+"""When the file reaches the log size limit, it is renamed to `facts.jsonl.1` and a new one is started."""
 KEPT: Final = 100_000
-"""Facts in memory: a day of a busy lab, about 50 MB at most."""
+"""Facts kept in memory: a day of a busy lab, at most about 50 MB."""
 CALM_S: Final = 0.02
 CALM_TIMES: Final = 6
-"""Who follows hears of a fact when none has come for so long, or after so many times at the latest."""
+"""Followers are notified after DEBOUNCE_S without a new fact, or after this many intervals at most."""
 _TAIL_BYTES: Final = 64 * 1024
-"""Enough to find the last line: one fact is below 4 KiB."""
+"""Enough to contain the last line, since a fact is under 4 KiB."""
 
 
 @dataclass(frozen=True, slots=True)
 class Numbered:
-    """A fact, when it was recorded here: microseconds since 1970 and on CLOCK_MONOTONIC."""
+    """A fact with its sequence number and recording time (Unix time and CLOCK_MONOTONIC, in microseconds)."""
 
     sequence: int
     wall_us: int
@@ -43,7 +43,7 @@ class Numbered:
 
 
 class FactLog:
-    """Record facts, and read or follow them. The file is flushed to the system, not to the device."""
+    """Records facts and serves them to readers. The file is written without fsync."""
 
     def __init__(self, folder: Path, log: Logger, kept: int = KEPT) -> None:
         self._path = folder / FILE_NAME
@@ -56,21 +56,21 @@ class FactLog:
         self._more = asyncio.Event()
 
     def record(self, fact: Fact) -> None:
-        """Keep one fact. A full disk costs the file its line, not the node its life."""
+        """Record a fact. A write error, such as a full disk, is logged and does not stop the node."""
         item = Numbered(self._next, time.time_ns() // 1000, time.monotonic_ns() // 1000, fact)
         self._next += 1
         self._ring.append(item)
         try:
             self._write(line(item))
         except OSError as error:
-            self._log.error("a fact could not be written to its file", error=str(error))
+            self._log.error("cannot write to the fact log", error=str(error))
         about = {f"fact_{key}": value for key, value in fact.about}
         self._log.info(fact.line(), fact=fact.kind.name, event_id=fact.kind.event_id, **about)
         self._more.set()
         self._more = asyncio.Event()
 
     def since(self, sequence: int) -> list[Numbered]:
-        """What is kept of `sequence` and later, in order."""
+        """Return the retained facts from `sequence` on, in order."""
         if not self._ring or sequence >= self._next:
             return []
         skip = max(0, sequence - self._ring[0].sequence)
@@ -78,7 +78,7 @@ class FactLog:
         return [ring[at] for at in range(skip, len(ring))] if skip > len(ring) // 2 else list(ring)[skip:]
 
     async def follow(self, sequence: int) -> AsyncIterator[Numbered]:
-        """The same, and then each further fact as it is recorded, for ever."""
+        """Yield the retained facts from `sequence` on, then each new fact, forever."""
         while True:
             more = self._more
             for item in self.since(sequence):
@@ -89,7 +89,7 @@ class FactLog:
                 await self._calm()
 
     async def _calm(self) -> None:
-        """Let the node do first what it has just decided: whoever reads along hears of it a moment later."""
+        """Wait for a burst of facts to end, so that the node acts on its decisions before it serves followers."""
         for _ in range(CALM_TIMES):
             before = self._next
             await asyncio.sleep(CALM_S)
@@ -97,12 +97,11 @@ class FactLog:
                 return
 
     def close(self) -> None:
-        """Let the file go."""
         os.close(self._file)
 
     def _write(self, text: bytes) -> None:
         if self._bytes and self._bytes + len(text) > self._max_bytes:
-            with contextlib.suppress(FileNotFoundError):  # renamed before, when the new file could not be opened
+            with contextlib.suppress(FileNotFoundError):  # already renamed if opening the new file failed last time
                 os.replace(self._path, log_rotation.previous(self._path))
             new = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
             os.close(self._file)
@@ -111,7 +110,7 @@ class FactLog:
 
 
 def line(item: Numbered) -> bytes:
-    """One line of the file: the fields of FactLine (node.proto), `at`, the instant the core was told, and `pid`."""
+    """Encode a fact as a JSON line: the fields of FactLine (node.proto), plus `at` (the core's time) and `pid`."""
     fact = item.fact
     document = {
         "sequence": item.sequence,
@@ -130,7 +129,7 @@ def line(item: Numbered) -> bytes:
 
 
 def last_sequence(path: Path) -> int:
-    """The highest sequence number of a facts file; 0 without one. A torn last line does not count."""
+    """Return the last sequence number in a fact file, or 0. A torn last line is ignored."""
     try:
         with path.open("rb") as file:
             size = file.seek(0, os.SEEK_END)
@@ -147,7 +146,7 @@ def last_sequence(path: Path) -> int:
 
 
 def _begin_a_line(file: int, path: Path) -> int:
-    """End a line that a kill tore; returns the size of the file."""
+    """Terminate a last line torn by a crash, and return the file's size."""
     size = path.stat().st_size
     if size:
         with path.open("rb") as reader:

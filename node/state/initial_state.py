@@ -1,7 +1,7 @@
-"""Which saved state a node starts from: its own, a founded one on a new disk, or an empty one on a wiped disk.
+"""Chooses the state that a node starts from: its saved state, a founding state on a new disk, or an empty state.
 
-A disk is new only once. A marker that is kept elsewhere, and so outlives the disk, is written durably before the first
-state. So a node whose disk was wiped never takes itself for new and votes again with forgotten promises.
+A marker file outside the disk is written durably before the first state. A node whose disk was wiped therefore never
+mistakes itself for a new node, and never votes again after forgetting its earlier votes.
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ from .store import Store, set_aside
 from .vm_disk_store import SystemDisk
 
 STORE_BITS = 63
-"""Store ids stay below 2^63: SQLite's integers are signed."""
+"""Store ids stay below 2^63 because SQLite's integers are signed."""
 
 
 class Origin(enum.Enum):
-    """Where the state at hand comes from."""
+    """The origin of the initial state. The values are log messages."""
 
-    KEPT = "the saved state of an earlier run"
-    FOUNDED = "the first state of a new cluster"
-    WIPED = "an empty state: the disk was wiped"
-    PUT_BACK = "an empty state: the VM's disk was put back to an earlier time"
-    REJOINED = "an empty state: the old one was set aside as asked"
+    KEPT = "loaded the saved state"
+    FOUNDED = "created the initial state of a new cluster"
+    WIPED = "starting with an empty state: the disk was wiped"
+    PUT_BACK = "starting with an empty state: the VM's disk was restored to an earlier point in time"
+    REJOINED = "starting with an empty state, as requested by --rejoin-empty"
 
 
 @dataclass(frozen=True, slots=True)
 class Beginning:
-    """An open store, what it holds, where that came from, and files that were set aside for it."""
+    """An open store, its state, the state's origin, and any old files that were set aside."""
 
     store: Store | SystemDisk
     state: SavedState
@@ -54,9 +54,9 @@ def begin(
     system_disk: str = "",
     power_loss_safe: bool = True,
 ) -> Beginning:
-    """Find or make the saved state in `folder`, or on the disk of the VM that the node is.
+    """Open or create the saved state in `folder`, or on the VM's disk for a guest node.
 
-    Raises CorruptState for a state that is there but not whole, CannotSave or OSError when the disk refuses.
+    Raises CorruptState if the existing state is damaged, and CannotSave or OSError if the disk cannot be written.
     """
     durable_files.make_directory(folder)
     if system_disk:
@@ -83,7 +83,7 @@ def begin(
 def _in_a_vm(
     disk: SystemDisk, marker: Path, definition: ClusterDefinition, node: NodeId, rejoin_empty: bool
 ) -> Beginning:
-    """The same on a VM's disk, where an old state is never removed, only followed by a new one."""
+    """Open or create the state on a VM's disk. An old state is never deleted there, only superseded."""
     there, put_back = disk.exists(), disk.put_back()
     if there and not put_back and not rejoin_empty:
         _mark(marker, definition, node)
@@ -94,9 +94,9 @@ def _in_a_vm(
 
 
 def _first(marker: Path, definition: ClusterDefinition, node: NodeId, rejoin_empty: bool) -> tuple[SavedState, Origin]:
-    """The first state of a disk that has none; the marker is there before it."""
+    """Write the marker and return the first state for a disk that has none."""
     if rejoin_empty or marker.exists():
-        # Seconds since 1970: above any count of starts that the lost disk can have reached.
+        # Unix time exceeds any incarnation that the lost disk could have reached.
         state = bootstrap.wiped(StoreId(secrets.randbits(STORE_BITS)), Incarnation(int(time.time())))
         origin = Origin.REJOINED if rejoin_empty else Origin.WIPED
     else:

@@ -1,8 +1,7 @@
-"""The saved state of a node on disk: one SQLite file that a kill or a power cut cannot leave half written.
+"""Stores a node's saved state in one SQLite file, which a crash or power failure cannot leave half written.
 
-What `save` returned from is found by the next `load`: whatever killed the process, and with `power_loss_safe` also
-whatever killed the machine. A file that is not wholly right is refused, never repaired. What the state means is decided
-in `node/core`.
+Once `save` returns, the data survives a process crash, and with `power_loss_safe` also a machine crash. A damaged file
+is rejected, never repaired. `node/core` defines what the state means.
 """
 
 from __future__ import annotations
@@ -25,10 +24,10 @@ from runtime.process import durable_files, sqlite_files
 
 FILE_NAME: Final = "clusdb.sqlite"
 APPLICATION_ID: Final = 0x68766364
-"""Written into the file's header ("hvcd"), so that another program's database is not taken for ours."""
+"""Written to the file header ("hvcd"), so that another program's database is rejected."""
 FORMAT: Final = 1
 CHECKPOINT_PAGES: Final = 1_000
-"""The write-ahead log is folded back after 4 MiB: SQLite's own default, long enough to cost nothing per save."""
+"""Checkpoint the write-ahead log at 4 MiB. This is SQLite's default, and its cost per save is negligible."""
 REMEDY: Final = (
     "restore the file, or start the node with --rejoin-empty, which sets the file aside and copies the database from "
     "the other nodes"
@@ -55,38 +54,38 @@ _PUT: Final = {
 
 
 class CorruptState(Exception):
-    """A saved-state file that must not be used: `path`, `what` is wrong, and the way back (`remedy`)."""
+    """The saved state at `path` is unusable. `what` describes the damage and `remedy` how to recover."""
 
     def __init__(self, path: Path | str, what: str, remedy: str = REMEDY) -> None:
-        super().__init__(f"{path} cannot be used: {what}. To go on, {remedy}.")
+        super().__init__(f"{path} cannot be used: {what}. To recover, {remedy}.")
         self.path = path
         self.what = what
         self.remedy = remedy
 
 
 class CannotSave(Exception):
-    """The disk did not take a save: nothing of it is stored, and nothing that depends on it may leave the process."""
+    """A save failed. None of it was stored, so no effect that depends on it may be executed."""
 
 
 class Store:
-    """One node's saved state: `open` it, `load` it, `save` to it, `close` it. One connection, one owner."""
+    """A node's saved state, with one connection and one owner."""
 
     def __init__(self, path: Path, connection: sqlite3.Connection) -> None:
         self._path = path
         self._db = connection
-        self._first, self._last = 1, 0  # positions of the log's first and last entry; last = first - 1 when empty
+        self._first, self._last = 1, 0  # first and last log index; last = first - 1 if the log is empty
 
     @staticmethod
     def exists(folder: Path) -> bool:
-        """Whether anything of a saved state lies in `folder`, whole or not."""
+        """Return True if `folder` contains any file of a saved state, even a damaged one."""
         return any((folder / (FILE_NAME + suffix)).exists() for suffix in ("", "-wal", "-shm", "-journal"))
 
     @classmethod
     def create(cls, folder: Path, state: SavedState, power_loss_safe: bool = True) -> Store:
-        """Write a first state, durably and all at once, and open it. Raises CannotSave."""
+        """Atomically write an initial state and open it. Raises CannotSave."""
         path = folder / FILE_NAME
         fresh = folder / (FILE_NAME + ".new")
-        assert not cls.exists(folder), "a saved state exists already"
+        assert not cls.exists(folder), "a saved state already exists"
         try:
             fresh.unlink(missing_ok=True)
             with contextlib.closing(sqlite3.connect(fresh, isolation_level=None)) as db:
@@ -106,9 +105,9 @@ class Store:
 
     @classmethod
     def open(cls, folder: Path, power_loss_safe: bool = True) -> Store:
-        """Open what `create` made. Raises CorruptState for a file that is something else.
+        """Open an existing store. Raises CorruptState if the file is damaged or has another format.
 
-        With `power_loss_safe` every save waits for the device, and the node's heartbeats wait with it.
+        With `power_loss_safe`, every save waits for fsync, which also delays the node's heartbeats.
         """
         path = folder / FILE_NAME
         if (damage := sqlite_files.find_damage(path, FORMAT)) is not None:
@@ -120,20 +119,22 @@ class Store:
             identity = db.execute("PRAGMA application_id").fetchone()[0]
             version = db.execute("PRAGMA user_version").fetchone()[0]
         except sqlite3.DatabaseError as error:
-            raise CorruptState(path, f"not a database that can be read ({error})") from None
+            raise CorruptState(path, f"not a readable database ({error})") from None
         if identity != APPLICATION_ID or version != FORMAT:
             db.close()
-            raise CorruptState(path, f"not a saved state of format {FORMAT} (mark {identity:#x}, format {version})")
+            raise CorruptState(
+                path, f"not a saved state of format {FORMAT} (application id {identity:#x}, format {version})"
+            )
         try:
             db.execute("PRAGMA journal_mode = WAL")
             db.execute(f"PRAGMA wal_autocheckpoint = {CHECKPOINT_PAGES}")
         except sqlite3.DatabaseError as error:
             db.close()
-            raise CorruptState(path, f"not a database that can be read ({error})") from None
+            raise CorruptState(path, f"not a readable database ({error})") from None
         return cls(path, db)
 
     def load(self) -> SavedState:
-        """All of the saved state, verified. Raises CorruptState."""
+        """Read and verify the whole state. Raises CorruptState."""
         try:
             check = self._db.execute("PRAGMA quick_check(1)").fetchone()[0]
             if check != "ok":
@@ -145,7 +146,7 @@ class Store:
             raise CorruptState(self._path, f"a value cannot be read ({error})") from None
 
     def save(self, saves: Sequence[Save]) -> None:
-        """Make all of `saves`, in order, durable in one step. Raises CannotSave; then none of them is."""
+        """Apply `saves` in order, in one durable transaction. Raises CannotSave, in which case none is applied."""
         first, last = self._first, self._last
         try:
             with _transaction(self._db):
@@ -158,7 +159,7 @@ class Store:
             raise CannotSave(f"{self._path}: {error}") from None
 
     def close(self) -> None:
-        """Fold the write-ahead log back and let the file go."""
+        """Checkpoint the write-ahead log and close the file."""
         self._db.close()
 
     def _apply(self, save: Save) -> None:
@@ -195,7 +196,7 @@ class Store:
         if row is not None:
             snapshot = Snapshot(row[0], row[1], canonical_json.load(Configuration, row[2]), row[3])
         if not 0 <= voted_for <= MAX_NODES or min(store, incarnation, term) < 0:
-            raise CorruptState(self._path, "a number is out of its range")
+            raise CorruptState(self._path, "a number is out of range")
         if first != (snapshot.index + 1 if snapshot else 1):
             raise CorruptState(self._path, f"the log begins at entry {first}, which does not follow the snapshot")
         entries = tuple(self._entries(first, last))
@@ -218,7 +219,7 @@ class Store:
     def _single(self, table: str, kinds: tuple[type, ...]) -> tuple[int, int]:
         row = self._row(table, kinds)
         if row is None:
-            raise CorruptState(self._path, f"nothing in table {table}")
+            raise CorruptState(self._path, f"table {table} is empty")
         return row[0], row[1]
 
     def _row(self, table: str, kinds: tuple[type, ...]) -> list[Any] | None:
@@ -226,17 +227,17 @@ class Store:
         return None if row is None else self._verified(table, row, (int, *kinds))[1:]
 
     def _verified(self, table: str, row: Sequence[object], kinds: tuple[type, ...]) -> list[Any]:
-        """The row's values if each is of its kind and the checksum fits: rows come from a file, hence untyped."""
+        """Return a row's values after checking their types and checksum. Raises CorruptState."""
         *values, found = row
         if any(type(value) is not kind for value, kind in zip(values, kinds, strict=True)):
-            raise CorruptState(self._path, f"a row of table {table} has values of the wrong kind")
+            raise CorruptState(self._path, f"a row in table {table} has values of the wrong type")
         if found != _sum(table, values):
-            raise CorruptState(self._path, f"the checksum of a row of table {table} (key {values[0]}) does not fit")
+            raise CorruptState(self._path, f"checksum mismatch in table {table} (key {values[0]})")
         return values
 
 
 def set_aside(folder: Path, suffix: str) -> list[Path]:
-    """Rename whatever there is of a saved state to names ending in `.suffix`; returns the new names."""
+    """Rename the files of a saved state by adding `.suffix`, and return the new paths."""
     moved = []
     for part in ("", "-wal", "-shm", "-journal"):
         path = folder / (FILE_NAME + part)
@@ -275,7 +276,7 @@ def _put(db: sqlite3.Connection, table: str, values: Sequence[object]) -> None:
 
 
 def _sum(table: str, values: Sequence[object]) -> int:
-    """CRC-32 over the table's name and all values: a row moved to another place does not fit either."""
+    """Return the CRC-32 of the table name and all values, so that a misplaced row is also detected."""
     total = zlib.crc32(table.encode())
     for value in values:
         raw = value if isinstance(value, bytes) else str(value).encode()

@@ -1,11 +1,11 @@
-"""The saved state of a guest node: records in the journal of its VM, so that it lies on that VM's disk.
+"""Stores a guest node's saved state on its VM's disk, as records in the VM's journal.
 
-What `save` returned from is found by the next `load`, wherever the VM runs then. A VM that was fenced saves nothing
-more, for its journal takes nothing more. A save waits for the disk as long as the VM does.
+Once `save` returns, the next `load` finds the data, on whichever host the VM then runs. A fenced VM cannot save,
+because its journal rejects writes. A save waits for the disk as long as the VM does.
 
-One save is one frame, cut into as many records as it needs. Each record names its frame (a number above that of every
-record before it), its place in the frame, and the record from which the whole state can be read: the first of a frame
-that holds all of it. A frame of which a record is missing was never acknowledged.
+Each save is one frame, split into records. A record's header holds its frame number (higher than the sequence number of
+any earlier record), its index in the frame, and the sequence number at which the latest full state starts. A frame with
+a missing record was never acknowledged, and is ignored.
 """
 
 from __future__ import annotations
@@ -34,28 +34,26 @@ from runtime.process import logs
 from .store import CannotSave, CorruptState
 
 ASK_S: Final = 3_600.0
-"""A disk that does not answer stops its VM, and this process with it; no answer ends sooner."""
+"""Effectively unlimited: an unresponsive disk stops the VM, and this process with it."""
 WIDTH: Final = 8
-"""Records on their way at a time: the guest writes those that wait together."""
-PAGE: Final = 128  # records of one read, the journal service's own limit
+"""Concurrent appends. The guest batches queued records into one write."""
+PAGE: Final = 128  # records per read; the journal service's limit
 WHOLE_AFTER: Final = 1_000
-"""Records after which the whole state is written again: eight reads when the node starts."""
+"""The full state is rewritten after this many records, so that startup needs about eight reads."""
 MUCH: Final = 0.8
-"""The share of a full journal that is worth a warning: nothing is ever removed from a journal."""
-REMEDY: Final = (
-    "restore the VM's disk, or empty it: the guest node then joins again and takes the database from its peers"
-)
+"""Warn when the journal is this full, because records are never removed from it."""
+REMEDY: Final = "restore or wipe the VM's disk; the guest node then rejoins and copies the database from its peers"
 
 _MARK: Final = b"HVS1"
-_HEAD: Final = struct.Struct(">4sQQHH")  # mark, frame, where a whole state begins, place, how many
-_SEEN: Final = struct.Struct(">QI")  # the number of a record, its checksum
+_HEAD: Final = struct.Struct(">4sQQHH")  # magic, frame number, start of the full state, index, count
+_SEEN: Final = struct.Struct(">QI")  # sequence number and checksum of a record
 _ROOM: Final = MAX_PAYLOAD_BYTES - _HEAD.size
 _NOTHING: Final = SavedState(StoreId(0), Incarnation(0), 0, NO_NODE, None, ())
 
 
 @dataclass(frozen=True, slots=True)
 class _Written:
-    """A Save as it is written; entries are (index, term, command)."""
+    """The stored form of a Save. Entries are (index, term, command)."""
 
     identity: tuple[int, int] | None
     vote: tuple[int, int] | None
@@ -67,34 +65,34 @@ class _Written:
 
 @dataclass(frozen=True, slots=True)
 class _Frame:
-    """What one call of `save` made durable. `whole`: nothing of what was saved before counts any more."""
+    """The data of one `save` call. If `whole` is True, it replaces all earlier state."""
 
     whole: bool
     saves: tuple[_Written, ...]
 
 
 class SystemDisk:
-    """The disk of the VM that a guest node is, as a place for its saved state; used like `store.Store`."""
+    """A guest node's saved state on its VM's disk. Used like `store.Store`."""
 
     def __init__(self, url: str, seen: Path) -> None:
-        """`url`: of the VM's journal service. `seen`: a file that is not on that disk and says what was once there."""
+        """Use the journal service at `url`. `seen` is a file outside that disk that tracks the last record written."""
         self._seen = os.open(seen, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         self._url = url
         address = urlsplit(url)
         self.lines = [http.client.HTTPConnection(address.netloc, timeout=ASK_S) for _ in range(WIDTH)]
-        self._newest = 0  # the highest number of a record that is known
-        self._whole = 0  # where the newest whole state begins; 0: there is none
+        self._newest = 0  # highest known sequence number
+        self._whole = 0  # start of the latest full state; 0 if there is none
         self._state: SavedState | None = None
-        self._enough = 0.0  # a record above this number is worth a warning
+        self._enough = 0.0  # warn above this sequence number
 
     def exists(self) -> bool:
-        """Whether a state was ever saved there. Raises CorruptState, CannotSave."""
+        """Return True if the disk has a saved state. Raises CorruptState or CannotSave."""
         return self._read() is not None
 
     def put_back(self) -> bool:
-        """Whether the disk was restored to an earlier time: the last record that was acknowledged is not there.
+        """Return True if the disk was restored to an earlier time, so that the last acknowledged record is missing.
 
-        Whoever voted and forgot it might vote again, and what it had confirmed to others is gone.
+        The node has then forgotten votes and acknowledged entries, and must not keep its identity as a voter.
         """
         noted = os.pread(self._seen, _SEEN.size, 0)
         if len(noted) < _SEEN.size:
@@ -103,20 +101,20 @@ class SystemDisk:
         return [zlib.crc32(record) for record in self._records(number, number)] != [mark]
 
     def create(self, state: SavedState) -> None:
-        """Save a first state. Raises CannotSave."""
+        """Save an initial state. Raises CannotSave."""
         self._look()
         self._put_whole(state)
 
     def load(self) -> SavedState:
-        """All of the saved state, as it lies on the disk now. Raises CorruptState."""
+        """Read the whole state from the disk. Raises CorruptState."""
         state = self._read()
         if state is None:
             raise CorruptState(self._url, "there is no saved state in the VM's journal", REMEDY)
         return state
 
     def save(self, saves: Sequence[Save]) -> None:
-        """Make all of `saves`, in order, durable in one step. Raises CannotSave; then none of them is."""
-        assert self._state is not None, "a state is loaded or created first"
+        """Apply `saves` in order, atomically and durably. Raises CannotSave, in which case none is applied."""
+        assert self._state is not None, "call load() or create() first"
         state = self._state
         for save in saves:
             state = saved_after(state, save)
@@ -127,7 +125,6 @@ class SystemDisk:
             self._state = state
 
     def close(self) -> None:
-        """Let go of everything."""
         self._hang_up()
         os.close(self._seen)
 
@@ -141,11 +138,11 @@ class SystemDisk:
         first = self._newest + 1
         self._put(
             _Frame(True, (_written(save),)), self._whole or first
-        )  # the whole state before this one counts until all of this one is there
+        )  # the previous full state stays valid until this one is complete
         self._whole, self._state = first, state
 
     def _put(self, frame: _Frame, whole: int) -> None:
-        """All records of a frame, WIDTH at a time: their order on the disk does not matter."""
+        """Append a frame's records, CONCURRENCY at a time. Their order on the disk does not matter."""
         body, number = zlib.compress(canonical_json.dump(frame), 1), self._newest + 1
         parts = [body[at : at + _ROOM] for at in range(0, len(body), _ROOM)]
         records = [_HEAD.pack(_MARK, number, whole, at, len(parts)) + part for at, part in enumerate(parts)]
@@ -153,8 +150,11 @@ class SystemDisk:
             answers = self._exchange("POST", "/append", records[at : at + WIDTH])
             refused = [answer for answer in answers if "sequence" not in answer]
             if refused:
-                remedy = f"; {REMEDY}" if refused[0].get("error") == "full" else ""
-                raise CannotSave(f"the VM's disk took no record: {refused[0].get('reason')}{remedy}")
+                if refused[0].get("error") == "full":
+                    raise CannotSave(f"cannot save the node's state: the VM's disk is full. To recover, {REMEDY}.")
+                raise CannotSave(
+                    f"cannot save the node's state: the VM's disk refused a write ({refused[0].get('reason')})"
+                )
             numbers = [int(answer["sequence"]) for answer in answers]
             self._newest = max(self._newest, *numbers)
             os.pwrite(self._seen, _SEEN.pack(numbers[-1], zlib.crc32(records[at : at + WIDTH][-1])), 0)
@@ -163,8 +163,9 @@ class SystemDisk:
             self._enough = math.inf
 
     def _exchange(self, method: str, path: str, bodies: Sequence[bytes]) -> list[Any]:
-        """One answer for each body. The service closes idle connections, so what meets a closed one is sent again: a
-        record that is there twice says nothing new. Raises CannotSave.
+        """Send one request per body and return the responses. Raises CannotSave.
+
+        The service closes idle connections, so a failed exchange is retried once. Duplicate records are harmless.
         """
         for last in (False, True):
             try:
@@ -174,8 +175,8 @@ class SystemDisk:
             except (OSError, http.client.HTTPException, ValueError) as error:
                 self._hang_up()
                 if last:
-                    raise CannotSave(f"the VM's disk {self._url} does not answer: {error}") from None
-        raise AssertionError("the last attempt answers or raises")
+                    raise CannotSave(f"the VM's disk at {self._url} is not responding: {error}") from None
+        raise AssertionError("the last attempt returns or raises")
 
     def _ask(self, path: str) -> Any:
         (answer,) = self._exchange("GET", path, [b""])
@@ -199,7 +200,7 @@ class SystemDisk:
         return self._state
 
     def _find_whole(self) -> int:
-        """Where the newest whole state begins, as our newest record says; 0: there is none."""
+        """Return the start of the latest full state according to the newest record, or 0."""
         last = self._newest
         while last > 0:
             first = max(1, last - PAGE + 1)
@@ -211,7 +212,7 @@ class SystemDisk:
         return 0
 
     def _records(self, first: int, last: int) -> list[bytes]:
-        """The payloads of our own among those records, in order."""
+        """Return this store's payloads in a range of sequence numbers, in order."""
         found: list[bytes] = []
         while first <= last:
             rows = self._ask(f"/records?from={first}&limit={min(PAGE, last - first + 1)}")
@@ -223,7 +224,7 @@ class SystemDisk:
 
 
 def _replayed(records: Sequence[bytes]) -> SavedState | None:
-    """The state after all whole frames among some records; None where there is none."""
+    """Replay all complete frames and return the resulting state, or None if there are none."""
     frames: dict[int, dict[int, bytes]] = {}
     sizes: dict[int, int] = {}
     for record in records:

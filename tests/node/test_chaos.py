@@ -1,4 +1,4 @@
-"""A node's chaos service on a real server: what it accepts, what it refuses, and what it says is in force."""
+"""A node's Chaos service on a real gRPC server."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ DEADLINE_S = 20.0
 
 
 async def served(cuts: Cuts) -> servers.Served:
-    """The service over these cuts."""
 
     def register(server: grpc.aio.Server) -> None:
         chaos_pb2_grpc.add_ChaosServicer_to_server(chaos.ChaosService(cuts, lambda vm, _: vm == "D1"), server)
@@ -23,8 +22,8 @@ async def served(cuts: Cuts) -> servers.Served:
     return await servers.serve(register, [chaos.SERVICE], ports.LOOPBACK, 0)
 
 
-async def test_the_quality_of_wires_is_replaced_as_a_whole_and_told() -> None:
-    """chaos.proto, Degrade: adapters are told; an empty quality is a perfect one; cuts are another matter."""
+async def test_degrade_replaces_link_quality_and_notifies_observers() -> None:
+    """Link quality is independent of cuts."""
     cuts = Cuts({Wire.BUS: ("A",)})
     told: list[Quality] = []
     cuts.observe_quality(told.append)
@@ -42,7 +41,7 @@ async def test_the_quality_of_wires_is_replaced_as_a_whole_and_told() -> None:
             assert answer.quality == chaos_pb2.Quality()
     finally:
         await server.stop(0)
-    assert cuts.quality is PERFECT, "the fast path asks for identity"
+    assert cuts.quality is PERFECT, "the fast path compares by identity"
     assert told == [Quality(0.25, 0.5, 3, 4), PERFECT]
 
 
@@ -56,8 +55,7 @@ async def test_the_quality_of_wires_is_replaced_as_a_whole_and_told() -> None:
         chaos_pb2.Quality(array_delay_us=MAX_DELAY_US + 1),
     ],
 )
-async def test_a_quality_out_of_range_is_refused_and_changes_nothing(quality: chaos_pb2.Quality) -> None:
-    """Bad input: INVALID_ARGUMENT says which value and what it may be."""
+async def test_out_of_range_quality_is_rejected_and_changes_nothing(quality: chaos_pb2.Quality) -> None:
     cuts = Cuts({})
     server = await served(cuts)
     try:
@@ -66,7 +64,7 @@ async def test_a_quality_out_of_range_is_refused_and_changes_nothing(quality: ch
             with pytest.raises(grpc.aio.AioRpcError) as refused:
                 await stub.Degrade(chaos_pb2.DegradeRequest(quality=quality), timeout=DEADLINE_S)
             assert refused.value.code() is grpc.StatusCode.INVALID_ARGUMENT
-            assert ", not 0 to " in str(refused.value.details())
+            assert "must be between 0 and " in str(refused.value.details())
     finally:
         await server.stop(0)
     assert cuts.quality is PERFECT

@@ -1,4 +1,4 @@
-"""The driver of a node's core, with a core that does what the test tells it: order, barriers, timers, lives."""
+"""The driver, with a scripted core: effect order, save barriers, timers and restarts."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ PEER = NodeId(2)
 
 
 class Script:
-    """A core that answers each event with what `on` returns for it, and remembers all."""
+    """A core that records each event and returns the effects that `on` gives for it."""
 
     def __init__(self, on: Callable[[Event], Sequence[Effect]]) -> None:
         self.on = on
@@ -40,11 +40,11 @@ class Script:
         return self.on(event)
 
     def view(self, now: Instant, *, brief: bool = False) -> View:
-        raise AssertionError("nobody looks here")
+        raise AssertionError("view() is not used in these tests")
 
 
 class World:
-    """Store and outside in one, so that the order of what reaches either is seen; questions wait to be answered."""
+    """A fake store and effect handler with one shared log. Tests complete SCSI commands by hand."""
 
     def __init__(self) -> None:
         self.log: list[str] = []
@@ -132,7 +132,7 @@ class World:
 
 
 class Driven:
-    """A running service."""
+    """A driver with its fake world and scripted core."""
 
     def __init__(self, world: World, script: Script) -> None:
         self.world, self.script = world, script
@@ -141,7 +141,7 @@ class Driven:
 
     async def until(self, true: Callable[[], bool]) -> None:
         async with asyncio.timeout(DEADLINE_S):
-            while not true():  # noqa: ASYNC110  (what is awaited happens in turns of the driver)
+            while not true():  # noqa: ASYNC110  (there is no event to wait for)
                 await asyncio.sleep(0.001)
 
 
@@ -172,7 +172,6 @@ Drive = Callable[[Callable[[Event], Sequence[Effect]]], Driven]
 
 
 async def test_started_comes_first_and_effects_are_performed_in_order(drive: Drive) -> None:
-    """Cores and shells: performs effects in order; node/core/interface/events.py: Started is always the first event."""
     driven = drive(
         lambda event: [
             say(1),
@@ -187,8 +186,7 @@ async def test_started_comes_first_and_effects_are_performed_in_order(drive: Dri
     assert driven.world.log == ["send 1", "save 1", "send 2", "start D1", "announce D1"]
 
 
-async def test_saves_of_one_turn_are_durable_before_anything_after_the_first_of_them(drive: Drive) -> None:
-    """Shells: Save is a barrier; events that wait together share one commit, at the place of the first save."""
+async def test_saves_of_one_turn_are_committed_together_at_the_first_save(drive: Drive) -> None:
     driven = drive(lambda event: [say(event.term), vote(event.term)] if isinstance(event, _Term) else [])
     for term in (1, 2, 3):
         driven.service.post(_term(term))
@@ -197,7 +195,7 @@ async def test_saves_of_one_turn_are_durable_before_anything_after_the_first_of_
 
 
 class _Term(ev.PathChanged):
-    """Any event will do; this one carries a number."""
+    """An arbitrary event that carries a number."""
 
     @property
     def term(self) -> int:
@@ -208,15 +206,14 @@ def _term(number: int) -> Event:
     return _Term(PathName(str(number)), True)
 
 
-async def test_an_identity_is_used_once_it_is_durable(drive: Drive) -> None:
-    """Consensus: an incarnation is never seen twice, so it is saved before anybody hears of it."""
+async def test_identity_is_used_only_after_it_is_saved(drive: Drive) -> None:
+    """Otherwise an incarnation could be reused after a crash."""
     driven = drive(lambda _: [fx.Save(vote=(1, PEER), identity=(StoreId(1), Incarnation(2)))])
     await driven.until(lambda: len(driven.world.log) == 2)
     assert driven.world.log == ["save 1", "identify 2"]
 
 
-async def test_a_timer_fires_once_not_early_and_where_it_was_moved_to(drive: Drive) -> None:
-    """Cores and shells, contract 3: timers are named; setting one moves it."""
+async def test_timer_fires_once_at_its_latest_deadline(drive: Drive) -> None:
     begun = monotonic_us()
     at: list[Instant] = []
 
@@ -242,8 +239,8 @@ async def test_a_timer_fires_once_not_early_and_where_it_was_moved_to(drive: Dri
     assert at[1] >= begun + 60_500
 
 
-async def test_vms_run_before_a_process_that_stood_still_looks_at_its_lease(drive: Drive) -> None:
-    """Frozen in the middle of a turn: what a VM has to write needs some rounds of the loop, and gets them."""
+async def test_vms_run_before_the_core_after_a_stall(drive: Drive) -> None:
+    """A VM's pending write needs several loop iterations, and must get them."""
     rounds = 0
 
     async def vm() -> None:
@@ -254,7 +251,7 @@ async def test_vms_run_before_a_process_that_stood_still_looks_at_its_lease(driv
 
     def on(event: Event) -> list[Effect]:
         if event == _term(1):
-            time.sleep(0.3)  # as SIGSTOP and SIGCONT do
+            time.sleep(0.3)  # simulates SIGSTOP and SIGCONT
             seen.append(rounds)
         if event == _term(2):
             seen.append(rounds)
@@ -270,8 +267,7 @@ async def test_vms_run_before_a_process_that_stood_still_looks_at_its_lease(driv
     assert seen[1] - seen[0] >= WAKE_TURNS
 
 
-async def test_a_timer_moved_while_it_waits_in_the_inbox_does_not_fire_twice(drive: Drive) -> None:
-    """After a freeze many events wait; a timer that an earlier one moves is not handled at its old place."""
+async def test_queued_timer_that_is_rescheduled_fires_only_at_new_deadline(drive: Drive) -> None:
     begun = monotonic_us()
     slow, move = ev.PathChanged(A, False), ev.PathChanged(A, True)
 
@@ -279,7 +275,7 @@ async def test_a_timer_moved_while_it_waits_in_the_inbox_does_not_fire_twice(dri
         if isinstance(event, ev.Started):
             return [fx.SetTimer("x", Instant(begun + 1_000))]
         if event == slow:
-            while monotonic_us() < begun + 5_000:  # the timer becomes due, and is queued behind what waits
+            while monotonic_us() < begun + 5_000:  # the timer expires and is queued behind the other events
                 pass
         return [fx.SetTimer("x", Instant(begun + 40_000))] if event == move else []
 
@@ -293,8 +289,7 @@ async def test_a_timer_moved_while_it_waits_in_the_inbox_does_not_fire_twice(dri
     assert driven.script.seen.index(move) < driven.script.seen.index(ev.TimerFired("x"))
 
 
-async def test_every_question_gets_its_answer(drive: Drive) -> None:
-    """Cores and shells, contract 2: every question gets exactly one answer event."""
+async def test_each_request_effect_produces_one_reply_event(drive: Drive) -> None:
     driven = drive(
         lambda event: (
             [fx.SubmitScsi(7, A, LunId(2), TestUnitReady()), fx.ProbePeer(PEER)]
@@ -308,8 +303,7 @@ async def test_every_question_gets_its_answer(drive: Drive) -> None:
     assert driven.script.seen[1:] == [ev.PeerProbed(PEER, ev.ProbeOutcome.REFUSED), ev.ScsiCompleted(7, GOOD)]
 
 
-async def test_a_restarted_service_forgets_everything_but_what_was_saved(drive: Drive) -> None:
-    """RestartService: VMs end at once; no timer, answer or event of the old life reaches the new core."""
+async def test_restart_stops_vms_and_discards_timers_replies_and_events(drive: Drive) -> None:
     restarts = 0
 
     def on(event: Event) -> list[Effect]:
@@ -334,8 +328,7 @@ async def test_a_restarted_service_forgets_everything_but_what_was_saved(drive: 
     assert driven.script.seen[3:] == [ev.PathChanged(A, True, 7)]
 
 
-async def test_a_request_is_answered_by_its_reply_or_by_the_deadline(drive: Drive) -> None:
-    """interface/events.py, Requested: answered by exactly one Reply with the same ticket; every call has a deadline."""
+async def test_request_returns_its_reply_or_times_out(drive: Drive) -> None:
 
     def on(event: Event) -> list[Effect]:
         if isinstance(event, ev.Requested) and isinstance(event.request, ev.StopNode):
@@ -348,16 +341,14 @@ async def test_a_request_is_answered_by_its_reply_or_by_the_deadline(drive: Driv
         await driven.service.request(ev.SetNodePaused(NodeId(1), True), 0.02)
 
 
-async def test_the_end_of_the_process_ends_the_driver() -> None:
-    """EndProcess is the last effect: nothing after it is handled."""
+async def test_end_process_stops_the_driver() -> None:
     driven = Driven(World(), Script(lambda _: [say(1), fx.EndProcess()]))
     async with asyncio.timeout(DEADLINE_S):
         await driven.service.run()
     assert driven.world.log == ["send 1"]
 
 
-async def test_a_core_that_raises_ends_the_driver() -> None:
-    """Cores and shells, contract 1: an AssertionError is our bug and the process dies; nothing half done leaves."""
+async def test_core_exception_stops_the_driver_without_effects() -> None:
 
     def on(event: Event) -> list[Effect]:
         raise AssertionError("a bug")
@@ -368,9 +359,9 @@ async def test_a_core_that_raises_ends_the_driver() -> None:
     assert driven.world.log == []
 
 
-async def test_a_process_that_is_only_busy_does_not_pause(drive: Drive, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With 64 nodes on two cores every turn is late; a pause before each would leave the core no time at all."""
-    monkeypatch.setattr("node.driver._runnable_us", monotonic_us)  # it has never slept
+async def test_busy_process_is_not_treated_as_stalled(drive: Drive, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With 64 nodes on two CPUs every turn is late, and yielding each time would starve the core."""
+    monkeypatch.setattr("node.driver._runnable_us", monotonic_us)  # the thread never slept
     seen: list[str] = []
 
     def on(event: Event) -> list[Effect]:

@@ -1,4 +1,4 @@
-"""How a node process may be started: forced and prevented quorum, and what is refused with a reason and a way out."""
+"""Invalid start options of a node process are rejected with a reason and a remedy."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from sim.faults.run_seed import Plan
 
 
 def node(folder: Path, *options: str) -> subprocess.CompletedProcess[str]:
-    """The only node of a cluster, started with options that it refuses."""
+    """Run the only node of a cluster with options that it is expected to reject."""
     definition = folder / "cluster.json"
     definition.write_bytes(canonical_json.dump(Plan(nodes=1, vms=0, witness=False, paths=0).definition()))
     where = ["--definition", str(definition), "--node", "1", "--data", str(folder / "hv1")]
@@ -25,26 +25,27 @@ def node(folder: Path, *options: str) -> subprocess.CompletedProcess[str]:
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        (("-fq", "-pq"), "forms the cluster or joins it; leave one of them out"),
-        (("--force-quorum", "--rejoin-empty"), "there is no database to force; leave one of them out"),
+        (("-fq", "-pq"), "cannot be combined with --prevent-quorum"),
+        (("--force-quorum", "--rejoin-empty"), "cannot be combined with --rejoin-empty"),
         (("--path", "A=usb://127.0.0.1:1"), "'usb' is not one of fc, sas, iscsi"),
         (("--path", "A=127.0.0.1"), "is not HOST:PORT"),
         (("--path", "iscsi://127.0.0.1:1"), "is not NAME=[KIND://]HOST:PORT"),
-        (("--path", "Storage-A=iscsi://127.0.0.1:1"), "letters, digits and hyphens, 6 at most"),
+        (("--path", "Storage-A=iscsi://127.0.0.1:1"), "use at most 6 letters, digits or hyphens"),
     ],
 )
-def test_options_that_contradict_each_other_are_refused(tmp_path: Path, options: tuple[str, ...], words: str) -> None:
-    """Bad input: exit status 2, and nothing is written."""
+def test_invalid_options_exit_with_status_2_and_write_nothing(
+    tmp_path: Path, options: tuple[str, ...], words: str
+) -> None:
     done = node(tmp_path, *options)
     assert done.returncode == 2
     assert words in done.stderr
     assert not (tmp_path / "hv1").exists()
 
 
-def test_a_node_with_an_empty_disk_cannot_be_forced(tmp_path: Path) -> None:
-    """Bad input: a wiped disk has no database that the others could take over; the message says what to do instead."""
+def test_node_with_wiped_disk_cannot_force_quorum(tmp_path: Path) -> None:
+    """It has no database for the other nodes to adopt."""
     (tmp_path / "marker").write_text("it was part of the cluster before its disk was lost")
     done = node(tmp_path, "--force-quorum")
     assert done.returncode == 2
-    assert "HyperV-1 cannot be forced: its store is empty" in done.stderr
+    assert "cannot force quorum on HyperV-1: its store is empty" in done.stderr
     assert "start this one without --force-quorum to let it join" in done.stderr

@@ -1,1 +1,1 @@
-"""What resources run: databases, file and print services, web servers, virtual machines. None knows the cluster."""
+"""Role services: database, file server, print spooler, web server and QEMU VM. None is cluster-aware."""

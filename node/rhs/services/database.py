@@ -1,9 +1,9 @@
-"""The resource type Database: SQLite behind HTTP.
+"""The Database resource type: SQLite over HTTP.
 
     POST /   {"sql": "insert into t values (?)", "values": [1]}
-             {"rows": [...], "changes": N} once the LUN has it; 400 where SQLite objects
+             {"rows": [...], "changes": N} once stored on the LUN; 400 if SQLite rejects the statement
 
-A request is one transaction. What would reach beyond it (transactions, other files, settings) is refused.
+Each request is one transaction. Transaction control, ATTACH, DETACH and PRAGMA are refused.
 """
 
 from __future__ import annotations
@@ -23,12 +23,11 @@ _BEYOND: Final = frozenset({
 
 
 class Database(Service):
-    """A relational database for whoever reaches it."""
+    """A relational database without authentication."""
 
     SCHEMA = ""
 
     def app(self, store: Store) -> App:
-        """Answers POST, and nothing else."""
 
         def answer(environ: Environ, start: Start) -> Iterable[bytes]:
             if environ["REQUEST_METHOD"] != "POST":
@@ -37,7 +36,7 @@ class Database(Service):
             try:
                 rows, changes = store.obey(sql, values, _allowed)
             except apsw.InterruptError:
-                raise Problem("400 Bad Request", f"a statement has {PATIENCE_S:g} s") from None
+                raise Problem("400 Bad Request", f"the statement exceeded the time limit of {PATIENCE_S:g} s") from None
             except (apsw.FullError, *BROKEN):
                 raise
             except (apsw.Error, ValueError, OverflowError) as error:
@@ -52,11 +51,11 @@ def _statement(data: bytes) -> tuple[str, list[Any]]:
         asked = json.loads(data)
         sql, values = asked["sql"], asked.get("values", [])
     except (ValueError, KeyError, TypeError, AttributeError):
-        raise Problem("400 Bad Request", 'write {"sql": "...", "values": [...]}') from None
+        raise Problem("400 Bad Request", 'the body must be {"sql": "...", "values": [...]}') from None
     if not isinstance(sql, str) or not isinstance(values, list):
-        raise Problem("400 Bad Request", "sql is a text, values a list")
+        raise Problem("400 Bad Request", "sql must be a string and values must be a list")
     if not all(value is None or isinstance(value, str | int | float) for value in values):
-        raise Problem("400 Bad Request", "a value is a text, a number or null")
+        raise Problem("400 Bad Request", "each value must be a string, a number or null")
     return sql, values
 
 

@@ -1,5 +1,3 @@
-"""The resource types that serve files from the disk of their group: File Server and Web Server."""
-
 from __future__ import annotations
 
 import io
@@ -24,12 +22,6 @@ from wsgidav.wsgidav_app import WsgiDAVApp
 from .service import App, Environ, Problem, Service, Start, body, send
 from .sqlite_on_lun import Store
 
-# ----------------------------------------------------------------------------------------------------------------------
-# Files and folders in a database, as File Server and Web Server keep them.
-#
-# A path begins with / and does not end with one, except for the root. A file is changed as a whole. Folders exist by
-# themselves, also without files.
-
 SCHEMA: Final = """
 create table if not exists entry (
   path text primary key, parent text not null, content blob, created real not null, modified real not null,
@@ -42,7 +34,7 @@ insert into entry values ('/', '', null, 0, 0, 0) on conflict do nothing;
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A file or a folder. `version` rises with every change of a file; times are seconds since 1970."""
+    """A file or folder. `version` increases with every change to a file. Times are Unix timestamps."""
 
     path: str
     is_folder: bool
@@ -53,13 +45,13 @@ class Entry:
 
 
 class FileTree:
-    """One tree. Every change is on the LUN when its method returns."""
+    """A file tree. Each change is stored on the LUN before its method returns."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
 
     def find(self, path: str) -> Entry | None:
-        """What is there, None where nothing is."""
+        """Return the entry at `path`, or None."""
         rows = self._store.ask(
             "select path, content is null, coalesce(length(content), 0), created, modified, version from entry"
             " where path = ?",
@@ -68,34 +60,34 @@ class FileTree:
         return Entry(rows[0][0], bool(rows[0][1]), *rows[0][2:]) if rows else None
 
     def names(self, folder: str) -> list[str]:
-        """The names in a folder, sorted."""
+        """Return the names in a folder, sorted."""
         rows = self._store.ask("select path from entry where parent = ? order by path", (folder,))
         return [path.rpartition("/")[2] for (path,) in rows]
 
     def read(self, path: str) -> bytes:
-        """The content of a file; empty for what is none."""
+        """Return a file's content; empty if `path` is not a file."""
         rows = self._store.ask("select content from entry where path = ?", (path,))
         return bytes(rows[0][0] or b"") if rows else b""
 
     def write(self, path: str, content: bytes) -> bool:
-        """Make a file, or replace its content; False where its folder is missing, or a folder has its name."""
+        """Create or replace a file. Return False if the parent folder is missing or `path` is a folder."""
         with self._store.together():
             return self._fits(path, folder=False) and self._put(path, content)
 
     def make_folder(self, path: str) -> bool:
-        """Make a folder; False where something has that name, or its parent is missing."""
+        """Create a folder. Return False if `path` exists or the parent folder is missing."""
         with self._store.together():
             return self._fits(path, folder=True) and self._put(path, None)
 
     def delete(self, path: str) -> None:
-        """Delete a file, or a folder with all that is below; the root stays."""
+        """Delete a file, or a folder and its contents. The root folder itself is kept."""
         below = path.rstrip("/") + "/"
         self._store.ask(
             "delete from entry where path <> '/' and (path = ? or substr(path, 1, ?) = ?)", (path, len(below), below)
         )
 
     def move(self, path: str, to: str) -> None:
-        """Move a file, or a folder with all that is below. What has the new name is replaced."""
+        """Move a file, or a folder and its contents, replacing the destination."""
         below = path + "/"
         with self._store.together():
             self.delete(to)
@@ -120,24 +112,17 @@ class FileTree:
 
 
 def parent_of(path: str) -> str:
-    """The folder that a path lies in; "" above the root."""
+    """Return the parent folder, or "" for the root."""
     return "" if path == "/" else path.rpartition("/")[0] or "/"
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# The resource type File Server: a share over WebDAV, which file managers of all systems mount.
-#
-# wsgidav speaks the protocol, the database has the files. Locks and dead properties are in memory: after a failover
-# clients take them anew.
-
-
 class FileServer(Service):
-    """One share, open to whoever reaches it."""
+    """A share without authentication."""
 
     SCHEMA = SCHEMA
 
     def app(self, store: Store) -> App:
-        """Serves WebDAV, class 2."""
+        """Return a WebDAV class 2 application."""
         settings = {
             "provider_mapping": {"/": _Share(FileTree(store))},
             "http_authenticator": {"domain_controller": None},
@@ -151,7 +136,7 @@ class FileServer(Service):
 
 
 def _clean(path: str) -> str:
-    """A path as the tree of files has it: wsgidav ends folders with a slash, and may write two slashes in a row."""
+    """Normalize a path from wsgidav, which may have trailing or repeated slashes."""
     return "/" + "/".join(part for part in path.split("/") if part)
 
 
@@ -161,7 +146,7 @@ class _Share(DAVProvider):
         self._tree = tree
 
     def get_resource_inst(self, path: str, environ: Environ) -> Any:
-        """The resource at a path, None where nothing is."""
+        """Return the resource at `path`, or None."""
         entry = self._tree.find(_clean(path))
         return None if entry is None else _of(self._tree, entry, environ)
 
@@ -171,7 +156,7 @@ def _of(tree: FileTree, entry: Entry, environ: Environ) -> _Folder | _File:
 
 
 class _Moving:
-    """What files and folders share: they are moved as a whole, and deleted."""
+    """Behavior shared by files and folders: recursive moves and timestamps."""
 
     tree: FileTree
     entry: Entry
@@ -222,7 +207,7 @@ class _Folder(_Moving, DAVCollection):
         self.tree.delete(self.entry.path)
 
     def copy_move_single(self, dest_path: str, *, is_move: bool) -> None:
-        assert not is_move, "folders are moved as a whole"
+        assert not is_move, "folders use move_recursive"
         self.tree.make_folder(_clean(dest_path))
 
 
@@ -256,23 +241,23 @@ class _File(_Moving, DAVNonCollection):
         self.tree.delete(self.entry.path)
 
     def copy_move_single(self, dest_path: str, *, is_move: bool) -> None:
-        assert not is_move, "files are moved as a whole"
+        assert not is_move, "files use move_recursive"
         if not self.tree.write(_clean(dest_path), self.tree.read(self.entry.path)):
             raise DAVError(HTTP_CONFLICT)
 
 
 class _Written:
-    """What a client sends, all of it or nothing; it is on the LUN before the client is answered."""
+    """An atomic upload, stored on the LUN before the client gets a response."""
 
     def __init__(self, tree: FileTree, path: str, size: str) -> None:
-        """`size`: as the client has announced it, "" for chunks, whose end is marked."""
+        """Start an upload. `size` is the Content-Length, or "" for chunked encoding."""
         self._tree, self._path, self._size = tree, path, size
 
     def writelines(self, parts: Iterable[bytes]) -> None:
-        """wsgidav hands over everything at once; a connection that breaks may look like the end."""
+        """Store the whole body. Check its length, because a broken connection can look like EOF."""
         content = b"".join(parts)
         if self._size and len(content) != int(self._size):
-            raise DAVError(HTTP_BAD_REQUEST, "the file is shorter than the request says")
+            raise DAVError(HTTP_BAD_REQUEST, "the body is shorter than Content-Length")
         try:
             if not self._tree.write(self._path, content):
                 raise DAVError(HTTP_CONFLICT)
@@ -280,17 +265,8 @@ class _Written:
             raise DAVError(HTTP_INSUFFICIENT_STORAGE, "the disk is full") from None
 
     def close(self) -> None:
-        """It is there already."""
+        """Do nothing; `writelines` has already stored the file."""
 
-
-# ----------------------------------------------------------------------------------------------------------------------
-# The resource type Web Server: static files from the disk of its group.
-#
-#     GET, HEAD /path   the file; index.html of a folder
-#     PUT /path         publish a file, with the folders above it: 201 or 204 once the LUN has it
-#     DELETE /path      take it away
-#
-# What kind of content a file has is told by its name.
 
 INDEX: Final = "index.html"
 MAX_PATH: Final = 1_024
@@ -298,12 +274,11 @@ TEXT: Final = "text/plain; charset=utf-8"
 
 
 class WebServer(Service):
-    """Static pages."""
+    """A static web server."""
 
     SCHEMA = SCHEMA
 
     def app(self, store: Store) -> App:
-        """Answers GET, HEAD, PUT and DELETE."""
         tree = FileTree(store)
 
         def answer(environ: Environ, start: Start) -> Iterable[bytes]:
@@ -317,19 +292,19 @@ class WebServer(Service):
                     tree.delete(path)
                     return send(start, b"", TEXT, "204 No Content")
                 case "DELETE":
-                    raise Problem("404 Not Found", f"there is no {path}")
+                    raise Problem("404 Not Found", f"{path} does not exist")
                 case _:
-                    raise Problem("405 Method Not Allowed", "GET, HEAD, PUT and DELETE are known here")
+                    raise Problem("405 Method Not Allowed", "use GET, HEAD, PUT or DELETE")
 
         return answer
 
 
 def _path(environ: Environ) -> str:
-    """The path as the tree of files has it. Raises Problem for one with . or .. in it, or far too long."""
+    """Return the normalized request path. Raises HttpError if it is too long or has a . or .. segment."""
     raw = environ["PATH_INFO"].encode("latin-1").decode("utf-8", "replace")
     parts = [part for part in raw.split("/") if part]
     if len(raw) > MAX_PATH or any(part in (".", "..") for part in parts):
-        raise Problem("400 Bad Request", "no such path can be")
+        raise Problem("400 Bad Request", "the path is too long or contains . or ..")
     return "/" + "/".join(parts)
 
 
@@ -338,7 +313,7 @@ def _get(tree: FileTree, path: str, environ: Environ, start: Start) -> Iterable[
     if found is not None and found.is_folder:
         found = tree.find(f"{path.rstrip('/')}/{INDEX}")
     if found is None:
-        raise Problem("404 Not Found", f"there is no {path}")
+        raise Problem("404 Not Found", f"{path} does not exist")
     tag = f'"{found.created:.6f}-{found.version}"'
     more = [("ETag", tag), ("Last-Modified", formatdate(found.modified, usegmt=True))]
     if environ.get("HTTP_IF_NONE_MATCH") == tag:
@@ -355,7 +330,7 @@ def _put(tree: FileTree, path: str, content: bytes, start: Start) -> Iterable[by
     new = tree.find(path) is None
     above = path.split("/")[1:-1]
     for depth in range(1, len(above) + 1):
-        tree.make_folder("/" + "/".join(above[:depth]))  # nothing happens where there is one
+        tree.make_folder("/" + "/".join(above[:depth]))  # no effect if it exists
     if path == "/" or not tree.write(path, content):
-        raise Problem("409 Conflict", f"{path} is a folder, or lies in a file")
+        raise Problem("409 Conflict", f"{path} is a folder, or one of its parents is a file")
     return send(start, b"", TEXT, "201 Created" if new else "204 No Content")

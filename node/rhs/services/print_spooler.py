@@ -1,10 +1,10 @@
-"""The resource type Print Spooler: a queue that printing systems reach at ipp://HOST:PORT/ (RFC 8011).
+"""The Print Spooler resource type: a print queue at ipp://HOST:PORT/ (RFC 8011).
 
-A job has its number once it is on the LUN. Jobs are printed once, in the order of their numbers, on whichever node the
-queue is then. The printer itself is emulated: a document that is printed is gone.
+A job gets its id once it is stored on the LUN. Jobs are printed once, in id order, on whichever node owns the queue.
+The printer is emulated: printing discards the document.
 
-`read` and `written` translate messages of the Internet Printing Protocol (RFC 8010): attributes in groups, and a
-document behind them. A value is a tag and the bytes that stand on the wire.
+`decode` and `encode` implement the Internet Printing Protocol's encoding (RFC 8010): attribute groups followed by a
+document. Each value is a tag and its raw bytes.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ Attributes: TypeAlias = dict[str, list[Value]]
 
 
 class BadMessage(Exception):
-    """Bytes that are no message."""
+    """The bytes are not a valid IPP message."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,18 +71,18 @@ class Message:
     document: bytes = b""
 
     def text(self, name: str, usual: str = "") -> str:
-        """The first value of an attribute of the first group."""
+        """Return the first value of an attribute in the first group, as text."""
         values = self.groups[0][1].get(name) if self.groups else None
         return values[0][1].decode("utf-8", "replace") if values else usual
 
     def number(self, name: str) -> int:
-        """The same as a number; 0 where there is none."""
+        """Return the first value of an attribute in the first group as an integer, or 0."""
         values = self.groups[0][1].get(name) if self.groups else None
         return int.from_bytes(values[0][1], "big") if values else 0
 
 
 def read(data: bytes) -> Message:
-    """Read a message. Raises BadMessage."""
+    """Decode an IPP message. Raises BadMessage."""
     groups: list[tuple[int, Attributes]] = []
     try:
         version, code, request = _HEAD.unpack_from(data)
@@ -97,10 +97,10 @@ def read(data: bytes) -> Message:
                 continue
             key, at = _counted(data, at)
             value, at = _counted(data, at)
-            name = key.decode("utf-8") if key else name  # one without a name is a further value of the last
+            name = key.decode("utf-8") if key else name  # an empty name adds a value to the previous attribute
             groups[-1][1].setdefault(name, []).append((tag, value))
     except (IndexError, struct.error, UnicodeDecodeError):
-        raise BadMessage("no message of the Internet Printing Protocol") from None
+        raise BadMessage("malformed IPP message") from None
     raise BadMessage(f"more than {MAX_ATTRIBUTES} attributes")
 
 
@@ -113,7 +113,6 @@ def _counted(data: bytes, at: int) -> tuple[bytes, int]:
 
 
 def written(message: Message) -> bytes:
-    """A message for the wire."""
     parts = [_HEAD.pack(message.version, message.code, message.request)]
     for group, attributes in message.groups:
         parts.append(bytes((group,)))
@@ -125,7 +124,7 @@ def written(message: Message) -> bytes:
 
 
 def some(tag: Tag, *values: str | int) -> list[Value]:
-    """Values of one kind."""
+    """Encode attribute values that share one tag."""
     size = 1 if tag is Tag.BOOLEAN else 4
     return [(tag, value.to_bytes(size, "big") if isinstance(value, int) else value.encode()) for value in values]
 
@@ -155,14 +154,14 @@ class PrintSpooler(Service):
         self._printer: threading.Thread | None = None
 
     def app(self, store: Store) -> App:
-        """Answers IPP, and starts the printer: what an earlier owner left in the queue is printed from now on."""
+        """Start the printer, which also prints jobs left by an earlier owner, and return the IPP application."""
         self._printer = threading.Thread(target=self._print, args=(store,), name="printer", daemon=True)
         self._printer.start()
         queue = _Queue(store, self._news)
 
         def answer(environ: Environ, start: Start) -> Iterable[bytes]:
             if environ["REQUEST_METHOD"] != "POST":
-                raise Problem("405 Method Not Allowed", "a printer is asked by POST")
+                raise Problem("405 Method Not Allowed", "IPP requests must use POST")
             try:
                 asked = read(body(environ))
             except BadMessage as error:
@@ -172,16 +171,16 @@ class PrintSpooler(Service):
         return answer
 
     def terminate(self) -> None:
-        """The printer stops as well."""
+        """Stop the service and the printer thread."""
         super().terminate()
         self._news.set()
 
     def looks_alive(self) -> bool:
-        """Whether the printer runs as well."""
+        """Return True if both the service and the printer thread are running."""
         return super().looks_alive() and self._printer is not None and self._printer.is_alive()
 
     def _print(self, store: Store) -> None:
-        """Print job after job, until the disk is gone."""
+        """Print jobs until the disk is lost."""
         try:
             while self._lun is not None and not self._lun.lost:
                 self._news.clear()
@@ -190,18 +189,18 @@ class PrintSpooler(Service):
                     store.ask(sql, (COMPLETED, job, PENDING))
                 self._news.wait()
         except (DiskGone, apsw.Error):
-            pass  # whoever looks whether the service is alive finds out
+            pass  # the next health check reports the failure
 
 
 class _Queue:
-    """Answers the requests of clients."""
+    """Handles IPP operations."""
 
     def __init__(self, store: Store, news: threading.Event) -> None:
         self._store = store
         self._news = news
         self._operations: dict[int, Callable[[Message, str], tuple[int, list[tuple[int, Attributes]]]]] = {
             0x0002: self._print_job,
-            0x0004: lambda _asked, _uri: (OK, []),  # Validate-Job: any document is printed
+            0x0004: lambda _asked, _uri: (OK, []),  # Validate-Job: every document is accepted
             0x0008: self._cancel_job,
             0x0009: self._get_job,
             0x000A: self._get_jobs,
@@ -209,7 +208,6 @@ class _Queue:
         }
 
     def answer(self, asked: Message, uri: str) -> Message:
-        """The response to a request."""
         operation = self._operations.get(asked.code)
         status, groups = (UNKNOWN_OPERATION, []) if operation is None else operation(asked, uri)
         first: Attributes = {
@@ -239,7 +237,7 @@ class _Queue:
         return (OK if rows else NOT_FOUND), [(Group.JOB, _job(uri, *row)) for row in rows]
 
     def _get_jobs(self, asked: Message, uri: str) -> tuple[int, list[tuple[int, Attributes]]]:
-        """Those that wait, or those that are done, newest first; `limit` of them, or all."""
+        """List up to `limit` jobs: pending ones oldest first, or finished ones newest first."""
         done = asked.text("which-jobs", "not-completed") == "completed"
         sql = f"select id, name, user, size, state from job where (state > ?) = ? order by id {'desc' if done else ''}"
         rows = self._store.ask(f"{sql} limit ?", (PENDING, done, asked.number("limit") or -1))
@@ -271,7 +269,7 @@ class _Queue:
 
 
 def _number(asked: Message) -> int:
-    """The number of the job that is meant: job-id, or the end of job-uri."""
+    """Return the job id from the end of job-uri, or else from job-id."""
     last = asked.text("job-uri").rpartition("/")[2]
     return int(last) if last.isdecimal() and len(last) < 10 else asked.number("job-id")
 

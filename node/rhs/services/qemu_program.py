@@ -1,7 +1,7 @@
-"""`hvc --module node.rhs.services.qemu_program`: the program of a VM that is a guest of QEMU's (driver "qemu").
+"""`hvc --module node.rhs.services.qemu_program`: run a QEMU guest as a VM's program (driver "qemu").
 
-It runs as long as its guest, and ends with status 1 when the guest stops by itself, as it does when its disk refuses a
-write. The disk is $HVC_LUN, where the VM's journal begins behind the boot image.
+Exits with status 1 if the guest stops by itself, for example after a refused write. The disk is $HVC_LUN; the VM's
+journal follows the boot image on it.
 """
 
 from __future__ import annotations
@@ -26,13 +26,16 @@ SHUT_DOWN_S: Final = 10.0
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the guest; returns the exit status."""
+    """Run the guest and return the exit status."""
     made = argparse.ArgumentParser(prog="hvc --module node.rhs.services.qemu_program", description=__doc__)
-    text = f"what a blank disk begins with: {JOURNAL_LBA} blocks at most"
+    text = f"boot image to write to a blank disk (at most {JOURNAL_LBA} blocks)"
     made.add_argument("--image", type=Path, metavar="FILE", help=text)
     made.add_argument("--memory-mb", type=int, default=64, metavar="N", help="(%(default)d)")
     made.add_argument(
-        "--serial-file", type=Path, metavar="FILE", help="gets what the guest says, .GENERATION behind its name"
+        "--serial-file",
+        type=Path,
+        metavar="FILE",
+        help="write the guest's serial output to FILE.TOKEN (its fencing token)",
     )
     ready.add_arguments(made)
     parent.add_arguments(made)
@@ -50,7 +53,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         serial = options.serial_file and Path(f"{options.serial_file}.{os.environ['HVC_GENERATION']}")
         machine = QemuProcess(os.environ["HVC_VM"], Hardware(disk, options.memory_mb, serial))
     except (CannotRun, CannotStart, DiskGone, OSError) as error:
-        print(f"the guest does not start: {error}", file=sys.stderr)
+        print(f"cannot start the guest: {error}", file=sys.stderr)
         return EXIT_STOPPED
     try:
         ready.announce(options.ready_fd, options.ready_file)

@@ -1,7 +1,7 @@
-"""What all services of roles share: an HTTP server in the monitor, in front of a database on the group's disk.
+"""The base of role services: an HTTP server in the resource monitor, backed by a database on the group's disk.
 
-An answer that says that something was done leaves after it is on the LUN. A service whose disk is lost answers 503 and
-is not alive; it serves again only after it has opened its disk anew.
+A change is acknowledged only after it is stored on the LUN. A service that has lost its disk returns 503 and fails its
+health checks until it is brought online again.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from .sqlite_on_lun import BROKEN, LunFiles, NotOurs, Store
 THREADS: Final = 4
 BACKLOG: Final = 64
 IDLE_S: Final = 5
-"""A connection on which nothing is asked for so long is closed: each keeps a thread."""
+"""Idle connections are closed after this time, because each occupies a thread."""
 MAX_BODY: Final = 8 << 20
-"""Bytes of a request: a file, a document or a statement lies in memory, and in one transaction."""
+"""Limit on a request body in bytes. It is held in memory and written in one transaction."""
 
 Environ: TypeAlias = dict[str, Any]
 Start: TypeAlias = Callable[..., Any]
@@ -35,7 +35,7 @@ App: TypeAlias = Callable[[Environ, Start], Iterable[bytes]]
 
 
 class Problem(Exception):
-    """A request that cannot be done: an HTTP status, and a sentence."""
+    """A failed request, with its HTTP status line and a reason."""
 
     def __init__(self, status: str, reason: str) -> None:
         super().__init__(reason)
@@ -43,7 +43,7 @@ class Problem(Exception):
 
 
 class Service(ABC):
-    """A resource that serves HTTP at `address` and `port` (any free one if none is given)."""
+    """A resource that serves HTTP on `address` and `port` (default: any free port)."""
 
     SCHEMA: ClassVar[str]
 
@@ -55,11 +55,11 @@ class Service(ABC):
         self._server: wsgi.Server | None = None
         self._thread: threading.Thread | None = None
         self.serves = ""
-        """HOST:PORT while it is online."""
+        """HOST:PORT while online, otherwise empty."""
 
     @abstractmethod
     def app(self, store: Store) -> App:
-        """What answers requests."""
+        """Return the WSGI application."""
 
     def online(self) -> None:
         """Open the database, then listen."""
@@ -84,16 +84,16 @@ class Service(ABC):
         self.serves = f"{self._at[0]}:{server.bind_addr[1]}"
 
     def offline(self) -> None:
-        """Answer what was asked, then close the database."""
+        """Finish pending requests, then close the database."""
         self._stop()
         if self._store is not None and self._lun is not None and not self._lun.lost:
             self._store.close()
         self.terminate()
 
     def terminate(self) -> None:
-        """Take the disk away first, so that nothing under way is acknowledged any more; then stop serving."""
+        """Close the disk first, so that no pending request is acknowledged, then stop the server."""
         if self._lun is not None:
-            self._lun.lost = self._lun.lost or "the service was ended"
+            self._lun.lost = self._lun.lost or "the service was terminated"
             self._lun.close()
         self._stop()
 
@@ -104,21 +104,18 @@ class Service(ABC):
             server.stop()
 
     def looks_alive(self) -> bool:
-        """Whether it has its disk and its thread."""
+        """Return True if the server thread is running. Raises CannotRun if the disk is lost."""
         if self._lun is not None and self._lun.lost:
             raise CannotRun(self._lun.lost)
         return self._server is not None and self._thread is not None and self._thread.is_alive()
 
     def is_alive(self) -> bool:
-        """Whether its database answers, too."""
+        """Return True if the service looks alive and its database responds."""
         return self.looks_alive() and self._store is not None and bool(self._store.ask("select 1"))
 
 
 def _guarded(app: App, lun: Lun, store: Store) -> App:
-    """Answer failures too. After a disk is lost, the answer says that what was asked for may have been done.
-
-    Also serves HEALTH_PATH, for every type of service.
-    """
+    """Wrap `app` to check the origin, serve HEALTH_PATH and turn exceptions into error responses."""
 
     def answer(environ: Environ, start: Start) -> Iterable[bytes]:
         if origin.is_foreign(environ.get("HTTP_ORIGIN"), environ.get("HTTP_HOST")):
@@ -137,35 +134,35 @@ def _guarded(app: App, lun: Lun, store: Store) -> App:
             status, reason = problem.status, str(problem)
         except (DiskGone, *BROKEN) as error:
             status, reason = "", str(error)
-            lun.lost = lun.lost or reason  # what SQLite has in memory may be more than is on the disk
+            lun.lost = lun.lost or reason  # SQLite's cache may now be ahead of the disk
         except apsw.Error as error:
             status, reason = "500 Internal Server Error", str(error)
         if lun.lost:
-            status, reason = "503 Service Unavailable", f"{lun.lost}; what was asked for may have been done"
+            status, reason = "503 Service Unavailable", f"{lun.lost}; the request may have taken effect"
         return reply(start, {"reason": reason}, status)
 
     return answer
 
 
 def body(environ: Environ) -> bytes:
-    """What a request brings. Raises Problem."""
+    """Return the request body. Raises HttpError if it is too large or truncated."""
     size = environ.get("CONTENT_LENGTH") or "0"
     if not size.isdecimal() or int(size) > MAX_BODY:
-        raise Problem("413 Content Too Large", f"a request has at most {MAX_BODY} bytes")
+        raise Problem("413 Content Too Large", f"the body must not exceed {MAX_BODY} bytes")
     data = environ["wsgi.input"].read(int(size)) if int(size) else b""
     if len(data) < int(size):
-        raise Problem("400 Bad Request", "the request is shorter than it says")
+        raise Problem("400 Bad Request", "the body is shorter than Content-Length")
     return bytes(data)
 
 
 def reply(start: Start, value: object, status: str = "200 OK") -> Iterable[bytes]:
-    """An answer in JSON."""
+    """Send a JSON response."""
     return send(start, json.dumps(value).encode() + b"\n", "application/json", status)
 
 
 def send(
     start: Start, data: bytes, kind: str, status: str = "200 OK", more: Iterable[tuple[str, str]] = ()
 ) -> Iterable[bytes]:
-    """An answer of any kind."""
+    """Send a response with the given content type."""
     start(status, [("Content-Type", kind), ("Content-Length", str(len(data))), *more])
     return [data]

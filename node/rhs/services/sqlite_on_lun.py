@@ -1,9 +1,10 @@
-"""A SQLite database on a LUN: where every service of a role keeps what it has acknowledged.
+"""A SQLite database stored directly on a LUN, used by every role service.
 
-There is one process, one connection, and one statement or transaction at a time. A commit that returned is on the LUN.
+One process and one connection have exclusive use of the LUN, and run one statement or transaction at a time. A commit
+is durable when it returns.
 
-The LUN has no file system. Each of the few files that SQLite needs has a fixed place, and one block tells their sizes.
-What was written is on the LUN once `sync` has returned, and in no order before. Nobody else uses the LUN.
+The LUN has no file system. The database and its write-ahead log have fixed extents, and a header block records their
+sizes. Writes are durable once `sync` returns; until then they may reach the LUN in any order.
 """
 
 from __future__ import annotations
@@ -25,13 +26,13 @@ from node.rhs.types import CannotRun
 MAGIC: Final = b"HVCROLE1"
 _SIZES: Final = struct.Struct(">8sQQ")
 FIRST: Final = 64
-"""The blocks before it stay free, as on the disk of a VM; the first one tells the sizes."""
+"""The first data block, as on a VM's disk. Block 0 is the header, and the blocks in between are unused."""
 ROUND: Final = 1 << 18
-"""The size of the log is written down in steps of this many bytes: checksums tell where the log really ends."""
+"""The log's recorded size is rounded up to this many bytes. SQLite finds the real end by checksum."""
 
 
 class Disk(Protocol):
-    """Blocks: `lun.Lun`."""
+    """A block device, such as `lun.Lun`."""
 
     blocks: int
 
@@ -41,20 +42,20 @@ class Disk(Protocol):
 
 
 class NotOurs(OSError):
-    """Something else is on the LUN."""
+    """The LUN contains other data."""
 
 
 class LunFiles:
-    """The database, and its log in the last quarter of the LUN."""
+    """The database file, and its log in the last quarter of the LUN."""
 
     def __init__(self, disk: Disk) -> None:
         head = disk.read(0, 1)
         magic, *sizes = _SIZES.unpack_from(head)
         if magic != MAGIC:
             if any(head) or any(disk.read(FIRST, 1)):
-                raise NotOurs("the LUN holds something else; a role begins with one that is blank")
+                raise NotOurs("the LUN contains other data; a new role requires a blank LUN")
             sizes = [0, 0]
-            disk.write(0, _head(0, 0))  # it is ours before anything else is written
+            disk.write(0, _head(0, 0))  # claim the LUN before writing anything else
         self._disk = disk
         self._told = tuple(sizes)
         quarter = (disk.blocks - FIRST) // 4
@@ -62,7 +63,7 @@ class LunFiles:
         self.log = LunFile(self, disk, FIRST + 3 * quarter, quarter, sizes[1], ROUND)
 
     def tell_sizes(self) -> None:
-        """Write the sizes down if they have changed."""
+        """Write the file sizes to the header if they changed."""
         sizes = self.database.told, self.log.told
         if sizes != self._told:
             self._disk.write(0, _head(*sizes))
@@ -74,7 +75,7 @@ def _head(database: int, log: int) -> bytes:
 
 
 class LunFile:
-    """One file: bytes, of which those that changed since the last `sync` are in memory alone."""
+    """A file in a fixed extent. Changes are buffered in memory until `sync`."""
 
     def __init__(self, files: LunFiles, disk: Disk, first: int, blocks: int, size: int, step: int) -> None:
         self._files = files
@@ -87,11 +88,11 @@ class LunFile:
 
     @property
     def told(self) -> int:
-        """The size that is written down."""
+        """The size to record in the header."""
         return min(self.most, -(-self.size // self._step) * self._step)
 
     def read(self, at: int, size: int) -> bytes:
-        """Bytes from an offset on; fewer at the end."""
+        """Read `size` bytes from an offset, or fewer at the end of the file."""
         end = min(self.size, at + size)
         if end <= at:
             return b""
@@ -108,7 +109,7 @@ class LunFile:
         return data[at - first * BLOCK_BYTES : end - first * BLOCK_BYTES]
 
     def write(self, at: int, data: bytes) -> bool:
-        """Change bytes, in memory; False where the file has no room for them."""
+        """Buffer a write. Return False if it does not fit in the extent."""
         end = at + len(data)
         if end > self.most:
             return False
@@ -125,13 +126,12 @@ class LunFile:
         return True
 
     def truncate(self, size: int) -> None:
-        """Cut the file off at `size`."""
         self.size = min(self.size, size)
         for block in [block for block in self._changed if block * BLOCK_BYTES >= size]:
             del self._changed[block]
 
     def sync(self) -> None:
-        """Make it durable: neighbours in one write each, then the size."""
+        """Write the buffered blocks, merging adjacent ones, and then the size."""
         blocks = sorted(self._changed)
         breaks = [0, *(n for n, (a, b) in enumerate(pairwise(blocks), 1) if b != a + 1), len(blocks)]
         for start, end in pairwise(breaks):
@@ -145,24 +145,24 @@ class LunFile:
 _NAMES: Final = itertools.count(1)
 CACHE_KIB: Final = 16_384
 PAGE: Final = 4_096
-"""Bytes; what SQLite takes by itself."""
+"""SQLite's default page size in bytes."""
 LONGEST: Final = 32 << 20
-"""Bytes of a value, a row, or all rows for a stranger: they lie in memory, and SQLite's own limit is a gigabyte."""
+"""Limit in bytes on a value, a row or a client's result set, all held in memory. SQLite's default is 1 GB."""
 ROW: Final = 128
-"""Bytes that a row takes besides its texts."""
+"""Estimated bytes per row, excluding strings and blobs."""
 PATIENCE_S: Final = 5.0
-"""For a stranger's statement: everybody else waits for it, IsAlive too."""
+"""Time limit for a client's statement, which blocks all other requests and IsAlive."""
 STEPS: Final = 100_000
-"""Steps of SQLite's virtual machine between two looks at the time: about a millisecond."""
+"""SQLite VM instructions between deadline checks; about a millisecond."""
 BROKEN: Final = (apsw.IOError, apsw.CorruptError, apsw.NotADBError)
-"""What SQLite raises when the disk fails it, and not whoever asked."""
+"""SQLite errors caused by the disk rather than by the statement."""
 
 Row: TypeAlias = tuple[Any, ...]
 Authorizer: TypeAlias = Callable[[int, str | None, str | None, str | None, str | None], int]
 
 
 class _File:
-    """What SQLite asks of an open file. Nobody else opens it, so locks are always had."""
+    """An open file for SQLite's VFS. Access is exclusive, so locking always succeeds."""
 
     def __init__(self, file: LunFile) -> None:
         self._file = file
@@ -206,7 +206,7 @@ class _File:
 
 
 class _Vfs(apsw.VFS):
-    """SQLite's operating system: time and chance from the real one, files from a LUN."""
+    """A SQLite VFS that stores files on a LUN, and inherits time and randomness from the default VFS."""
 
     def __init__(self, name: str, files: LunFiles) -> None:
         super().__init__(name, base="")
@@ -214,7 +214,7 @@ class _Vfs(apsw.VFS):
 
     def _of(self, name: str | None) -> LunFile:
         if name is None or name.endswith("-journal"):
-            raise apsw.CantOpenError("there is no place for a file besides the database and its log")
+            raise apsw.CantOpenError("the LUN can hold only the database and its write-ahead log")
         return self._files.log if name.endswith("-wal") else self._files.database
 
     def xOpen(self, name: Any, flags: list[int]) -> Any:
@@ -237,22 +237,22 @@ class Store:
     """The database of one service."""
 
     def __init__(self, files: LunFiles, schema: str) -> None:
-        """`schema`: statements that make what is not there. Raises CannotRun."""
+        """Open the database and run `schema`, which must be idempotent. Raises CannotRun."""
         self._lock = threading.RLock()
         self.full = False
-        """Whether a write has failed for lack of space, and none has succeeded since."""
+        """True if a write has failed for lack of space and none has succeeded since."""
         self._name = f"lun{next(_NAMES)}"
         self._vfs = _Vfs(self._name, files)
         try:
             self._connection = apsw.Connection("role", vfs=self._name)
             self._connection.limit(apsw.SQLITE_LIMIT_LENGTH, LONGEST)
-            # The first page is written before there is a log: it becomes valid at once, with the size of the file.
+            # The first page is written before a log exists. It becomes valid atomically, when the size is recorded.
             first = ("journal_mode=memory",) if not files.database.size else ()
             for pragma in (
                 "locking_mode=exclusive", *first, "journal_mode=wal", "synchronous=full", "temp_store=memory",
                 f"cache_size=-{CACHE_KIB}", "foreign_keys=on",
                 f"wal_autocheckpoint={files.log.most // (2 * PAGE)}",
-                f"max_page_count={files.database.most // PAGE}",  # or the log takes more than fits into the database
+                f"max_page_count={files.database.most // PAGE}",  # or the log could outgrow the database
             ):  # fmt: skip
                 self._connection.execute(f"pragma {pragma}").fetchall()
             self._connection.execute(schema)
@@ -273,28 +273,28 @@ class Store:
                 self.full = False
 
     def ask(self, statement: str, values: Sequence[Any] = ()) -> list[Row]:
-        """The rows of one statement, which is committed then unless it is part of a `together`."""
+        """Execute a statement and return its rows. It is committed immediately unless inside `transaction`."""
         with self._locked():
             return self._connection.execute(statement, values).fetchall()
 
     @contextmanager
     def together(self) -> Iterator[None]:
-        """All statements within, or none of them. They do not contain each other."""
+        """Run the enclosed statements atomically. Transactions cannot be nested."""
         with self._locked():
             self._connection.execute("begin")
             try:
                 yield
                 self._connection.execute("commit")
             except BaseException:
-                if self._connection.in_transaction:  # where there was no room, or no time, SQLite has undone it itself
+                if self._connection.in_transaction:  # SQLite rolls back by itself on a full disk or an interrupt
                     self._connection.execute("rollback")
                 raise
 
     def obey(self, statement: str, values: Sequence[Any], allowed: Authorizer) -> tuple[list[Row], int]:
-        """A stranger's statement, as a transaction of its own; its rows, and how many it changed.
+        """Run a client's statement in its own transaction. Return its rows and the number of rows changed.
 
-        `allowed` is asked for everything that the statement would do. Raises apsw.InterruptError after PATIENCE_S, and
-        apsw.TooBigError for more than LONGEST.
+        `allowed` is the SQLite authorizer. Raises apsw.InterruptError after STATEMENT_TIMEOUT_S, and apsw.TooBigError
+        if the result exceeds MAX_RESULT_BYTES.
         """
         with self.together():
             before = self._connection.total_changes()
@@ -309,7 +309,7 @@ class Store:
             return rows, self._connection.total_changes() - before
 
     def close(self) -> None:
-        """Close it in order; what is in the log moves into the database."""
+        """Checkpoint the log and close the database."""
         with self._lock:
             self._connection.close()
 
@@ -321,6 +321,6 @@ def _few(found: apsw.Cursor) -> list[Row]:
         size += ROW + sum(len(value) for value in row if isinstance(value, str | bytes))
         if size > LONGEST:
             found.close(True)
-            raise apsw.TooBigError(f"an answer has at most {LONGEST >> 20} MiB")
+            raise apsw.TooBigError(f"the result exceeds {LONGEST >> 20} MiB")
         rows.append(row)
     return rows

@@ -1,6 +1,6 @@
-"""The resource type Virtual Machine: a guest of QEMU's that has the disk of its group for itself.
+"""The Virtual Machine resource type: a QEMU guest with exclusive use of its group's disk.
 
-A blank disk gets the image first, once; after that only the machine writes on it.
+The boot image is written once, to a blank disk. After that only the guest writes to the disk.
 """
 
 from __future__ import annotations
@@ -21,25 +21,19 @@ from node.rhs.lun import DiskGone, Lun
 from node.rhs.types import CannotRun
 from runtime.process import parent
 
-# ----------------------------------------------------------------------------------------------------------------------
-# A virtual machine as a process of QEMU's, whose disk is an `iscsi://` address: started, asked, shut down, ended.
-#
-# One `QemuProcess` is one life of one machine. A write that its disk refuses stops the machine where it is, so that
-# nothing in it goes on as if the write had been done; such a machine is not alive.
-
 PROGRAM: Final = "qemu-system-x86_64"
 PACKAGES: Final = "qemu-system-x86, qemu-block-extra"
 ANSWER_S: Final = 5.0
-"""QEMU answers its monitor within milliseconds, and not at all while its main loop waits for a disk that is gone."""
+"""QMP replies take milliseconds, but never come while QEMU's main loop is blocked on a lost disk."""
 
 
 class CannotStart(Exception):
-    """QEMU does not run; the text says why."""
+    """QEMU could not be started."""
 
 
 @dataclass(frozen=True, slots=True)
 class Hardware:
-    """What the machine has. `serial`: a file that gets what it says on its first serial port."""
+    """A guest's hardware. `serial` is a file that receives the output of the first serial port."""
 
     disk: str
     memory_mb: int = 64
@@ -47,7 +41,7 @@ class Hardware:
 
 
 class QemuProcess:
-    """Runs from the constructor on, and no longer than the thread that called it. Raises CannotStart."""
+    """A QEMU process that starts on construction and dies with the creating thread. Raises CannotStart."""
 
     def __init__(self, name: str, hardware: Hardware) -> None:
         if shutil.which(PROGRAM) is None:
@@ -55,7 +49,7 @@ class QemuProcess:
         self._answers: queue.SimpleQueue[dict[str, Any]] = queue.SimpleQueue()
         self._lock = threading.Lock()
         self._stopped = threading.Event()
-        with tempfile.TemporaryFile() as complaints:  # QEMU may complain for as long as it runs: nobody reads a pipe
+        with tempfile.TemporaryFile() as complaints:  # a file, because an unread pipe would fill up
             self._process = subprocess.Popen(
                 parent.tied(_command(name, hardware)), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=complaints
             )
@@ -63,19 +57,17 @@ class QemuProcess:
             if self._take() is None or self._ask("qmp_capabilities") is None:
                 self.kill()
                 complaints.seek(0)
-                raise CannotStart(complaints.read().decode(errors="replace").strip()[-400:] or "it says nothing")
+                raise CannotStart(complaints.read().decode(errors="replace").strip()[-400:] or "no error output")
 
     @property
     def pid(self) -> int:
-        """Of QEMU."""
         return self._process.pid
 
     def runs(self) -> bool:
-        """Whether the process is there."""
         return self._process.poll() is None
 
     def status(self) -> str:
-        """RunState as QEMU calls it: running, io-error, shutdown...; empty where it does not answer."""
+        """Return QEMU's RunState (running, io-error, shutdown, ...), or "" if QEMU does not respond."""
         told = self._ask("query-status")
         return "" if told is None else str(told.get("status", ""))
 
@@ -88,26 +80,26 @@ class QemuProcess:
             self.kill()
 
     def kill(self) -> None:
-        """Kill QEMU. Nothing of it runs when this returns."""
+        """Kill QEMU and wait for it to exit."""
         self._process.kill()
         self._process.wait()
 
     def until_it_stops(self) -> str:
-        """Wait until the guest stands still or has ended by itself; returns which of the two."""
+        """Wait until the guest stops or QEMU exits, and return the reason."""
         self._stopped.wait()
-        return self.status() or "it has ended"
+        return self.status() or "QEMU exited"
 
-    # QMP: a line of JSON for each question, answer and event
+    # QMP: each command, reply and event is one line of JSON.
 
     def _listen(self) -> None:
-        assert self._process.stdout is not None, "a pipe was asked for"
+        assert self._process.stdout is not None, "opened with PIPE"
         for line in self._process.stdout:
             told = json.loads(line)
             if "event" not in told:
                 self._answers.put(told)
             elif told["event"] == "STOP":
                 self._stopped.set()
-        self._answers.put({})  # it has ended: nobody waits for it in vain
+        self._answers.put({})  # QEMU exited: unblock any waiting caller
         self._stopped.set()
 
     def _take(self) -> dict[str, Any] | None:
@@ -117,8 +109,8 @@ class QemuProcess:
             return None
 
     def _ask(self, command: str) -> dict[str, Any] | None:
-        """What a command returns; None without an answer, after which the monitor is not asked again."""
-        assert self._process.stdin is not None, "a pipe was asked for"
+        """Execute a QMP command and return its result. After a timeout, this and all later calls return None."""
+        assert self._process.stdin is not None, "opened with PIPE"
         with self._lock:
             try:
                 self._process.stdin.write(json.dumps({"execute": command}).encode() + b"\n")
@@ -134,7 +126,7 @@ class QemuProcess:
 
 
 def _command(name: str, hardware: Hardware) -> list[str]:
-    """A PC without display or network. It is emulated in software, for the KVM of some machines boots nothing."""
+    """Return the command for a PC without display or network. It uses TCG, because KVM fails on some hosts."""
     disk = f"file={hardware.disk.replace(',', ',,')},format=raw,if=ide,werror=stop,rerror=stop"
     serial = "null" if hardware.serial is None else "chardev:serial"
     path = str(hardware.serial).replace(",", ",,")  # a single comma would start another option
@@ -146,36 +138,35 @@ def _command(name: str, hardware: Hardware) -> list[str]:
     ]
 
 
-# ----------------------------------------------------------------------------------------------------------------------
-# The resource type.
-
 SHUT_DOWN_S: Final = 10.0
-"""Time for a guest that reacts to the power button; a small one does not."""
+"""Time for the guest to react to the power button. A minimal guest ignores it."""
 STEP: Final = 1 << 20
-"""Bytes of an image that are read at a time."""
+"""Chunk size for copying an image."""
 
 
 class VirtualMachine:
-    """`image`: what a blank disk begins with; `memory_mb`; `serial_file`: gets what the guest says, with the group's
-    generation behind its name.
+    """A QEMU guest as a cluster resource.
+
+    Its properties are `image` (written to a blank disk), `memory_mb` and `serial_file` (receives serial output; the
+    group's fencing token is appended to the name).
     """
 
     def __init__(self, properties: Mapping[str, str]) -> None:
         self._disk = properties["disk"]
         self._image = properties.get("image", "")
         serial = properties.get("serial_file", "")
-        if serial:  # an older life that was frozen must not write into the file of this one
+        if serial:  # a frozen earlier run must not write to this run's file
             serial += f".{properties.get('generation', '0')}"
         self._hardware = Hardware(self._disk, int(properties.get("memory_mb", "64")), Path(serial) if serial else None)
         self._machine: QemuProcess | None = None
 
     @property
     def pid(self) -> int:
-        """Of QEMU; 0 before it was brought online."""
+        """QEMU's process id, or 0 before the resource is brought online."""
         return 0 if self._machine is None else self._machine.pid
 
     def online(self) -> None:
-        """Power on. A disk that does not answer is a failure before there is a machine."""
+        """Power on the guest. Raises CannotRun, without starting QEMU, if the disk does not respond."""
         try:
             lun = Lun(self._disk)
             try:
@@ -188,7 +179,7 @@ class VirtualMachine:
             raise CannotRun(str(error)) from None
 
     def offline(self) -> None:
-        """Shut down, as far as the guest understands that."""
+        """Shut down the guest, or kill QEMU if the guest does not react."""
         if self._machine is not None:
             self._machine.shut_down(SHUT_DOWN_S)
 
@@ -198,29 +189,29 @@ class VirtualMachine:
             self._machine.kill()
 
     def looks_alive(self) -> bool:
-        """Whether QEMU runs."""
+        """Return True if QEMU is running."""
         return self._machine is not None and self._machine.runs()
 
     def is_alive(self) -> bool:
-        """Whether the guest runs. One that stands still because its disk refused a write does not."""
+        """Return True if the guest is running. Raises CannotRun otherwise, for example after a refused write."""
         if self._machine is None or not self._machine.runs():
-            raise CannotRun("QEMU has ended")
+            raise CannotRun("QEMU has exited")
         status = self._machine.status()
         if status != "running":
-            raise CannotRun(f"the guest does not run: {status or 'QEMU does not answer'}")
+            raise CannotRun(f"the guest is not running: {status or 'QEMU is not responding'}")
         return True
 
 
 def put(image: Path, lun: Lun, most: int) -> None:
-    """Write an image of `most` blocks at most on a disk that begins with a blank block; to others nothing happens.
+    """Write an image to the disk if block 0 is blank. Raises CannotRun if it exceeds `max_blocks`.
 
-    Its first block is written last: whoever finds one that is not blank finds all of it.
+    Block 0 is written last, so a non-blank block 0 implies a complete image.
     """
     if any(lun.read(0, 1)):
         return
     size = image.stat().st_size
     if size > most * BLOCK_BYTES:
-        raise CannotRun(f"{image} has {size} bytes; there is room for {most * BLOCK_BYTES}")
+        raise CannotRun(f"{image} is {size} bytes, but only {most * BLOCK_BYTES} fit on the disk")
     with image.open("rb") as file:
         first = file.read(BLOCK_BYTES).ljust(BLOCK_BYTES, b"\0")
         at = 1

@@ -1,6 +1,6 @@
-"""A node reduced to its disk: takes LUN 2, lends it, and writes to it as a program until it is refused.
+"""A minimal node for tests: takes LUN 2, exports it, and writes to it as a program until a write is refused.
 
-Arguments: the array's iSCSI port, the generation to take the disk under, and the key that has it.
+Arguments: the array's iSCSI port, the fencing token to use, and the reservation key to preempt.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from tests.san.san_process import LUN, TARGET, Host
 
 
 def program(port: int) -> None:
-    """Write, tell, and write again; then try to come back."""
+    """Write and print a counter until a write is refused, then try to log in again."""
     who = LoginOptions("guest", TARGET, bytes.fromhex("805678560000"))
     session = DiskSession((ports.LOOPBACK, port), who)
     number = 0

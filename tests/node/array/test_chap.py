@@ -1,4 +1,4 @@
-"""A node that has to prove who it is over iSCSI, and an array that has to as well: real processes, one file each."""
+"""One-way and mutual CHAP between a node and a real array process."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from tests.san.san_process import DEADLINE_S, Host, array
 ARRAY = "# who may log in\nhv1 first-secret-of-hv1\nhv2 secret-of-the-other\n\n=array who-the-array-is\n"
 
 
-async def test_a_path_comes_up_where_both_sides_prove_who_they_are(tmp_path: Path) -> None:
-    """CHAP one way and mutual; a wrong secret on either side is refused, and logged without it."""
+async def test_path_logs_in_only_with_correct_chap_secrets(tmp_path: Path) -> None:
+    """A wrong secret on either side is refused and never logged."""
     file = tmp_path / "array-secrets"
     file.write_text(ARRAY)
     own = tmp_path / "node-secrets"
@@ -41,7 +41,7 @@ async def test_a_path_comes_up_where_both_sides_prove_who_they_are(tmp_path: Pat
             else:
                 (path,) = node.initiator._paths.values()
                 async with asyncio.timeout(DEADLINE_S):
-                    assert not await path.session(), "the login failed"
+                    assert not await path.session(), "the login should fail"
     assert "secret" not in san.log.read_text().replace("wrong CHAP name or secret", "")
 
 
@@ -55,8 +55,7 @@ async def test_a_path_comes_up_where_both_sides_prove_who_they_are(tmp_path: Pat
         (b"a x\nb y\n", "exactly one initiator secret, found 2"),
     ],
 )
-def test_a_file_that_says_nothing_of_use_is_refused_in_words(tmp_path: Path, text: bytes | None, words: str) -> None:
-    """Bad input: the file, the line, what to write; never a secret."""
+def test_invalid_chap_file_is_rejected_with_a_reason(tmp_path: Path, text: bytes | None, words: str) -> None:
     file = tmp_path / "secrets"
     if text is not None:
         file.write_bytes(text)

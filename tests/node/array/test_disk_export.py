@@ -1,4 +1,4 @@
-"""Programs on a disk of their node's: a real array, real sockets, and owners that are preempted at the worst moment."""
+"""Disks exported to programs, with a real array and owners that are preempted at the worst moment."""
 
 from __future__ import annotations
 
@@ -56,20 +56,20 @@ T = TypeVar("T")
 
 
 async def in_thread(work: Callable[[], T]) -> T:
-    """What blocks, beside the loop that the relay needs."""
+    """Run blocking work in a thread, leaving the event loop free for the exporter."""
     async with asyncio.timeout(DEADLINE_S):
         return await asyncio.to_thread(work)
 
 
 async def told(host: Host, command: Command) -> None:
-    """A command that succeeds, past what the array has to tell first."""
+    """Execute a command, retrying after unit attentions, and assert that it succeeds."""
     while (result := await host.execute(command)).sense is not None:
         pass
     assert result == GOOD
 
 
 class Owner:
-    """HyperV-1 with the disk, which it lends; and HyperV-2, which will take it."""
+    """HyperV-1, which owns and exports the disk, and HyperV-2, which can preempt it."""
 
     def __init__(self, san: SanProcess, one: Host, two: Host) -> None:
         self.san, self.one, self.two = san, one, two
@@ -77,7 +77,7 @@ class Owner:
         self.address = self.relay.lend("D1", OLD.generation, LUN)
 
     async def take(self, host: Host, key: ReservationKey, victim: ReservationKey | None = None) -> None:
-        """Register and reserve, or preempt who has it."""
+        """Register, then reserve the disk or preempt `victim`."""
         mine = key.encode()
         await told(host, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=mine))
         if victim is None:
@@ -86,13 +86,13 @@ class Owner:
             await told(host, PersistentReserveOut(ReserveOut.PREEMPT, key=mine, service_key=victim.encode()))
 
     async def program(self, isid: bytes = ISID) -> DiskSession:
-        """A program logs in, under whatever name it likes."""
+        """Log in as a program, with an arbitrary initiator name."""
         port = int(self.address.split("/")[2].rpartition(":")[2])
         who = LoginOptions("iqn.2008-11.org.linux-kvm:guest", TARGET, isid)
         return await in_thread(lambda: DiskSession((ports.LOOPBACK, port), who, DEADLINE_S, DEADLINE_S))
 
     async def registered(self) -> list[tuple[str, str, int]]:
-        """Initiator, port and key of every registration, as HyperV-2 sees them."""
+        """Return the initiator, port and key of every registration, as HyperV-2 sees them."""
         while not isinstance(status := (await self.two.execute(FULL_STATUS)).payload, FullStatus):
             pass
         return [(row.nexus.initiator, row.nexus.port, row.key) for row in status.registrations]
@@ -103,13 +103,13 @@ FULL_STATUS = PersistentReserveIn(ReserveIn.READ_FULL_STATUS)
 
 
 async def blank(owner: Owner) -> None:
-    """Nobody has used the disk."""
+    """Fill the disk with zeros."""
     for lba in range(0, BLOCKS, 1024):
         await told(owner.one, Write(lba, bytes(1024 * BLOCK_BYTES)))
 
 
 async def write(program: DiskSession, lba: int = 3) -> Result:
-    """The answer to a write, past what the array tells first."""
+    """Write a block, retrying after unit attentions, and return the result."""
     while (result := await in_thread(lambda: program.ask(LUN, Write(lba, BLOCK)))).sense is not None:
         pass
     return result
@@ -117,7 +117,7 @@ async def write(program: DiskSession, lba: int = 3) -> Result:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def san(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[SanProcess]:
-    """One array for all: each test begins with a disk that nobody has."""
+    """One array shared by all tests. The `owner` fixture clears its reservations."""
     port, portal = ports.free(2)
     made = SanProcess(tmp_path_factory.mktemp("san") / "array", port, initiators=NAMES, iscsi_port=portal)
     try:
@@ -129,7 +129,7 @@ async def san(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[SanProc
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def owner(san: SanProcess) -> AsyncIterator[Owner]:
-    """HyperV-1 holds the disk under its key of generation 1."""
+    """HyperV-1 holding the disk with fencing token 1."""
     async with host(NAMES[0], san) as one, host(NAMES[1], san) as two:
         await told(one, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=1))
         await told(one, PersistentReserveOut(ReserveOut.CLEAR, key=1))
@@ -139,8 +139,7 @@ async def owner(san: SanProcess) -> AsyncIterator[Owner]:
         made.relay.end()
 
 
-async def test_a_program_writes_as_its_node_may_and_leaves_nothing_behind(owner: Owner) -> None:
-    """Its session is a nexus of its own under the node's name and key; when it ends, so does its registration."""
+async def test_program_is_registered_with_node_key_until_it_logs_out(owner: Owner) -> None:
     program = await owner.program()
     assert await write(program) == GOOD
     assert (await in_thread(lambda: program.ask(LUN, Read(3, 1)))).payload == BLOCK
@@ -152,8 +151,7 @@ async def test_a_program_writes_as_its_node_may_and_leaves_nothing_behind(owner:
     assert await owner.one.execute(Write(4, BLOCK)) == GOOD, "the node still holds its disk"
 
 
-async def test_who_preempts_the_node_fences_its_programs(owner: Owner) -> None:
-    """A late write is refused, on the session that was let in before; so is every new session."""
+async def test_preempting_the_node_fences_its_programs(owner: Owner) -> None:
     program = await owner.program()
     assert await write(program) == GOOD
     await owner.take(owner.two, NEW, victim=OLD)
@@ -162,8 +160,7 @@ async def test_who_preempts_the_node_fences_its_programs(owner: Owner) -> None:
     assert await owner.registered() == [(NAMES[1], PATH, NEW.encode())]
 
 
-async def test_a_program_that_comes_too_late_gets_no_registration(owner: Owner) -> None:
-    """The key it would be registered under is gone: the array never hears of it."""
+async def test_login_after_preemption_is_refused_without_registering(owner: Owner) -> None:
     await owner.take(owner.two, NEW, victim=OLD)
     before = len(await owner.san.journal())
     with pytest.raises(CannotLogIn, match="not authorized to use the target"):
@@ -174,7 +171,7 @@ async def test_a_program_that_comes_too_late_gets_no_registration(owner: Owner) 
 
 
 class Interrupted(DiskSession):
-    """A session that has something happen before its `at`-th command."""
+    """A session that runs a callback before its `at`-th command."""
 
     def __init__(self, address: tuple[str, int], at: int, what: Callable[[], object]) -> None:
         super().__init__(address, LoginOptions(NAMES[0], TARGET, ISID), DEADLINE_S, DEADLINE_S)
@@ -188,7 +185,7 @@ class Interrupted(DiskSession):
 
 
 def late_write(portal: int, at: int, claim: Claim, take: Callable[[], object]) -> Result:
-    """What a program's write comes to whose disk is taken before the `at`-th step of letting it in, or after all."""
+    """Preempt the disk before the `at`-th command, and return the result of a write after that."""
     with contextlib.closing(Interrupted((ports.LOOPBACK, portal), at, take)) as session:
         admit(session, claim)
         while (result := session.ask(LUN, Write(3, BLOCK))).sense is not None or session.left > 0:
@@ -196,8 +193,7 @@ def late_write(portal: int, at: int, claim: Claim, take: Callable[[], object]) -
         return result
 
 
-async def test_whenever_the_disk_is_taken_a_program_is_let_in_before_or_not_at_all(owner: Owner) -> None:
-    """A node frozen at any step of letting a program in finds, thawed, that nothing of it is registered."""
+async def test_preemption_at_any_step_of_admission_leaves_no_registration(owner: Owner) -> None:
     loop = asyncio.get_running_loop()
 
     def take(taken: ReservationKey, victim: ReservationKey) -> None:
@@ -213,15 +209,14 @@ async def test_whenever_the_disk_is_taken_a_program_is_let_in_before_or_not_at_a
         await owner.take(owner.one, holds, victim=taken)
 
 
-async def test_a_port_of_the_nodes_own_is_lent_to_nobody(owner: Owner) -> None:
-    """A session under the ISID of a path would take that path's place, and its registration with it."""
+async def test_program_cannot_use_the_isid_of_a_node_path(owner: Owner) -> None:
+    """Such a session would replace the path and take its registration."""
     with pytest.raises(CannotLogIn, match="not authorized to use the target"):
         await owner.program(isid_of(PATH))
     assert owner.one.initiator.is_up(PATH)
 
 
-async def test_a_program_loses_its_disk_with_the_path_of_its_node(owner: Owner) -> None:
-    """And finds it again: under the same ISID the new session takes the place of the old one."""
+async def test_program_loses_disk_while_node_path_is_cut_and_can_log_in_again(owner: Owner) -> None:
     program = await owner.program()
     owner.one.initiator.cut(PATH, Direction.BOTH)
     assert await write(program) == UNKNOWN
@@ -236,7 +231,7 @@ async def test_a_program_loses_its_disk_with_the_path_of_its_node(owner: Owner) 
 
 @contextlib.contextmanager
 def no_file_more() -> Iterator[None]:
-    """This process can open nothing."""
+    """Prevent this process from opening more files."""
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     free = os.open(os.devnull, os.O_RDONLY)
     os.close(free)
@@ -247,18 +242,16 @@ def no_file_more() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 
-async def test_a_disk_stays_lent_when_the_node_has_run_out_of_files(owner: Owner) -> None:
-    """Who comes meanwhile waits; whoever comes later is let in."""
+async def test_export_survives_running_out_of_file_descriptors(owner: Owner) -> None:
     with socket.socket() as early:
         with no_file_more():
             early.connect((ports.LOOPBACK, urlsplit(owner.address).port))
             for _ in range(9):
-                await asyncio.sleep(0)  # the relay finds out
+                await asyncio.sleep(0)  # let the exporter's accept() fail
         assert await write(await owner.program()) == GOOD
 
 
-async def test_a_resource_whose_disk_cannot_be_lent_has_failed(owner: Owner) -> None:
-    """A node without a file to spare goes on, and says what it could not do."""
+async def test_resource_fails_if_its_disk_cannot_be_exported(owner: Owner) -> None:
     answers: asyncio.Queue[tuple[int, bool, str]] = asyncio.Queue()
     roles = Roles(
         Placement(OLD.node, "HyperV-1"), owner.relay, lambda *answer: answers.put_nowait(answer), pytest.fail,
@@ -267,11 +260,10 @@ async def test_a_resource_whose_disk_cannot_be_lent_has_failed(owner: Owner) -> 
     shop = ResourceDefinition("Shop", "Database")
     with no_file_more():
         roles.call(CallResource(7, EntryPoint.ONLINE, "Shop", Generation(1), shop), lambda _: LUN)
-        assert await answers.get() == (7, False, "its disk cannot be lent to it: Too many open files")
+        assert await answers.get() == (7, False, "its disk could not be exported: Too many open files")
 
 
-async def test_a_newer_generation_ends_what_was_lent_for_the_older(owner: Owner) -> None:
-    """Also on the same node: what an older generation left running has no disk any more."""
+async def test_newer_fencing_token_ends_the_previous_export(owner: Owner) -> None:
     program = await owner.program()
     newer = ReservationKey(Generation(2), OLD.node)
     address = owner.relay.lend("D1", newer.generation, LUN)
@@ -280,8 +272,8 @@ async def test_a_newer_generation_ends_what_was_lent_for_the_older(owner: Owner)
     assert await write(program) == UNKNOWN
 
 
-async def test_a_program_that_was_frozen_with_its_node_during_the_takeover_writes_no_more(owner: Owner) -> None:
-    """Host, relay and program are one process here, which stands still while the disk changes hands."""
+async def test_program_frozen_with_its_node_cannot_write_after_takeover(owner: Owner) -> None:
+    """Host, exporter and program share one process, which is stopped during the takeover."""
     await owner.take(owner.two, NEW, victim=OLD)
     key = ReservationKey(Generation(3), NodeId(3))
     process = await asyncio.create_subprocess_exec(

@@ -1,4 +1,4 @@
-"""A node carries another one's path: a real array, real sockets, and whatever a stranger asks of the carrier."""
+"""Redirected I/O through a peer, with a real array and real sockets."""
 
 from __future__ import annotations
 
@@ -51,12 +51,12 @@ BLOCK = b"\x5a" * BLOCK_BYTES
 
 async def until(true: Callable[[], bool]) -> None:
     async with asyncio.timeout(DEADLINE_S):
-        while not true():  # noqa: ASYNC110  (what is awaited happens behind sockets)
+        while not true():  # noqa: ASYNC110  (there is no event to wait for)
             await asyncio.sleep(0.005)
 
 
 class Pair:
-    """HyperV-1, which has no path of its own, and HyperV-2, which carries."""
+    """HyperV-1, which has no direct path, and HyperV-2, which relays its I/O."""
 
     def __init__(self, san: SanProcess) -> None:
         self.san = san
@@ -92,7 +92,7 @@ class Pair:
         return await _ask(self.sender, VIA, command)
 
     async def ready(self) -> None:
-        """The redirected path is up, and its unit attentions are heard."""
+        """Wait until the redirected path is up and its unit attentions are cleared."""
         async with asyncio.timeout(DEADLINE_S):
             while (await self.ask(UnitReady())).status is not Status.GOOD:
                 await until(lambda: self.sender.is_up(VIA))
@@ -107,7 +107,7 @@ async def _ask(initiator: Initiator, path: PathName, command: Command) -> Result
 
 @pytest.fixture(params=["fc", "iscsi"])
 async def pair(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Pair]:
-    """The carrier's own path is Fibre Channel or iSCSI; the other node cannot tell."""
+    """A pair whose relaying node uses Fibre Channel or iSCSI; the sender cannot tell which."""
     port, portal = ports.free(2)
     san = SanProcess(
         tmp_path / "array", port, initiators=tuple(initiator_name(name) for name in NAMES),
@@ -129,7 +129,7 @@ async def pair(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[
 
 
 async def login(pair: Pair, initiator: str, port: str) -> san_pb2.PathLoginAnswer:
-    """What the carrier answers to who wants to log in through it."""
+    """Return the relay's response to a login."""
     async with contextlib.AsyncExitStack() as stack:
         channel = channels.channel(ports.LOOPBACK, pair.port)
         stack.push_async_callback(channel.close)
@@ -143,8 +143,8 @@ async def login(pair: Pair, initiator: str, port: str) -> san_pb2.PathLoginAnswe
         return response.login
 
 
-async def test_the_array_knows_the_sender_and_not_the_carrier(pair: Pair) -> None:
-    """The nexus is the sender's, on a port named after the carrier; its key there lets it write, and only it."""
+async def test_array_registers_the_sender_not_the_relay(pair: Pair) -> None:
+    """The nexus is the sender's, on a port named after the relay."""
     pair.redirect()
     await pair.ready()
     key = 0x11
@@ -162,15 +162,14 @@ async def test_the_array_knows_the_sender_and_not_the_carrier(pair: Pair) -> Non
     assert own == CONFLICT
 
 
-@pytest.mark.parametrize("what", ["its path", "the wire between", "the array"])
-async def test_a_command_is_unknown_when_something_on_the_way_dies(pair: Pair, what: str) -> None:
-    """And the path goes down; it comes up again where that is mended."""
+@pytest.mark.parametrize("what", ["the relay's path", "the peer link", "the array"])
+async def test_failure_on_the_route_gives_unknown_and_path_recovers(pair: Pair, what: str) -> None:
     pair.redirect()
     await pair.ready()
     match what:
-        case "its path":
+        case "the relay's path":
             pair.carrier.cut(OWN, Lost.BOTH)
-        case "the wire between":
+        case "the peer link":
             pair.cuts.cut(Wire.PEER, "1", Direction.BOTH)
         case _:
             await pair.san.end(SIGKILL)
@@ -196,24 +195,21 @@ async def test_a_command_is_unknown_when_something_on_the_way_dies(pair: Pair, w
         ("", ""),
     ],
 )
-async def test_strangers_and_other_ports_are_refused(pair: Pair, initiator: str, port: str) -> None:
-    """Only the other nodes of the cluster, each under its own name and on the port of this carrier."""
+async def test_relay_refuses_foreign_initiators_and_other_ports(pair: Pair, initiator: str, port: str) -> None:
     answer = await login(pair, initiator, port)
     assert (answer.accepted, answer.reason) == (
-        False, "this node carries via-2 for the other nodes of its cluster, and nothing else",
+        False, "this node relays only port via-2, and only for other nodes of its cluster",
     )  # fmt: skip
 
 
-async def test_a_node_without_a_path_carries_nothing(pair: Pair) -> None:
-    """It says so, and the sender asks somebody else."""
+async def test_relay_without_a_direct_path_refuses_logins(pair: Pair) -> None:
     await pair.san.end(SIGKILL)
     await until(lambda: not pair.carrier.is_up(OWN))
     answer = await login(pair, initiator_name(NAMES[0]), VIA)
-    assert (answer.accepted, answer.reason) == (False, "this node has no path to the array itself")
+    assert (answer.accepted, answer.reason) == (False, "this node has no direct path to the array")
 
 
-async def test_the_sender_hears_at_once_that_its_carrier_has_no_way_any_more(pair: Pair) -> None:
-    """It does not wait until its command is late: the stream ends."""
+async def test_stream_ends_without_a_timeout_when_relay_loses_its_path(pair: Pair) -> None:
     patient = pair._initiator(NAMES[0], {VIA: (ports.LOOPBACK, pair.port)}, 10 * DEADLINE_S)
     running = asyncio.create_task(patient.run(), name="initiator")
     try:
@@ -227,8 +223,7 @@ async def test_the_sender_hears_at_once_that_its_carrier_has_no_way_any_more(pai
         await asyncio.wait((running,))
 
 
-async def test_a_path_that_was_given_up_answers_unknown_and_is_gone_at_the_array(pair: Pair) -> None:
-    """What is outstanding is answered; the array ends the session."""
+async def test_closing_a_path_completes_its_commands_and_ends_its_session(pair: Pair) -> None:
     pair.redirect()
     await pair.ready()
     asked: Awaitable[Result] = asyncio.ensure_future(pair.ask(Write(3, BLOCK)))
@@ -240,5 +235,5 @@ async def test_a_path_that_was_given_up_answers_unknown_and_is_gone_at_the_array
         return len((await pair.san.admin().ListSessions(san_pb2.SanSessionsRequest(), timeout=DEADLINE_S)).sessions)
 
     async with asyncio.timeout(DEADLINE_S):
-        while await sessions() > 1:  # noqa: ASYNC110  (the array says nothing of it by itself)
+        while await sessions() > 1:  # noqa: ASYNC110  (the array must be polled)
             await asyncio.sleep(0.01)

@@ -1,4 +1,4 @@
-"""VMs on the event loop, their clients on real sockets, and the array's own core below them."""
+"""The HTTP service of VMs, with real client sockets and the array's core as storage."""
 
 from __future__ import annotations
 
@@ -29,20 +29,20 @@ WAIT_S = 20.0
 
 
 def on_both_loops(test: Callable[..., Coroutine[None, None, None]]) -> Callable[..., None]:
-    """Run a coroutine test once on each of the loops that a node may run on."""
+    """Run a coroutine test on both asyncio and uvloop."""
 
     def run(loop_name: loop.Loop, **arguments: object) -> None:
         loop.run(test(**arguments), loop_name)
 
     own = list(inspect.signature(test).parameters.values())
     added = inspect.Parameter("loop_name", inspect.Parameter.KEYWORD_ONLY)
-    run.__signature__ = inspect.Signature([*own, added])  # type: ignore[attr-defined]  # what pytest looks at
+    run.__signature__ = inspect.Signature([*own, added])  # type: ignore[attr-defined]  # read by pytest
     run.__name__, run.__doc__ = test.__name__, test.__doc__
     return pytest.mark.parametrize("loop_name", ["asyncio", "uvloop"])(run)
 
 
 class San:
-    """The array's core in memory, with a wire that may be slow, silent or held."""
+    """The array's core in memory, with a link that can hold commands back."""
 
     def __init__(self, luns: int = 1, blocks: int = LUN_BLOCKS) -> None:
         self.bench = array_driver.Bench()
@@ -56,7 +56,7 @@ class San:
         self.commands = 0
 
     def submit_of(self, name: str) -> Callable[[PathName, LunId, Command, Callable[[Result], None]], None]:
-        """What the initiator of a node offers to its VM host."""
+        """Return the `submit` function that the named node's initiator would give its VM host."""
 
         def submit(path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:
             def execute() -> None:
@@ -72,18 +72,18 @@ class San:
         return submit
 
     def hold(self) -> None:
-        """Hold back what is asked from now on; `asked` is set once something was."""
+        """Hold back further commands. `received` is set when the first one arrives."""
         self.held = []
         self.asked.clear()
 
     def go_on(self) -> None:
-        """Do what was held back."""
+        """Execute the held commands."""
         held, self.held = self.held or [], None
         for execute in held:
             execute()
 
     def take_over(self, name: str, lun: LunId = LUN) -> None:
-        """Another node registers, reserves and preempts, as at a failover."""
+        """Register, reserve and preempt as another node, as in a failover."""
         for who, key in ((Nexus("a", A), 1), (Nexus(name, A), 2)):
             ignore = ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY
             while self.bench.execute(who, TestUnitReady(), lun).status.name != "GOOD":
@@ -97,7 +97,7 @@ class San:
 
 @dataclass
 class Lab:
-    """One node's VM host and what it reported."""
+    """One node's VM host and the events it reported."""
 
     san: San
     host: VmHost
@@ -106,21 +106,21 @@ class Lab:
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def until(self, ready: Callable[[], bool]) -> None:
-        """Wait for reports."""
+        """Wait until the reported events satisfy `ready`."""
         async with asyncio.timeout(WAIT_S):
             while not ready():
                 self.changed.clear()
                 await self.changed.wait()
 
     async def online(self, vm: str = "D1", generation: Generation = FIRST) -> str:
-        """The base address of a VM once it is online."""
+        """Wait until a VM is online and return its base URL."""
         await self.until(lambda: (vm, generation) in self.started)
         return f"http://{self.started[(vm, generation)]}"
 
 
 @contextlib.asynccontextmanager
 async def lab(san: San, name: str = "a", node: int = 1, disk_timeout_us: int = 60_000_000) -> AsyncIterator[Lab]:
-    """A node called `name` with two paths."""
+    """Run a VM host for the node called `name`."""
     made: Lab
 
     def on_started(group: str, generation: Generation, address: str) -> None:
@@ -143,19 +143,19 @@ async def lab(san: San, name: str = "a", node: int = 1, disk_timeout_us: int = 6
 
 
 async def get(url: str) -> tuple[int, object]:
-    """Status and JSON of a GET."""
+    """Return the status and JSON body of a GET."""
     async with aiohttp.ClientSession() as client, client.get(url) as answer:
         return answer.status, await answer.json()
 
 
 async def post(url: str, body: bytes) -> tuple[int, dict[str, object]]:
-    """Status and JSON of a POST."""
+    """Return the status and JSON body of a POST."""
     async with aiohttp.ClientSession() as client, client.post(url, data=body) as answer:
         return answer.status, await answer.json()
 
 
 async def raw(address: str, request: bytes) -> bytes:
-    """What comes back on a bare connection until it ends; empty when it was dropped."""
+    """Send raw bytes and return everything received; empty if the connection is dropped."""
     host, port = address.removeprefix("http://").split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
     writer.write(request)
@@ -168,8 +168,7 @@ async def raw(address: str, request: bytes) -> bytes:
 
 
 @on_both_loops
-async def test_a_vm_serves_what_the_lun_has() -> None:
-    """VMs: GET / tells VM, node, generation, sequence, boots; POST /append; GET /records?from=."""
+async def test_vm_serves_appended_records_and_its_status() -> None:
     async with lab(San()) as node:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
@@ -200,8 +199,7 @@ async def test_a_vm_serves_what_the_lun_has() -> None:
 
 
 @on_both_loops
-async def test_the_next_owner_has_every_acknowledged_record() -> None:
-    """Owner of a VM: kill the owner, boot from the same LUN elsewhere; nothing acknowledged is missing."""
+async def test_next_owner_has_every_acknowledged_record() -> None:
     san = San()
     async with lab(san) as one, lab(san, "b", 2) as two:
         one.host.start("D1", FIRST, LUN, 0, (A, B))
@@ -217,14 +215,13 @@ async def test_the_next_owner_has_every_acknowledged_record() -> None:
 
 
 @on_both_loops
-async def test_twenty_vms_boot_side_by_side() -> None:
-    """Many VMs at once: 20 VMs after a kill; their boot delays must not add up."""
+async def test_twenty_vms_boot_concurrently() -> None:
     async with lab(San(luns=20)) as node:
         begun = time.monotonic()
         for number in range(20):
             node.host.start(f"D{number}", FIRST, LunId(LUN + number), 250_000, (A, B))
         await node.until(lambda: len(node.started) == 20)
-        assert time.monotonic() - begun < 20 * 0.25, "one after the other they need that long at least"
+        assert time.monotonic() - begun < 20 * 0.25, "sequential boots would take at least this long"
         assert len(set(node.started.values())) == 20
 
 
@@ -242,8 +239,9 @@ async def test_twenty_vms_boot_side_by_side() -> None:
     ],
 )
 @on_both_loops
-async def test_wrong_requests_are_told_why_in_json(method: str, path: str, body: bytes, status: int, code: str) -> None:
-    """Errors a script can rely on, and no wrong request reaches the disk as a record."""
+async def test_invalid_request_gets_json_error_and_writes_nothing(
+    method: str, path: str, body: bytes, status: int, code: str
+) -> None:
     async with lab(San()) as node:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
@@ -257,8 +255,7 @@ async def test_wrong_requests_are_told_why_in_json(method: str, path: str, body:
 
 
 @on_both_loops
-async def test_a_body_of_unstated_length_is_limited_too() -> None:
-    """Message sizes are limited whatever the client says of them."""
+async def test_chunked_body_is_limited_and_malformed_http_is_rejected() -> None:
     async with lab(San()) as node:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
@@ -271,8 +268,7 @@ async def test_a_body_of_unstated_length_is_limited_too() -> None:
 
 
 @on_both_loops
-async def test_an_append_is_not_acknowledged_while_the_array_is_silent() -> None:
-    """Owner of a VM: acknowledged only after the LUN has it."""
+async def test_append_is_not_acknowledged_until_the_array_responds() -> None:
     async with lab(San()) as node:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
@@ -286,8 +282,7 @@ async def test_an_append_is_not_acknowledged_while_the_array_is_silent() -> None
 
 
 @on_both_loops
-async def test_a_vm_whose_disk_was_taken_stops_and_says_what_it_does_not_know() -> None:
-    """Owner of a VM: a late write meets RESERVATION CONFLICT; the VM turns off; the client hears 503."""
+async def test_fenced_vm_stops_and_reports_unknown_outcome() -> None:
     async with lab(San()) as node:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
@@ -303,8 +298,7 @@ async def test_a_vm_whose_disk_was_taken_stops_and_says_what_it_does_not_know() 
 
 
 @on_both_loops
-async def test_power_off_drops_every_connection_at_once() -> None:
-    """Terminate is a pulled plug: no answer, no more port, one report."""
+async def test_power_off_drops_all_connections_immediately() -> None:
     async with lab(San()) as node:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
@@ -324,8 +318,7 @@ async def test_power_off_drops_every_connection_at_once() -> None:
 
 @pytest.mark.conforms("vm-network-health")
 @on_both_loops
-async def test_clients_of_a_vm_whose_network_has_no_link_get_nothing_and_nothing_is_written() -> None:
-    """The cable of its host is out: requests are lost; plugged in again, the VM goes on where it was."""
+async def test_unplugged_vm_drops_requests_without_writing() -> None:
     async with lab(San()) as node:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
@@ -338,8 +331,7 @@ async def test_clients_of_a_vm_whose_network_has_no_link_get_nothing_and_nothing
 
 
 @on_both_loops
-async def test_a_polite_stop_answers_those_who_wait() -> None:
-    """Owner of a VM, planned offline: the guest finishes its writes and its clients hear of it."""
+async def test_graceful_stop_completes_pending_appends() -> None:
     async with lab(San()) as node:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
@@ -354,14 +346,13 @@ async def test_a_polite_stop_answers_those_who_wait() -> None:
 
 
 @on_both_loops
-async def test_an_array_that_never_answers_ends_the_vm_within_its_disk_timeout() -> None:
-    """Failure table: VMs stall and retry within the guest timeout, not longer."""
+async def test_unresponsive_array_stops_vm_after_disk_timeout() -> None:
     async with lab(San(), disk_timeout_us=200_000) as node:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
 
         def silent(path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:
-            answer(UNKNOWN)  # at once, from within the call: the worst case for the order of effects
+            answer(UNKNOWN)  # a synchronous reply is the worst case for effect ordering
 
         node.host._submit = silent
         status, told = await post(f"{base}/append", b"a")
@@ -370,8 +361,7 @@ async def test_an_array_that_never_answers_ends_the_vm_within_its_disk_timeout()
 
 
 @on_both_loops
-async def test_paths_that_come_and_go_are_followed() -> None:
-    """Failure table, path lost: a VM uses whichever path is up, and waits while none is."""
+async def test_vm_uses_whichever_path_is_up() -> None:
     async with lab(San()) as node:
         node.host.start("D1", FIRST, LUN, 0, (A,))
         node.host.path_lost(A)
@@ -383,14 +373,13 @@ async def test_paths_that_come_and_go_are_followed() -> None:
 
 
 @on_both_loops
-async def test_every_start_is_answered_by_exactly_one_stop() -> None:
-    """Cores and shells: every question gets exactly one answer, whenever the VM is turned off."""
+async def test_every_start_reports_exactly_one_stop() -> None:
     async with lab(San(luns=4)) as node:
         node.host.start("D0", FIRST, LUN, 0, (A, B))
         node.host.start("D1", FIRST, LunId(LUN + 1), 60_000_000, (A, B))
         node.host.start("D2", FIRST, LunId(99), 0, (A, B))
         node.host.start("D3", FIRST, LunId(LUN + 3), 0, (A, B))
-        node.host.stop("D3", FIRST, polite=True, reason="changed our minds")
+        node.host.stop("D3", FIRST, polite=True, reason="cancelled")
         await node.online("D0")
         await node.until(lambda: len(node.stopped) == 2)
         node.host.kill_all("quorum lost")
@@ -404,8 +393,7 @@ async def test_every_start_is_answered_by_exactly_one_stop() -> None:
 
 
 @on_both_loops
-async def test_a_service_that_cannot_listen_is_a_crash_of_the_vm() -> None:
-    """A bind host that is not ours is reported with its name, not by silence."""
+async def test_bind_failure_crashes_vm_and_names_the_host() -> None:
     san = San()
     stopped: list[tuple[str, str]] = []
     done = asyncio.Event()
@@ -425,8 +413,8 @@ async def test_a_service_that_cannot_listen_is_a_crash_of_the_vm() -> None:
 
 
 @on_both_loops
-async def test_a_full_journal_answers_507() -> None:
-    """Insufficient storage has a status of its own, so that a client does not retry."""
+async def test_full_journal_returns_507() -> None:
+    """A distinct status tells clients not to retry."""
     async with lab(San(blocks=JOURNAL_LBA + 9)) as node:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()

@@ -1,4 +1,4 @@
-"""What runs in a VM: a guest node's saved state in the VM's journal, and a program that lives as its VM does."""
+"""Programs in VMs, and a guest node's saved state in its VM's journal."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ time.sleep(600)
 
 
 def runs(pid: str) -> bool:
-    """Whether a process can do anything. Who is killed has no memory any more some time before it is gone."""
+    """Return True if a process is alive. A killed process loses its environment before it disappears."""
     try:
         return Path(f"/proc/{pid}/environ").read_bytes() != b""
     except OSError:
@@ -60,9 +60,9 @@ def runs(pid: str) -> bool:
 
 
 async def until_it_runs(pid: str) -> None:
-    """Nor has a process any memory in the middle of its `exec`. Raises TimeoutError if it does not run soon."""
+    """Wait until `runs` is True; the environment is also empty during `exec`. Raises TimeoutError."""
     async with asyncio.timeout(10):
-        while not runs(pid):  # noqa: ASYNC110  nothing tells of it
+        while not runs(pid):  # noqa: ASYNC110  (there is no event to wait for)
             await asyncio.sleep(0.01)
 
 
@@ -70,8 +70,7 @@ def entry(index: int) -> Entry:
     return Entry(index, 1, NodeDown(NodeId(2), Incarnation(index), "no heartbeat"))
 
 
-async def test_what_a_guest_node_saved_is_found_wherever_its_vm_boots_next(tmp_path: Path) -> None:
-    """Guest nodes: the saved state lies on the VM's disk, all of it that was acknowledged, and nothing is made up."""
+async def test_guest_node_state_survives_failover_of_its_vm(tmp_path: Path) -> None:
     san = San(blocks=16_384)
     async with lab(san) as one, lab(san, "b", 2) as two:
         one.host.start("G1", FIRST, LUN, 0, (A, B))
@@ -85,7 +84,7 @@ async def test_what_a_guest_node_saved_is_found_wherever_its_vm_boots_next(tmp_p
             expected = saved_after(expected, save)
             if number == 20:
                 for line in disk.lines:
-                    line.sock.shutdown(socket.SHUT_RDWR)  # as the service does with one that was idle
+                    line.sock.shutdown(socket.SHUT_RDWR)  # as the service does with an idle connection
         san.take_over("b")
         with pytest.raises(CannotSave):
             await asyncio.to_thread(disk.save, [Save(vote=(99, NodeId(2)))])
@@ -97,8 +96,7 @@ async def test_what_a_guest_node_saved_is_found_wherever_its_vm_boots_next(tmp_p
         again.close()
 
 
-async def test_a_long_life_is_read_from_its_newest_whole_state(tmp_path: Path) -> None:
-    """Guest nodes: a start reads a bounded part of the journal, however much was ever saved."""
+async def test_load_reads_only_from_the_latest_full_state(tmp_path: Path) -> None:
     san = San(blocks=16_384)
     async with lab(san) as node:
         node.host.start("G1", FIRST, LUN, 0, (A, B))
@@ -123,8 +121,8 @@ async def test_a_long_life_is_read_from_its_newest_whole_state(tmp_path: Path) -
             each.close()
 
 
-async def test_a_guest_node_says_in_time_that_its_disk_fills_up(tmp_path: Path) -> None:
-    """Guest nodes: nothing leaves a journal; whoever runs the node hears of it once, and then what mends a full one."""
+async def test_guest_node_warns_before_its_disk_is_full(tmp_path: Path) -> None:
+    """It warns once; the error for a full disk includes the remedy."""
     async with lab(San(blocks=JOURNAL_LBA + 1 + 200)) as node:
         node.host.start("G1", FIRST, LUN, 0, (A, B))
         disk = SystemDisk(await node.online("G1"), tmp_path / "seen")
@@ -134,14 +132,14 @@ async def test_a_guest_node_says_in_time_that_its_disk_fills_up(tmp_path: Path) 
             for number in range(200):
                 disk.save([Save(vote=(number, NodeId(1)))])
 
-        with capture_logs() as said, pytest.raises(CannotSave, match=r"journal is full.*joins again"):
+        with capture_logs() as said, pytest.raises(CannotSave, match=r"disk is full\. To recover, restore or wipe"):
             await asyncio.to_thread(fill)
         assert [(line["event"], line["records"]) for line in said] == [("the VM's disk is nearly full", 161)]
         disk.close()
 
 
-async def test_a_guest_node_whose_disk_was_put_back_joins_empty(tmp_path: Path) -> None:
-    """Restored VMs: a voter that forgot its promises never votes on; it joins as after a wiped disk."""
+async def test_guest_node_with_restored_disk_joins_empty(tmp_path: Path) -> None:
+    """A voter that has forgotten its votes must join as if wiped."""
     definition = ClusterDefinition("GUESTS", "g", (NodeDefinition(NodeId(1), "G1"), NodeDefinition(NodeId(2), "G2")))
 
     async def started(url: str, *, empty: bool = False) -> tuple[Origin, SavedState]:
@@ -171,7 +169,7 @@ async def test_a_guest_node_whose_disk_was_put_back_joins_empty(tmp_path: Path) 
 
 @contextlib.asynccontextmanager
 async def with_program(program: ProgramFile, lend: Callable[..., str] = lambda *_: "") -> AsyncIterator[Lab]:
-    """A node that runs this program in its VM G1."""
+    """Run a VM host that has this program in VM G1."""
     made: Lab
 
     def started(group: str, generation: Generation, address: str) -> None:
@@ -192,8 +190,7 @@ async def with_program(program: ProgramFile, lend: Callable[..., str] = lambda *
         await host.close()
 
 
-async def test_a_program_lives_as_long_as_its_vm(tmp_path: Path) -> None:
-    """Programs in VMs: told their disk, announced at their own port, and gone with all they started when the VM is."""
+async def test_program_and_its_children_run_only_as_long_as_the_vm(tmp_path: Path) -> None:
     log = tmp_path / "log"
     async with with_program(ProgramFile("process", (sys.executable, "-c", SERVES), str(log))) as node:
         node.host.start("G1", FIRST, LUN, 0, (A, B))
@@ -208,14 +205,13 @@ async def test_a_program_lives_as_long_as_its_vm(tmp_path: Path) -> None:
 
 
 async def generation_of(disk: str) -> object:
-    """Of the life of the VM whose journal answers there."""
+    """Return the fencing token of the VM run that serves this journal URL."""
     _, about = await get(f"{disk}/")
     assert isinstance(about, dict)
     return about["generation"]
 
 
-async def test_a_program_goes_along_in_a_live_migration(tmp_path: Path) -> None:
-    """Live migration: the process goes on under the next host, at its port and with its disk; it ends with that one."""
+async def test_program_survives_live_migration_with_its_port_and_disk(tmp_path: Path) -> None:
     log = tmp_path / "log"
     file = ProgramFile("process", (sys.executable, "-c", SERVES), str(log))
     san = San()
@@ -237,17 +233,16 @@ async def test_a_program_goes_along_in_a_live_migration(tmp_path: Path) -> None:
             tasks.create_task(second.run(await two.online("G1", Generation(2)), "", before=1))
             assert await ports.get() == 4711
             assert await generation_of(disk) == 2
-            assert log.read_text().split()[3:] == [child], "it was not started anew"
+            assert log.read_text().split()[3:] == [child], "the program must not restart"
             await until_it_runs(child)
             second.end()
         assert not runs(child)
         assert ends.empty()
 
 
-async def test_a_program_is_started_anew_where_its_old_host_does_not_let_go(
+async def test_program_restarts_if_source_host_does_not_release_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Live migration: a host that was frozen in the middle holds up nobody."""
     monkeypatch.setattr("node.guest.program.TAKE_S", 0.1)
     log = tmp_path / "log"
     file = ProgramFile("process", (sys.executable, "-c", SERVES), str(log))
@@ -263,8 +258,7 @@ async def test_a_program_is_started_anew_where_its_old_host_does_not_let_go(
         second.end()
 
 
-async def test_a_vm_whose_disk_cannot_be_lent_is_off() -> None:
-    """Programs in VMs: a host without a file to spare says so, and the VM is brought online elsewhere."""
+async def test_vm_crashes_if_its_disk_cannot_be_exported() -> None:
 
     def lend(*_: object) -> str:
         raise OSError(errno.EMFILE, "Too many open files")
@@ -276,8 +270,7 @@ async def test_a_vm_whose_disk_cannot_be_lent_is_off() -> None:
         assert "Too many open files" in node.stopped[0][3]
 
 
-async def test_a_program_that_ends_is_a_crashed_vm() -> None:
-    """Programs in VMs: a program that dies is a crash of the VM, with the reason, before and after it is ready."""
+async def test_program_exit_is_reported_as_vm_crash() -> None:
     async with with_program(ProgramFile("process", (sys.executable, "-c", "raise SystemExit(7)"), "")) as node:
         node.host.start("G1", FIRST, LUN, 0, (A, B))
         await node.until(lambda: bool(node.stopped))
@@ -285,16 +278,15 @@ async def test_a_program_that_ends_is_a_crashed_vm() -> None:
         assert (cause, "status 7" in reason, node.started) == ("crashed", True, {})
 
 
-def test_a_file_that_describes_no_program_is_refused(tmp_path: Path) -> None:
-    """Programs in VMs: a node does not start with a program that it could never run."""
+def test_invalid_program_file_is_rejected(tmp_path: Path) -> None:
     file = tmp_path / "program.json"
     for program, complaint in (
-        (ProgramFile("vmware", ("x",), ""), "no driver"),
-        (ProgramFile("process", (), ""), "needs a command"),
+        (ProgramFile("vmware", ("x",), ""), "unknown driver"),
+        (ProgramFile("process", (), ""), "requires a command"),
     ):
         file.write_bytes(canonical_json.dump(program))
         with pytest.raises(BadProgram, match=complaint):
             load(file)
-    with pytest.raises(BadProgram, match="cannot be read"):
+    with pytest.raises(BadProgram, match="cannot read"):
         load(tmp_path / "none.json")
-    assert marked("nobody carries this") == []
+    assert marked("unused marker") == []

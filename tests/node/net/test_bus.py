@@ -1,4 +1,4 @@
-"""Heartbeat networks on real brokers: what arrives, what is ignored, and what survives a broker's end."""
+"""Heartbeat networks on real brokers: delivery, invalid messages and broker failures."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def beat(node: int, sequence: int) -> Heartbeat:
 
 
 class Ear:
-    """Remembers what a bus delivered."""
+    """Records the messages that a bus delivers."""
 
     def __init__(self) -> None:
         self.beats: list[tuple[int, int]] = []
@@ -71,7 +71,7 @@ class Ear:
 
 
 class Node:
-    """One node's end of the bus. `keepalive_s`: who stands still for longer loses its connection, and what it says."""
+    """One node's bus client. If it stalls for longer than `keepalive_s`, it loses its connection."""
 
     def __init__(
         self, number: int, port: int, cluster: str = "lab-1", host: str = ports.LOOPBACK, keepalive_s: int = 60
@@ -98,7 +98,7 @@ class Node:
         self.bus.publish(codec.heartbeat_bytes(self.cluster, beat(self.number, sequence)), NodeId(to))
 
     async def reaches(self, other: Node, sequence: int) -> None:
-        """Publish until it is heard: a heartbeat may be lost while either end connects."""
+        """Publish until `other` receives the heartbeat; some may be lost while either side connects."""
 
         def heard() -> bool:
             self.publish(sequence)
@@ -109,7 +109,7 @@ class Node:
 
 async def until(true: Callable[[], bool]) -> None:
     async with asyncio.timeout(DEADLINE_S):
-        while not true():  # noqa: ASYNC110  (what is awaited happens in other processes)
+        while not true():  # noqa: ASYNC110  (there is no event to wait for)
             await asyncio.sleep(0.01)
 
 
@@ -132,8 +132,7 @@ async def broker(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterato
         yield process
 
 
-async def test_heartbeats_reach_the_others_and_not_their_sender(broker: BrokerProcess) -> None:
-    """Consensus: every node publishes one heartbeat on every bus."""
+async def test_heartbeat_reaches_peers_but_not_its_sender(broker: BrokerProcess) -> None:
     one, two = Node(1, broker.port), Node(2, broker.port)
     async with on_bus(one, two):
         await one.reaches(two, 1)
@@ -141,8 +140,8 @@ async def test_heartbeats_reach_the_others_and_not_their_sender(broker: BrokerPr
         assert {node for node, _ in one.ear.beats} == {2}
 
 
-async def test_a_heartbeat_for_the_leader_reaches_nobody_else(broker: BrokerProcess) -> None:
-    """In a large cluster, most heartbeats of followers are for the leader alone."""
+async def test_addressed_heartbeat_reaches_only_its_receiver(broker: BrokerProcess) -> None:
+    """In a large cluster, followers send most heartbeats only to the leader."""
     one, two, three = (Node(number, broker.port) for number in (1, 2, 3))
     async with on_bus(one, two, three):
         one.publish(1, to=2)
@@ -152,8 +151,7 @@ async def test_a_heartbeat_for_the_leader_reaches_nobody_else(broker: BrokerProc
         assert (1, 1) not in three.ear.beats
 
 
-async def test_what_one_peer_is_told_the_others_do_not_hear(broker: BrokerProcess) -> None:
-    """Where direct calls fail: the largest payload between two peers goes over a bus."""
+async def test_fragmented_message_reaches_only_its_receiver(broker: BrokerProcess) -> None:
     one, two, three = (Node(number, broker.port) for number in (1, 2, 3))
     payload = os.urandom(peers.MAX_PART_BYTES * 3 + 1)
     receiver = peers.Reassembler()
@@ -166,10 +164,7 @@ async def test_what_one_peer_is_told_the_others_do_not_hear(broker: BrokerProces
         assert three.ear.parts == []
 
 
-async def test_a_bus_comes_back_after_its_broker(broker: BrokerProcess) -> None:
-    """Failure table, buses: a killed broker is reconnected to as soon as it is back, and announcements are there
-    again.
-    """
+async def test_bus_reconnects_and_resends_announcements_after_broker_restart(broker: BrokerProcess) -> None:
     one, two = Node(1, broker.port), Node(2, broker.port)
     one.bus.announce("vm", "D1", b"here")
     async with on_bus(one, two):
@@ -182,10 +177,10 @@ async def test_a_bus_comes_back_after_its_broker(broker: BrokerProcess) -> None:
         assert await retained(broker, "hvcluster/lab-1/vm/D1") == b"here"
 
 
-async def test_a_broker_whose_name_is_found_slowly_is_reached(
+async def test_bus_connects_when_name_lookup_is_slower_than_keepalive(
     broker: BrokerProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Buses: a name server that loses a question is asked again after a second or more, longer than the keep-alive."""
+    """A lost DNS query is retried after a second or more."""
     look_up = socket.getaddrinfo
 
     def slowly(host: str, *arguments: Any, **options: Any) -> Any:
@@ -211,8 +206,7 @@ async def retained(broker: BrokerProcess, topic: str) -> bytes:
     raise AssertionError("the stream of messages ended")
 
 
-async def test_many_announcements_made_at_once_go_out_at_once(broker: BrokerProcess) -> None:
-    """Owner of a VM: the switch learns where a VM is served when it is online, not some heartbeats later."""
+async def test_burst_of_announcements_is_sent_without_waiting_for_heartbeats(broker: BrokerProcess) -> None:
     one = Node(1, broker.port)
     async with on_bus(one):
         for number in range(50):
@@ -220,8 +214,7 @@ async def test_many_announcements_made_at_once_go_out_at_once(broker: BrokerProc
         assert await retained(broker, "hvcluster/lab-1/vm/D49") == b"49"
 
 
-async def test_a_bus_with_nothing_to_do_costs_nothing(broker: BrokerProcess) -> None:
-    """Idle cost: nothing keeps turning the loop after a publication."""
+async def test_idle_bus_uses_no_cpu(broker: BrokerProcess) -> None:
     one = Node(1, broker.port)
     async with on_bus(one):
         one.publish(1)
@@ -232,8 +225,7 @@ async def test_a_bus_with_nothing_to_do_costs_nothing(broker: BrokerProcess) -> 
         assert time.process_time() - before < 0.1
 
 
-async def test_a_lost_connection_leaves_a_will_and_a_polite_end_does_not(broker: BrokerProcess) -> None:
-    """Consensus: the last will names the node and its incarnation; a node that says goodbye has none."""
+async def test_will_is_published_for_lost_connection_but_not_graceful_disconnect(broker: BrokerProcess) -> None:
     ear = Node(1, broker.port)
     payload = codec.will_bytes("lab-1", NodeId(3), Incarnation(9))
     will = aiomqtt.Will("hvcluster/lab-1/will/3", payload, qos=1)
@@ -248,7 +240,7 @@ async def test_a_lost_connection_leaves_a_will_and_a_polite_end_does_not(broker:
 
 
 async def dying(broker: BrokerProcess, will: aiomqtt.Will) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """A connection that is about to be lost: MQTT's CONNECT by hand, for aiomqtt has no way to die."""
+    """Send a raw MQTT CONNECT with a will, because aiomqtt cannot abort a connection."""
     reader, writer = await asyncio.open_connection(ports.LOOPBACK, broker.port)
 
     def field(value: bytes) -> bytes:
@@ -263,8 +255,7 @@ async def dying(broker: BrokerProcess, will: aiomqtt.Will) -> tuple[asyncio.Stre
     return reader, writer
 
 
-async def test_what_does_not_belong_here_is_counted_and_ignored(broker: BrokerProcess) -> None:
-    """Bad input: malformed, oversized, foreign, misplaced and retained messages on the bus."""
+async def test_invalid_messages_are_counted_and_ignored(broker: BrokerProcess) -> None:
     one = Node(1, broker.port)
     good = codec.heartbeat_bytes("lab-1", beat(2, 1))
     topic = "hvcluster/lab-1/heartbeat/"
@@ -281,8 +272,7 @@ async def test_what_does_not_belong_here_is_counted_and_ignored(broker: BrokerPr
     assert reasons == ["foreign-cluster", "malformed", "oversized", "unknown-sender", "wrong-topic"]
 
 
-async def test_a_new_incarnation_connects_anew_without_a_will(broker: BrokerProcess) -> None:
-    """A restarted service speaks under its new incarnation; the old connection ends politely."""
+async def test_new_incarnation_reconnects_without_publishing_a_will(broker: BrokerProcess) -> None:
     one, two = Node(1, broker.port), Node(2, broker.port)
     async with on_bus(one, two):
         two.bus.identify(Incarnation(2))
@@ -291,8 +281,7 @@ async def test_a_new_incarnation_connects_anew_without_a_will(broker: BrokerProc
         assert one.ear.wills == []
 
 
-async def test_a_cut_bus_stays_connected_and_silent_in_the_cut_direction(broker: BrokerProcess) -> None:
-    """chaos.proto: a cut is like a cable pulled at the switch; one way too."""
+async def test_cut_bus_stays_connected_and_drops_only_the_cut_direction(broker: BrokerProcess) -> None:
     one, two = Node(1, broker.port), Node(2, broker.port)
     async with on_bus(one, two):
         one.cuts.cut(Wire.BUS, "A", Direction.OUT)
@@ -308,8 +297,7 @@ async def test_a_cut_bus_stays_connected_and_silent_in_the_cut_direction(broker:
         assert one.bus.connected
 
 
-async def test_a_silent_broker_blocks_nothing_and_is_noticed(broker: BrokerProcess) -> None:
-    """Consensus: nothing a broker omits blocks the loop; a frozen one is found by its silence and reconnected to."""
+async def test_frozen_broker_is_detected_without_blocking_the_loop(broker: BrokerProcess) -> None:
     one, two = (Node(number, broker.port, keepalive_s=1) for number in (1, 2))
     async with on_bus(one, two):
         os.kill(broker.pid, signal.SIGSTOP)
@@ -325,14 +313,14 @@ async def test_a_silent_broker_blocks_nothing_and_is_noticed(broker: BrokerProce
             await until(tick)
         finally:
             os.kill(broker.pid, signal.SIGCONT)
-        pauses = map(sub, turns[1:], turns)  # the machine may cause a long one, but not most of them
-        assert median(pauses) < 0.5, "the loop stands still"
+        pauses = map(sub, turns[1:], turns)  # load may cause some long pauses, but not most
+        assert median(pauses) < 0.5, "the event loop was blocked"
         await until(lambda: one.bus.connected and two.bus.connected)
         await one.reaches(two, 2)
 
 
 class GivingUp:
-    """A broker that gives every client up: it sends all that has waited for it, and closes the connection."""
+    """A broker that sends a client its backlog of messages and then disconnects it."""
 
     def __init__(self) -> None:
         self.sockets = socket.create_server((ports.LOOPBACK, 0))
@@ -358,8 +346,8 @@ class GivingUp:
                 self.gone.set()
 
 
-def test_a_node_that_wakes_up_notices_at_once_that_its_broker_gave_it_up() -> None:
-    """Not only when the keep-alive is over, which is a minute here. On uvloop, where nodes run if it is installed."""
+def test_thawed_node_detects_disconnection_before_keepalive_expires() -> None:
+    """Runs on uvloop, which reports a reset only once."""
     broker = GivingUp()
 
     async def frozen() -> None:
@@ -367,7 +355,7 @@ def test_a_node_that_wakes_up_notices_at_once_that_its_broker_gave_it_up() -> No
         async with on_bus(node):
             node.publish(1)
             broker.gives_up.set()
-            broker.gone.wait(DEADLINE_S)  # nothing runs here meanwhile, as in a process that was stopped
+            broker.gone.wait(DEADLINE_S)  # blocks the loop, as if the process were stopped
             await until(lambda: broker.clients > 1)
 
     try:
@@ -376,8 +364,7 @@ def test_a_node_that_wakes_up_notices_at_once_that_its_broker_gave_it_up() -> No
         broker.sockets.close()
 
 
-async def test_a_bad_bus_loses_a_share_of_the_heartbeats_and_delays_the_rest(broker: BrokerProcess) -> None:
-    """chaos.proto, Quality: the share of heartbeats heard that is lost; a late one may be overtaken."""
+async def test_degraded_bus_drops_delays_and_reorders_heartbeats(broker: BrokerProcess) -> None:
     one, two = Node(1, broker.port), Node(2, broker.port)
     async with on_bus(one, two):
         await one.reaches(two, 1)

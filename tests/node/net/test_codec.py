@@ -1,4 +1,4 @@
-"""Messages from the wires: what fits comes back as it was sent, and nothing else gets through or raises."""
+"""Message encoding: valid messages round-trip, and invalid ones are rejected without crashing."""
 
 from __future__ import annotations
 
@@ -93,22 +93,19 @@ def only(payload: bytes) -> Delivery | Rejected:
 
 
 @given(heartbeats)
-def test_a_heartbeat_comes_back_as_it_was_sent(beat: m.Heartbeat) -> None:
-    """Consensus: heartbeats carry node, incarnation, sequence, term, leader, commit index and whom they hear."""
+def test_heartbeat_round_trips(beat: m.Heartbeat) -> None:
     assert codec.read_heartbeat(codec.heartbeat_bytes("lab-1", beat), US) == beat
 
 
 @given(st.lists(messages, min_size=1, max_size=5))
-def test_messages_come_back_in_order_with_their_sender(said: list[m.Message]) -> None:
-    """House style: adapters translate and nothing else; messages that travel together keep their order."""
+def test_joined_messages_round_trip_in_order_with_their_sender(said: list[m.Message]) -> None:
     payload = codec.join([sent(message) for message in said])
     expected = [Delivery(NodeId(2), StoreId(5), Incarnation(6), message) for message in said]
     assert list(codec.read(payload, US)) == expected
 
 
 @given(st.binary(max_size=300))
-def test_garbage_is_rejected_and_never_raises(garbage: bytes) -> None:
-    """Bad input: malformed messages are counted and ignored."""
+def test_garbage_is_rejected(garbage: bytes) -> None:
     assert all(isinstance(item, Rejected) for item in codec.read(garbage, US))
     with pytest.raises(Rejected):
         codec.read_heartbeat(garbage, US)
@@ -117,8 +114,7 @@ def test_garbage_is_rejected_and_never_raises(garbage: bytes) -> None:
 
 
 @given(messages, st.data())
-def test_a_message_with_a_broken_byte_is_read_or_rejected(message: m.Message, data: st.DataObject) -> None:
-    """Bad input: whatever a byte turns into, what comes through keeps to the limits."""
+def test_message_with_corrupt_byte_is_valid_or_rejected(message: m.Message, data: st.DataObject) -> None:
     payload = bytearray(sent(message))
     payload[data.draw(st.integers(0, len(payload) - 1))] ^= data.draw(st.integers(1, 255))
     for item in codec.read(bytes(payload), US):
@@ -132,18 +128,17 @@ def reason(item: Delivery | Rejected) -> Reason:
     return item.reason
 
 
-def test_strangers_are_told_apart() -> None:
-    """Bad input: counted by reason, so that an operator sees a foreign cluster on the same wire."""
+def test_rejection_reason_identifies_the_problem() -> None:
     note = m.TimeoutNow(3)
     assert reason(only(sent(note, Membership("lab-2", NodeId(2), US.nodes)))) is Reason.FOREIGN_CLUSTER
     assert reason(only(sent(note, Membership("lab-1", NodeId(9), US.nodes)))) is Reason.UNKNOWN_SENDER
-    assert reason(only(sent(note, US))) is Reason.UNKNOWN_SENDER, "nobody speaks to itself over a wire"
+    assert reason(only(sent(note, US))) is Reason.UNKNOWN_SENDER, "a node never sends to itself"
     assert reason(only(sent(note, to=3))) is Reason.WRONG_RECEIVER
     assert reason(only(b"\0" * (codec.MAX_ENVELOPE_BYTES + 1))) is Reason.OVERSIZED
 
 
 def test_numbers_out_of_range_are_rejected() -> None:
-    """Node ids are 1..64; terms and indexes stay below 2^63, which saved state can keep."""
+    """Node ids are 1 to 64. Terms and indexes must fit in the saved state's signed 64-bit integers."""
     beat = heartbeat_pb2.Heartbeat(cluster_id="lab-1", node=2)
     for bad in (
         heartbeat_pb2.Heartbeat(term=2**63),
@@ -159,8 +154,7 @@ def test_numbers_out_of_range_are_rejected() -> None:
         assert caught.value.reason is Reason.OUT_OF_RANGE
 
 
-def test_what_a_heartbeat_says_of_us_comes_first_and_what_cannot_be_true_is_left_out() -> None:
-    """Of 64 nodes, 63 are named in each heartbeat, and the receiver asks for itself."""
+def test_heard_list_puts_own_entry_first_and_skips_invalid_ones() -> None:
     hears = [heartbeat_pb2.Heard(node=node, sequence=node) for node in (0, 1, 3, 65)]
     hears.append(heartbeat_pb2.Heard(node=4, sequence=2**63))
     for us, expected in ((1, [1, 3]), (3, [3, 1]), (2, [1, 3])):
@@ -170,7 +164,6 @@ def test_what_a_heartbeat_says_of_us_comes_first_and_what_cannot_be_true_is_left
 
 
 def test_entries_with_a_gap_or_an_unknown_command_are_rejected() -> None:
-    """The log follows without gaps; a command of a newer version is not taken for something else."""
     for entry in (
         consensus_pb2.Entry(index=9, term=1, command=b'["Noop",{}]'),
         consensus_pb2.Entry(index=5, term=1, command=b'["Explode",{}]'),
@@ -181,15 +174,14 @@ def test_entries_with_a_gap_or_an_unknown_command_are_rejected() -> None:
         assert reason(only(envelope.SerializeToString())) is Reason.MALFORMED
 
 
-def test_one_bad_message_does_not_cost_its_companions() -> None:
-    """Messages travel together; each is judged on its own."""
+def test_invalid_message_does_not_affect_others_in_its_payload() -> None:
     good = sent(m.TimeoutNow(3))
     items = list(codec.read(codec.join([good, b"\xff\xff", sent(m.TimeoutNow(4))]), US))
     assert [type(item) for item in items] == [Delivery, Rejected, Delivery]
 
 
-def test_our_own_long_reasons_are_cut_not_lost() -> None:
-    """A sentence that grew too long must not cost the vote that carries it."""
+def test_long_outgoing_reason_is_truncated() -> None:
+    """Otherwise the receiver would reject the vote that carries it."""
     item = only(sent(m.VoteReply(1, False, 2, "because " * 1000)))
     assert isinstance(item, Delivery)
     assert isinstance(item.message, m.VoteReply)

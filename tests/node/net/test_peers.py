@@ -1,4 +1,4 @@
-"""Direct wires between nodes on real sockets: order, loss, strangers, and the probe of a port."""
+"""Direct messages between nodes on real sockets: ordering, loss, invalid senders and port probes."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ from runtime.rpc import channels, servers
 NODES = frozenset(map(NodeId, (1, 2)))
 DEADLINE_S = 20.0
 LATEST_S = 0.4
-"""By then a bad wire has sent what it delayed or doubled."""
+"""A degraded link has sent all delayed and duplicated messages by then."""
 LAST = 1_000
-"""No term of a test is as high."""
+"""Higher than any term that a test sends."""
 
 
 class Node:
-    """One node's end of the direct wires, with a server that can be stopped and started again."""
+    """One node's peer client, with a server that can be stopped and restarted."""
 
     def __init__(self, number: int, other_port: int, bus: Node | None = None) -> None:
-        """`bus`: who hears what goes over the buses."""
+        """Create the node. `bus` is the node that receives messages sent over the buses."""
         self.membership = Membership("lab-1", NodeId(number), NODES)
         other = NodeId(3 - number)
         self.cuts = Cuts({Wire.PEER: (str(other),)})
@@ -44,7 +44,6 @@ class Node:
         self.peers.identify(StoreId(7), Incarnation(8))
 
     def hears(self, payload: bytes) -> None:
-        """Something came over a bus."""
         peers.hand_on(payload, "bus A", self.membership, self, self.cuts, self.ignored)
 
     def message(self, delivery: Delivery) -> None:
@@ -62,7 +61,7 @@ class Node:
 
 async def until(true: Callable[[], bool]) -> None:
     async with asyncio.timeout(DEADLINE_S):
-        while not true():  # noqa: ASYNC110  (what is awaited happens behind sockets)
+        while not true():  # noqa: ASYNC110  (there is no event to wait for)
             await asyncio.sleep(0.005)
 
 
@@ -79,7 +78,6 @@ async def sending(*nodes: Node) -> AsyncIterator[None]:
 
 
 async def test_messages_arrive_in_order_with_their_sender() -> None:
-    """peers.py: messages to one peer leave in order, however many wait."""
     here, there = ports.free(2)
     one, two = Node(1, there), Node(2, here)
     served = await two.serve(there)
@@ -94,8 +92,7 @@ async def test_messages_arrive_in_order_with_their_sender() -> None:
     assert {(d.sender, d.store, d.incarnation) for d in two.heard} == {(1, 7, 8)}
 
 
-async def test_what_cannot_be_delivered_is_dropped_and_counted_and_the_wire_heals() -> None:
-    """Cores and shells: messages may be lost; a restarted peer is reached again within the backoff of half a second."""
+async def test_undeliverable_message_is_counted_and_link_recovers() -> None:
     here, there = ports.free(2)
     one, two = Node(1, there), Node(2, here)
     async with sending(one):
@@ -114,8 +111,7 @@ async def test_what_cannot_be_delivered_is_dropped_and_counted_and_the_wire_heal
     assert 1 not in two.terms()
 
 
-async def test_what_direct_calls_do_not_deliver_goes_over_the_buses() -> None:
-    """Cores and shells: a peer that is heard on a bus can be told everything there, until calls work."""
+async def test_messages_use_the_buses_while_direct_calls_fail() -> None:
     here, there = ports.free(2)
     two = Node(2, here)
     one = Node(1, there, bus=two)
@@ -124,7 +120,7 @@ async def test_what_direct_calls_do_not_deliver_goes_over_the_buses() -> None:
             one.peers.send(NodeId(2), TimeoutNow(term))
         await until(lambda: len(two.heard) == 5)
         one.peers.send(NodeId(2), TimeoutNow(5))
-        assert two.terms() == [0, 1, 2, 3, 4, 5], "nobody waits for another call to fail"
+        assert two.terms() == [0, 1, 2, 3, 4, 5], "later messages must not wait for another failed call"
         beat = Heartbeat(
             NodeId(1), StoreId(7), Incarnation(8), 1, True, 1, NodeId(1), True, 0, 0, True, False, (), (), False
         )
@@ -142,13 +138,13 @@ async def test_what_direct_calls_do_not_deliver_goes_over_the_buses() -> None:
             one.peers.send(NodeId(2), TimeoutNow(6))
             await until(lambda: 6 in two.terms())
             await asyncio.sleep(0.1)
-            assert two.terms() == [6], "it does not go both ways any more"
+            assert two.terms() == [6], "the buses must no longer be used"
         finally:
             await served.stop(0)
 
 
-async def test_a_node_at_the_address_of_another_does_not_keep_its_messages() -> None:
-    """A node that is back under another address joins at once: whoever has got its old one says that it is not it."""
+async def test_wrong_node_at_a_peer_address_fails_the_call() -> None:
+    """The sender then uses the buses, so a peer with a new address can join immediately."""
     here, there = ports.free(2)
     two = Node(2, here)
     one, stranger = Node(1, there, bus=two), Node(1, here)
@@ -163,8 +159,7 @@ async def test_a_node_at_the_address_of_another_does_not_keep_its_messages() -> 
     assert stranger.heard == []
 
 
-async def test_a_payload_comes_out_once_and_whole() -> None:
-    """by_bus: copies from the other bus are dropped, and so is what lacks a part."""
+async def test_reassembler_drops_duplicates_and_incomplete_payloads() -> None:
     sender, receiver = peers.Fragmenter(NodeId(1)), peers.Reassembler()
     long = bytes(peers.MAX_PART_BYTES + 1)
     first, second = sender.parts(long)
@@ -179,16 +174,14 @@ async def test_a_payload_comes_out_once_and_whole() -> None:
             receiver.take("A", bad)
 
 
-async def test_the_queue_to_a_silent_peer_is_bounded() -> None:
-    """Security and limits: every queue is a named limit; the oldest go first."""
+async def test_send_queue_is_bounded() -> None:
     one = Node(1, ports.free(1)[0])
     for term in range(peers.MAX_WAITING + 10):
         one.peers.send(NodeId(2), TimeoutNow(term))
     assert one.peers.lost() == {"node 2: queue-full": 10}
 
 
-async def test_strangers_are_counted_and_ignored() -> None:
-    """Bad input: malformed or foreign-cluster messages on gRPC never reach the core."""
+async def test_invalid_and_foreign_payloads_are_counted_and_ignored() -> None:
     here, there = ports.free(2)
     two = Node(2, here)
     served = await two.serve(there)
@@ -210,8 +203,7 @@ async def test_strangers_are_counted_and_ignored() -> None:
     assert sorted(reason for reason, _ in two.ignored.counts()) == ["foreign-cluster", "malformed", "wrong-receiver"]
 
 
-async def test_a_cut_peer_hears_nothing_one_way() -> None:
-    """chaos.proto: OUT loses what this node sends, IN what is sent to it."""
+async def test_one_way_cut_drops_only_that_direction() -> None:
     here, there = ports.free(2)
     one, two = Node(1, there), Node(2, here)
     served, back = await two.serve(there), await one.serve(here)
@@ -232,25 +224,24 @@ async def test_a_cut_peer_hears_nothing_one_way() -> None:
     assert one.terms() == [2]
 
 
-async def test_a_bad_wire_loses_doubles_and_lets_messages_overtake() -> None:
-    """chaos.proto, Quality: shares of what is sent; late messages may be overtaken, as on a real network."""
+async def test_degraded_link_drops_duplicates_and_reorders_messages() -> None:
     here, there = ports.free(2)
     one, two = Node(1, there), Node(2, here)
     served = await two.serve(there)
 
     async def sent(quality: Quality, terms: range) -> list[int]:
-        """What arrives of these, in the order in which it does."""
+        """Send these terms and return those received, in arrival order."""
         one.cuts.degrade(quality)
         for term in terms:
             one.peers.send(NodeId(2), TimeoutNow(term))
         one.cuts.degrade(PERFECT)
         await asyncio.sleep(LATEST_S)
         last = LAST + terms.stop
-        one.peers.send(NodeId(2), TimeoutNow(last))  # behind all of them, for nothing overtakes on a perfect wire
+        one.peers.send(NodeId(2), TimeoutNow(last))  # arrives last: a perfect link keeps order
         await until(lambda: last in two.terms())
         return [term for term in two.terms() if term in terms]
 
-    one.peers._deadline_s = LATEST_S  # a second copy leaves within half of it
+    one.peers._deadline_s = LATEST_S  # a duplicate is sent within half of this
 
     try:
         async with sending(one):
@@ -266,8 +257,8 @@ async def test_a_bad_wire_loses_doubles_and_lets_messages_overtake() -> None:
         await served.stop(0)
 
 
-async def test_a_probe_tells_a_closed_port_from_an_open_one() -> None:
-    """Consensus, connection loss: only a refused direct probe speaks for a peer that is gone."""
+async def test_probe_distinguishes_closed_open_and_cut_ports() -> None:
+    """Only a refused probe is evidence that a peer is gone."""
     here, there = ports.free(2)
     one, two = Node(1, there), Node(2, here)
     outcomes: list[ProbeOutcome] = []
@@ -284,8 +275,8 @@ async def test_a_probe_tells_a_closed_port_from_an_open_one() -> None:
     assert outcomes == [ProbeOutcome.REFUSED, ProbeOutcome.ANSWERED, ProbeOutcome.UNKNOWN]
 
 
-async def test_a_dead_peer_to_whom_nothing_is_said_keeps_no_channel(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each would try to connect twice a second for ever; the next message gets a new one."""
+async def test_idle_channel_to_dead_peer_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An open channel would reconnect twice a second forever."""
     made: list[grpc.aio.Channel] = []
     make = channels.channel
 

@@ -1,7 +1,7 @@
-"""A disk that a PC starts from: a boot sector of our own that counts, on the disk, how often it was started.
+"""A bootable disk image whose boot sector counts its boots on the disk.
 
-The machine says `boot N` on its first serial port and resets itself; with `-no-reboot` QEMU ends then. It needs no
-system, no compiler and no file of anybody else: its 16-bit code is assembled here, instruction by instruction.
+The guest prints `boot N` on its first serial port and resets, which makes QEMU exit with `-no-reboot`. The 16-bit code
+is assembled here, so no operating system, compiler or external file is needed.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Final
 
 BLOCK: Final = 512
 COUNTER_BLOCK: Final = 1
-"""The block behind the boot sector; its first four bytes count, the lowest first."""
+"""The block after the boot sector. Its first four bytes are the little-endian counter."""
 ORIGIN: Final = 0x7C00
 """Where a BIOS loads the boot sector."""
 BUFFER: Final = 0x7E00
@@ -19,7 +19,7 @@ SIGNATURE: Final = b"\x55\xaa"
 
 
 class Code:
-    """Instructions one behind the other, with labels that jumps name before or after they are set."""
+    """A minimal assembler with forward and backward labels."""
 
     def __init__(self, origin: int) -> None:
         self._origin = origin
@@ -28,23 +28,22 @@ class Code:
         self._jumps: list[tuple[int, int, str]] = []
 
     def add(self, hexadecimal: str, immediate: int | None = None) -> None:
-        """An instruction, with a 16-bit operand behind it."""
+        """Append an instruction with an optional 16-bit operand."""
         self._bytes += bytes.fromhex(hexadecimal)
         if immediate is not None:
             self._bytes += struct.pack("<H", immediate)
 
     def label(self, name: str) -> None:
-        """Here is where jumps to `name` go."""
         self._labels[name] = len(self._bytes)
 
     def jump(self, opcode: int, name: str, width: int = 1) -> None:
-        """A jump or call with a displacement of one or two bytes, counted from the next instruction."""
+        """Append a jump or call with a `width`-byte displacement relative to the next instruction."""
         self._bytes.append(opcode)
         self._jumps.append((len(self._bytes), width, name))
         self._bytes += bytes(width)
 
     def assembled(self) -> bytes:
-        """The machine code."""
+        """Resolve the jumps and return the machine code."""
         for at, width, name in self._jumps:
             distance = self._labels[name] - (at + width)
             self._bytes[at : at + width] = distance.to_bytes(width, "little", signed=True)
@@ -52,15 +51,15 @@ class Code:
 
 
 def boot_sector(*, counts_on: bool = False) -> bytes:
-    """512 bytes; the BIOS has left the number of the disk in DL.
+    """Return the 512-byte boot sector, which expects the BIOS drive number in DL.
 
-    `counts_on`: it does not reset the machine, but counts and writes for ever.
+    With `keep_counting`, it counts and writes forever instead of resetting the machine.
     """
     code = Code(ORIGIN)
     code.add("31 C0")  # xor ax, ax
     code.add("8E D8 8E C0 8E D0")  # mov ds, ax; mov es, ax; mov ss, ax
     code.add("BC", ORIGIN)  # mov sp, 0x7C00: the stack grows down from the code
-    code.add("BB", BUFFER)  # mov bx, 0x7E00: where the BIOS reads to and writes from
+    code.add("BB", BUFFER)  # mov bx, 0x7E00: the BIOS disk buffer
     code.add("B6 00")  # mov dh, 0: head 0
     code.add("B9", COUNTER_BLOCK + 1)  # mov cx, 2: cylinder 0, sector 2; sectors are counted from 1
     code.add("B8 01 02 CD 13")  # mov ax, 0x0201; int 0x13: read one sector
@@ -102,10 +101,10 @@ def boot_sector(*, counts_on: bool = False) -> bytes:
     code.label("halt")
     code.add("F4")  # hlt
     code.jump(0xEB, "halt")  # jmp
-    code.label("send")  # the letter in AL, over the first serial port; AX and DX are changed
+    code.label("send")  # sends AL on the first serial port; clobbers AX and DX
     code.add("88 C4 BA FD 03")  # mov ah, al; mov dx, 0x3FD: line status
     code.label("busy")
-    code.add("EC A8 20")  # in al, dx; test al, 0x20: may it have the next letter?
+    code.add("EC A8 20")  # in al, dx; test al, 0x20: transmitter ready?
     code.jump(0x74, "busy")  # jz
     code.add("BA F8 03 88 E0 EE C3")  # mov dx, 0x3F8; mov al, ah; out dx, al; ret
     done = code.assembled()
@@ -114,5 +113,5 @@ def boot_sector(*, counts_on: bool = False) -> bytes:
 
 
 def boot_image(blocks: int = 2048, *, counts_on: bool = False) -> bytes:
-    """A disk that was never started."""
+    """Return a disk image that has never been booted."""
     return boot_sector(counts_on=counts_on).ljust(blocks * BLOCK, b"\0")

@@ -1,4 +1,4 @@
-"""A database on blocks: power fails at any write, or in the middle of one, and every commit that returned is there."""
+"""SQLite on a block device: committed data survives a power failure during any write."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ COUNT = "with recursive c (n) as (select 1 union all select n + 1 from c)"
 
 
 class Medium:
-    """Blocks that remember in which order they were written."""
+    """An in-memory block device that records its writes in order."""
 
     def __init__(self, data: bytes | bytearray = bytes(BLOCKS * BLOCK_BYTES)) -> None:
         self.blocks = BLOCKS
@@ -32,22 +32,22 @@ class Medium:
 
 
 def numbers(medium: Medium) -> list[int]:
-    """What a new owner finds; its database is sound."""
+    """Open the database as a new owner, check its integrity, and return the stored numbers."""
     store = Store(LunFiles(medium), SCHEMA)
     assert store.ask("pragma integrity_check") == [("ok",)]
     return [number for (number,) in store.ask("select number from word order by number")]
 
 
-def test_every_commit_that_returned_outlives_a_power_cut_at_any_write() -> None:
-    """Services of roles: what is acknowledged is on the LUN. A write of several blocks may be torn between them."""
+def test_commits_survive_power_failure_at_any_write() -> None:
+    """Multi-block writes may be torn at block boundaries."""
     dice = random.Random(6)
     medium = Medium()
     store = Store(LunFiles(medium), SCHEMA)
-    commits = [len(medium.written)]  # after so many writes the table is there, and then each word
+    commits = [len(medium.written)]  # number of writes after creating the table, then after each row
     for number in range(1, 400):
         store.ask("insert into word values (?, ?)", (number, dice.randbytes(dice.randrange(1, 9_000))))
         commits.append(len(medium.written))
-    assert len(medium.written) < 2 * len(commits), "a commit is one write as a rule"
+    assert len(medium.written) < 2 * len(commits), "a commit usually takes one write"
 
     left = Medium()
     at = 0
@@ -63,13 +63,12 @@ def test_every_commit_that_returned_outlives_a_power_cut_at_any_write() -> None:
         assert found in (list(range(1, promised + 1)), list(range(1, promised + 2)))
 
 
-def test_a_disk_that_is_full_refuses_what_it_does_not_keep_and_takes_more_once_there_is_room() -> None:
-    """Services of roles: no space is an answer about one request, and is true."""
+def test_full_disk_refuses_writes_and_recovers_after_delete() -> None:
     medium = Medium()
     store = Store(LunFiles(medium), SCHEMA)
     kept: list[int] = []
     for _ in range(3):
-        with pytest.raises(apsw.FullError):  # noqa: PT012  (one of them is the first that has no room)
+        with pytest.raises(apsw.FullError):  # noqa: PT012  (any of these inserts may fill the disk)
             for number in range(BLOCKS):
                 with store.together():
                     store.ask("insert into word values (?, zeroblob(40000))", (number + 1,))
@@ -81,8 +80,8 @@ def test_a_disk_that_is_full_refuses_what_it_does_not_keep_and_takes_more_once_t
         kept.clear()
 
 
-def test_an_answer_without_an_end_is_refused() -> None:
-    """Database: all roles of a node share the memory in which it would lie."""
+def test_unbounded_result_is_refused() -> None:
+    """All roles on a node share the monitor's memory."""
     store = Store(LunFiles(Medium()), SCHEMA)
     for each in ("n", "zeroblob(1000000)"):
         with pytest.raises(apsw.TooBigError):
@@ -90,8 +89,7 @@ def test_an_answer_without_an_end_is_refused() -> None:
     assert store.obey("select 1", (), lambda *_: apsw.SQLITE_OK) == ([(1,)], 0)
 
 
-def test_a_statement_without_an_end_is_undone(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Database: whoever asks for too much keeps the others waiting for a while, and changes nothing."""
+def test_endless_statement_is_interrupted_and_rolled_back(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.rhs.services.sqlite_on_lun.PATIENCE_S", 0.05)
     store = Store(LunFiles(Medium()), SCHEMA)
     for endless in (f"{COUNT} select max(n) from c", f"{COUNT} insert into word select n, null from c where n > 0"):
@@ -100,8 +98,7 @@ def test_a_statement_without_an_end_is_undone(monkeypatch: pytest.MonkeyPatch) -
         assert store.ask("select count(*) from word") == [(0,)]
 
 
-def test_a_disk_that_holds_something_else_is_left_alone() -> None:
-    """A role begins with a blank LUN, or with its own."""
+def test_disk_with_foreign_data_is_not_modified() -> None:
     medium = Medium()
     medium.write(0, b"\xeb".ljust(BLOCK_BYTES, b"\0"))
     with pytest.raises(NotOurs):

@@ -1,4 +1,4 @@
-"""Guests of QEMU's on a disk that their node lends them: they go on where they were, and only one writes."""
+"""QEMU guests on exported disks: they continue after a failover, and only one can write."""
 
 from __future__ import annotations
 
@@ -39,14 +39,13 @@ owner, san = _owner, _san
 
 
 async def until(true: Callable[[], bool]) -> None:
-    """Wait for what another process does."""
     async with asyncio.timeout(DEADLINE_S):
-        while not true():  # noqa: ASYNC110  (a file is asked)
+        while not true():  # noqa: ASYNC110  (polls a file)
             await asyncio.sleep(0.01)
 
 
 class Guests:
-    """The same machine on one host after the other; each generation says what it counts in a file."""
+    """Successive runs of one guest. Each run prints its counter to its own serial file."""
 
     def __init__(self, folder: Path) -> None:
         self.image = folder / "boot.raw"
@@ -55,7 +54,7 @@ class Guests:
         self.made: list[VirtualMachine] = []
 
     async def start(self, disk: str, generation: Generation) -> VirtualMachine:
-        """Bring it online."""
+        """Bring a new run online."""
         properties = {
             "disk": disk, "image": str(self.image), "memory_mb": "16", "serial_file": str(self.said),
             "generation": str(generation),
@@ -66,14 +65,14 @@ class Guests:
         return machine
 
     def counts(self, generation: Generation) -> list[int]:
-        """Every number that was said, after it had been written, in that generation."""
+        """Return the numbers that a run printed. Each is printed after it is written."""
         said = Path(f"{self.said}.{generation}")
         return [int(line.split()[1]) for line in said.read_text().split("\n")[:-1]] if said.exists() else []
 
 
 @pytest.fixture
 def guests(tmp_path: Path) -> Iterator[Guests]:
-    """None of them is left."""
+    """A guest factory that terminates all its guests afterwards."""
     if shutil.which("qemu-system-x86_64") is None:
         pytest.skip("qemu-system-x86_64 is not installed (packages qemu-system-x86, qemu-block-extra)")
     made = Guests(tmp_path)
@@ -84,24 +83,23 @@ def guests(tmp_path: Path) -> Iterator[Guests]:
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def successor(owner: Owner) -> AsyncIterator[DiskRelay]:
-    """The relay of HyperV-2."""
+    """The disk exporter of HyperV-2."""
     made = DiskRelay(NEW.node, owner.two.initiator, TARGET, structlog.get_logger())
     yield made
     made.end()
 
 
 async def counter(owner: Owner) -> int:
-    """What stands on the disk."""
+    """Return the counter stored on the disk."""
     data = (await owner.two.execute(Read(COUNTER_BLOCK, 1))).payload
     assert isinstance(data, bytes)
     assert len(data) == BLOCK_BYTES
     return int.from_bytes(data[:4], "little")
 
 
-async def test_a_guest_whose_host_was_frozen_counts_on_elsewhere_and_the_frozen_one_writes_no_more(
+async def test_frozen_guest_is_fenced_and_successor_continues_its_counter(
     owner: Owner, successor: DiskRelay, guests: Guests, san: SanProcess
 ) -> None:
-    """Issue 5: it boots from the same LUN, its counter goes on where the last acknowledged write left it."""
     await blank(owner)
     first = await guests.start(owner.address, OLD.generation)
     await until(lambda: len(guests.counts(OLD.generation)) > 5)
@@ -109,7 +107,7 @@ async def test_a_guest_whose_host_was_frozen_counts_on_elsewhere_and_the_frozen_
     before = guests.counts(OLD.generation)[-1]
     await owner.take(owner.two, NEW, victim=OLD)
     left = await counter(owner)
-    assert left in (before, before + 1), "written, and perhaps not said yet"
+    assert left in (before, before + 1), "the last number may be written but not yet printed"
 
     second = await guests.start(successor.lend("D1", NEW.generation, LUN), NEW.generation)
     await until(lambda: len(guests.counts(NEW.generation)) > 5)
@@ -126,7 +124,7 @@ async def test_a_guest_whose_host_was_frozen_counts_on_elsewhere_and_the_frozen_
 
 @contextlib.asynccontextmanager
 async def vm_host(node: NodeId, host: Host, relay: DiskRelay, program: ProgramFile) -> AsyncIterator[Lab]:
-    """A node that runs D1 with that program."""
+    """Run a VM host that has this program in VM D1."""
     made: Lab
 
     def started(group: str, generation: Generation, address: str) -> None:
@@ -148,10 +146,9 @@ async def vm_host(node: NodeId, host: Host, relay: DiskRelay, program: ProgramFi
         await vms.close()
 
 
-async def test_a_vm_may_be_a_guest_of_qemus_and_is_one_wherever_it_runs(
+async def test_qemu_program_crashes_when_fenced_and_continues_on_next_host(
     owner: Owner, successor: DiskRelay, guests: Guests, tmp_path: Path
 ) -> None:
-    """Issue 6: driver = "qemu", behind the same interface as every VM: started, announced, crashed, fenced."""
     await blank(owner)
     arguments = ("--image", str(guests.image), "--memory-mb", "16", "--serial-file", str(guests.said))
     program = ProgramFile("qemu", arguments, str(tmp_path / "log"))
@@ -175,8 +172,7 @@ async def test_a_vm_may_be_a_guest_of_qemus_and_is_one_wherever_it_runs(
         assert guests.counts(NEW.generation)[:5] == list(range(left + 1, left + 6))
 
 
-async def test_a_guest_ends_with_the_process_that_started_it(guests: Guests) -> None:
-    """Nothing of a host that was killed runs on, and reads or writes a disk that has another owner."""
+async def test_guest_exits_with_its_parent_process(guests: Guests) -> None:
     code = (
         "import sys; from node.rhs.services.virtual_machine import Hardware, QemuProcess;"
         f"print(QemuProcess('guest', Hardware({str(guests.image)!r}, 16)).pid, flush=True); sys.stdin.read()"
@@ -193,14 +189,13 @@ async def test_a_guest_ends_with_the_process_that_started_it(guests: Guests) -> 
     await until(lambda: not start_time(pid))
 
 
-async def test_a_guest_that_does_not_start_says_why(guests: Guests) -> None:
-    """What QEMU complains about is the reason of a failure."""
+async def test_start_failure_includes_qemu_error_output(guests: Guests) -> None:
     with pytest.raises(CannotStart, match="No such file"):
         await in_thread(lambda: QemuProcess("guest", Hardware(f"{guests.image}.none", 16)))
 
 
 def alive(machine: VirtualMachine) -> bool:
-    """What its monitor finds."""
+    """Return the result of the IsAlive check."""
     try:
         return machine.is_alive()
     except CannotRun:

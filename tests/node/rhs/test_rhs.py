@@ -1,4 +1,4 @@
-"""The resource monitor as a process: its types, a script of one's own, hangs, deaths, and nothing left behind."""
+"""The resource monitor process: resource types, scripts, hangs, crashes and cleanup."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def looks_alive(properties):
     return Path(properties["mark"]).read_text() == "online"
 def is_alive(properties):
     if not looks_alive(properties):
-        raise RuntimeError("somebody has touched the mark")
+        raise RuntimeError("the marker file was changed")
     return True
 """
 HANGS = """
@@ -52,7 +52,7 @@ def is_alive(properties):
 
 
 class Node:
-    """What a node makes of a monitor: calls, and what came back."""
+    """A stand-in for the node that calls a monitor and collects its replies."""
 
     def __init__(self) -> None:
         self.answers: dict[int, asyncio.Future[tuple[bool, str]]] = {}
@@ -73,7 +73,7 @@ class Node:
 
 @pytest_asyncio.fixture
 async def node() -> AsyncIterator[Node]:
-    """A node whose monitor is ended in the end."""
+    """A node whose monitor is killed afterwards."""
     made = Node()
     yield made
     made.monitor.end()
@@ -81,7 +81,7 @@ async def node() -> AsyncIterator[Node]:
 
 @pytest.fixture
 def script(tmp_path: Path) -> Callable[[str], ResourceDefinition]:
-    """Makes a Generic Script of a text."""
+    """A factory that makes a Generic Script resource from source code."""
 
     def make(text: str) -> ResourceDefinition:
         file = tmp_path / "shop.py"
@@ -93,38 +93,36 @@ def script(tmp_path: Path) -> Callable[[str], ResourceDefinition]:
 
 
 def lives(pid: int) -> bool:
-    """Whether a process runs; one that has ended and that nobody waited for does not."""
+    """Return True if a process exists and is not a zombie."""
     with contextlib.suppress(OSError):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     return False
 
 
 async def there(file: Path) -> None:
-    """Wait until somebody has made a file."""
     async with asyncio.timeout(10):
-        while not file.exists():  # noqa: ASYNC110 - a script of another process tells nobody else
+        while not file.exists():  # noqa: ASYNC110 - polls a file
             await asyncio.sleep(0.01)
 
 
 async def gone(pid: int) -> None:
-    """Wait until a process has ended."""
     async with asyncio.timeout(10):
-        while lives(pid):  # noqa: ASYNC110 - a process that is not our child tells nobody
+        while lives(pid):  # noqa: ASYNC110 - cannot wait for a process that is not a child
             await asyncio.sleep(0.01)
 
 
 def children(pid: int) -> list[int]:
-    """The children of a process."""
     found = [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
     for entry in () if found else os.listdir("/proc"):
-        with contextlib.suppress(OSError):  # another process has ended meanwhile
+        with contextlib.suppress(OSError):  # the process has exited since the listing
             if entry.isdigit() and f"\nPPid:\t{pid}\n" in Path(f"/proc/{entry}/status").read_text():
                 found.append(int(entry))
     return found
 
 
-async def test_a_script_of_ones_own_is_a_resource(node: Node, script: Callable[[str], ResourceDefinition]) -> None:
-    """Generic Script: five functions in a Python file, given the private properties."""
+async def test_generic_script_entry_points_are_called_with_properties(
+    node: Node, script: Callable[[str], ResourceDefinition]
+) -> None:
     web = script(SCRIPT)
     mark = Path(dict(web.properties)["mark"])
     assert await node.ask(EntryPoint.ONLINE, web) == (True, "")
@@ -134,29 +132,29 @@ async def test_a_script_of_ones_own_is_a_resource(node: Node, script: Callable[[
     assert await node.ask(EntryPoint.OFFLINE, web) == (True, "")
     assert mark.read_text() == "offline"
     assert (await node.ask(EntryPoint.LOOKS_ALIVE, web))[0] is False
-    assert await node.ask(EntryPoint.IS_ALIVE, web) == (False, "RuntimeError: somebody has touched the mark")
+    assert await node.ask(EntryPoint.IS_ALIVE, web) == (False, "RuntimeError: the marker file was changed")
     assert await node.ask(EntryPoint.TERMINATE, web) == (True, "")
     assert mark.read_text() == "terminated"
 
 
-async def test_a_script_that_is_not_there_or_says_no_is_told_in_words(
+async def test_failed_online_gives_a_reason_and_monitor_survives(
     node: Node, script: Callable[[str], ResourceDefinition]
 ) -> None:
-    """A failure of an entry point is an answer with a reason, and costs the monitor nothing."""
     missing = ResourceDefinition("Other", "Generic Script", (("script_file", "/no/such.py"),))
-    assert await node.ask(EntryPoint.ONLINE, missing) == (False, "there is no Python file /no/such.py")
+    assert await node.ask(EntryPoint.ONLINE, missing) == (False, "/no/such.py does not exist or is not a Python file")
     ok, reason = await node.ask(EntryPoint.ONLINE, script("def online(p):\n    return False\n"))
     assert not ok
-    assert reason == "online of shop.py returned False"
+    assert reason == "online() in shop.py returned False"
     assert (await node.ask(EntryPoint.ONLINE, ResourceDefinition("X", "Tape Drive")))[1].startswith(
-        "there is no resource"
+        "unknown resource type"
     )
-    assert (await node.ask(EntryPoint.ONLINE, ResourceDefinition("Y", "IP Address")))[1].startswith("its properties")
+    assert (await node.ask(EntryPoint.ONLINE, ResourceDefinition("Y", "IP Address")))[1].startswith(
+        "missing or invalid"
+    )
     assert not node.died.done()
 
 
-async def test_an_address_listens_while_it_is_online(node: Node) -> None:
-    """IP Address: connections are taken; a port in use is a failure that names it."""
+async def test_ip_address_listens_while_online_and_fails_on_port_in_use(node: Node) -> None:
     port = ports.free(1)[0]
     address = ResourceDefinition("Address", "IP Address", (("address", "127.0.0.1"), ("port", str(port))))
     with socket.create_server(("127.0.0.1", port)):
@@ -172,8 +170,7 @@ async def test_an_address_listens_while_it_is_online(node: Node) -> None:
         socket.create_connection(("127.0.0.1", port))
 
 
-async def test_an_application_runs_while_it_is_online_and_its_end_is_seen(node: Node) -> None:
-    """Generic Application: its process is the resource."""
+async def test_generic_application_runs_while_online_and_its_exit_is_detected(node: Node) -> None:
     sleeper = ResourceDefinition("Sleeper", "Generic Application", (("command_line", "sleep 1000"),))
     assert await node.ask(EntryPoint.ONLINE, sleeper) == (True, "")
     assert await node.ask(EntryPoint.IS_ALIVE, sleeper) == (True, "")
@@ -187,23 +184,21 @@ async def test_an_application_runs_while_it_is_online_and_its_end_is_seen(node: 
     assert not lives(again)
 
 
-async def test_a_monitor_that_dies_is_told_once_and_leaves_no_application_behind(node: Node) -> None:
-    """Its death ends what it hosted before the node hears of it; the next call starts another."""
+async def test_monitor_crash_is_reported_and_kills_its_applications(node: Node) -> None:
     sleeper = ResourceDefinition("Sleeper", "Generic Application", (("command_line", "sleep 1000"),))
     await node.ask(EntryPoint.ONLINE, sleeper)
     first = node.monitor.pid
     (child,) = children(first)
     os.kill(first, signal.SIGKILL)
-    assert await node.died == "its process has ended"
+    assert await node.died == "its process exited"
     await gone(child)
     assert await node.ask(EntryPoint.ONLINE, sleeper) == (True, "")
     assert node.monitor.pid not in (0, first)
 
 
-async def test_a_call_that_hangs_holds_up_no_other_resource_and_termination_overtakes_it(
+async def test_hung_call_blocks_neither_other_resources_nor_terminate(
     node: Node, script: Callable[[str], ResourceDefinition]
 ) -> None:
-    """A worker each; TERMINATE waits for nobody; ending the monitor ends what hangs as well."""
     web = script(HANGS)
     await node.ask(EntryPoint.ONLINE, web)
     stuck = node.ask(EntryPoint.IS_ALIVE, web)
@@ -213,12 +208,11 @@ async def test_a_call_that_hangs_holds_up_no_other_resource_and_termination_over
     assert await node.ask(EntryPoint.TERMINATE, web) == (True, "")
     assert not stuck.done()
     node.monitor.restart("a call has not returned")
-    assert await node.died == "its process has ended"
+    assert await node.died == "its process exited"
     assert not stuck.done()
 
 
-def test_a_monitor_ends_with_its_node_and_takes_everything_along() -> None:
-    """No orphans: when the pipe to the node breaks, monitor and applications end, whatever they are doing."""
+def test_monitor_and_applications_exit_when_the_node_pipe_closes() -> None:
     monitor = subprocess.Popen(
         [sys.executable, "-m", "node.rhs"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, process_group=0
     )
@@ -235,8 +229,7 @@ def test_a_monitor_ends_with_its_node_and_takes_everything_along() -> None:
     monitor.stdout.close()
 
 
-def test_calls_and_answers_survive_their_wire() -> None:
-    """One line each, whatever names and reasons contain."""
+def test_calls_and_replies_round_trip_as_single_lines() -> None:
     call = Call(7, EntryPoint.IS_ALIVE, "Shop\n", "W e b", "Generic Script", (("a", "b\nc"),))
     assert line(call).count(b"\n") == 1
     assert call_in(line(call)) == call

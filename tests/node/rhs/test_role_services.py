@@ -1,4 +1,4 @@
-"""Services of roles on a disk of their node's, each under a client that remembers what it was promised."""
+"""Role services on exported disks, tested with clients that track acknowledged writes."""
 
 from __future__ import annotations
 
@@ -35,16 +35,15 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 owner, san = _owner, _san
 
 
-def injected(service: Resource) -> str:
-    """Why it does not look alive; empty while it does."""
+def health_error(service: Resource) -> str:
+    """Return the reason why LooksAlive fails, or "" if it passes."""
     try:
-        return "" if service.looks_alive() else "it does not say"
+        return "" if service.looks_alive() else "no reason given"
     except CannotRun as error:
         return str(error)
 
 
-async def test_a_service_whose_disk_stands_still_is_ended_at_once(owner: Owner, san: SanProcess) -> None:
-    """TERMINATE waits for no array; what was under way is not acknowledged."""
+async def test_terminate_does_not_wait_for_a_frozen_array(owner: Owner, san: SanProcess) -> None:
     await blank(owner)
     service = TYPES["Database"]({"disk": owner.address})
     assert isinstance(service, Service)
@@ -81,8 +80,8 @@ async def test_full_role_disk_fails_the_client_check_until_a_write_succeeds(owne
         await in_thread(service.terminate)
 
 
-async def test_a_service_that_is_ended_while_it_logs_in_anew_writes_no_more(owner: Owner) -> None:
-    """TERMINATE: its successor on this node has the same key, so the array does not tell them apart."""
+async def test_lun_closed_during_login_does_not_write(owner: Owner) -> None:
+    """A successor on the same node has the same key, so the array would not fence the write."""
     there = urlsplit(owner.address)
     lines: asyncio.Queue[asyncio.StreamWriter] = asyncio.Queue()
     opened = asyncio.Event()
@@ -116,11 +115,8 @@ async def test_a_service_that_is_ended_while_it_logs_in_anew_writes_no_more(owne
 
 
 @pytest.mark.parametrize("kind", SERVICES)
-async def test_what_a_service_acknowledged_is_there_under_its_next_owner(owner: Owner, kind: str) -> None:
-    """Issue 6: small but real services with their data on the shared LUN, each with a client probe.
-
-    The old owner is not told that it has lost the disk: what it still answers, it does not promise.
-    """
+async def test_acknowledged_writes_survive_failover(owner: Owner, kind: str) -> None:
+    """The old owner is not notified that it lost the disk, yet must acknowledge nothing more."""
     await blank(owner)
     successor = DiskRelay(NEW.node, owner.two.initiator, TARGET, structlog.get_logger())
     port = str(ports.free(1)[0])
@@ -134,7 +130,7 @@ async def test_what_a_service_acknowledged_is_there_under_its_next_owner(owner: 
             assert await probe.until_acknowledged(20, DEADLINE_S)
             await owner.take(owner.two, NEW, victim=OLD)
             async with asyncio.timeout(DEADLINE_S):
-                while (said := await in_thread(partial(injected, first))) == "":
+                while (said := await in_thread(partial(health_error, first))) == "":
                     pass
             assert said == "the disk has another owner: a write was refused"
             promised = probe.stats.successes
@@ -155,8 +151,7 @@ async def test_what_a_service_acknowledged_is_there_under_its_next_owner(owner: 
         successor.end()
 
 
-async def test_a_job_that_is_printed_while_the_queue_is_read_is_there() -> None:
-    """Print Spooler: between the two answers of which a queue consists, the printer goes on."""
+async def test_probe_finds_job_printed_between_its_two_queries() -> None:
     job = {"job-id": some(Tag.INTEGER, 7), "job-name": some(Tag.NAME, "word")}
     printed = False
 
@@ -174,13 +169,12 @@ async def test_a_job_that_is_printed_while_the_queue_is_read_is_there() -> None:
 
 
 async def asked(session: ClientSession, verb: str, url: str, data: bytes = b"", **headers: str) -> tuple[int, bytes]:
-    """Status and body of an answer."""
+    """Send a request and return the status and body."""
     async with session.request(verb, url, data=data, headers=headers) as response:
         return response.status, await response.read()
 
 
-async def test_files_and_folders_are_moved_copied_and_deleted_as_a_whole(owner: Owner) -> None:
-    """File Server: what a file manager does over WebDAV."""
+async def test_file_server_moves_copies_and_deletes_recursively(owner: Owner) -> None:
     await blank(owner)
     service = TYPES["File Server"]({"disk": owner.address})
     assert isinstance(service, Service)
@@ -188,7 +182,7 @@ async def test_files_and_folders_are_moved_copied_and_deleted_as_a_whole(owner: 
         await in_thread(service.online)
         url = f"http://{service.serves}"
         async with ClientSession() as session:
-            assert (await asked(session, "PUT", f"{url}/a/one", b"1"))[0] == 409, "there is no such folder"
+            assert (await asked(session, "PUT", f"{url}/a/one", b"1"))[0] == 409, "the parent folder does not exist"
             for folder in ("a", "a/b", "other"):
                 assert (await asked(session, "MKCOL", f"{url}/{folder}"))[0] == 201
             for file in ("a/one", "a/b/two", "ab"):
@@ -196,7 +190,7 @@ async def test_files_and_folders_are_moved_copied_and_deleted_as_a_whole(owner: 
             assert (await asked(session, "MOVE", f"{url}/a", Destination=f"{url}/other/c"))[0] in (201, 204)
             assert await asked(session, "GET", f"{url}/other/c/b/two") == (200, b"a/b/two")
             assert (await asked(session, "GET", f"{url}/a/one"))[0] == 404
-            assert await asked(session, "GET", f"{url}/ab") == (200, b"ab"), "it only begins with the same letter"
+            assert await asked(session, "GET", f"{url}/ab") == (200, b"ab"), "/ab only shares a prefix with /a"
             assert (await asked(session, "COPY", f"{url}/other/c", Destination=f"{url}/d"))[0] in (201, 204)
             assert (await asked(session, "DELETE", f"{url}/other"))[0] == 204
             assert await asked(session, "GET", f"{url}/d/b/two") == (200, b"a/b/two")
@@ -207,13 +201,14 @@ async def test_files_and_folders_are_moved_copied_and_deleted_as_a_whole(owner: 
             writer.write_eof()
             assert b" 400 " in await reader.readline()
             writer.close()
-            assert await asked(session, "GET", f"{url}/ab") == (200, b"ab"), "half a file replaces no whole one"
+            assert await asked(session, "GET", f"{url}/ab") == (200, b"ab"), (
+                "a partial upload must not replace the file"
+            )
     finally:
         await in_thread(service.terminate)
 
 
-async def test_a_request_to_a_database_is_one_transaction_and_nothing_beyond(owner: Owner) -> None:
-    """Database: what is acknowledged is committed, whatever a client writes into a statement."""
+async def test_database_request_is_exactly_one_transaction(owner: Owner) -> None:
     await blank(owner)
     service = TYPES["Database"]({"disk": owner.address})
     assert isinstance(service, Service)

@@ -1,4 +1,4 @@
-"""The file of a node's facts is rotated without losing a line or repeating a sequence number."""
+"""The fact log rotates without losing a line or repeating a sequence number."""
 
 from __future__ import annotations
 

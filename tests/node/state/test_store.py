@@ -1,4 +1,4 @@
-"""A node's saved state on a real disk: kills lose nothing that was acknowledged, and half a file is never used."""
+"""The saved state on a real disk: acknowledged saves survive a kill, and damaged files are rejected."""
 
 from __future__ import annotations
 
@@ -61,17 +61,14 @@ def reopened(store: Store, folder: Path) -> SavedState:
         again.close()
 
 
-def test_what_was_created_is_loaded(tmp_path: Path) -> None:
-    """node/core/interface/saved_state.py: all of it comes back, entries after the snapshot without a gap."""
+def test_created_state_round_trips(tmp_path: Path) -> None:
     state = SavedState(StoreId(2**62), Incarnation(3), 9, NodeId(2), snapshot(4), (entry(5), entry(6, 2)))
     assert reopened(Store.create(tmp_path, state), tmp_path) == state
 
 
 @pytest.mark.parametrize(("safe", "synchronous"), [(True, 2), (False, 0)])
-def test_only_a_store_that_survives_power_cuts_waits_for_the_device(
-    tmp_path: Path, safe: bool, synchronous: int
-) -> None:
-    """A lab's node hands its saves to the kernel: a busy disk holds up no heartbeat."""
+def test_store_syncs_only_if_power_loss_safe(tmp_path: Path, safe: bool, synchronous: int) -> None:
+    """Without fsync, a busy disk cannot delay a lab's heartbeats."""
     store = Store.create(tmp_path, WIPED, safe)
     (found,) = store._db.execute("PRAGMA synchronous").fetchone()
     store.close()
@@ -79,7 +76,7 @@ def test_only_a_store_that_survives_power_cuts_waits_for_the_device(
 
 
 def test_saves_of_one_turn_are_applied_in_order(tmp_path: Path) -> None:
-    """interface/effects.py, Save: snapshot, then truncation, then appended entries; several saves in their order."""
+    """Within a save, the order is snapshot, truncation, append."""
     store = Store.create(tmp_path, WIPED)
     store.save([
         Save(identity=(StoreId(7), Incarnation(1)), snapshot=snapshot(3), reset_log=True),
@@ -90,8 +87,7 @@ def test_saves_of_one_turn_are_applied_in_order(tmp_path: Path) -> None:
     assert reopened(store, tmp_path) == expected
 
 
-def test_a_snapshot_keeps_the_entries_after_it_unless_the_log_is_reset(tmp_path: Path) -> None:
-    """node/core/interface/effects.py, Save: a snapshot drops entries up to its index; with reset_log it drops all."""
+def test_snapshot_keeps_later_entries_unless_log_is_reset(tmp_path: Path) -> None:
     store = Store.create(tmp_path, WIPED)
     store.save([Save(append=(entry(1), entry(2), entry(3)))])
     store.save([Save(snapshot=snapshot(2))])
@@ -102,21 +98,15 @@ def test_a_snapshot_keeps_the_entries_after_it_unless_the_log_is_reset(tmp_path:
     assert reopened(store, tmp_path).entries == (entry(10),)
 
 
-def test_a_save_that_breaks_the_log_changes_nothing(tmp_path: Path) -> None:
-    """Cores and shells: a Save is durable as a whole or not at all; one that would leave a gap is a bug and stops the
-    node.
-    """
+def test_save_that_would_leave_a_gap_changes_nothing(tmp_path: Path) -> None:
     store = Store.create(tmp_path, WIPED)
     with pytest.raises(AssertionError):
         store.save([Save(vote=(8, NodeId(1)), append=(entry(2),))])
     assert reopened(store, tmp_path) == WIPED
 
 
-def test_a_kill_loses_no_acknowledged_save(tmp_path: Path) -> None:
-    """Cores and shells: `Save` is a barrier; what was said to be durable is there after SIGKILL, whole and readable.
-
-    As in a lab, which waits for no device: that would help against a power cut alone.
-    """
+def test_sigkill_loses_no_acknowledged_save(tmp_path: Path) -> None:
+    """Runs without fsync, as labs do; fsync matters only for power failures."""
     Store.create(tmp_path, WIPED).close()
     acknowledged = 0
     for round_ in range(5):
@@ -137,7 +127,7 @@ def test_a_kill_loses_no_acknowledged_save(tmp_path: Path) -> None:
         store.close()
         assert len(state.entries) >= acknowledged >= goal
         assert [e.index for e in state.entries] == list(range(1, len(state.entries) + 1))
-        assert state.term == len(state.entries), "vote and entries of one save belong together"
+        assert state.term == len(state.entries), "the vote and entries of a save must be atomic"
 
 
 def damaged(folder: Path, statement: str) -> None:
@@ -153,17 +143,16 @@ def damaged(folder: Path, statement: str) -> None:
         ("UPDATE identity SET store = 12", "checksum"),
         ("UPDATE log SET command = x'00' WHERE position = 6", "checksum"),
         ("UPDATE snapshot SET database = x'00'", "checksum"),
-        ("UPDATE vote SET term = 'five'", "wrong kind"),
+        ("UPDATE vote SET term = 'five'", "wrong type"),
         ("DELETE FROM log WHERE position = 6", "gap"),
         ("DELETE FROM log WHERE position = 7", "ends with entry 6; 7 was saved"),
         ("DELETE FROM snapshot", "does not follow"),
-        ("DELETE FROM vote", "nothing in table"),
+        ("DELETE FROM vote", "table vote is empty"),
         ("DROP TABLE log", "damaged"),
         ("PRAGMA user_version = 99", "format"),
     ],
 )
-def test_a_state_that_is_not_whole_is_refused(tmp_path: Path, statement: str, what: str) -> None:
-    """Bad input: a corrupt saved-state file is named, with the way back; never start from half a file."""
+def test_damaged_state_is_rejected_with_path_and_remedy(tmp_path: Path, statement: str, what: str) -> None:
     state = SavedState(StoreId(1), Incarnation(1), 2, NO_NODE, snapshot(4), (entry(5), entry(6), entry(7)))
     Store.create(tmp_path, state).close()
     damaged(tmp_path, statement)
@@ -174,23 +163,20 @@ def test_a_state_that_is_not_whole_is_refused(tmp_path: Path, statement: str, wh
 
 
 @pytest.mark.parametrize("keep", [0, 50, 4096, 9000])
-def test_a_truncated_file_is_refused(tmp_path: Path, keep: int) -> None:
-    """Bad input: also when nothing is left of the file, or only its header."""
+def test_truncated_file_is_rejected(tmp_path: Path, keep: int) -> None:
     Store.create(tmp_path, SavedState(StoreId(1), Incarnation(1), 2, NO_NODE, snapshot(4), (entry(5),))).close()
     os.truncate(tmp_path / FILE_NAME, keep)
     with pytest.raises(CorruptState):
         begin(tmp_path, tmp_path.parent / "marker", DEFINITION, NodeId(1))
 
 
-def test_a_file_of_another_kind_is_refused(tmp_path: Path) -> None:
-    """Bad input: not a database at all."""
+def test_file_that_is_not_a_database_is_rejected(tmp_path: Path) -> None:
     (tmp_path / FILE_NAME).write_bytes(b"not a database " * 1000)
     with pytest.raises(CorruptState, match="not a database"):
         begin(tmp_path, tmp_path.parent / "marker", DEFINITION, NodeId(1))
 
 
-def test_a_new_disk_is_founded_once_and_a_wiped_one_joins_empty(tmp_path: Path) -> None:
-    """Failure table, last row but one: a wiped voter comes back under another identity and never as a founder."""
+def test_new_disk_is_founded_once_and_wiped_disk_joins_with_new_identity(tmp_path: Path) -> None:
     marker = tmp_path / "genesis" / "hv1"
     first = begin(tmp_path / "hv1", marker, DEFINITION, NodeId(1))
     first.store.close()
@@ -208,8 +194,8 @@ def test_a_new_disk_is_founded_once_and_a_wiped_one_joins_empty(tmp_path: Path) 
     assert wiped.state.store != first.state.store
 
 
-def test_a_marker_without_a_state_is_a_wiped_disk(tmp_path: Path) -> None:
-    """The marker is durable before the first state: a kill between the two costs a rejoin, never a second founding."""
+def test_marker_without_state_counts_as_wiped_disk(tmp_path: Path) -> None:
+    """A crash between writing the two causes a rejoin, never a second founding."""
     marker = tmp_path / "marker"
     marker.write_text("node 1")
     beginning = begin(tmp_path / "hv1", marker, DEFINITION, NodeId(1))
@@ -218,7 +204,6 @@ def test_a_marker_without_a_state_is_a_wiped_disk(tmp_path: Path) -> None:
 
 
 def test_rejoin_empty_sets_a_corrupt_state_aside(tmp_path: Path) -> None:
-    """Bad input: the way back keeps the old file for whoever wants to look at it."""
     folder = tmp_path / "hv1"
     folder.mkdir()
     (folder / FILE_NAME).write_bytes(b"garbage")
@@ -229,8 +214,7 @@ def test_rejoin_empty_sets_a_corrupt_state_aside(tmp_path: Path) -> None:
     assert [path.read_bytes() for path in beginning.set_aside] == [b"garbage"]
 
 
-def test_an_unfinished_creation_is_begun_again(tmp_path: Path) -> None:
-    """A kill while the first state is written leaves a temporary file, which is not a saved state."""
+def test_create_ignores_leftover_temporary_file(tmp_path: Path) -> None:
     (tmp_path / (FILE_NAME + ".new")).write_bytes(b"half a file")
     store = Store.create(tmp_path, WIPED)
     store.save([Save(append=(Entry(1, 1, Noop()),))])
