@@ -24,11 +24,11 @@ from .core.interface.events import StopNode
 from .core.interface.saved_state import SavedState
 from .core.node import NodeCore
 from .core.quorum.force_quorum import Start, refusal
-from .driver import Service
+from .driver import ClusterService
 from .net import migration_stream, peers
 from .options import BadOptions, Options
 from .state.fact_log import FactLog
-from .state.initial_state import Beginning, Origin, begin
+from .state.initial_state import InitialState, Origin, load_initial_state
 from .state.store import CannotSave, CorruptState
 
 EXIT_USAGE: Final = 2
@@ -42,80 +42,80 @@ SERVER_GRACE_S: Final = 0.1
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the node and return its exit status (see --help)."""
-    made = options.parser()
-    parsed = made.parse_args(arguments)
-    termination.install(parsed.termination_file)
+    parser = options.build_parser()
+    args = parser.parse_args(arguments)
+    termination.install(args.termination_file)
     try:
-        chosen = options.checked(parsed)
+        opts = options.validate(args)
     except BadOptions as error:
         termination.report(str(error))
-        print(f"{made.prog}: {error}".replace("\n", f"\n{made.prog}: "), file=sys.stderr)
+        print(f"{parser.prog}: {error}".replace("\n", f"\n{parser.prog}: "), file=sys.stderr)
         return EXIT_USAGE
-    parent.tie(chosen.die_with_parent, chosen.parent_fd)
-    name = chosen.definition.node_name(chosen.node)
-    log = logs.configure("node", cluster=chosen.definition.name, node=name, file=chosen.log, level=chosen.log_level)
+    parent.tie(opts.die_with_parent, opts.parent_fd)
+    name = opts.definition.node_name(opts.node)
+    log = logs.configure("node", cluster=opts.definition.name, node=name, file=opts.log, level=opts.log_level)
     try:
-        beginning = begin(
-            chosen.data,
-            chosen.marker,
-            chosen.definition,
-            chosen.node,
-            chosen.rejoin_empty,
-            chosen.system_disk,
-            chosen.power_loss_safe,
+        initial = load_initial_state(
+            opts.data,
+            opts.marker,
+            opts.definition,
+            opts.node,
+            opts.rejoin_empty,
+            opts.system_disk,
+            opts.power_loss_safe,
         )
     except CorruptState as error:
         termination.report(str(error))
         log.error("the saved state is corrupt", file=str(error.path), what=error.what, remedy=error.remedy)
-        if chosen.log is not None:
-            print(f"{made.prog}: {error}", file=sys.stderr)
+        if opts.log is not None:
+            print(f"{parser.prog}: {error}", file=sys.stderr)
         return EXIT_CORRUPT
     except (CannotSave, OSError) as error:
         termination.report(str(error))
         log.error("cannot create the saved state", error=str(error))
         return EXIT_DISK
-    refused = refusal(chosen.node, beginning.state) if chosen.start is Start.FORCED else None
+    refused = refusal(opts.node, initial.state) if opts.start is Start.FORCED else None
     if refused is not None:
-        beginning.store.close()
-        print(f"{made.prog}: --force-quorum: cannot force quorum on {name}: {refused}", file=sys.stderr)
+        initial.store.close()
+        print(f"{parser.prog}: --force-quorum: cannot force quorum on {name}: {refused}", file=sys.stderr)
         return EXIT_USAGE
-    tell = log.info if beginning.origin in (Origin.KEPT, Origin.FOUNDED) else log.warning
-    tell(beginning.origin.value, set_aside=[str(path) for path in beginning.set_aside])
+    report = log.info if initial.origin in (Origin.KEPT, Origin.FOUNDED) else log.warning
+    report(initial.origin.value, set_aside=[str(path) for path in initial.set_aside])
     try:
-        return loop.run(_run(chosen, beginning, log), chosen.loop)
+        return loop.run(_run(opts, initial, log), opts.loop)
     finally:
-        beginning.store.close()
+        initial.store.close()
 
 
-async def _run(chosen: Options, beginning: Beginning, log: Logger) -> int:
+async def _run(opts: Options, initial: InitialState, log: Logger) -> int:
     stop = loop.install()
     try:
-        facts = FactLog(chosen.data, log)
+        facts = FactLog(opts.data, log)
     except OSError as error:
         termination.report(error)
         log.error("cannot open the fact log", error=str(error))
         return EXIT_DISK
-    adapters = Adapters(chosen.definition, chosen.node, chosen.addresses, facts, log, chosen.programs)
+    adapters = Adapters(opts.definition, opts.node, opts.addresses, facts, log, opts.programs)
 
-    lives: list[NodeCore] = []  # holds only the current core
+    cores: list[NodeCore] = []  # holds only the current core
 
-    def make(state: SavedState) -> NodeCore:
-        start = lives.pop().next_start if lives else chosen.start
-        lives.append(NodeCore(chosen.definition, chosen.node, state, start))
-        return lives[0]
+    def make_core(state: SavedState) -> NodeCore:
+        start = cores.pop().next_start if cores else opts.start
+        cores.append(NodeCore(opts.definition, opts.node, state, start))
+        return cores[0]
 
-    service = Service(make, beginning.store, beginning.state, adapters, log)
+    service = ClusterService(make_core, initial.store, initial.state, adapters, log)
     adapters.attach(service)
     try:
-        served = await _serve(chosen, service, adapters, facts)
+        served = await _serve(opts, service, adapters, facts)
     except OSError as error:
         log.error("cannot listen", error=str(error))
         return EXIT_BUSY_PORT
-    adapters.admin_address = f"{chosen.addresses.advertise}:{served.port}"
-    ready.announce(chosen.ready_fd, chosen.ready_file, {"grpc": served.port})
-    log.info("listening", address=f"{chosen.bind[0]}:{served.port}")
+    adapters.admin_address = f"{opts.addresses.advertise}:{served.port}"
+    ready.announce(opts.ready_fd, opts.ready_file, {"grpc": served.port})
+    log.info("listening", address=f"{opts.bind[0]}:{served.port}")
     try:
-        status = await _drive(service, adapters, stop, chosen, log)
+        status = await _run_driver(service, adapters, stop, opts, log)
     finally:
         adapters.roles.end()
         await adapters.vms.close()
@@ -125,18 +125,18 @@ async def _run(chosen: Options, beginning: Beginning, log: Logger) -> int:
     return status
 
 
-async def _serve(chosen: Options, service: Service, adapters: Adapters, facts: FactLog) -> servers.Served:
+async def _serve(opts: Options, service: ClusterService, adapters: Adapters, facts: FactLog) -> servers.Served:
     def register(server: grpc.aio.Server) -> None:
         peers.add_to_server(server, adapters.membership, adapters, adapters.cuts, adapters.ignored)
         migration_stream.add_to_server(server, adapters.membership, adapters.cuts)
-        carried = redirected_io.Relay(chosen.definition, chosen.node, adapters.initiator, adapters.cuts)
-        redirected_io.add_to_server(server, carried)
+        relay = redirected_io.Relay(opts.definition, opts.node, adapters.initiator, adapters.cuts)
+        redirected_io.add_to_server(server, relay)
         servicer = admin.Admin(
-            chosen.definition, chosen.node, service, adapters.vms, facts, adapters.ignored.counts,
-            chosen.addresses.transports, adapters.roles.serving,
+            opts.definition, opts.node, service, adapters.vms, facts, adapters.ignored.counts,
+            opts.addresses.transports, adapters.roles.serving,
         )  # fmt: skip
         node_pb2_grpc.add_NodeAdminServicer_to_server(servicer, server)
-        if chosen.allow_chaos:
+        if opts.allow_chaos:
             chaos_pb2_grpc.add_ChaosServicer_to_server(chaos.ChaosService(adapters.cuts, adapters.break_vm), server)
 
     names = [
@@ -144,28 +144,28 @@ async def _serve(chosen: Options, service: Service, adapters: Adapters, facts: F
         migration_stream.SERVICE,
         redirected_io.SERVICE,
         admin.SERVICE,
-        *([chaos.SERVICE] if chosen.allow_chaos else []),
+        *([chaos.SERVICE] if opts.allow_chaos else []),
     ]
-    return await servers.serve(register, names, *chosen.bind)
+    return await servers.serve(register, names, *opts.bind)
 
 
-async def _drive(service: Service, adapters: Adapters, stop: loop.Stop, chosen: Options, log: Logger) -> int:
+async def _run_driver(service: ClusterService, adapters: Adapters, stop: loop.Stop, opts: Options, log: Logger) -> int:
     """Run until the core ends the process or a requested stop completes. Return the exit status."""
     try:
         async with asyncio.TaskGroup() as tasks:
-            wires = tasks.create_task(adapters.run(), name="links")
+            links = tasks.create_task(adapters.run(), name="links")
             driver = tasks.create_task(service.run(), name="driver")
-            leaving = tasks.create_task(_leave(stop, service, driver, chosen, log), name="graceful stop")
+            leaving = tasks.create_task(_stop_gracefully(stop, service, driver, opts, log), name="graceful stop")
             await asyncio.wait((driver,))
             adapters.end_vms("the node process is exiting")
             leaving.cancel()
-            wires.cancel()
+            links.cancel()
     except ExceptionGroup as failures:
-        return _explained(failures.exceptions[0], log)
+        return _report_failure(failures.exceptions[0], log)
     return stop.exit_status
 
 
-def _explained(error: Exception, log: Logger) -> int:
+def _report_failure(error: Exception, log: Logger) -> int:
     """Log a fatal error and return the matching exit status."""
     termination.report(str(error) if isinstance(error, CorruptState | CannotSave) else error)
     match error:
@@ -180,25 +180,25 @@ def _explained(error: Exception, log: Logger) -> int:
             return EXIT_BUG
 
 
-async def _leave(
+async def _stop_gracefully(
     stop: loop.Stop,
-    service: Service,
+    service: ClusterService,
     driver: asyncio.Task[None],
-    chosen: Options,
+    opts: Options,
     log: Logger,
 ) -> None:
     """Wait for a stop signal, then leave the cluster gracefully. Cancel the driver if that fails or times out."""
     await stop.event.wait()
-    log.info("leaving the cluster", reason=stop.reason, timeout_s=chosen.stop_timeout_s)
+    log.info("leaving the cluster", reason=stop.reason, timeout_s=opts.stop_timeout_s)
     try:
-        async with asyncio.timeout(chosen.stop_timeout_s):
-            reply = await service.request(StopNode(chosen.node, shutdown=True), chosen.stop_timeout_s)
+        async with asyncio.timeout(opts.stop_timeout_s):
+            reply = await service.request(StopNode(opts.node, shutdown=True), opts.stop_timeout_s)
             if reply.ok:
                 await asyncio.wait((driver,))
                 return
         log.warning("graceful stop failed; exiting anyway", code=reply.code, reason=reply.text)
     except TimeoutError:
-        log.warning("graceful stop failed; exiting anyway", reason=f"timed out after {chosen.stop_timeout_s:g} s")
+        log.warning("graceful stop failed; exiting anyway", reason=f"timed out after {opts.stop_timeout_s:g} s")
     driver.cancel()
 
 

@@ -19,28 +19,32 @@ from model.storage.scsi import UNKNOWN, Command, Result
 from model.storage.witness_file import ShareReply, ShareRequest
 from runtime.process.logs import Logger, OncePerSender
 
-from .array.disk_export import DiskRelay
+from .addresses import Addresses
+from .array.disk_export import DiskExporter
 from .array.initiator import Initiator
-from .array.path import Direction as Lost
+from .array.path import PathDirection
 from .core.guest.interface import Damaged, Infects
 from .core.interface import effects as fx
 from .core.interface import events as ev
 from .core.interface.messages import GuestImage, Heartbeat, Message
 from .core.owner.redirected_io import is_redirected, path_through
-from .driver import Service
-from .guest.host import Contagion, VmHost
+from .driver import ClusterService
+from .guest.contagion import Contagion
+from .guest.host import VmHost
 from .guest.interface import Placement
 from .guest.program import ProgramFile
-from .net import codec, peers
-from .net.bus import Announcer, HeartbeatBus, MqttBus
+from .net import codec
+from .net.announcer import Announcer
+from .net.bus import HeartbeatBus, MqttBus
 from .net.codec import Delivery, Membership
+from .net.fragments import Fragmenter, Reassembler
+from .net.link_faults import Cuts, Direction, Link
 from .net.migration_stream import MemoryStreams
-from .net.peers import Peers, hand_on
-from .net.wire_faults import Cuts, Direction, Wire
+from .net.peers import Peers, deliver_payload
 from .net.witness_client import NAME as WITNESS_NAME
-from .net.witness_client import ShareWire
-from .options import Addresses
-from .rhs.monitor import WAYS_TO_BREAK, Roles
+from .net.witness_client import WitnessClient
+from .rhs.monitor import FAULTS as MONITOR_FAULTS
+from .rhs.roles import Roles
 from .state.fact_log import FactLog
 
 ANNOUNCED_BY: Final = frozenset({
@@ -52,9 +56,9 @@ MIN_KEEPALIVE_S: Final = 1
 """MQTT keep-alive is in whole seconds. It detects a silent broker; a dead one closes the connection."""
 
 _ARRAY_CUTS: Final = {
-    Direction.OUT: Lost.OUT,
-    Direction.IN: Lost.IN,
-    Direction.BOTH: Lost.BOTH,
+    Direction.OUT: PathDirection.OUT,
+    Direction.IN: PathDirection.IN,
+    Direction.BOTH: PathDirection.BOTH,
 }
 
 
@@ -78,22 +82,22 @@ class Adapters:
         self.membership = Membership(definition.id, node, frozenset(n.id for n in definition.nodes))
         self.ignored = OncePerSender(log)
         self.cuts = Cuts({
-            Wire.BUS: tuple(sorted(addresses.buses)),
-            Wire.PEER: tuple(str(peer) for peer in sorted(addresses.peers)),
-            Wire.ARRAY: tuple(sorted(addresses.paths)),
-            Wire.NETWORK: definition.networks,
-            Wire.WITNESS: () if addresses.witness is None else (WITNESS_NAME,),
+            Link.BUS: tuple(sorted(addresses.buses)),
+            Link.PEER: tuple(str(peer) for peer in sorted(addresses.peers)),
+            Link.ARRAY: tuple(sorted(addresses.paths)),
+            Link.NETWORK: definition.networks,
+            Link.WITNESS: () if addresses.witness is None else (WITNESS_NAME,),
         })  # fmt: skip
         self.cuts.observe(self._cut_array)
         self.cuts.observe(self._cut_network)
-        self.cuts.observe_quality(lambda quality: self.initiator.slow(quality.array_delay_us / US_PER_S))
+        self.cuts.observe_quality(lambda quality: self.initiator.set_delay(quality.array_delay_us / US_PER_S))
         self.buses: tuple[HeartbeatBus, ...] = tuple(
             self._bus(name, address, timing, log) for name, address in sorted(addresses.buses.items())
         )
         self._announcer = Announcer(definition, node, self.buses)
         call_s = timing.delay * timeout_factor(len(addresses.peers)) / US_PER_S
-        self.peers = Peers(addresses.peers, self.membership, self.cuts, self.ignored, log, call_s, self._tell)
-        self._parts = peers.Fragmenter(node), peers.Reassembler()
+        self.peers = Peers(addresses.peers, self.membership, self.cuts, self.ignored, log, call_s, self._send_by_bus)
+        self._fragmenter, self._reassembler = Fragmenter(node), Reassembler()
         self.memory = MemoryStreams(addresses.peers, self.membership, self.cuts)
         self.initiator = Initiator(
             initiator_name(definition.node_name(node)),
@@ -103,23 +107,23 @@ class Adapters:
             transports=addresses.transports,
             credentials=addresses.credentials,
             command_timeout_s=timing.scsi / US_PER_S,
-            life=addresses.life,
+            vm_run=addresses.vm_run,
         )
-        self._share = ShareWire(
+        self._witness = WitnessClient(
             definition.file_witness, addresses.witness, definition.id, self.cuts, timing.witness_call / US_PER_S
         )
         self._logins: dict[PathName, int] = dict.fromkeys(addresses.paths, 0)
         self._paths: dict[PathName, int] = dict.fromkeys(addresses.paths, 0)  # current login number; 0 if down
         placement = Placement(node, definition.node_name(node), addresses.guest_bind, addresses.advertise)
-        disks = DiskRelay(node, self.initiator, addresses.target, log)
+        disks = DiskExporter(node, self.initiator, addresses.target, log)
         self.vms = VmHost(
             placement, self._submit, self._vm_started, self._vm_stopped, timing.guest_disk, timing.storage_resiliency,
-            self._vm_frozen, self._vm_paused, programs, disks.lend,
+            self._vm_frozen, self._vm_paused, programs, disks.export,
         )  # fmt: skip
-        self.vms.on_ill = self._vm_ill
+        self.vms.on_damage = self._vm_damaged
         self.contagion = Contagion(definition, addresses.peers, self.break_vm)
-        self.roles = Roles(placement, disks, self._resource_answered, self._monitor_died, self._announcer.vm, log)
-        self._service: Service | None = None
+        self.roles = Roles(placement, disks, self._resource_replied, self._monitor_died, self._announcer.vm, log)
+        self._service: ClusterService | None = None
 
     def _bus(self, name: str, address: tuple[str, int], timing: Timing, log: Logger) -> MqttBus:
         return MqttBus(
@@ -134,12 +138,12 @@ class Adapters:
             keepalive_s=max(MIN_KEEPALIVE_S, timing.detection // (2 * US_PER_S)),
         )
 
-    def attach(self, service: Service) -> None:
+    def attach(self, service: ClusterService) -> None:
         """Set the driver that receives events."""
         self._service = service
 
     @property
-    def service(self) -> Service:
+    def service(self) -> ClusterService:
         assert self._service is not None, "call attach() first"
         return self._service
 
@@ -148,7 +152,7 @@ class Adapters:
         try:
             await self._run()
         finally:
-            await self._share.close()
+            await self._witness.close()
 
     async def _run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -180,16 +184,16 @@ class Adapters:
         """Send a message to a peer, falling back to the buses if direct calls fail."""
         self.peers.send(to, message)
 
-    def probe(self, node: NodeId, answer: Callable[[ev.ProbeOutcome], None]) -> None:
+    def probe(self, node: NodeId, callback: Callable[[ev.ProbeOutcome], None]) -> None:
         """Try to connect to a peer's port."""
-        self.peers.probe(node, answer)
+        self.peers.probe(node, callback)
 
-    def submit(self, path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:
+    def submit(self, path: PathName, lun: LunId, command: Command, callback: Callable[[Result], None]) -> None:
         """Send a SCSI command on a path. A path without a configured address counts as down."""
         if path in self._paths:
-            self.initiator.submit(path, lun, command, answer)
+            self.initiator.submit(path, lun, command, callback)
         else:
-            asyncio.get_running_loop().call_soon(answer, UNKNOWN)
+            asyncio.get_running_loop().call_soon(callback, UNKNOWN)
 
     _submit = submit
 
@@ -199,7 +203,7 @@ class Adapters:
         if address is not None:
             self._logins.setdefault(effect.path, 0)
             self._paths[effect.path] = 0
-            self.initiator.open(effect.path, address, _ARRAY_CUTS.get(self.cuts.of(Wire.PEER, str(effect.carrier))))
+            self.initiator.open(effect.path, address, _ARRAY_CUTS.get(self.cuts.of(Link.PEER, str(effect.carrier))))
 
     def end_redirection(self, path: PathName) -> None:
         self._paths.pop(path, None)
@@ -211,9 +215,9 @@ class Adapters:
             if is_redirected(path):
                 self.end_redirection(path)
 
-    def ask_witness(self, request: ShareRequest, answer: Callable[[ShareReply], None]) -> None:
+    def call_witness(self, request: ShareRequest, callback: Callable[[ShareReply], None]) -> None:
         """Read or write the witness's file."""
-        self._share.ask(request, answer)
+        self._witness.call(request, callback)
 
     def start_vm(self, effect: fx.StartVm) -> None:
         paths = tuple(path for path, login in effect.paths if self._paths.get(path) == login)
@@ -232,8 +236,7 @@ class Adapters:
         if effect.saving_us:
             self.vms.save(effect.group, effect.generation, effect.reason, effect.saving_us)
         else:
-            how = (effect.graceful, effect.reason, effect.moved, effect.forced)
-            self.vms.stop(effect.group, effect.generation, *how)
+            self.vms.stop(effect.group, effect.generation, effect.graceful, effect.reason, effect.moved, effect.forced)
 
     def call_resource(self, effect: fx.CallResource) -> None:
         """Call a resource entry point through the resource monitor."""
@@ -249,13 +252,13 @@ class Adapters:
             case fx.PauseVm(group, generation, move):
                 self.vms.pause(group, generation, move)
             case fx.ContinueVm(group, generation):
-                self.vms.go_on(group, generation)
+                self.vms.resume(group, generation)
             case fx.RedirectVm(group, generation, address):
                 self.vms.redirect(group, generation, address)
 
-    def send_memory(self, effect: fx.SendMemory, answer: Callable[[bool, str], None]) -> None:
+    def send_memory(self, effect: fx.SendMemory, callback: Callable[[bool, str], None]) -> None:
         """Send a VM's memory over the migration network."""
-        self.memory.send(effect, answer)
+        self.memory.send(effect, callback)
 
     def cancel_memory(self, token: int) -> None:
         self.memory.cancel(token)
@@ -266,11 +269,11 @@ class Adapters:
         if injected is not None:
             self.service.post(ev.VmChecked(effect.group, effect.generation, injected.health, injected.failed))
 
-    def break_vm(self, group: str, how: str) -> bool:
+    def break_vm(self, group: str, fault: str) -> bool:
         """Inject a fault into a VM or the resource monitor. Return False if the target is not running."""
-        if how == CAUGHT and group in self.vms.unplugged:
+        if fault == CAUGHT and group in self.vms.unplugged:
             return False
-        return self.roles.monitor.break_(how) if how in WAYS_TO_BREAK else self.vms.break_vm(group, how)
+        return self.roles.monitor.inject_fault(fault) if fault in MONITOR_FAULTS else self.vms.break_vm(group, fault)
 
     def end_vms(self, reason: str) -> None:
         """Power off all VMs and kill the resource monitor."""
@@ -307,16 +310,16 @@ class Adapters:
     def will(self, bus: str, node: NodeId, incarnation: Incarnation) -> None:
         self.service.offer(ev.LastWillReceived(bus, node, incarnation))
 
-    def part(self, bus: str, message: bytes) -> None:
-        payload = self._parts[1].take(bus, message)
+    def fragment(self, bus: str, message: bytes) -> None:
+        payload = self._reassembler.add(bus, message)
         if payload is not None:
-            hand_on(payload, f"bus {bus}", self.membership, self, self.cuts, self.ignored)
+            deliver_payload(payload, f"bus {bus}", self.membership, self, self.cuts, self.ignored)
 
-    def _tell(self, node: NodeId, payload: bytes) -> None:
+    def _send_by_bus(self, node: NodeId, payload: bytes) -> None:
         """Send a message over the buses to a peer that direct calls cannot reach."""
-        for part in self._parts[0].parts(payload):
+        for fragment in self._fragmenter.split(payload):
             for bus in self.buses:
-                bus.tell(node, part)
+                bus.send_fragment(node, fragment)
 
     def message(self, delivery: Delivery) -> None:
         self.service.offer(ev.MessageReceived(delivery.sender, delivery.store, delivery.incarnation, delivery.message))
@@ -340,24 +343,24 @@ class Adapters:
         thawed = ev.VmThawed(group, generation)
         self.service.post(thawed if reason is None else ev.VmFrozen(group, generation, reason))
 
-    def _vm_ill(self, group: str, generation: Generation, what: Damaged | Infects) -> None:
-        if isinstance(what, Damaged):
-            self.service.post(ev.VmDamaged(group, generation, what.damage))
+    def _vm_damaged(self, group: str, generation: Generation, effect: Damaged | Infects) -> None:
+        if isinstance(effect, Damaged):
+            self.service.post(ev.VmDamaged(group, generation, effect.damage))
         elif group not in self.vms.unplugged:
-            self.contagion.infects(group, what.number)
+            self.contagion.spread(group, effect.number)
 
     def _vm_stopped(self, group: str, generation: Generation, cause: str, reason: str) -> None:
         self.service.post(ev.VmStopped(group, generation, cause, reason))
 
-    def _resource_answered(self, token: int, ok: bool, reason: str) -> None:
+    def _resource_replied(self, token: int, ok: bool, reason: str) -> None:
         self.service.post(ev.ResourceReplied(token, ok, reason))
 
     def _monitor_died(self, reason: str) -> None:
         self.service.post(ev.MonitorDied(reason))
 
-    def _cut_array(self, kind: Wire, name: str, direction: Direction) -> None:
-        path = PathName(name) if kind is Wire.ARRAY else None
-        if kind is Wire.PEER and path_through(NodeId(int(name))) in self._paths:
+    def _cut_array(self, kind: Link, name: str, direction: Direction) -> None:
+        path = PathName(name) if kind is Link.ARRAY else None
+        if kind is Link.PEER and path_through(NodeId(int(name))) in self._paths:
             path = path_through(NodeId(int(name)))  # redirected I/O uses the link to that peer
         if path is None:
             return
@@ -368,11 +371,11 @@ class Adapters:
 
     def unplugged(self) -> tuple[str, ...]:
         """Return the VM networks from which this node is disconnected."""
-        return tuple(name for wire, name, _ in self.cuts.now() if wire is Wire.NETWORK)
+        return tuple(name for link, name, _ in self.cuts.now() if link is Link.NETWORK)
 
-    def _cut_network(self, kind: Wire, name: str, direction: Direction) -> None:
+    def _cut_network(self, kind: Link, name: str, direction: Direction) -> None:
         """Treat a cut in either direction as an unplugged cable."""
-        if kind is Wire.NETWORK:
+        if kind is Link.NETWORK:
             out = self.unplugged()
             self.vms.unplugged = frozenset(g.name for g in self._definition.groups if g.network in out)
             self.service.post(ev.LinkChanged(name, not direction))

@@ -15,27 +15,23 @@ import grpc.aio
 
 from hvcluster.v1 import node_pb2, node_pb2_grpc
 from model.cluster.definition import ClusterDefinition, FileWitnessKind
-from model.cluster.policy import AffinityRule, FaultDomain, Policy, RuleKind
+from model.cluster.policy import AffinityRule
 from model.cluster.vocabulary import (
-    MAX_LUNS,
-    MAX_NODES,
     US_PER_MS,
-    Failback,
     Generation,
-    LunId,
-    MoveKind,
     NodeId,
     PathName,
 )
 from model.formats import canonical_json
-from model.formats.toml_groups import MOVE_KINDS, policy_values, read_policy
+from model.formats.toml_groups import MOVE_KINDS
 from model.storage.scsi import Transport
 
+from .admin_requests import parse_request
 from .core.interface import events as ev
 from .core.interface.effects import Reply
 from .core.interface.view import GroupView, ProblemView, View
 from .driver import monotonic_us
-from .state.fact_log import FactLog, Numbered
+from .state.fact_log import FactLog, NumberedFact
 
 SERVICE: Final = node_pb2.DESCRIPTOR.services_by_name["NodeAdmin"].full_name
 DEFAULT_DEADLINE_S: Final = 30.0
@@ -105,9 +101,9 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         context: grpc.aio.ServicerContext[node_pb2.StatusRequest, node_pb2.StatusReply],
     ) -> node_pb2.StatusReply:
         """Return this node's view of the cluster."""
-        return self.reply_of(self._driver.view(brief=request.brief))
+        return self.status_reply(self._driver.view(brief=request.brief))
 
-    def reply_of(self, view: View) -> node_pb2.StatusReply:
+    def status_reply(self, view: View) -> node_pb2.StatusReply:
         """Convert a view to protobuf."""
         rejected: Counter[str] = Counter()
         for (reason, _), count in self._ignored().items():
@@ -152,11 +148,11 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         context: grpc.aio.ServicerContext[node_pb2.OperatorRequest, node_pb2.OperatorReply],
     ) -> node_pb2.OperatorReply:
         """Pass the request to the core and wait for the reply until the caller's deadline."""
-        asked = request_of(request)
-        if isinstance(asked, str):
-            return node_pb2.OperatorReply(ok=False, code="refused", text=asked)
+        event = parse_request(request)
+        if isinstance(event, str):
+            return node_pb2.OperatorReply(ok=False, code="refused", text=event)
         try:
-            reply = await self._driver.request(asked, _deadline_s(context))
+            reply = await self._driver.request(event, _deadline_s(context))
         except TimeoutError:
             text = "the request timed out but may still take effect; check the status before retrying"
             return node_pb2.OperatorReply(ok=False, code="timeout", text=text)
@@ -285,7 +281,7 @@ def _quorum(view: View) -> node_pb2.QuorumRow:
     )
 
 
-def _fact(item: Numbered) -> node_pb2.FactLine:
+def _fact(item: NumberedFact) -> node_pb2.FactLine:
     fact = item.fact
     return node_pb2.FactLine(
         sequence=item.sequence,
@@ -311,114 +307,3 @@ def _deadline_s(context: grpc.aio.ServicerContext[RequestT, ReplyT]) -> float:
     if left_s is None:
         return DEFAULT_DEADLINE_S
     return min(max(left_s - 0.05, 0.01), MAX_DEADLINE_S)  # reply just before the caller times out
-
-
-MAX_NAME: Final = 256
-MOVE_TYPES: Final = {"": MoveKind.LIVE, **MOVE_KINDS}
-
-
-def request_of(request: node_pb2.OperatorRequest) -> ev.Request | str:
-    """Return the core event for a request, or an error message if the request is invalid."""
-    match request.WhichOneof("request"):
-        case None:
-            return "the request is empty or comes from a newer version of hvcluster"
-        case "move_group":
-            move = request.move_group
-            kind = MOVE_TYPES.get(move.type)
-            if kind is None:
-                known = ", ".join(filter(None, MOVE_TYPES))
-                return f"unknown move type {move.type[:40]!r}; choose from {known}"
-            return _problem(move.group, move.target, 0) or ev.MoveGroup(
-                move.group, NodeId(move.target), kind, move.ignore_locked
-            )
-        case "move_volume":
-            csv = request.move_volume
-            return _problem(csv.volume, csv.target, 0, "volume") or ev.MoveVolume(csv.volume, NodeId(csv.target))
-        case "set_group":
-            return _problem(request.set_group.group, 0, 0) or _set_group(request.set_group)
-        case "cancel_move":
-            group = request.cancel_move.group
-            return _problem(group, 0, 0) or ev.CancelMigration(group)
-        case "set_group_online":
-            message = request.set_group_online
-            return _problem(message.group, 0, 0) or ev.SetGroupOnline(message.group, message.online)
-        case "set_resource_online":
-            asked = request.set_resource_online
-            return _problem(asked.resource, 0, 0) or ev.SetResourceOnline(asked.resource, asked.online)
-        case "fail_resource":
-            name = request.fail_resource.resource
-            return _problem(name, 0, 0) or ev.FailResource(name)
-        case "stop_node":
-            stop = request.stop_node
-            return _problem("-", stop.node, 1) or ev.StopNode(NodeId(stop.node), stop.shutdown)
-        case "set_node_paused":
-            pause = request.set_node_paused
-            return _problem("-", pause.node, 1) or _problem("-", pause.target, 0) or _pause(pause)
-        case "clear_quarantine":
-            node = request.clear_quarantine.node
-            return _problem("-", node, 1) or ev.ClearQuarantine(NodeId(node))
-        case "clear_disk_reservation":
-            lun = request.clear_disk_reservation.lun
-            return ev.ClearDiskReservation(LunId(lun)) if lun < MAX_LUNS else f"there is no LUN {lun}"
-        case "set_node_weight":
-            vote = request.set_node_weight
-            return _problem("-", vote.node, 1) or ev.SetNodeWeight(NodeId(vote.node), vote.weight)
-        case "evict_node":
-            gone = request.evict_node
-            return _problem("-", gone.node, 1) or ev.EvictNode(NodeId(gone.node), gone.force)
-        case "add_node":
-            return _problem("-", request.add_node.node, 1) or ev.AddNode(NodeId(request.add_node.node))
-        case "set_cluster_property":
-            wanted = request.set_cluster_property
-            return _problem(wanted.name, 0, 0, "property") or ev.SetClusterProperty(wanted.name, wanted.value)
-        case "set_quorum":
-            return ev.SetQuorum(request.set_quorum.witness, request.set_quorum.only)
-        case "set_affinity_rule":
-            return _problem(request.set_affinity_rule.rule.name, 0, 0, "rule") or _rule(request.set_affinity_rule.rule)
-        case "remove_affinity_rule":
-            name = request.remove_affinity_rule.name
-            return _problem(name, 0, 0, "rule") or ev.RemoveAffinityRule(name)
-
-
-def _set_group(asked: node_pb2.SetGroupRequest) -> ev.SetGroup | str:
-    for name, owners in (("preferred", asked.preferred), ("possible", asked.possible)):
-        if len(set(owners)) != len(owners) or not all(1 <= node <= MAX_NODES for node in owners):
-            return f"{name} owners must be distinct node ids from 1 to {MAX_NODES}"
-    try:
-        policy = canonical_json.load(Policy, asked.policy.encode())
-    except canonical_json.Malformed as error:
-        return f"invalid policy: {error}"
-    if wrong := read_policy(policy_values(policy))[1]:
-        return wrong[0][1]
-    preferred = tuple(NodeId(node) for node in asked.preferred)
-    return ev.SetGroup(asked.group, policy, preferred, tuple(sorted(NodeId(node) for node in asked.possible)))
-
-
-def _pause(asked: node_pb2.SetNodePausedRequest) -> ev.SetNodePaused | str:
-    failback = asked.failback or Failback.NO_FAILBACK.name
-    if failback not in Failback.__members__:
-        return f"unknown failback type {failback[:MAX_NAME]!r}; choose from {', '.join(Failback.__members__)}"
-    if (asked.drain and not asked.paused) or ((asked.force or asked.target) and not asked.drain):
-        return "drain requires pausing the node, and force and target require drain"
-    return ev.SetNodePaused(
-        NodeId(asked.node), asked.paused, asked.drain, asked.force, Failback[failback], NodeId(asked.target)
-    )
-
-
-def _rule(asked: node_pb2.AffinityRuleRow) -> ev.SetAffinityRule | str:
-    kinds = {kind.value: kind for kind in RuleKind}
-    if asked.kind not in kinds:
-        return f"unknown rule type {asked.kind[:MAX_NAME]!r}; choose from {', '.join(kinds)}"
-    levels = {"": FaultDomain.SITE, **{level.value: level for level in FaultDomain}}
-    if asked.level not in levels:
-        return f"unknown fault domain level {asked.level[:MAX_NAME]!r}; choose from {', '.join(filter(None, levels))}"
-    rule = AffinityRule(asked.name, kinds[asked.kind], tuple(sorted(asked.groups)), asked.soft, levels[asked.level])
-    return ev.SetAffinityRule(rule)
-
-
-def _problem(group: str, node: int, least: int, what: str = "group") -> str | None:
-    if not group or len(group) > MAX_NAME:
-        return f"the {what} name must have 1 to {MAX_NAME} characters"
-    if not least <= node <= MAX_NODES:
-        return f"node id {node} is out of range ({least} to {MAX_NODES})"
-    return None

@@ -16,27 +16,27 @@ from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
 from model.storage.damage import CAUGHT, DAMAGES
 
 from .core.guest.health import SERVICE_PREFIX
-from .net.wire_faults import Cuts, Direction, Quality, UnknownWire, Wire
+from .net.link_faults import Cuts, Direction, Link, Quality, UnknownLink
 
 SERVICE: Final = chaos_pb2.DESCRIPTOR.services_by_name["Chaos"].full_name
 
-SERVICE_WAY: Final = re.compile(SERVICE_PREFIX + r"[A-Za-z0-9][A-Za-z0-9._ -]{0,63}")
-WAYS_TO_BREAK: Final = ("crash", "hang", "application", *DAMAGES, "crash-monitor", "hang-monitor")
+SERVICE_FAULT: Final = re.compile(SERVICE_PREFIX + r"[A-Za-z0-9][A-Za-z0-9._ -]{0,63}")
+FAULTS: Final = ("crash", "hang", "application", *DAMAGES, "crash-monitor", "hang-monitor")
 
-_WIRES: Final = {
-    chaos_pb2.WIRE_BUS: Wire.BUS,
-    chaos_pb2.WIRE_PEER: Wire.PEER,
-    chaos_pb2.WIRE_ARRAY: Wire.ARRAY,
-    chaos_pb2.WIRE_WITNESS: Wire.WITNESS,
-    chaos_pb2.WIRE_NETWORK: Wire.NETWORK,
+_LINKS: Final = {
+    chaos_pb2.WIRE_BUS: Link.BUS,
+    chaos_pb2.WIRE_PEER: Link.PEER,
+    chaos_pb2.WIRE_ARRAY: Link.ARRAY,
+    chaos_pb2.WIRE_WITNESS: Link.WITNESS,
+    chaos_pb2.WIRE_NETWORK: Link.NETWORK,
 }
 _DIRECTIONS: Final = {
     chaos_pb2.DIRECTION_BOTH: Direction.BOTH,
     chaos_pb2.DIRECTION_OUT: Direction.OUT,
     chaos_pb2.DIRECTION_IN: Direction.IN,
 }
-_WIRES_BACK: Final = {wire: number for number, wire in _WIRES.items()}
-_DIRECTIONS_BACK: Final = {direction: number for number, direction in _DIRECTIONS.items()}
+_LINK_NUMBERS: Final = {wire: number for number, wire in _LINKS.items()}
+_DIRECTION_NUMBERS: Final = {direction: number for number, direction in _DIRECTIONS.items()}
 
 
 class ChaosService(chaos_pb2_grpc.ChaosServicer):
@@ -53,7 +53,7 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         context: grpc.aio.ServicerContext[chaos_pb2.CutRequest, chaos_pb2.ChaosReply],
     ) -> chaos_pb2.ChaosReply:
         """Cut a link, by default in both directions."""
-        wire = _WIRES.get(request.wire)
+        wire = _LINKS.get(request.wire)
         if wire is None:
             await context.abort(
                 grpc.StatusCode.INVALID_ARGUMENT, "specify a link type: bus, peer, array, network or witness"
@@ -61,7 +61,7 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         direction = _DIRECTIONS.get(request.direction, Direction.BOTH)
         try:
             self._cuts.cut(wire, request.name, direction)
-        except UnknownWire as error:
+        except UnknownLink as error:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
         return self._reply()
 
@@ -72,8 +72,8 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
     ) -> chaos_pb2.ChaosReply:
         """Heal one link, or all links."""
         try:
-            self._cuts.heal(_WIRES.get(request.wire), request.name)
-        except UnknownWire as error:
+            self._cuts.heal(_LINKS.get(request.wire), request.name)
+        except UnknownLink as error:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
         return self._reply()
 
@@ -83,9 +83,9 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         context: grpc.aio.ServicerContext[chaos_pb2.DegradeRequest, chaos_pb2.ChaosReply],
     ) -> chaos_pb2.ChaosReply:
         """Set loss, duplication and delay for all links. An empty quality restores them."""
-        asked = request.quality
+        wanted = request.quality
         quality = Quality(
-            asked.loss, asked.doubling, asked.message_delay_us, asked.array_delay_us, asked.witness_delay_us
+            wanted.loss, wanted.doubling, wanted.message_delay_us, wanted.array_delay_us, wanted.witness_delay_us
         )
         if problem := quality.problem():
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, problem)
@@ -106,8 +106,8 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         context: grpc.aio.ServicerContext[chaos_pb2.BreakVmRequest, chaos_pb2.ChaosReply],
     ) -> chaos_pb2.ChaosReply:
         """Inject a fault into a VM on this node."""
-        if request.how not in (*WAYS_TO_BREAK, CAUGHT) and not SERVICE_WAY.fullmatch(request.how):
-            text = f"unknown VM fault {request.how[:80]!r}; choose from {', '.join(WAYS_TO_BREAK)}, service:NAME"
+        if request.how not in (*FAULTS, CAUGHT) and not SERVICE_FAULT.fullmatch(request.how):
+            text = f"unknown VM fault {request.how[:80]!r}; choose from {', '.join(FAULTS)}, service:NAME"
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, text)
         if not self._break_vm(request.group, request.how):
             await context.abort(
@@ -121,13 +121,13 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         return chaos_pb2.ChaosReply(
             quality=chaos_pb2.Quality(
                 loss=now.loss,
-                doubling=now.doubling,
+                doubling=now.duplication,
                 message_delay_us=now.message_delay_us,
                 array_delay_us=now.array_delay_us,
                 witness_delay_us=now.witness_delay_us,
             ),
             cuts=[
-                chaos_pb2.CutRequest(wire=_WIRES_BACK[wire], name=name, direction=_DIRECTIONS_BACK[direction])
+                chaos_pb2.CutRequest(wire=_LINK_NUMBERS[wire], name=name, direction=_DIRECTION_NUMBERS[direction])
                 for wire, name, direction in self._cuts.now()
             ],
         )

@@ -32,79 +32,13 @@ from .core.interface.events import Event, ProbeOutcome
 from .core.interface.messages import Heartbeat, Message
 from .core.interface.saved_state import SavedState
 from .core.interface.view import View
-
-
-class Due:
-    """One scheduled timer. When due it is queued, and it is delivered only if `Timers.take` still accepts it."""
-
-    __slots__ = ("at", "fired", "handle", "name")
-
-    def __init__(self, name: str, at: int) -> None:
-        self.name = name
-        self.at = at
-        self.handle: asyncio.TimerHandle | None = None
-        self.fired = False
-
-
-class Timers:
-    """The timers of one core. `due` is called on the event loop's thread for each timer that expires."""
-
-    def __init__(self, due: Callable[[Due], None]) -> None:
-        self._due = due
-        self._loop = asyncio.get_running_loop()
-        self._set: dict[str, Due] = {}
-
-    def set(self, name: str, at: Instant) -> None:
-        """Set or reschedule a timer (CLOCK_MONOTONIC, microseconds).
-
-        Postponing, by far the most common case, only updates the deadline. The handle re-arms itself when it fires.
-        """
-        timer = self._set.get(name)
-        if timer is not None and not timer.fired and at >= timer.at:
-            timer.at = at
-            return
-        if timer is not None and timer.handle is not None:
-            timer.handle.cancel()
-        self._set[name] = timer = Due(name, at)
-        self._arm(timer)
-
-    def cancel(self, name: str) -> None:
-        """Cancel a timer if it exists."""
-        timer = self._set.pop(name, None)
-        if timer is not None and timer.handle is not None:
-            timer.handle.cancel()
-
-    def take(self, timer: Due) -> bool:
-        """Consume an expired timer. Return False if it has since been rescheduled or cancelled."""
-        if self._set.get(timer.name) is not timer:
-            return False
-        del self._set[timer.name]
-        return True
-
-    def clear(self) -> None:
-        """Cancel all timers."""
-        for name in tuple(self._set):
-            self.cancel(name)
-
-    def _arm(self, timer: Due) -> None:
-        # Round up to whole milliseconds; uvloop would round down.
-        left_ms = max(0, -((time.monotonic_ns() // 1000 - timer.at) // 1000))
-        timer.handle = self._loop.call_later(left_ms / 1000, self._fire, timer)
-
-    def _fire(self, timer: Due) -> None:
-        timer.handle = None
-        if time.monotonic_ns() // 1000 < timer.at:
-            self._arm(timer)
-            return
-        timer.fired = True
-        self._due(timer)
-
+from .timers import Timer, Timers
 
 MAX_INBOX: Final = 20_000
 """Above this, heartbeats and peer messages are dropped. It is about a minute of traffic in a 16-node cluster."""
 EVENTS_PER_TURN: Final = 64
 """Limits a turn so that sockets are served and saves are committed regularly."""
-HELD_UP_US: Final = 200_000
+STALL_US: Final = 200_000
 """A timer this late, or a gap this long within a turn, indicates a stalled process (SIGSTOP, machine suspend)."""
 WAKE_TURNS: Final = 20
 WAKE_S: Final = 0.001
@@ -125,7 +59,7 @@ class Core(Protocol):
     def view(self, now: Instant, *, brief: bool = False) -> View: ...
 
 
-class Keeper(Protocol):
+class StateStore(Protocol):
     """Storage for the saved state: `state.store.Store`, or `state.vm_disk_store.SystemDisk` for a guest node."""
 
     def save(self, saves: Sequence[fx.Save]) -> None: ...
@@ -133,7 +67,7 @@ class Keeper(Protocol):
     def load(self) -> SavedState: ...
 
 
-class Outside(Protocol):
+class EffectHandler(Protocol):
     """Executes effects. No method blocks or raises, and each callback is called exactly once, asynchronously."""
 
     def identify(self, store: StoreId, incarnation: Incarnation) -> None: ...
@@ -142,9 +76,9 @@ class Outside(Protocol):
 
     def send(self, to: NodeId, message: Message) -> None: ...
 
-    def probe(self, node: NodeId, answer: Callable[[ProbeOutcome], None]) -> None: ...
+    def probe(self, node: NodeId, callback: Callable[[ProbeOutcome], None]) -> None: ...
 
-    def submit(self, path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None: ...
+    def submit(self, path: PathName, lun: LunId, command: Command, callback: Callable[[Result], None]) -> None: ...
 
     def redirect(self, effect: fx.OpenRedirection) -> None: ...
 
@@ -152,7 +86,7 @@ class Outside(Protocol):
 
     def end_redirections(self) -> None: ...
 
-    def ask_witness(self, request: ShareRequest, answer: Callable[[ShareReply], None]) -> None: ...
+    def call_witness(self, request: ShareRequest, callback: Callable[[ShareReply], None]) -> None: ...
 
     def start_vm(self, effect: fx.StartVm) -> None: ...
 
@@ -166,7 +100,7 @@ class Outside(Protocol):
 
     def migrate_vm(self, effect: fx.PauseVm | fx.ContinueVm | fx.RedirectVm) -> None: ...
 
-    def send_memory(self, effect: fx.SendMemory, answer: Callable[[bool, str], None]) -> None: ...
+    def send_memory(self, effect: fx.SendMemory, callback: Callable[[bool, str], None]) -> None: ...
 
     def cancel_memory(self, token: int) -> None: ...
 
@@ -188,34 +122,34 @@ class CoreFailed(Exception):
     """The core raised an exception. This is a bug; the process must exit because its state cannot be trusted."""
 
 
-Waiting: TypeAlias = "Event | Due"
+InboxItem: TypeAlias = "Event | Timer"
 MakeCore: TypeAlias = Callable[[SavedState], Core]
 
 
-class Service:
+class ClusterService:
     """Drives a node's core until EndProcess, creating a new core on each service restart."""
 
     def __init__(
         self,
-        make: MakeCore,
-        keeper: Keeper,
+        make_core: MakeCore,
+        store: StateStore,
         state: SavedState,
-        outside: Outside,
+        handler: EffectHandler,
         log: Logger,
     ) -> None:
-        self._make = make
-        self._keeper = keeper
-        self._outside = outside
+        self._make_core = make_core
+        self._store = store
+        self._handler = handler
         self._log = log
-        self._core = make(state)
-        self._life = 1
-        self._inbox: deque[Waiting] = deque([ev.Started(_day_us())])
+        self._core = make_core(state)
+        self._epoch = 1
+        self._inbox: deque[InboxItem] = deque([ev.Started(_time_of_day_us())])
         self._wake = asyncio.Event()
         self._wake.set()
         self._timers = Timers(self._put)
         self._tickets: dict[int, asyncio.Future[Reply]] = {}
         self._next_ticket = 1
-        self._held_up = False
+        self._stalled = False
         self._asleep_us = monotonic_us() - _runnable_us()
         self.dropped = 0
         self.events = 0
@@ -243,12 +177,12 @@ class Service:
         if len(self._tickets) >= MAX_TICKETS:
             return Reply(0, False, "busy", "this node has too many pending requests; try again")
         ticket, self._next_ticket = self._next_ticket, self._next_ticket + 1
-        answer: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
-        self._tickets[ticket] = answer
+        future: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
+        self._tickets[ticket] = future
         try:
             self._put(ev.Requested(ticket, request))
             async with asyncio.timeout(deadline_s):
-                return await answer
+                return await future
         finally:
             self._tickets.pop(ticket, None)
 
@@ -257,8 +191,8 @@ class Service:
         try:
             while True:
                 await self._wake.wait()
-                if self._held_up:
-                    self._held_up = False
+                if self._stalled:
+                    self._stalled = False
                     for _ in range(WAKE_TURNS):  # on a busy machine, one long sleep might let nothing run
                         await asyncio.sleep(WAKE_S)
                 if self._turn():
@@ -267,19 +201,19 @@ class Service:
         finally:
             self._timers.clear()
 
-    def _put(self, event: Waiting) -> None:
-        if isinstance(event, Due) and time.monotonic_ns() // 1000 - event.at > HELD_UP_US and self._stood_still():
-            self._held_up = True
+    def _put(self, event: InboxItem) -> None:
+        if isinstance(event, Timer) and time.monotonic_ns() // 1000 - event.at > STALL_US and self._was_suspended():
+            self._stalled = True
         self._inbox.append(event)
         self._wake.set()
 
-    def _stood_still(self) -> bool:
+    def _was_suspended(self) -> bool:
         """Return True if the process was suspended since the last check, rather than running or waiting for a CPU.
 
         A node that is late because of load must not yield to other tasks, or it would never catch up.
         """
         before, self._asleep_us = self._asleep_us, monotonic_us() - _runnable_us()
-        return self._asleep_us - before > HELD_UP_US
+        return self._asleep_us - before > STALL_US
 
     def _turn(self) -> bool:
         """Handle queued events. Return True if the process must exit."""
@@ -289,12 +223,12 @@ class Service:
         before = int(asyncio.get_running_loop().time() * 1e6)  # uvloop: the start of this loop iteration
         for _ in range(min(len(inbox), EVENTS_PER_TURN)):
             now = monotonic_us()
-            if now - before > HELD_UP_US and self._stood_still():
-                self._held_up = True
+            if now - before > STALL_US and self._was_suspended():
+                self._stalled = True
                 break
             before = now
             event = inbox.popleft()
-            if isinstance(event, Due):
+            if isinstance(event, Timer):
                 if not self._timers.take(event):
                     continue
                 event = ev.TimerFired(event.name)
@@ -308,10 +242,10 @@ class Service:
         """Pass one event to the core and collect its effects. Return True if it restarts the service or exits."""
         self.events += 1
         try:
-            answer = self._core.handle(monotonic_us(), event)
+            produced = self._core.handle(monotonic_us(), event)
         except Exception as error:
             raise CoreFailed(f"the core failed on {type(event).__name__}") from error
-        for effect in answer:
+        for effect in produced:
             # Apply timer effects immediately. They are internal, so they need not wait for a Save, and a later event in
             # this turn must not see a stale timer.
             if isinstance(effect, fx.SetTimer):
@@ -325,47 +259,47 @@ class Service:
         return bool(effects) and isinstance(effects[-1], fx.RestartService | fx.EndProcess)
 
     def _perform(self, effects: list[Effect], saves: list[fx.Save]) -> bool:
-        outside, life = self._outside, self._life
+        handler, epoch = self._handler, self._epoch
         for effect in effects:
             match effect:
                 case fx.Save():
                     self._save(saves)
                 case fx.Publish(heartbeat, to):
-                    outside.publish(heartbeat, to)
+                    handler.publish(heartbeat, to)
                 case fx.Send(to, message):
-                    outside.send(to, message)
+                    handler.send(to, message)
                 case fx.Record(fact):
-                    outside.record(fact)
+                    handler.record(fact)
                 case fx.SubmitScsi(token, path, lun, command):
-                    outside.submit(path, lun, command, self._scsi_answer(life, token))
+                    handler.submit(path, lun, command, self._scsi_callback(epoch, token))
                 case fx.OpenRedirection():
-                    outside.redirect(effect)
+                    handler.redirect(effect)
                 case fx.CloseRedirection(path):
-                    outside.end_redirection(path)
+                    handler.end_redirection(path)
                 case fx.CallWitness(token, request):
-                    outside.ask_witness(request, self._witness_answer(life, token))
+                    handler.call_witness(request, self._witness_callback(epoch, token))
                 case fx.ProbePeer(node):
-                    outside.probe(node, self._probe_answer(life, node))
+                    handler.probe(node, self._probe_callback(epoch, node))
                 case fx.StartVm():
-                    outside.start_vm(effect)
+                    handler.start_vm(effect)
                 case fx.UsePath():
-                    outside.use_path(effect)
+                    handler.use_path(effect)
                 case fx.StopVm():
-                    outside.stop_vm(effect)
+                    handler.stop_vm(effect)
                 case fx.CheckVm():
-                    outside.check_vm(effect)
+                    handler.check_vm(effect)
                 case fx.CallResource():
-                    outside.call_resource(effect)
+                    handler.call_resource(effect)
                 case fx.RestartMonitor(reason):
-                    outside.restart_monitor(reason)
+                    handler.restart_monitor(reason)
                 case fx.PauseVm() | fx.ContinueVm() | fx.RedirectVm():
-                    outside.migrate_vm(effect)
+                    handler.migrate_vm(effect)
                 case fx.SendMemory():
-                    outside.send_memory(effect, self._memory_answer(life, effect.token))
+                    handler.send_memory(effect, self._memory_callback(epoch, effect.token))
                 case fx.CancelMemory(token):
-                    outside.cancel_memory(token)
+                    handler.cancel_memory(token)
                 case fx.Announce(group, generation):
-                    outside.announce(group, generation)
+                    handler.announce(group, generation)
                 case fx.Reply():
                     self._reply(effect)
                 case fx.RestartService(reason):
@@ -380,39 +314,39 @@ class Service:
         """Commit all saves of this turn. Later calls in the same turn do nothing."""
         if not saves:
             return
-        self._keeper.save(saves)
+        self._store.save(saves)
         identities = [save.identity for save in saves if save.identity is not None]
         saves.clear()
         if identities:
-            self._outside.identify(*identities[-1])
+            self._handler.identify(*identities[-1])
 
-    def _scsi_answer(self, life: int, token: int) -> Callable[[Result], None]:
-        def answer(result: Result) -> None:
-            if life == self._life:
+    def _scsi_callback(self, epoch: int, token: int) -> Callable[[Result], None]:
+        def callback(result: Result) -> None:
+            if epoch == self._epoch:
                 self._put(ev.ScsiCompleted(token, result))
 
-        return answer
+        return callback
 
-    def _witness_answer(self, life: int, token: int) -> Callable[[ShareReply], None]:
-        def answer(said: ShareReply) -> None:
-            if life == self._life:
-                self._put(ev.WitnessReplied(token, said))
+    def _witness_callback(self, epoch: int, token: int) -> Callable[[ShareReply], None]:
+        def callback(reply: ShareReply) -> None:
+            if epoch == self._epoch:
+                self._put(ev.WitnessReplied(token, reply))
 
-        return answer
+        return callback
 
-    def _probe_answer(self, life: int, node: NodeId) -> Callable[[ProbeOutcome], None]:
-        def answer(outcome: ProbeOutcome) -> None:
-            if life == self._life:
+    def _probe_callback(self, epoch: int, node: NodeId) -> Callable[[ProbeOutcome], None]:
+        def callback(outcome: ProbeOutcome) -> None:
+            if epoch == self._epoch:
                 self._put(ev.PeerProbed(node, outcome))
 
-        return answer
+        return callback
 
-    def _memory_answer(self, life: int, token: int) -> Callable[[bool, str], None]:
-        def answer(ok: bool, reason: str) -> None:
-            if life == self._life:
+    def _memory_callback(self, epoch: int, token: int) -> Callable[[bool, str], None]:
+        def callback(ok: bool, reason: str) -> None:
+            if epoch == self._epoch:
                 self._put(ev.MemorySent(token, ok, reason))
 
-        return answer
+        return callback
 
     def _reply(self, reply: Reply) -> None:
         future = self._tickets.pop(reply.ticket, None)
@@ -422,20 +356,20 @@ class Service:
     def _restart(self, reason: str) -> None:
         """Create a new core from the saved state, discarding all VMs, timers, pending requests and events."""
         self._log.warning("restarting the cluster service", reason=reason)
-        self._life += 1
+        self._epoch += 1
         self._timers.clear()
-        self._outside.end_vms(reason)
-        self._outside.end_redirections()
+        self._handler.end_vms(reason)
+        self._handler.end_redirections()
         self._inbox.clear()
         for ticket in tuple(self._tickets):
             text = f"the cluster service on this node restarted ({reason}); the request may have taken effect"
             self._reply(Reply(ticket, False, "restarted", text))
-        self._core = self._make(self._keeper.load())
-        self._put(ev.Started(_day_us()))
-        for path, login in sorted(self._outside.paths().items()):
+        self._core = self._make_core(self._store.load())
+        self._put(ev.Started(_time_of_day_us()))
+        for path, login in sorted(self._handler.paths().items()):
             if login:
                 self._put(ev.PathChanged(path, True, login))
-        for network in self._outside.unplugged():
+        for network in self._handler.unplugged():
             self._put(ev.LinkChanged(network, False))
 
 
@@ -448,7 +382,7 @@ def _runnable_us() -> int:
     return (int(ran) + int(waited)) // 1000
 
 
-def _day_us() -> int:
+def _time_of_day_us() -> int:
     """Return the microseconds since local midnight."""
     now = datetime.now().astimezone()
     return int((now - now.replace(hour=0, minute=0, second=0, microsecond=0)).total_seconds() * 1_000_000)

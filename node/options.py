@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -19,35 +19,11 @@ from runtime.iscsi.isid import MAX_PATH_NAME, is_encodable
 from runtime.process import logs, loop, parent, ports, ready, termination
 from runtime.witness import blob_account
 
+from .addresses import TARGET_NAME, Addresses
 from .core.quorum.force_quorum import Start
 from .guest import program
 from .guest.program import ProgramFile
 from .net.witness_client import WitnessAddress
-
-TARGET_NAME: Final = "iqn.2026-01.lab.hvcluster:array"
-"""The array's default target name, as in `hvc --module san`."""
-
-
-@dataclass(frozen=True, slots=True)
-class Addresses:
-    """The addresses a node uses. `advertise` is the host at which others reach its VMs and gRPC server."""
-
-    peers: Mapping[NodeId, tuple[str, int]]
-    buses: Mapping[str, tuple[str, int]]
-    paths: Mapping[PathName, tuple[str, int]]
-    guest_bind: str
-    advertise: str
-    target: str = TARGET_NAME
-    witness: WitnessAddress | None = None
-    """The file share or cloud witness, if any."""
-    transports: Mapping[PathName, Transport] = field(default_factory=dict)
-    """Paths not listed use Fibre Channel."""
-    credentials: Credentials | None = None
-    """This node's iSCSI CHAP credentials."""
-    life: int = 0
-    """For a guest node, the fencing token of its VM's current run; 0 for a host. Each run has its own initiator ports.
-    """
-
 
 STOP_TIMEOUT_S = 30.0
 T = TypeVar("T")
@@ -103,14 +79,14 @@ class Options:
     system_disk: str
 
 
-def parser() -> argparse.ArgumentParser:
-    made = argparse.ArgumentParser(
+def build_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
         prog="hvc --module node",
         description=DESCRIPTION,
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    add = made.add_argument
+    add = parser.add_argument
     add("--definition", type=Path, required=True, metavar="FILE", help="cluster definition (JSON)")
     add("--node", type=int, required=True, metavar="ID", help="id of this node in the definition")
     add("--data", type=Path, required=True, metavar="DIR", help="directory for the saved state and fact log")
@@ -130,22 +106,31 @@ def parser() -> argparse.ArgumentParser:
             "but may not survive a power failure"
         ),
     )
-    _add_ways_to_start(made)
-    add("--bind", type=address, default=(ports.LOOPBACK, 0), metavar="HOST:PORT", help="gRPC address; port 0: any")
+    _add_start_modes(parser)
+    add(
+        "--bind", type=parse_address, default=(ports.LOOPBACK, 0), metavar="HOST:PORT", help="gRPC address; port 0: any"
+    )
     add(
         "--peer",
-        type=named,
+        type=parse_named_address,
         action="append",
         default=[],
         metavar="ID=HOST:PORT",
         help="peer address (repeatable); *={}.lab:7001 covers all peers, where {} is the lowercase node name",
     )
-    add("--bus", type=named, action="append", default=[], metavar="NAME=HOST:PORT", help="MQTT broker (repeatable)")
+    add(
+        "--bus",
+        type=parse_named_address,
+        action="append",
+        default=[],
+        metavar="NAME=HOST:PORT",
+        help="MQTT broker (repeatable)",
+    )
     text = "path to the array (repeatable); KIND is fc (default) or sas, both over gRPC, or iscsi"
-    add("--path", type=to_array, action="append", default=[], metavar="NAME=[KIND://]HOST:PORT", help=text)
+    add("--path", type=parse_path, action="append", default=[], metavar="NAME=[KIND://]HOST:PORT", help=text)
     text = "iSCSI CHAP secrets: a line 'NAME SECRET' for this node, and optionally '=NAME SECRET' for the array"
     add("--chap", type=Path, metavar="FILE", help=text)
-    add("--witness", type=address, metavar="HOST:PORT", help="address of the file share or cloud witness")
+    add("--witness", type=parse_address, metavar="HOST:PORT", help="address of the file share or cloud witness")
     text = "use a cloud witness in a blob service; FILE contains the account's connection string"
     add("--witness-account", type=Path, metavar="FILE", help=text)
     text = "use a file share witness in a directory that every node has mounted"
@@ -154,35 +139,35 @@ def parser() -> argparse.ArgumentParser:
     add("--guest-bind", default=ports.LOOPBACK, metavar="HOST", help="host on which VMs listen (%(default)s)")
     add("--advertise", metavar="HOST", help="host at which others reach this node and its VMs (default: --guest-bind)")
     text = "program to run in a VM (repeatable); use the same file on every node"
-    add("--program", type=to_program, action="append", default=[], metavar="VM=FILE", help=text)
+    add("--program", type=parse_program, action="append", default=[], metavar="VM=FILE", help=text)
     text = "run as a guest node and save state to the VM's journal service at URL (default: $HVC_DISK)"
     add("--system-disk", nargs="?", const="", metavar="URL", help=text)
     add("--allow-chaos", action="store_true", help="enable the fault injection service")
     add("--stop-timeout", type=float, default=STOP_TIMEOUT_S, metavar="S", help="graceful stop limit (%(default)g)")
     add("--log", type=Path, metavar="FILE", help="log file (default: standard error)")
     add("--log-level", choices=logs.LEVELS, default="info")
-    ready.add_arguments(made)
-    parent.add_arguments(made)
-    termination.add_argument(made)
-    loop.add_argument(made)
-    return made
+    ready.add_arguments(parser)
+    parent.add_arguments(parser)
+    termination.add_argument(parser)
+    loop.add_argument(parser)
+    return parser
 
 
-def _add_ways_to_start(made: argparse.ArgumentParser) -> None:
+def _add_start_modes(parser: argparse.ArgumentParser) -> None:
     """Add the start modes of `Start-ClusterNode`."""
-    made.add_argument(
+    parser.add_argument(
         "--rejoin-empty", action="store_true", help="set the saved state aside and join with an empty database"
     )
-    made.add_argument(
+    parser.add_argument(
         "--force-quorum",
         "-fq",
         action="store_true",
         help="form the cluster without quorum; this node's database replaces those of the other nodes",
     )
-    made.add_argument(
+    parser.add_argument(
         "--prevent-quorum", "-pq", action="store_true", help="join an existing cluster, but never form one"
     )
-    made.add_argument(
+    parser.add_argument(
         "--ignore-persistent-state",
         "-ips",
         action="store_true",
@@ -190,7 +175,7 @@ def _add_ways_to_start(made: argparse.ArgumentParser) -> None:
     )
 
 
-def address(text: str) -> tuple[str, int]:
+def parse_address(text: str) -> tuple[str, int]:
     """Parse HOST:PORT. An IPv6 host may be in brackets."""
     host, _, port = text.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
@@ -199,15 +184,15 @@ def address(text: str) -> tuple[str, int]:
     return host, int(port)
 
 
-def named(text: str) -> tuple[str, tuple[str, int]]:
+def parse_named_address(text: str) -> tuple[str, tuple[str, int]]:
     """Parse NAME=HOST:PORT."""
     name, equals, rest = text.partition("=")
     if not name or not equals:
         raise argparse.ArgumentTypeError(f"{text!r} is not NAME=HOST:PORT, for example A=127.0.0.1:1883")
-    return name, address(rest)
+    return name, parse_address(rest)
 
 
-def to_program(text: str) -> tuple[str, ProgramFile]:
+def parse_program(text: str) -> tuple[str, ProgramFile]:
     """Parse VM=FILE and load the program file."""
     name, _, file = text.partition("=")
     if not name or not file:
@@ -218,7 +203,7 @@ def to_program(text: str) -> tuple[str, ProgramFile]:
         raise argparse.ArgumentTypeError(str(error)) from None
 
 
-def to_array(text: str) -> tuple[str, tuple[Transport, tuple[str, int]]]:
+def parse_path(text: str) -> tuple[str, tuple[Transport, tuple[str, int]]]:
     """Parse NAME=HOST:PORT or NAME=KIND://HOST:PORT."""
     name, equals, rest = text.partition("=")
     kind, separator, where = rest.rpartition("://")
@@ -229,10 +214,10 @@ def to_array(text: str) -> tuple[str, tuple[Transport, tuple[str, int]]]:
         raise argparse.ArgumentTypeError(f"{text!r}: {kind!r} is not one of {known}") from None
     if not name or not equals:
         raise argparse.ArgumentTypeError(f"{text!r} is not NAME=[KIND://]HOST:PORT, for example A=127.0.0.1:7100")
-    return name, (transport, address(where))
+    return name, (transport, parse_address(where))
 
 
-def checked(arguments: argparse.Namespace) -> Options:
+def validate(arguments: argparse.Namespace) -> Options:
     """Validate the arguments against each other and the cluster definition. Raises BadOptions."""
     problems: list[str] = []
     try:
@@ -270,7 +255,7 @@ def checked(arguments: argparse.Namespace) -> Options:
         raise BadOptions("\n".join(problems))
     advertise = arguments.advertise or arguments.guest_bind
     hosts = (arguments.guest_bind, advertise)
-    life = int(os.environ.get("HVC_GENERATION", "0")) if system_disk else 0
+    vm_run = int(os.environ.get("HVC_GENERATION", "0")) if system_disk else 0
     by_path = {PathName(name): where for name, (_, where) in paths.items()}
     kinds = {PathName(name): transport for name, (transport, _) in paths.items()}
     return Options(
@@ -282,7 +267,7 @@ def checked(arguments: argparse.Namespace) -> Options:
         power_loss_safe=arguments.power_loss_safe,
         start=start,
         bind=arguments.bind,
-        addresses=Addresses(peers, buses, by_path, *hosts, arguments.target, witness, kinds, credentials, life),
+        addresses=Addresses(peers, buses, by_path, *hosts, arguments.target, witness, kinds, credentials, vm_run),
         allow_chaos=arguments.allow_chaos,
         stop_timeout_s=arguments.stop_timeout,
         log=arguments.log,
@@ -323,10 +308,10 @@ def _programs(
 
 def _system_disk(arguments: argparse.Namespace, problems: list[str]) -> str:
     """Return the URL of the journal that holds a guest node's state, or "" for a host."""
-    asked: str | None = arguments.system_disk
-    if asked is None:
+    url: str | None = arguments.system_disk
+    if url is None:
         return ""
-    found = asked or os.environ.get("HVC_DISK", "")
+    found = url or os.environ.get("HVC_DISK", "")
     if not found:
         problems.append("--system-disk: HVC_DISK is not set; specify a URL")
     return found
@@ -357,8 +342,8 @@ def _witness(arguments: argparse.Namespace, kind: FileWitnessKind | None, proble
         except blob_account.BadAccount as error:
             problems.append(f"--witness-account: {error}")
     elif (kind is None) == bool(given):
-        there = "no file share or cloud" if kind is None else f"a {kind.value}"
-        problems.append(f"--witness: the cluster has {there} witness")
+        description = "no file share or cloud" if kind is None else f"a {kind.value}"
+        problems.append(f"--witness: the cluster has {description} witness")
     return directory or arguments.witness
 
 

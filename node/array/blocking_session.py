@@ -27,8 +27,8 @@ LOGOUT_S: Final = 0.5
 class CannotLogIn(Exception):
     """The login failed. `status` is the status of the login response, or 0 if there was none."""
 
-    def __init__(self, why: str, status: int = 0) -> None:
-        super().__init__(why)
+    def __init__(self, reason: str, status: int = 0) -> None:
+        super().__init__(reason)
         self.status = status
 
 
@@ -38,13 +38,13 @@ class DiskSession:
     def __init__(
         self,
         address: tuple[str, int],
-        who: LoginOptions,
+        login: LoginOptions,
         login_s: float = LOGIN_S,
         command_s: float = COMMAND_TIMEOUT_S,
     ) -> None:
         self._results: dict[int, Result] = {}
         self._tag = 0
-        self._connection = Connection(who, os.urandom, self._results.__setitem__)
+        self._connection = Connection(login, os.urandom, self._results.__setitem__)
         try:
             self._socket = socket.create_connection(address, login_s)
         except OSError as error:
@@ -64,7 +64,7 @@ class DiskSession:
             raise
         self._socket.settimeout(command_s)
 
-    def ask(self, lun: LunId, command: Command) -> Result:
+    def execute(self, lun: LunId, command: Command) -> Result:
         """Execute a command. After a timeout or connection failure, this and all later commands return UNKNOWN."""
         self._tag += 1
         if self._connection.closing:

@@ -31,8 +31,8 @@ from runtime.process.logs import Logger
 from runtime.process.ports import LOOPBACK
 
 from .blocking_session import LOGIN_S, CannotLogIn, DiskSession
-from .initiator import Way
-from .path import Direction, Line
+from .initiator import Uplink
+from .path import PathConfig, PathDirection
 
 PROGRAM = PathName("program")
 T = TypeVar("T")
@@ -51,45 +51,45 @@ def admit(session: DiskSession, claim: Claim) -> bool:
 
     If the disk is preempted at any point during the call, no registration is left behind.
     """
-    if _carried_out(join_path(PROGRAM, claim.lun, claim.key), session):
+    if _run_steps(join_path(PROGRAM, claim.lun, claim.key), session):
         return True
-    _carried_out(_take_back(claim), session)
+    _run_steps(_unregister(claim), session)
     return False
 
 
-def let_in(line: Line, isid: bytes, claim: Claim) -> bool:
+def register_port(config: PathConfig, isid: bytes, claim: Claim) -> bool:
     """Register the initiator port `isid` for a program. Blocks; raises CannotLogIn."""
-    with contextlib.closing(_as(line, isid)) as session:
+    with contextlib.closing(_open_session(config, isid)) as session:
         return admit(session, claim)
 
 
-def let_out(line: Line, isid: bytes, claim: Claim) -> None:
+def unregister_port(config: PathConfig, isid: bytes, claim: Claim) -> None:
     """Unregister a program's port. Blocks. If this fails, the next owner removes the registration."""
-    with contextlib.suppress(CannotLogIn), contextlib.closing(_as(line, isid)) as session:
-        _carried_out(_take_back(claim), session)
+    with contextlib.suppress(CannotLogIn), contextlib.closing(_open_session(config, isid)) as session:
+        _run_steps(_unregister(claim), session)
 
 
-def _as(line: Line, isid: bytes) -> DiskSession:
-    return DiskSession(line.address, LoginOptions(line.initiator, line.target, isid, line.credentials))
+def _open_session(config: PathConfig, isid: bytes) -> DiskSession:
+    return DiskSession(config.address, LoginOptions(config.initiator, config.target, isid, config.credentials))
 
 
-def _take_back(claim: Claim) -> Steps[ScsiResults]:
+def _unregister(claim: Claim) -> Steps[ScsiResults]:
     """Unregister the nexus if it has this key. The reservation holder is the node's own nexus and is unaffected."""
     return register_on_path(PROGRAM, claim.lun, 0, old=claim.key.encode())
 
 
-def _carried_out(steps: Steps[T], session: DiskSession) -> T:
+def _run_steps(steps: Steps[T], session: DiskSession) -> T:
     """Run one of the core's SCSI procedures on a blocking session."""
-    answers: ScsiResults = ()
+    results: ScsiResults = ()
     try:
         step = next(steps)
         while True:
             if isinstance(step, ScsiBatch):
-                answers = tuple(session.ask(step.lun, command) for command in step.commands)
+                results = tuple(session.execute(step.lun, command) for command in step.commands)
             else:
                 time.sleep(step.us / US_PER_S)
-                answers = ()
-            step = steps.send(answers)
+                results = ()
+            step = steps.send(results)
     except StopIteration as stop:
         result: T = stop.value
         return result
@@ -97,56 +97,56 @@ def _carried_out(steps: Steps[T], session: DiskSession) -> T:
 
 CHUNK: Final = 262_144
 BACKLOG: Final = 16
-AGAIN_S: Final = 0.1
+ACCEPT_RETRY_S: Final = 0.1
 
 
-class Ways(Protocol):
+class UplinkSource(Protocol):
     """The part of `initiator.Initiator` that provides this node's own paths."""
 
-    def way(self, transport: Transport | None = None) -> Way | None: ...
+    def uplink(self, transport: Transport | None = None) -> Uplink | None: ...
 
 
-class DiskRelay:
+class DiskExporter:
     """The disks that a node exports. Use it from one event loop only."""
 
-    def __init__(self, node: NodeId, ways: Ways, target: str, log: Logger) -> None:
+    def __init__(self, node: NodeId, uplinks: UplinkSource, target: str, log: Logger) -> None:
         self._node = node
-        self._ways = ways
+        self._uplinks = uplinks
         self._target = target
         self._log = log
-        self._lent: dict[str, tuple[Generation, _Lent]] = {}
+        self._exports: dict[str, tuple[Generation, _Export]] = {}
 
-    def lend(self, group: str, generation: Generation, lun: LunId) -> str:
+    def export(self, group: str, generation: Generation, lun: LunId) -> str:
         """Export a group's disk and return its URL, ending any export under another fencing token.
 
         Raises OSError if the listening socket cannot be opened.
         """
-        found = self._lent.get(group)
+        found = self._exports.get(group)
         if found is None or found[0] != generation:
             if found is not None:
                 found[1].end()
             claim = Claim(lun, ReservationKey(generation, self._node))
-            self._lent[group] = found = generation, _Lent(claim, self._ways, self._log.bind(group=group))
+            self._exports[group] = found = generation, _Export(claim, self._uplinks, self._log.bind(group=group))
         return f"iscsi://{LOOPBACK}:{found[1].port}/{self._target}/{lun}"
 
     def end(self) -> None:
         """End all exports and drop their connections."""
-        lent, self._lent = self._lent, {}
-        for _, each in lent.values():
+        exports, self._exports = self._exports, {}
+        for _, each in exports.values():
             each.end()
 
 
-class _Lent:
+class _Export:
     """One exported disk and its connections."""
 
-    def __init__(self, claim: Claim, ways: Ways, log: Logger) -> None:
+    def __init__(self, claim: Claim, uplinks: UplinkSource, log: Logger) -> None:
         self._claim = claim
-        self._ways = ways
+        self._uplinks = uplinks
         self._log = log
         self._admission = asyncio.Lock()  # serializes registering and unregistering
         self._newest: dict[bytes, asyncio.Task[None] | None] = {}  # by ISID: the task that owns the registration
         self._connections: set[asyncio.Task[None]] = set()
-        self._over = False
+        self._ended = False
         self._socket = socket.create_server((LOOPBACK, 0), backlog=BACKLOG)
         self._socket.setblocking(False)
         self.port: int = self._socket.getsockname()[1]
@@ -154,7 +154,7 @@ class _Lent:
 
     def end(self) -> None:
         """Drop all connections. Their registrations are removed along with the key."""
-        self._over = True
+        self._ended = True
         self._listening.cancel()
         self._socket.close()
         for task in self._connections:
@@ -166,7 +166,7 @@ class _Lent:
             try:
                 connection, _ = await loop.sock_accept(self._socket)
             except OSError:  # out of file descriptors; the program waits in the backlog
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(ACCEPT_RETRY_S)
                 continue
             task = loop.create_task(self._serve(connection), name=f"program on disk {self._claim.lun}")
             self._connections.add(task)
@@ -175,39 +175,39 @@ class _Lent:
     async def _serve(self, connection: socket.socket) -> None:
         reader, writer = await asyncio.open_connection(sock=connection, limit=CHUNK)
         try:
-            way = self._ways.way(Transport.ISCSI)
-            if way is None:
+            uplink = self._uplinks.uplink(Transport.ISCSI)
+            if uplink is None:
                 writer.write(refusal(UNAVAILABLE))
                 return
             async with asyncio.timeout(LOGIN_S):
-                who = await _introduction(reader, way.line.initiator)
-            if who is None or path_of(who.isid) is not None:  # that ISID belongs to one of the node's own paths
+                login = await _read_login(reader, uplink.config.initiator)
+            if login is None or path_of(login.isid) is not None:  # that ISID belongs to one of the node's own paths
                 writer.write(refusal(FORBIDDEN))
                 return
-            await self._carry(who, way, reader, writer)
+            await self._proxy(login, uplink, reader, writer)
         except (OSError, TimeoutError, asyncio.IncompleteReadError):
             pass  # either side disconnected
         finally:
             writer.close()
 
-    async def _carry(
-        self, who: RewrittenLogin, way: Way, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    async def _proxy(
+        self, login: RewrittenLogin, uplink: Uplink, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         """Register the program, then forward bytes in both directions until either side closes."""
-        me = self._newest[who.isid] = asyncio.current_task()
+        task = self._newest[login.isid] = asyncio.current_task()
         try:
             async with self._admission:
-                admitted = await asyncio.to_thread(let_in, way.line, who.isid, self._claim)
+                admitted = await asyncio.to_thread(register_port, uplink.config, login.isid, self._claim)
             if not admitted:
                 self._log.warning("refused a program's login: this node no longer holds the disk", lun=self._claim.lun)
                 writer.write(refusal(FORBIDDEN))
                 return
-            to_array = await asyncio.open_connection(*way.line.address, limit=CHUNK)
+            to_array = await asyncio.open_connection(*uplink.config.address, limit=CHUNK)
             try:
-                to_array[1].write(who.request)
+                to_array[1].write(login.request)
                 await _until_one_ends(
-                    _pass(reader, to_array[1], lambda: way.loses(Direction.OUT)),
-                    _pass(to_array[0], writer, lambda: way.loses(Direction.IN)),
+                    _forward(reader, to_array[1], lambda: uplink.loses(PathDirection.OUT)),
+                    _forward(to_array[0], writer, lambda: uplink.loses(PathDirection.IN)),
                 )
             finally:
                 to_array[1].transport.abort()
@@ -215,25 +215,25 @@ class _Lent:
             self._log.warning("cannot connect a program to its disk", lun=self._claim.lun, reason=str(error))
             writer.write(refusal(UNAVAILABLE))
         finally:
-            await self._leave(who.isid, me, way)
+            await self._release(login.isid, task, uplink)
 
-    async def _leave(self, isid: bytes, me: asyncio.Task[None] | None, way: Way) -> None:
+    async def _release(self, isid: bytes, task: asyncio.Task[None] | None, uplink: Uplink) -> None:
         """Unregister the port, unless the program has logged in again and a newer session owns the registration."""
-        if self._over:
+        if self._ended:
             return
         async with self._admission:
-            if self._newest.get(isid) is me:
+            if self._newest.get(isid) is task:
                 del self._newest[isid]
-                await asyncio.to_thread(let_out, way.line, isid, self._claim)
+                await asyncio.to_thread(unregister_port, uplink.config, isid, self._claim)
 
 
-async def _introduction(reader: asyncio.StreamReader, name: str) -> RewrittenLogin | None:
+async def _read_login(reader: asyncio.StreamReader, name: str) -> RewrittenLogin | None:
     header = await reader.readexactly(BHS)
     size = text_bytes(header)
     return None if size < 0 else rewrite_login(header, await reader.readexactly(size), name)
 
 
-async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, lost: Callable[[], bool]) -> None:
+async def _forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, lost: Callable[[], bool]) -> None:
     """Forward bytes until EOF or until the path is cut: a session cannot continue after lost bytes."""
     with contextlib.suppress(OSError):
         while (data := await reader.read(CHUNK)) and not lost():

@@ -18,7 +18,7 @@ from model.storage.scsi import Command, CompareAndWrite, Write
 from runtime.iscsi.isid import port_name
 from runtime.rpc import channels, scsi_codec
 
-from .path import Direction, Line, Path, Patience
+from .path import Path, PathConfig, PathDirection, Timeouts
 
 Stream = grpc.aio.StreamStreamCall[san_pb2.PathRequest, san_pb2.PathResponse]
 
@@ -27,38 +27,38 @@ class GrpcPath(Path):
     """A path that queues commands and sends them in batches."""
 
     def __init__(
-        self, name: PathName, line: Line, on_path: Callable[[PathName, bool], None], patience: Patience
+        self, name: PathName, config: PathConfig, on_path: Callable[[PathName, bool], None], timeouts: Timeouts
     ) -> None:
-        super().__init__(name, line, on_path, patience)
+        super().__init__(name, config, on_path, timeouts)
         self._login = san_pb2.PathRequest(
             login=san_pb2.PathLogin(
                 protocol_version=scsi_codec.PROTOCOL_VERSION,
-                target=line.target,
-                initiator=line.initiator,
-                port=port_name(name, line.life),
+                target=config.target,
+                initiator=config.initiator,
+                port=port_name(name, config.vm_run),
             )
         )
         self._queue: deque[tuple[int, LunId, Command, float]] = deque()  # the float is the send time; 0.0: now
         self._queued = asyncio.Event()
 
-    def _leave(self, tag: int, lun: LunId, command: Command, leaves: float) -> None:
-        self._queue.append((tag, lun, command, leaves))
+    def _enqueue(self, tag: int, lun: LunId, command: Command, send_at: float) -> None:
+        self._queue.append((tag, lun, command, send_at))
         self._queued.set()
 
     async def session(self) -> bool:
         """Run a session on a new connection, so that it is not blocked by data stuck on the previous one."""
-        channel = channels.channel(*self.line.address)
+        channel = channels.channel(*self.config.address)
         call: Stream | None = None
         try:
             try:
-                async with asyncio.timeout(self._patience.login_s):
+                async with asyncio.timeout(self._timeouts.login_s):
                     call = await self._log_in(channel)
             except (TimeoutError, grpc.aio.AioRpcError, asyncio.InvalidStateError):
                 return False
             if call is None:
                 return False
             self._set_up(True)
-            await self._carry(call)
+            await self._exchange(call)
             return True
         finally:
             if call is not None:
@@ -70,7 +70,7 @@ class GrpcPath(Path):
             await channel.close()
 
     async def _log_in(self, channel: grpc.aio.Channel) -> Stream | None:
-        if self.loses(Direction.OUT):
+        if self.loses(PathDirection.OUT):
             await asyncio.Event().wait()  # the login is lost: wait for the timeout
         call: Stream = san_pb2_grpc.SanStub(channel).Path()
         try:
@@ -82,19 +82,19 @@ class GrpcPath(Path):
             call.cancel()
             raise
         if isinstance(response, san_pb2.PathResponse) and response.login.accepted:
-            self._refused("")
+            self._log_refusal("")
             return call
         call.cancel()
         closed = "the array closed the stream"
-        self._refused(response.login.reason if isinstance(response, san_pb2.PathResponse) else closed)
+        self._log_refusal(response.login.reason if isinstance(response, san_pb2.PathResponse) else closed)
         return None
 
-    async def _carry(self, call: Stream) -> None:
+    async def _exchange(self, call: Stream) -> None:
         """Send and receive until the stream breaks or a command times out."""
         tasks = (
             asyncio.create_task(self._send(call), name=f"path {self._name} sends"),
             asyncio.create_task(self._receive(call), name=f"path {self._name} receives"),
-            asyncio.create_task(self._late.wait(), name=f"path {self._name} deadline"),
+            asyncio.create_task(self._timed_out.wait(), name=f"path {self._name} deadline"),
         )
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -113,8 +113,8 @@ class GrpcPath(Path):
             batch: list[san_pb2.ScsiCommand] = []
             size = 0
             while self._queue and len(batch) < scsi_codec.MAX_BATCH_COMMANDS and size <= scsi_codec.MAX_BATCH_BYTES:
-                tag, lun, command, leaves = self._queue[0]
-                if leaves and (wait_s := leaves - asyncio.get_running_loop().time()) > 0.0:
+                tag, lun, command, send_at = self._queue[0]
+                if send_at and (wait_s := send_at - asyncio.get_running_loop().time()) > 0.0:
                     if batch:
                         break
                     await asyncio.sleep(wait_s)  # delays later commands too, to preserve order
@@ -123,15 +123,15 @@ class GrpcPath(Path):
                 size += _data_bytes(command)
             if not self._queue:
                 self._queued.clear()
-            if not self.loses(Direction.OUT):
+            if not self.loses(PathDirection.OUT):
                 await call.write(san_pb2.PathRequest(commands=batch))
 
     async def _receive(self, call: Stream) -> None:
         while isinstance(response := await call.read(), san_pb2.PathResponse):
-            if self.loses(Direction.IN):
+            if self.loses(PathDirection.IN):
                 continue
-            for wire in response.results:
-                self._answered(wire.tag, scsi_codec.result_from_wire(wire))
+            for encoded in response.results:
+                self._complete(encoded.tag, scsi_codec.result_from_wire(encoded))
 
 
 def _data_bytes(command: Command) -> int:

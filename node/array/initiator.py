@@ -16,7 +16,7 @@ from runtime.iscsi.chap import Credentials
 
 from .grpc_path import GrpcPath
 from .iscsi_path import IscsiPath
-from .path import COMMAND_TIMEOUT_S, LOGIN_TIMEOUT_S, Answer, Direction, Line, Path, Patience
+from .path import COMMAND_TIMEOUT_S, LOGIN_TIMEOUT_S, Path, PathConfig, PathDirection, ResultCallback, Timeouts
 
 _KINDS: Final[dict[Transport, type[GrpcPath] | type[IscsiPath]]] = {
     Transport.FC: GrpcPath,
@@ -26,12 +26,12 @@ _KINDS: Final[dict[Transport, type[GrpcPath] | type[IscsiPath]]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class Uplink:
     """One of this node's paths, used to carry the I/O of a peer or a local program."""
 
-    line: Line
+    config: PathConfig
     up: Callable[[], bool]
-    loses: Callable[[Direction], bool]
+    loses: Callable[[PathDirection], bool]
 
 
 class Initiator:
@@ -48,19 +48,19 @@ class Initiator:
         credentials: Credentials | None = None,
         command_timeout_s: float = COMMAND_TIMEOUT_S,
         login_timeout_s: float = LOGIN_TIMEOUT_S,
-        life: int = 0,
+        vm_run: int = 0,
     ) -> None:
         """Create the paths, without connecting.
 
         `paths` maps each path to its host and port. `on_path` is called when a path goes up or down. Paths not in
         `transports` use Fibre Channel. For `credentials` and `vm_run`, see PathConfig.
         """
-        self._life = life
+        self._vm_run = vm_run
         self._name = name
         self._target = target
         self._credentials = credentials
         self._on_path = on_path
-        self._patience = Patience(command_timeout_s, login_timeout_s)
+        self._timeouts = Timeouts(command_timeout_s, login_timeout_s)
         kinds = transports or {}
         self._paths = {
             path: self._make(path, address, kinds.get(path, Transport.FC)) for path, address in sorted(paths.items())
@@ -71,8 +71,8 @@ class Initiator:
         self._tasks: dict[PathName, asyncio.Task[None]] = {}
 
     def _make(self, path: PathName, address: tuple[str, int], transport: Transport) -> Path:
-        line = Line(address, self._target, self._name, transport, self._credentials, self._life)
-        return _KINDS[transport](path, line, self._on_path, self._patience)
+        config = PathConfig(address, self._target, self._name, transport, self._credentials, self._vm_run)
+        return _KINDS[transport](path, config, self._on_path, self._timeouts)
 
     async def run(self) -> None:
         """Keep every path logged in until cancelled."""
@@ -81,50 +81,50 @@ class Initiator:
                 self._tasks[name] = self._group.create_task(path.run(), name=f"path {name}")
             await asyncio.get_running_loop().create_future()  # until cancelled, even without any paths
 
-    def open(self, path: PathName, address: tuple[str, int], cut: Direction | None) -> None:
+    def open(self, path: PathName, address: tuple[str, int], cut: PathDirection | None) -> None:
         """Open a redirected path through a peer. `run` must be running."""
         assert self._group is not None, "run() is not running"
         self.close(path)
-        made = self._paths[path] = self._make(path, address, Transport.FC)
-        made.cut, made.delay_s = cut, self._delay_s
-        self._tasks[path] = self._group.create_task(made.run(), name=f"path {path}")
+        opened = self._paths[path] = self._make(path, address, Transport.FC)
+        opened.cut, opened.delay_s = cut, self._delay_s
+        self._tasks[path] = self._group.create_task(opened.run(), name=f"path {path}")
 
     def close(self, path: PathName) -> None:
         """Close a redirected path. Outstanding commands return UNKNOWN, and `on_path` reports the path as down."""
         if path not in self._own and self._paths.pop(path, None) is not None:
             self._tasks.pop(path).cancel()
 
-    def way(self, transport: Transport | None = None) -> Way | None:
+    def uplink(self, transport: Transport | None = None) -> Uplink | None:
         """Return a direct path that is up, optionally on the given transport, or None."""
         up = (path for path in map(self._paths.__getitem__, self._own) if path.up and path.cut is None)
-        path = next((path for path in up if transport in (None, path.line.transport)), None)
-        return None if path is None else Way(path.line, path.is_up, path.loses)
+        path = next((path for path in up if transport in (None, path.config.transport)), None)
+        return None if path is None else Uplink(path.config, path.is_up, path.loses)
 
-    def submit(self, path: PathName, lun: LunId, command: Command, answer: Answer) -> None:
+    def submit(self, path: PathName, lun: LunId, command: Command, callback: ResultCallback) -> None:
         """Send a command. `callback` is called exactly once, asynchronously, on the event loop.
 
         The result is UNKNOWN if the command timed out, or was not sent because the path is down. It is BUSY if the
         command was not sent because too many are outstanding. Raises KeyError for an unknown path.
         """
-        self._paths[path].submit(lun, command, answer)
+        self._paths[path].submit(lun, command, callback)
 
     def is_up(self, path: PathName) -> bool:
         """Return True if the path is logged in."""
         return self._paths[path].up
 
-    def cut(self, path: PathName, direction: Direction) -> None:
+    def cut(self, path: PathName, direction: PathDirection) -> None:
         """Drop a path's messages until `heal` is called."""
         self._paths[path].cut = direction
 
     def heal(self, path: PathName) -> None:
         self._paths[path].cut = None
 
-    def slow(self, delay_s: float) -> None:
+    def set_delay(self, delay_s: float) -> None:
         """Delay every command on every path by `delay_s`."""
         self._delay_s = delay_s
         for path in self._paths.values():
             path.delay_s = delay_s
 
-    def cuts(self) -> dict[PathName, Direction]:
+    def cuts(self) -> dict[PathName, PathDirection]:
         """Return the paths that are currently cut."""
         return {name: path.cut for name, path in self._paths.items() if path.cut is not None}

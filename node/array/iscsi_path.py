@@ -20,7 +20,7 @@ from node.iscsi.login import LoginOptions
 from runtime.iscsi.isid import isid_of
 from runtime.process import logs
 
-from .path import Direction, Line, Path, Patience
+from .path import Path, PathConfig, PathDirection, Timeouts
 
 
 class IscsiPath(Path):
@@ -29,38 +29,40 @@ class IscsiPath(Path):
     def __init__(
         self,
         name: PathName,
-        line: Line,
+        config: PathConfig,
         on_path: Callable[[PathName, bool], None],
-        patience: Patience,
+        timeouts: Timeouts,
     ) -> None:
-        super().__init__(name, line, on_path, patience)
-        self._who = LoginOptions(line.initiator, line.target, isid_of(name, line.life), line.credentials)
-        self._wire: _Wire | None = None
+        super().__init__(name, config, on_path, timeouts)
+        self._login = LoginOptions(config.initiator, config.target, isid_of(name, config.vm_run), config.credentials)
+        self._stream: _Stream | None = None
         self._queue: deque[tuple[int, LunId, Command, float]] = deque()  # the float is the send time
         self._timer: asyncio.TimerHandle | None = None
 
     async def session(self) -> bool:
-        wire = _Wire(Connection(self._who, os.urandom, self._answered), self.loses)
+        stream = _Stream(Connection(self._login, os.urandom, self._complete), self.loses)
         try:
             try:
-                async with asyncio.timeout(self._patience.login_s):
-                    await self._log_in(wire)
+                async with asyncio.timeout(self._timeouts.login_s):
+                    await self._log_in(stream)
             except (TimeoutError, OSError):
                 return False
-            wire.check()
-            self._refused(wire.connection.closing or ("" if wire.connection.up else "the array closed the connection"))
-            if not wire.connection.up or wire.ended.is_set():
+            stream.check()
+            self._log_refusal(
+                stream.connection.closing or ("" if stream.connection.up else "the array closed the connection")
+            )
+            if not stream.connection.up or stream.ended.is_set():
                 return False
-            self._wire = wire
+            self._stream = stream
             self._set_up(True)
-            await self._until_over(wire)
-            wire.check()
-            if wire.connection.closing:
-                logs.get().warning("the session ended", path=self._name, reason=wire.connection.closing)
+            await self._wait_until_ended(stream)
+            stream.check()
+            if stream.connection.closing:
+                logs.get().warning("the session ended", path=self._name, reason=stream.connection.closing)
             return True
         finally:
-            self._wire = None
-            wire.close()
+            self._stream = None
+            stream.close()
             self._set_up(False)
             self._queue.clear()
             if self._timer is not None:
@@ -68,19 +70,19 @@ class IscsiPath(Path):
                 self._timer = None
             self._abandon()
 
-    async def _log_in(self, wire: _Wire) -> None:
-        if self.loses(Direction.OUT):
+    async def _log_in(self, stream: _Stream) -> None:
+        if self.loses(PathDirection.OUT):
             await asyncio.Event().wait()  # the login is lost: wait for the timeout
-        await asyncio.get_running_loop().create_connection(lambda: wire, *self.line.address)
-        await wire.settled.wait()
+        await asyncio.get_running_loop().create_connection(lambda: stream, *self.config.address)
+        await stream.login_done.wait()
         if self.cut is not None:
             await asyncio.Event().wait()  # the response is lost: wait for the timeout
 
-    async def _until_over(self, wire: _Wire) -> None:
+    async def _wait_until_ended(self, stream: _Stream) -> None:
         """Wait until the connection breaks or a command times out."""
         tasks = (
-            asyncio.create_task(wire.ended.wait(), name=f"path {self._name} connection"),
-            asyncio.create_task(self._late.wait(), name=f"path {self._name} deadline"),
+            asyncio.create_task(stream.ended.wait(), name=f"path {self._name} connection"),
+            asyncio.create_task(self._timed_out.wait(), name=f"path {self._name} deadline"),
         )
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -89,9 +91,9 @@ class IscsiPath(Path):
                 task.cancel()
             await asyncio.wait(tasks)
 
-    def _leave(self, tag: int, lun: LunId, command: Command, leaves: float) -> None:
-        if leaves or self._queue:  # queue behind delayed commands to preserve order
-            self._queue.append((tag, lun, command, leaves))
+    def _enqueue(self, tag: int, lun: LunId, command: Command, send_at: float) -> None:
+        if send_at or self._queue:  # queue behind delayed commands to preserve order
+            self._queue.append((tag, lun, command, send_at))
             self._send_due()
         else:
             self._send(tag, lun, command)
@@ -102,25 +104,25 @@ class IscsiPath(Path):
             self._timer.cancel()
             self._timer = None
         while self._queue:
-            tag, lun, command, leaves = self._queue[0]
-            if leaves > loop.time():
-                self._timer = loop.call_at(leaves, self._send_due)
+            tag, lun, command, send_at = self._queue[0]
+            if send_at > loop.time():
+                self._timer = loop.call_at(send_at, self._send_due)
                 return
             self._queue.popleft()
             self._send(tag, lun, command)
 
     def _send(self, tag: int, lun: LunId, command: Command) -> None:
-        if self._wire is not None and not self.loses(Direction.OUT):
-            self._wire.connection.command(tag, lun, command)
-            self._wire.flush_soon()
+        if self._stream is not None and not self.loses(PathDirection.OUT):
+            self._stream.connection.command(tag, lun, command)
+            self._stream.flush_soon()
 
 
-class _Wire(asyncio.Protocol):
+class _Stream(asyncio.Protocol):
     """The TCP connection of one session."""
 
-    def __init__(self, connection: Connection, loses: Callable[[Direction], bool]) -> None:
+    def __init__(self, connection: Connection, loses: Callable[[PathDirection], bool]) -> None:
         self.connection = connection
-        self.settled = asyncio.Event()
+        self.login_done = asyncio.Event()
         """Set when the login has succeeded or failed."""
         self.ended = asyncio.Event()
         self._loses = loses
@@ -145,21 +147,21 @@ class _Wire(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._receiving = True  # batch the commands that these results trigger
         try:
-            self.connection.receive(data, lost=self._loses(Direction.IN))
+            self.connection.receive(data, lost=self._loses(PathDirection.IN))
         except Exception as error:  # noqa: BLE001 - the loop would only log it; see `check`
             self._failure = error
-            self._over()
+            self._mark_ended()
             return
         self._receiving = False
         self.flush()
         if self.connection.closing:
-            self._over()
+            self._mark_ended()
         elif self.connection.up:
-            self.settled.set()
+            self.login_done.set()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
-        self._over()
+        self._mark_ended()
 
     def flush_soon(self) -> None:
         """Flush on the next loop iteration. The array syncs only once for commands that arrive together."""
@@ -173,7 +175,7 @@ class _Wire(asyncio.Protocol):
         if not self.connection.out:
             return
         out, self.connection.out = self.connection.out, []
-        if self._transport is not None and not self._loses(Direction.OUT):
+        if self._transport is not None and not self._loses(PathDirection.OUT):
             self._transport.writelines(out)
 
     def close(self) -> None:
@@ -184,6 +186,6 @@ class _Wire(asyncio.Protocol):
                 self.flush()
             self._transport.abort()
 
-    def _over(self) -> None:
-        self.settled.set()
+    def _mark_ended(self) -> None:
+        self.login_done.set()
         self.ended.set()

@@ -27,11 +27,11 @@ BACKOFF_MAX_S: Final = 0.5  # a path recovers soon after its fault is repaired
 MAX_TAG: Final = 1 << 31  # tags are 32 bits on some transports
 MAX_OUTSTANDING: Final = 1_024  # the array's limit per path; further commands return BUSY without being sent
 
-Answer = Callable[[Result], None]
+ResultCallback = Callable[[Result], None]
 _BUSY: Final = Result(Status.BUSY)
 
 
-class Direction(Enum):
+class PathDirection(Enum):
     """The direction in which a cut path drops messages, from the node's point of view."""
 
     BOTH = "nothing gets through"
@@ -40,7 +40,7 @@ class Direction(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class PathConfig:
     """The array's address, and the target and initiator names for a login.
 
     `credentials` are this node's CHAP credentials, also used when it carries a peer's I/O. `vm_run` distinguishes the
@@ -52,11 +52,11 @@ class Line:
     initiator: str
     transport: Transport = Transport.FC
     credentials: Credentials | None = None
-    life: int = 0
+    vm_run: int = 0
 
 
 @dataclass(frozen=True, slots=True)
-class Patience:
+class Timeouts:
     """The command and login timeouts of a path."""
 
     command_s: float = COMMAND_TIMEOUT_S
@@ -67,18 +67,18 @@ class Path(ABC):
     """Base class of paths. Each transport implements `session` and `_enqueue`."""
 
     def __init__(
-        self, name: PathName, line: Line, on_path: Callable[[PathName, bool], None], patience: Patience
+        self, name: PathName, config: PathConfig, on_path: Callable[[PathName, bool], None], timeouts: Timeouts
     ) -> None:
         self.up = False
-        self.cut: Direction | None = None
+        self.cut: PathDirection | None = None
         self.delay_s = 0.0
-        self.line = line
+        self.config = config
         self._name = name
         self._on_path = on_path
-        self._patience = patience
+        self._timeouts = timeouts
         self._tag = 0
-        self._outstanding: dict[int, tuple[Answer, float]] = {}  # by tag, oldest first, with deadline
-        self._late = asyncio.Event()
+        self._outstanding: dict[int, tuple[ResultCallback, float]] = {}  # by tag, oldest first, with deadline
+        self._timed_out = asyncio.Event()
         self._watch: asyncio.TimerHandle | None = None
         self._last_refusal = ""
 
@@ -87,31 +87,31 @@ class Path(ABC):
         """Log in and run one session until it ends. Return False if the login failed."""
 
     @abstractmethod
-    def _leave(self, tag: int, lun: LunId, command: Command, leaves: float) -> None:
+    def _enqueue(self, tag: int, lun: LunId, command: Command, send_at: float) -> None:
         """Send a command in order, no earlier than loop time `send_at` (0.0: immediately)."""
 
-    def submit(self, lun: LunId, command: Command, answer: Answer) -> None:
+    def submit(self, lun: LunId, command: Command, callback: ResultCallback) -> None:
         """See `Initiator.submit`."""
         loop = asyncio.get_running_loop()
         if not self.up:
-            loop.call_soon(answer, UNKNOWN)
+            loop.call_soon(callback, UNKNOWN)
             return
         if len(self._outstanding) >= MAX_OUTSTANDING:
-            loop.call_soon(answer, _BUSY)
+            loop.call_soon(callback, _BUSY)
             return
         self._tag = self._tag % MAX_TAG + 1
-        self._outstanding[self._tag] = (answer, loop.time() + self._patience.command_s)
+        self._outstanding[self._tag] = (callback, loop.time() + self._timeouts.command_s)
         if self._watch is None:
-            self._watch = loop.call_later(self._patience.command_s, self._check_deadlines)
-        self._leave(self._tag, lun, command, loop.time() + self.delay_s if self.delay_s else 0.0)
+            self._watch = loop.call_later(self._timeouts.command_s, self._check_deadlines)
+        self._enqueue(self._tag, lun, command, loop.time() + self.delay_s if self.delay_s else 0.0)
 
     def is_up(self) -> bool:
         """Return True if the path is logged in."""
         return self.up
 
-    def loses(self, way: Direction) -> bool:
+    def loses(self, direction: PathDirection) -> bool:
         """Return True if a cut drops messages in this direction."""
-        return self.cut in (Direction.BOTH, way)
+        return self.cut in (PathDirection.BOTH, direction)
 
     async def run(self) -> None:
         """Reconnect forever, with exponential backoff while logins fail."""
@@ -120,21 +120,21 @@ class Path(ABC):
             pause_s = BACKOFF_MIN_S if await self.session() else min(2 * pause_s, BACKOFF_MAX_S)
             await asyncio.sleep(pause_s)
 
-    def _answered(self, tag: int, result: Result) -> None:
-        waiting = self._outstanding.pop(tag, None)
-        if waiting is not None:
+    def _complete(self, tag: int, result: Result) -> None:
+        pending = self._outstanding.pop(tag, None)
+        if pending is not None:
             if type(result.payload) is FullStatus:
-                result = replace(result, payload=self._named(result.payload))
-            waiting[0](result)
+                result = replace(result, payload=self._with_path_names(result.payload))
+            pending[0](result)
 
-    def _named(self, status: FullStatus) -> FullStatus:
+    def _with_path_names(self, status: FullStatus) -> FullStatus:
         """Replace this node's port names with path names; over iSCSI the array reports ISIDs."""
         rows = sorted(map(self._row, status.registrations), key=lambda row: row.nexus)
         return replace(status, registrations=tuple(rows))
 
     def _row(self, row: Registration) -> Registration:
-        path, life = isid.parse_port(row.nexus.port)
-        if row.nexus.initiator != self.line.initiator or life != self.line.life:
+        path, vm_run = isid.parse_port(row.nexus.port)
+        if row.nexus.initiator != self.config.initiator or vm_run != self.config.vm_run:
             return row
         return replace(row, nexus=Nexus(row.nexus.initiator, path))
 
@@ -146,7 +146,7 @@ class Path(ABC):
             return
         loop = asyncio.get_running_loop()
         if oldest[1] <= loop.time():
-            self._late.set()
+            self._timed_out.set()
         else:
             self._watch = loop.call_at(oldest[1], self._check_deadlines)
 
@@ -155,19 +155,19 @@ class Path(ABC):
         if self._watch is not None:
             self._watch.cancel()
             self._watch = None
-        self._late.clear()
+        self._timed_out.clear()
         outstanding, self._outstanding = self._outstanding, {}
-        for answer, _ in outstanding.values():
-            answer(UNKNOWN)
+        for callback, _ in outstanding.values():
+            callback(UNKNOWN)
 
     def _set_up(self, up: bool) -> None:
         if self.up != up:
             self.up = up
             self._on_path(self._name, up)
 
-    def _refused(self, why: str) -> None:
+    def _log_refusal(self, reason: str) -> None:
         """Log each new reason for a refused login once. An empty reason means that the login succeeded."""
-        if why != self._last_refusal:
-            self._last_refusal = why
-            if why:
-                logs.get().warning("login refused", path=self._name, reason=why[:200])
+        if reason != self._last_refusal:
+            self._last_refusal = reason
+            if reason:
+                logs.get().warning("login refused", path=self._name, reason=reason[:200])

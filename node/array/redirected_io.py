@@ -23,45 +23,44 @@ from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.vocabulary import LunId, NodeId, PathName
 from model.storage.scsi import GetLbaStatus, Result, Status, Transport, Unmap
 from node.core.owner.redirected_io import path_through
-from node.net.wire_faults import Cuts, Direction, Wire
+from node.net.link_faults import Cuts, Direction, Link
 from runtime.rpc import channels, scsi_codec
 
 from .grpc_path import Stream
-from .initiator import Way
+from .initiator import Uplink
 from .iscsi_path import IscsiPath
-from .path import Direction as Lost
-from .path import Line, Patience
+from .path import PathConfig, PathDirection, Timeouts
 
-Answers = asyncio.Queue[san_pb2.PathResponse | None]
+Responses = asyncio.Queue[san_pb2.PathResponse | None]
 
 
-async def carry(
+async def relay_over_iscsi(
     login: san_pb2.PathLogin,
     requests: AsyncIterator[san_pb2.PathRequest],
-    line: Line,
-    loses: Callable[[Lost], bool],
+    config: PathConfig,
+    loses: Callable[[PathDirection], bool],
 ) -> AsyncGenerator[san_pb2.PathResponse, None]:
     """Relay one stream over iSCSI, yielding the login response and then the command results.
 
     `loses` returns True if a cut drops messages in the given direction.
     """
-    if loses(Lost.OUT):
+    if loses(PathDirection.OUT):
         await asyncio.Event().wait()  # the login is lost: wait until the peer gives up
-    answers: Answers = asyncio.Queue()
+    responses: Responses = asyncio.Queue()
     up = asyncio.Event()
     path = IscsiPath(
-        PathName(login.port), replace(line, initiator=login.initiator), lambda _path, _up: up.set(), Patience()
+        PathName(login.port), replace(config, initiator=login.initiator), lambda _path, _up: up.set(), Timeouts()
     )
     session = asyncio.create_task(path.session(), name=f"relay for {login.initiator}")
-    session.add_done_callback(lambda _: answers.put_nowait(None))
+    session.add_done_callback(lambda _: responses.put_nowait(None))
     tasks: list[asyncio.Task[object]] = [session, asyncio.create_task(up.wait(), name="relayed login")]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         reason = "" if path.up else "the array refused the redirected login"
         yield san_pb2.PathResponse(login=san_pb2.PathLoginAnswer(accepted=path.up, reason=reason))
         if path.up:
-            tasks.append(asyncio.create_task(_pump(requests, path, answers, session, loses), name="relayed commands"))
-            while (response := await answers.get()) is not None:
+            tasks.append(asyncio.create_task(_pump(requests, path, responses, session, loses), name="relayed commands"))
+            while (response := await responses.get()) is not None:
                 yield response
     finally:
         for task in tasks:
@@ -72,33 +71,33 @@ async def carry(
 async def _pump(
     requests: AsyncIterator[san_pb2.PathRequest],
     path: IscsiPath,
-    answers: Answers,
+    responses: Responses,
     session: asyncio.Task[bool],
-    loses: Callable[[Lost], bool],
+    loses: Callable[[PathDirection], bool],
 ) -> None:
     """Submit the peer's commands until it disconnects."""
     async for request in requests:
-        if loses(Lost.OUT):
+        if loses(PathDirection.OUT):
             continue
-        for wire in request.commands:
-            command = scsi_codec.command_from_wire(wire)
-            answer = _answer(wire.tag, answers)
+        for encoded in request.commands:
+            command = scsi_codec.command_from_wire(encoded)
+            respond = _responder(encoded.tag, responses)
             if isinstance(command, Result):
-                answer(command)
+                respond(command)
             # nodes never send these, and not all transports support them
             elif isinstance(command, GetLbaStatus | Unmap):
-                answer(scsi_codec.INVALID_OPCODE)
+                respond(scsi_codec.INVALID_OPCODE)
             else:
-                path.submit(LunId(wire.lun), command, answer)
+                path.submit(LunId(encoded.lun), command, respond)
     session.cancel()
 
 
-def _answer(tag: int, answers: Answers) -> Callable[[Result], None]:
-    def answer(result: Result) -> None:
+def _responder(tag: int, responses: Responses) -> Callable[[Result], None]:
+    def respond(result: Result) -> None:
         if result.status is not Status.UNKNOWN:  # UNKNOWN is conveyed by sending no response
-            answers.put_nowait(san_pb2.PathResponse(results=[scsi_codec.result_to_wire(tag, result)]))
+            responses.put_nowait(san_pb2.PathResponse(results=[scsi_codec.result_to_wire(tag, result)]))
 
-    return answer
+    return respond
 
 
 SERVICE: Final = san_pb2.DESCRIPTOR.services_by_name["San"].full_name
@@ -107,19 +106,19 @@ LOGIN_TIMEOUT_S: Final = 1.0
 Context = grpc.aio.ServicerContext[Any, Any]
 
 
-class Ways(Protocol):
+class UplinkSource(Protocol):
     """The part of `initiator.Initiator` that provides this node's own paths."""
 
-    def way(self) -> Way | None: ...
+    def uplink(self) -> Uplink | None: ...
 
 
 class Relay(san_pb2_grpc.SanServicer):
     """Relays I/O for peers that have no direct path to the array."""
 
-    def __init__(self, definition: ClusterDefinition, me: NodeId, ways: Ways, cuts: Cuts) -> None:
-        self._port = path_through(me)
-        self._nodes = {initiator_name(node.name): str(node.id) for node in definition.nodes if node.id != me}
-        self._ways = ways
+    def __init__(self, definition: ClusterDefinition, local: NodeId, uplinks: UplinkSource, cuts: Cuts) -> None:
+        self._port = path_through(local)
+        self._nodes = {initiator_name(node.name): str(node.id) for node in definition.nodes if node.id != local}
+        self._uplinks = uplinks
         self._cuts = cuts
 
     async def Path(
@@ -134,31 +133,35 @@ class Relay(san_pb2_grpc.SanServicer):
             reason = f"this node relays only port {self._port}, and only for other nodes of its cluster"
             yield san_pb2.PathResponse(login=san_pb2.PathLoginAnswer(accepted=False, reason=reason))
             return
-        way = self._ways.way()
-        if way is None:
+        uplink = self._uplinks.uplink()
+        if uplink is None:
             reason = "this node has no direct path to the array"
             yield san_pb2.PathResponse(login=san_pb2.PathLoginAnswer(accepted=False, reason=reason))
             return
-        if way.line.transport is Transport.ISCSI:
-            loses = self._losses(sender, way)
-            async with contextlib.aclosing(carry(first.login, request_iterator, way.line, loses)) as answers:
-                async for answer in answers:
-                    if not way.up():
+        if uplink.config.transport is Transport.ISCSI:
+            loses = self._losses(sender, uplink)
+            async with contextlib.aclosing(
+                relay_over_iscsi(first.login, request_iterator, uplink.config, loses)
+            ) as responses:
+                async for result in responses:
+                    if not uplink.up():
                         return
-                    if not loses(Lost.IN):
-                        yield answer
+                    if not loses(PathDirection.IN):
+                        yield result
             return
-        channel = channels.channel(*way.line.address)
+        channel = channels.channel(*uplink.config.address)
         call: Stream = san_pb2_grpc.SanStub(channel).Path()
         pump: asyncio.Task[None] | None = None
         try:
             async with asyncio.timeout(LOGIN_TIMEOUT_S):
-                await self._pass(call, first, sender, way)
-            pump = asyncio.create_task(self._requests(request_iterator, call, sender, way), name=f"relay of {sender}")
+                await self._forward(call, first, sender, uplink)
+            pump = asyncio.create_task(
+                self._forward_requests(request_iterator, call, sender, uplink), name=f"relay of {sender}"
+            )
             while isinstance(response := await call.read(), san_pb2.PathResponse):
-                if not way.up():
+                if not uplink.up():
                     return
-                if not way.loses(Lost.IN) and not self._cuts.loses(Wire.PEER, sender, Direction.OUT):
+                if not uplink.loses(PathDirection.IN) and not self._cuts.loses(Link.PEER, sender, Direction.OUT):
                     yield response
         except asyncio.CancelledError:
             task = asyncio.current_task()
@@ -174,27 +177,27 @@ class Relay(san_pb2_grpc.SanServicer):
             call.cancel()
             await channel.close()
 
-    def _losses(self, sender: str, way: Way) -> Callable[[Lost], bool]:
+    def _losses(self, sender: str, uplink: Uplink) -> Callable[[PathDirection], bool]:
         """Return a check for cuts between the peer and the array, with directions as the peer sees them."""
-        ours = {Lost.OUT: Direction.IN, Lost.IN: Direction.OUT}
-        return lambda lost: way.loses(lost) or self._cuts.loses(Wire.PEER, sender, ours[lost])
+        ours = {PathDirection.OUT: Direction.IN, PathDirection.IN: Direction.OUT}
+        return lambda lost: uplink.loses(lost) or self._cuts.loses(Link.PEER, sender, ours[lost])
 
-    async def _requests(
-        self, requests: AsyncIterator[san_pb2.PathRequest], call: Stream, sender: str, way: Way
+    async def _forward_requests(
+        self, requests: AsyncIterator[san_pb2.PathRequest], call: Stream, sender: str, uplink: Uplink
     ) -> None:
         """Forward the peer's requests until either side closes."""
         try:
             async for request in requests:
-                if not way.up():
+                if not uplink.up():
                     break
-                await self._pass(call, request, sender, way)
+                await self._forward(call, request, sender, uplink)
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
             pass  # the array closed the stream; the response reader also sees that
         finally:
             call.cancel()
 
-    async def _pass(self, call: Stream, request: san_pb2.PathRequest, sender: str, way: Way) -> None:
-        if not way.loses(Lost.OUT) and not self._cuts.loses(Wire.PEER, sender, Direction.IN):
+    async def _forward(self, call: Stream, request: san_pb2.PathRequest, sender: str, uplink: Uplink) -> None:
+        if not uplink.loses(PathDirection.OUT) and not self._cuts.loses(Link.PEER, sender, Direction.IN):
             await call.write(request)
 
 

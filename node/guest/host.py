@@ -11,27 +11,24 @@ from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import Final, TypeAlias
 
-from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
-from model.cluster.definition import ClusterDefinition, Extent
-from model.cluster.vocabulary import Generation, LunId, NodeId, PathName
-from model.storage.damage import CAUGHT, infection_target
+from model.cluster.definition import Extent
+from model.cluster.vocabulary import Generation, LunId, PathName
 from model.storage.scsi import Command, Result
 from node.core.guest.guest import Guest
 from node.core.guest.health import InjectedFaults
 from node.core.guest.interface import Boot, Continue, Damaged, GuestEvent, Infects, Pause, PowerOff, Save, ShutDown
 from node.core.interface.events import PathChanged
 from node.core.interface.messages import GuestImage
-from runtime.rpc import channels
 
 from .http import GuestService
-from .interface import OnFrozen, OnPaused, OnStarted, OnStopped, Placement, Submit, nobody
+from .interface import OnFrozen, OnPaused, OnStarted, OnStopped, Placement, Submit, ignore_pause
 from .program import ProgramFile
 from .vm import VirtualMachine
 
 MAX_VMS: Final = 256
 """Limit on concurrent VMs per node, equal to the maximum number of LUNs."""
 
-Lend: TypeAlias = Callable[[str, Generation, LunId], str]
+ExportDisk: TypeAlias = Callable[[str, Generation, LunId], str]
 
 
 class VmHost:
@@ -46,15 +43,15 @@ class VmHost:
         disk_timeout_us: int,
         freeze_us: int = 0,
         on_frozen: OnFrozen = lambda _group, _generation, _reason: None,
-        on_paused: OnPaused = nobody,
+        on_paused: OnPaused = ignore_pause,
         programs: Mapping[str, ProgramFile] | None = None,
-        lend: Lend = lambda _group, _generation, _lun: "",
+        export: ExportDisk = lambda _group, _generation, _lun: "",
     ) -> None:
         """Create the host. For `disk_timeout_us` and `freeze_us`, see Guest.
 
         `programs` maps VM names to the programs that run in them. `export` returns a URL of a VM's LUN for its program.
         """
-        self._lend = lend
+        self._export = export
         self._programs = dict(programs or {})
         self.on_paused = on_paused
         self._placement = placement
@@ -67,7 +64,7 @@ class VmHost:
         self._machines: dict[tuple[str, Generation], VirtualMachine] = {}
         self._moved: dict[tuple[str, Generation], GuestService] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self.on_ill: Callable[[str, Generation, Damaged | Infects], None] = lambda _group, _generation, _what: None
+        self.on_damage: Callable[[str, Generation, Damaged | Infects], None] = lambda _group, _generation, _what: None
         self.unplugged: frozenset[str] = frozenset()
         """VMs that clients cannot reach because their network is disconnected."""
 
@@ -106,9 +103,9 @@ class VmHost:
             restore_us,
             extent,
         )
-        lend = partial(self._lend, group, generation, lun) if extent is None else str
-        before = 0 if image is None else image.tail.generation
-        machine = VirtualMachine(self, group, guest, self._placement, self._programs.get(group), lend, before)
+        export = partial(self._export, group, generation, lun) if extent is None else str
+        previous = 0 if image is None else image.tail.generation
+        machine = VirtualMachine(self, group, guest, self._placement, self._programs.get(group), export, previous)
         self._machines[key] = machine
         machine.feed(Boot())
 
@@ -116,7 +113,7 @@ class VmHost:
         self,
         group: str,
         generation: Generation,
-        polite: bool,
+        graceful: bool,
         reason: str,
         moved: bool = False,
         forced: bool = False,
@@ -127,20 +124,20 @@ class VmHost:
         its pending requests are held until `redirect`.
         """
         machine = self._machines.get((group, generation))
-        if machine is not None and polite:
+        if machine is not None and graceful:
             machine.shut_down(ShutDown(reason, forced))
         elif machine is not None:
             machine.feed(PowerOff(reason, "moved" if moved else "terminated"))
 
-    def save(self, group: str, generation: Generation, reason: str, lasts_us: int) -> None:
+    def save(self, group: str, generation: Generation, reason: str, duration_us: int) -> None:
         """Save a VM's memory to its disk, then turn it off."""
-        self._feed(group, generation, Save(reason, lasts_us))
+        self._feed(group, generation, Save(reason, duration_us))
 
     def pause(self, group: str, generation: Generation, move: int) -> None:
         """Pause a VM between two writes. `on_paused` follows, unless the VM stops or resumes first."""
         self._feed(group, generation, Pause(move))
 
-    def go_on(self, group: str, generation: Generation) -> None:
+    def resume(self, group: str, generation: Generation) -> None:
         """Resume a paused VM."""
         self._feed(group, generation, Continue())
 
@@ -165,11 +162,11 @@ class VmHost:
         if machine is not None:
             machine.feed(event)
 
-    def break_vm(self, group: str, how: str) -> bool:
+    def break_vm(self, group: str, fault: str) -> bool:
         """Inject a fault (see `InjectedFaults`) into a group's VM. Return False if the VM is not running here."""
         found = [machine for key, machine in sorted(self._machines.items()) if key[0] == group]
         for machine in found:
-            machine.inject_fault(how)
+            machine.inject_fault(fault)
         return bool(found)
 
     def injected(self, group: str, generation: Generation) -> InjectedFaults | None:
@@ -180,7 +177,7 @@ class VmHost:
     def kill_all(self, reason: str) -> None:
         """Power off all VMs before returning. Each reports `on_stopped` with cause "terminated"."""
         for key in sorted(self._machines):
-            self.stop(*key, polite=False, reason=reason)
+            self.stop(*key, graceful=False, reason=reason)
         for service in self._moved.values():
             service.abort()
 
@@ -214,13 +211,13 @@ class VmHost:
 
     # interface.MachineHost
 
-    def submit(self, path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:
-        self._submit(path, lun, command, answer)
+    def submit(self, path: PathName, lun: LunId, command: Command, callback: Callable[[Result], None]) -> None:
+        self._submit(path, lun, command, callback)
 
-    def came_online(self, group: str, generation: Generation, address: str) -> None:
+    def report_online(self, group: str, generation: Generation, address: str) -> None:
         self._on_started(group, generation, address)
 
-    def frozen(self, group: str, generation: Generation, reason: str | None) -> None:
+    def report_frozen(self, group: str, generation: Generation, reason: str | None) -> None:
         self._on_frozen(group, generation, reason)
 
     async def linger(self, group: str, generation: Generation, service: GuestService) -> None:
@@ -230,56 +227,11 @@ class VmHost:
         finally:
             del self._moved[(group, generation)]
 
-    def went_off(self, group: str, generation: Generation, cause: str, reason: str) -> None:
+    def report_stopped(self, group: str, generation: Generation, cause: str, reason: str) -> None:
         del self._machines[(group, generation)]
         self._on_stopped(group, generation, cause, reason)
 
-    def keep(self, work: Coroutine[None, None, None], name: str) -> None:
+    def spawn(self, work: Coroutine[None, None, None], name: str) -> None:
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-
-
-PATIENCE_S: Final = 1.0
-
-
-class Contagion:
-    """Spreads infections from this node's VMs. `infect_local` returns False if the target is not running here."""
-
-    def __init__(
-        self,
-        definition: ClusterDefinition,
-        peers: Mapping[NodeId, tuple[str, int]],
-        here: Callable[[str, str], bool],
-    ) -> None:
-        self._groups = definition.groups
-        self._peers = dict(peers)
-        self._here = here
-        self._tasks: set[asyncio.Task[None]] = set()
-
-    def infects(self, vm: str, number: int) -> None:
-        """Try to infect the next target of `vm`."""
-        other = infection_target(vm, number, self._groups)
-        if other is None or self._here(other, CAUGHT):
-            return
-        task = asyncio.get_running_loop().create_task(self._reach(other), name=f"{vm} infects {other}")
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def close(self) -> None:
-        """Cancel all pending attempts."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-
-    async def _reach(self, vm: str) -> None:
-        await asyncio.gather(*(self._at(vm, address) for address in self._peers.values()))
-
-    async def _at(self, vm: str, address: tuple[str, int]) -> None:
-        """Ask one peer to infect the VM. It refuses unless it runs the VM and has the Chaos service enabled."""
-        wire = channels.channel(*address)
-        try:
-            call = chaos_pb2_grpc.ChaosStub(wire).BreakVm
-            await channels.unary(call, chaos_pb2.BreakVmRequest(group=vm, how=CAUGHT), PATIENCE_S)
-        finally:
-            await wire.close()

@@ -22,7 +22,6 @@ import socket
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-import aiohttp
 from aiohttp import web
 
 from model.storage.journal import FIRST_SEQUENCE, MAX_PAYLOAD_BYTES, Record, RecordKind
@@ -32,70 +31,7 @@ from runtime.process import origin
 from runtime.process.connections import ConnectionLimit, raise_open_file_limit
 from runtime.process.http_server import HttpConnection
 
-WAIT_S: Final = 10.0
-"""How long a request waits for the new address; longer than any successful handover."""
-LINGER_S: Final = 5.0
-"""How long the old host keeps forwarding after that, for clients with mostly idle connections."""
-ANSWER_S: Final = 60.0  # the new owner may stall for as long as the guest's disk timeout
-
-
-class Forwarder:
-    """Forwards requests to a migrated VM."""
-
-    def __init__(self) -> None:
-        self._address: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self._over = asyncio.Event()
-        self._session: aiohttp.ClientSession | None = None
-
-    def redirect(self, address: str) -> None:
-        """Set the VM's new HOST:PORT. Later calls are ignored."""
-        if not self._address.done():
-            self._address.set_result(address)
-
-    def end(self) -> None:
-        """Stop waiting for the new address and for clients."""
-        self._over.set()
-        self._address.cancel()
-
-    async def until_quiet(self) -> None:
-        """Wait until the forwarding period is over."""
-        try:
-            async with asyncio.timeout(WAIT_S):
-                await asyncio.wait((self._address,))
-            async with asyncio.timeout(LINGER_S):
-                await self._over.wait()
-        except TimeoutError:
-            pass
-
-    async def forward(self, method: str, path: str, body: bytes) -> web.Response:
-        """Return the new owner's response, or 503 if there is none."""
-        try:
-            async with asyncio.timeout(WAIT_S):
-                address = await asyncio.shield(self._address)
-        except (TimeoutError, asyncio.CancelledError) as error:
-            if isinstance(error, asyncio.CancelledError) and not self._address.cancelled():
-                raise
-            return _last_answer(503, b'{"error": "moved", "reason": "the VM is migrating and not yet online"}')
-        if self._session is None:
-            self._session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=ANSWER_S))
-        try:
-            async with self._session.request(method, f"http://{address}{path}", data=body or None) as answer:
-                return _last_answer(answer.status, await answer.read())
-        except (aiohttp.ClientError, TimeoutError):
-            reason = b'{"error": "unknown", "reason": "the new host of the VM did not respond"}'
-            return _last_answer(503, reason)
-
-    async def close(self) -> None:
-        """Close the connections to the new owner."""
-        if self._session is not None:
-            await self._session.close()
-
-
-def _last_answer(status: int, body: bytes) -> web.Response:
-    response = web.Response(status=status, body=body, content_type="application/json")
-    response.force_close()
-    return response
-
+from .forwarder import Forwarder
 
 MAX_CONNECTIONS: Final = 256
 """Per VM. All VMs of a node together may use at most half of its file descriptors."""
@@ -104,7 +40,7 @@ BACKLOG: Final = 128  # connections that the kernel queues while the loop is bus
 BODY_TIMEOUT_S: Final = 10.0  # a client that takes longer to send 400 bytes is stuck
 GRACE_S: Final = 1.0  # time for a stopped VM to send its last responses
 
-Answer: TypeAlias = Acknowledge | Fetched | Refuse
+GuestReply: TypeAlias = Acknowledge | Fetched | Refuse
 
 MOVED: Final = Refuse(0, "moved", "the VM has moved")
 
@@ -129,12 +65,12 @@ class GuestService:
     def __init__(
         self,
         describe: Callable[[], dict[str, int | str]],
-        append: Callable[[bytes], asyncio.Future[Answer]],
-        fetch: Callable[[int, int], asyncio.Future[Answer]],
-        reached: Callable[[], bool] = lambda: True,
+        append: Callable[[bytes], asyncio.Future[GuestReply]],
+        fetch: Callable[[int, int], asyncio.Future[GuestReply]],
+        reachable: Callable[[], bool] = lambda: True,
     ) -> None:
         """Create the service. While `reachable` returns False, each request's connection is dropped."""
-        self._reached = reached
+        self._reachable = reachable
         self._describe = describe
         self._append = append
         self._fetch = fetch
@@ -190,7 +126,7 @@ class GuestService:
     async def linger(self) -> None:
         """Keep forwarding requests for a while after a migration, then close."""
         assert self._forwarder is not None, "call moved() first"
-        await self._forwarder.until_quiet()
+        await self._forwarder.wait_until_done()
         self.close()
         await self.drain()
         await self._forwarder.close()
@@ -209,7 +145,7 @@ class GuestService:
         await self._server.shutdown(GRACE_S)
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        if not self._reached() and request.transport is not None:
+        if not self._reachable() and request.transport is not None:
             request.transport.abort()
             return web.Response(status=503)
         if origin.is_foreign(request.headers.get("Origin"), request.headers.get("Host")):
@@ -243,10 +179,10 @@ class GuestService:
             return _closing(_error(413, "size", too_large))
         if not payload:
             return _error(400, "size", "the body is empty; a record needs at least one byte")
-        answer = await self._append(payload) if self._forwarder is None else MOVED
-        if isinstance(answer, Refuse) and answer.code == "moved" and self._forwarder is not None:
+        reply = await self._append(payload) if self._forwarder is None else MOVED
+        if isinstance(reply, Refuse) and reply.code == "moved" and self._forwarder is not None:
             return await self._forwarder.forward("POST", "/append", payload)
-        return self._respond(answer)
+        return self._respond(reply)
 
     async def _handle_records(self, request: web.BaseRequest) -> web.StreamResponse:
         try:
@@ -254,13 +190,13 @@ class GuestService:
             limit = int(request.query.get("limit", MAX_FETCH))
         except ValueError:
             return _error(400, "query", "from and limit must be integers")
-        answer = await self._fetch(first, limit) if self._forwarder is None else MOVED
-        if isinstance(answer, Refuse) and answer.code == "moved" and self._forwarder is not None:
+        reply = await self._fetch(first, limit) if self._forwarder is None else MOVED
+        if isinstance(reply, Refuse) and reply.code == "moved" and self._forwarder is not None:
             return await self._forwarder.forward("GET", f"/records?from={first}&limit={limit}", b"")
-        return self._respond(answer)
+        return self._respond(reply)
 
-    def _respond(self, answer: Answer) -> web.StreamResponse:
-        match answer:
+    def _respond(self, reply: GuestReply) -> web.StreamResponse:
+        match reply:
             case Acknowledge(_, sequence):
                 generation = self._describe()["generation"]
                 return web.json_response({"sequence": sequence, "generation": generation})

@@ -21,7 +21,7 @@ from .http import GuestService
 class Submit(Protocol):
     """Sends a SCSI command on a path and calls `callback` exactly once, with UNKNOWN if there is no response."""
 
-    def __call__(self, path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None], /) -> None: ...
+    def __call__(self, path: PathName, lun: LunId, command: Command, callback: Callable[[Result], None], /) -> None: ...
 
 
 class OnStarted(Protocol):
@@ -42,7 +42,7 @@ class OnPaused(Protocol):
     def __call__(self, group: str, generation: Generation, move: int, image: GuestImage, /) -> None: ...
 
 
-def nobody(group: str, generation: Generation, move: int, image: GuestImage, /) -> None:
+def ignore_pause(group: str, generation: Generation, move: int, image: GuestImage, /) -> None:
     """Do nothing. This is the `OnPaused` callback of a host that does not migrate VMs."""
 
 
@@ -71,23 +71,23 @@ class MachineHost(Protocol):
     """The host, as a VM sees it."""
 
     on_paused: OnPaused
-    on_ill: Callable[[str, Generation, Damaged | Infects], None]
+    on_damage: Callable[[str, Generation, Damaged | Infects], None]
     unplugged: frozenset[str]
 
-    def submit(self, path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:
+    def submit(self, path: PathName, lun: LunId, command: Command, callback: Callable[[Result], None]) -> None:
         """Send a guest's SCSI command to the array."""
 
-    def came_online(self, group: str, generation: Generation, address: str) -> None:
+    def report_online(self, group: str, generation: Generation, address: str) -> None:
         """Report that the VM is serving at `address`."""
 
-    def frozen(self, group: str, generation: Generation, reason: str | None) -> None:
+    def report_frozen(self, group: str, generation: Generation, reason: str | None) -> None:
         """Report that the VM has frozen, or thawed if `reason` is None."""
 
     async def linger(self, group: str, generation: Generation, service: GuestService) -> None:
         """Keep a migrated VM's service running, to forward late requests."""
 
-    def went_off(self, group: str, generation: Generation, cause: str, reason: str) -> None:
+    def report_stopped(self, group: str, generation: Generation, cause: str, reason: str) -> None:
         """Report that this run of the VM has ended."""
 
-    def keep(self, work: Coroutine[None, None, None], name: str) -> None:
+    def spawn(self, work: Coroutine[None, None, None], name: str) -> None:
         """Run a background task for the VM. The host waits for it when closing."""

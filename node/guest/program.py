@@ -35,13 +35,13 @@ from model.cluster.vocabulary import Generation
 from model.formats import canonical_json
 from runtime.process import parent, python_child, ready
 
-READY_S: Final = 60.0
+READY_TIMEOUT_S: Final = 60.0
 """Startup timeout. A guest node needs a second; a real operating system under software emulation needs far longer."""
-END_S: Final = 5.0
+KILL_TIMEOUT_S: Final = 5.0
 """Time to wait after SIGKILL. It normally takes milliseconds, but longer in an uninterruptible system call."""
-LEAVE_S: Final = 30.0
+SHUTDOWN_TIMEOUT_S: Final = 30.0
 """Time to wait after SIGTERM, long enough for a guest node to leave its cluster."""
-LIFE: Final = "HVC_LIFE"
+MARKER_VARIABLE: Final = "HVC_LIFE"
 OFFER: Final = b"\n"
 """Sent by a worker to the next host once the previous host has released it. Only then does the host identify itself."""
 DRIVERS: Final = ("node", "process", "qemu")
@@ -108,37 +108,39 @@ class Program:
         self._started = started
         self._ended = ended
         self._process: subprocess.Popen[bytes] | None = None
-        self._over = False
+        self._stopped = False
         self._mark = f"{vm}:{generation}:{os.getpid()}:{time.monotonic_ns()}"
 
     @property
-    def runs(self) -> bool:
+    def running(self) -> bool:
         """True if the program has been started and this host has not stopped it."""
-        return self._process is not None and not self._over
+        return self._process is not None and not self._stopped
 
-    async def run(self, disk: str, lun: str, before: int = 0) -> None:
+    async def run(self, disk: str, lun: str, previous: int = 0) -> None:
         """Start the program, and report when it is ready and when it exits.
 
         `disk` and `lun` become HVC_DISK and HVC_LUN. `previous` is the fencing token of the run that the VM resumes
         from; this class ignores it and always starts a new process.
         """
-        if self._over:
+        if self._stopped:
             return
         with ready.Announcement() as announcement:
             try:
                 process = self._start(disk, lun, announcement.fd)
             except OSError as error:
-                self._tell(f"its program could not be started: {error.strerror}")
+                self._report_exit(f"its program could not be started: {error.strerror}")
                 return
-            watched = Watched(process)
+            watched = WatchedProcess(process)
             try:
-                said = await announcement.wait(watched, "its program", READY_S, Path(self._file.log or os.devnull))
+                message = await announcement.wait(
+                    watched, "its program", READY_TIMEOUT_S, Path(self._file.log or os.devnull)
+                )
             except ready.NotReady as error:
-                self._tell(str(error).replace("\n", "; "))
+                self._report_exit(str(error).replace("\n", "; "))
                 return
-        if not self._over:
-            self._started(next(iter(said.ports.values()), 0))
-        self._tell(f"its program exited with status {await watched.wait()}")
+        if not self._stopped:
+            self._started(next(iter(message.ports.values()), 0))
+        self._report_exit(f"its program exited with status {await watched.wait()}")
 
     def freeze(self) -> None:
         """Suspend the program along with its VM."""
@@ -148,42 +150,42 @@ class Program:
         """Resume the program."""
         self._signal(signal.SIGCONT)
 
-    async def leave(self) -> None:
+    async def shut_down(self) -> None:
         """Send SIGTERM and wait up to SHUTDOWN_TIMEOUT_S for the program to exit."""
         process = self._process
-        if process is None or self._over:
+        if process is None or self._stopped:
             return
-        self._over = True  # from now on, an exit is not a crash
+        self._stopped = True  # from now on, an exit is not a crash
         with contextlib.suppress(ProcessLookupError):
             process.send_signal(signal.SIGTERM)
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LEAVE_S):
-                await Watched(process).wait()
+            async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
+                await WatchedProcess(process).wait()
 
     def end(self) -> None:
         """Kill the program and all its descendants before returning, without calling `ended`."""
-        self._over = True
+        self._stopped = True
         process, self._process = self._process, None
         if process is None:
             return
-        self._end_all()
+        self._kill_all()
         with contextlib.suppress(subprocess.TimeoutExpired):
-            process.wait(END_S)
+            process.wait(KILL_TIMEOUT_S)
 
-    def let_go(self) -> None:
+    def release(self) -> None:
         """Kill the program of a migrated VM. The destination starts a new one."""
         self.end()
 
-    def _end_all(self) -> None:
-        last = time.monotonic() + END_S
-        while signal_all(self._mark, signal.SIGKILL) and time.monotonic() < last:
+    def _kill_all(self) -> None:
+        deadline = time.monotonic() + KILL_TIMEOUT_S
+        while signal_all(self._mark, signal.SIGKILL) and time.monotonic() < deadline:
             time.sleep(0.001)  # give the kernel time to end them
 
-    def _told(self, lun: str) -> dict[str, str]:
+    def _environment(self, lun: str) -> dict[str, str]:
         return {"HVC_VM": self._vm, "HVC_GENERATION": str(self._generation), "HVC_LUN": lun}
 
     def _start(self, disk: str, lun: str, ready_fd: int) -> subprocess.Popen[bytes]:
-        told = {**self._told(lun), "HVC_DISK": disk, "HVC_READY_FD": str(ready_fd), LIFE: self._mark}
+        env = {**self._environment(lun), "HVC_DISK": disk, "HVC_READY_FD": str(ready_fd), MARKER_VARIABLE: self._mark}
         with open(self._file.log or os.devnull, "ab", buffering=0) as log:
             self._process = subprocess.Popen(
                 self._file.command(ready_fd),
@@ -192,30 +194,30 @@ class Program:
                 stderr=log,
                 process_group=0,
                 pass_fds=(ready_fd,),
-                env={**os.environ, **told},
+                env={**os.environ, **env},
             )
         return self._process
 
     def _signal(self, number: signal.Signals) -> None:
         signal_all(self._mark, number)
 
-    def _tell(self, why: str) -> None:
-        if not self._over:
-            self._ended(why)
+    def _report_exit(self, reason: str) -> None:
+        if not self._stopped:
+            self._ended(reason)
 
 
 def signal_all(mark: str, number: signal.Signals) -> int:
     """Signal all processes that have the marker, and return their number."""
-    found = marked(mark)
+    found = find_marked(mark)
     for pid in found:
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.kill(pid, number)
     return len(found)
 
 
-def marked(mark: str) -> list[int]:
+def find_marked(mark: str) -> list[int]:
     """Return the PIDs of live processes that have the marker in their environment."""
-    wanted = f"{LIFE}={mark}".encode()
+    wanted = f"{MARKER_VARIABLE}={mark}".encode()
     found = []
     for entry in os.listdir("/proc") if os.path.isdir("/proc") else ():
         if entry.isdigit():
@@ -225,7 +227,7 @@ def marked(mark: str) -> list[int]:
     return found
 
 
-class Watched:
+class WatchedProcess:
     """Adapts a child process for `ready`, waiting on a pidfd instead of in a thread."""
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
@@ -250,90 +252,90 @@ class Watched:
         return self._process.wait()
 
 
-TAKE_S: Final = 5.0
+RELEASE_TIMEOUT_S: Final = 5.0
 """Time to wait for the source host to release a program. It takes milliseconds, unless that host is frozen."""
 
 
-class Movable(Program):
+class MigratableProgram(Program):
     """A program that runs under a worker process, and so can be adopted from an earlier run on another host."""
 
     _writer: asyncio.StreamWriter | None = None
-    _gone: asyncio.Event | None = None
+    _exited: asyncio.Event | None = None
 
     @property
-    def runs(self) -> bool:
-        return self._writer is not None and not self._over
+    def running(self) -> bool:
+        return self._writer is not None and not self._stopped
 
-    async def run(self, disk: str, lun: str, before: int = 0) -> None:
+    async def run(self, disk: str, lun: str, previous: int = 0) -> None:
         """Adopt the program of the run with fencing token `previous`, or start a new one. See `Program.run`."""
-        self._gone = asyncio.Event()
-        why = ""
-        if before:
-            why = await self._belong(await self._found(before), disk)
-        if not why and not self._over:
-            why = await self._belong(self._started_anew(lun), disk) or "its worker process exited"
-        self._gone.set()
-        self._tell(why)
+        self._exited = asyncio.Event()
+        reason = ""
+        if previous:
+            reason = await self._own(await self._connect_previous(previous), disk)
+        if not reason and not self._stopped:
+            reason = await self._own(self._start_worker(lun), disk) or "its worker process exited"
+        self._exited.set()
+        self._report_exit(reason)
 
-    async def leave(self) -> None:
-        if not self.runs or self._gone is None:
+    async def shut_down(self) -> None:
+        if not self.running or self._exited is None:
             return
-        self._over = True
-        self._say({"do": "leave"})
+        self._stopped = True
+        self._send({"do": "leave"})
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LEAVE_S):
-                await self._gone.wait()
+            async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
+                await self._exited.wait()
 
-    def let_go(self) -> None:
+    def release(self) -> None:
         """Release the program, so that the destination host can adopt it."""
-        self._over = True
-        self._say({"do": "free"})
+        self._stopped = True
+        self._send({"do": "free"})
         if self._writer is not None:
             self._writer.close()
 
     def end(self) -> None:
-        self._over = True
+        self._stopped = True
         if self._writer is not None:
             self._writer.close()
-        self._end_all()
+        self._kill_all()
 
-    async def _belong(self, line: socket.socket | None, disk: str) -> str:
+    async def _own(self, sock: socket.socket | None, disk: str) -> str:
         """Own the worker on this socket until its program exits. Return the exit reason, or "" if there is none."""
-        if line is None:
+        if sock is None:
             return ""
-        reader, self._writer = await asyncio.open_unix_connection(sock=line)
-        name = self._name(self._generation)
-        self._say({"host": os.getpid(), "disk": disk.removeprefix("http://"), "name": name})
+        reader, self._writer = await asyncio.open_unix_connection(sock=sock)
+        name = self._socket_name(self._generation)
+        self._send({"host": os.getpid(), "disk": disk.removeprefix("http://"), "name": name})
         with contextlib.suppress(OSError):
-            while said := json.loads(await reader.readline() or b"{}"):
-                if "ended" in said:
-                    return f"its program {said['ended']}"
-                self._mark = said["mark"]
-                if not self._over:
-                    self._started(said["port"])
+            while message := json.loads(await reader.readline() or b"{}"):
+                if "ended" in message:
+                    return f"its program {message['ended']}"
+                self._mark = message["mark"]
+                if not self._stopped:
+                    self._started(message["port"])
         return ""
 
-    async def _found(self, before: int) -> socket.socket | None:
+    async def _connect_previous(self, previous: int) -> socket.socket | None:
         """Connect to an earlier run's worker. Return None if it is gone, or its host does not release it in time."""
-        line = socket.socket(socket.AF_UNIX)
-        line.setblocking(False)
+        sock = socket.socket(socket.AF_UNIX)
+        sock.setblocking(False)
         offered = b""
         with contextlib.suppress(OSError):
-            line.connect(f"\0{self._name(before)}")
-            async with asyncio.timeout(TAKE_S):
-                offered = await asyncio.get_running_loop().sock_recv(line, len(OFFER))
-        if offered and not self._over:
-            return line
-        line.close()
+            sock.connect(f"\0{self._socket_name(previous)}")
+            async with asyncio.timeout(RELEASE_TIMEOUT_S):
+                offered = await asyncio.get_running_loop().sock_recv(sock, len(OFFER))
+        if offered and not self._stopped:
+            return sock
+        sock.close()
         return None
 
-    def _started_anew(self, lun: str) -> socket.socket:
+    def _start_worker(self, lun: str) -> socket.socket:
         ours, theirs = socket.socketpair()
-        told = {**self._told(lun), LIFE: self._mark}
+        env = {**self._environment(lun), MARKER_VARIABLE: self._mark}
         command = python_child.command("node.guest.worker", str(theirs.fileno()))
         with theirs, open(self._file.log or os.devnull, "ab", buffering=0) as log:
             subprocess.Popen(
-                [*command, canonical_json.dump(self._file).decode(), json.dumps(told)],
+                [*command, canonical_json.dump(self._file).decode(), json.dumps(env)],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -342,11 +344,11 @@ class Movable(Program):
             )
         return ours
 
-    def _name(self, generation: int) -> str:
+    def _socket_name(self, generation: int) -> str:
         """Return the worker's socket name, which every host with the same program file can derive."""
         digest = hashlib.sha256(canonical_json.dump(self._file)).hexdigest()[:24]
         return f"hvcluster-{digest}-{self._vm}-{generation}"
 
-    def _say(self, what: dict[str, Any]) -> None:
+    def _send(self, message: dict[str, Any]) -> None:
         if self._writer is not None:
-            self._writer.write(json.dumps(what).encode() + b"\n")
+            self._writer.write(json.dumps(message).encode() + b"\n")

@@ -39,9 +39,9 @@ from node.core.guest.interface import (
 from node.core.interface.effects import CancelTimer, SetTimer, SubmitScsi
 from node.core.interface.events import ScsiCompleted, TimerFired
 
-from .http import Answer, GuestService
+from .http import GuestReply, GuestService
 from .interface import MachineHost, Placement, now_us
-from .program import Movable, Program, ProgramFile
+from .program import MigratableProgram, Program, ProgramFile
 
 
 class VirtualMachine:
@@ -54,16 +54,16 @@ class VirtualMachine:
         guest: Guest,
         placement: Placement,
         program: ProgramFile | None = None,
-        lend: Callable[[], str] = str,
-        before: int = 0,
+        export: Callable[[], str] = str,
+        previous: int = 0,
     ) -> None:
         """Create the VM, powered off.
 
         `export` returns the URL of the VM's LUN for its program, or "". `previous` is the fencing token of the run
         whose memory the VM resumes from, or 0.
         """
-        self._before = before
-        self._lend = lend
+        self._previous = previous
+        self._export = export
         self._host = host
         self._group = group
         self._guest = guest
@@ -75,15 +75,15 @@ class VirtualMachine:
         self._off = False
         self._failure: str | None = None
         self._timers: dict[str, asyncio.TimerHandle] = {}
-        self._asked: dict[int, asyncio.Future[Answer]] = {}
+        self._pending: dict[int, asyncio.Future[GuestReply]] = {}
         self._next_ticket = 1
         self._program: Program | None = None
         if program is not None:
-            kind = Movable if program.driver == "node" else Program
-            self._program = kind(program, group, guest.generation, self._program_serves, self._program_ended)
+            kind = MigratableProgram if program.driver == "node" else Program
+            self._program = kind(program, group, guest.generation, self._program_ready, self._program_ended)
         # A program's access to its own disk does not depend on the network.
-        reached = (lambda: True) if program is not None else (lambda: group not in host.unplugged)
-        self._service = GuestService(self._describe, self._append, self._fetch, reached)
+        reachable = (lambda: True) if program is not None else (lambda: group not in host.unplugged)
+        self._service = GuestService(self._describe, self._append, self._fetch, reachable)
         self.address: str | None = None
         self._disk_port = 0
         self.resumed = False
@@ -92,7 +92,7 @@ class VirtualMachine:
     def feed(self, event: GuestEvent) -> None:
         """Handle an event. Events raised while effects are being executed are queued and handled in order."""
         if isinstance(event, Pause | Save | Continue):
-            self._still(not isinstance(event, Continue))
+            self._set_frozen(not isinstance(event, Continue))
         self._inbox.append(event)
         if self._draining:
             return
@@ -101,7 +101,7 @@ class VirtualMachine:
             while self._inbox:
                 taken, refusals = self.injected.filter_event(self._inbox.popleft())
                 for refusal in refusals:
-                    self._answer(refusal)
+                    self._reply(refusal)
                 for effect in self._guest.handle(now_us(), taken) if taken is not None else ():
                     self._perform(effect)
         finally:
@@ -109,34 +109,34 @@ class VirtualMachine:
 
     def shut_down(self, event: ShutDown) -> None:
         """Shut down the VM, stopping its program first so that the program's last writes reach the disk."""
-        if self._program is None or not self._program.runs:
+        if self._program is None or not self._program.running:
             self.feed(event)
         else:
-            self._host.keep(self._leave(self._program, event), f"{self._group}: program shutdown")
+            self._host.spawn(self._stop_program(self._program, event), f"{self._group}: program shutdown")
 
-    async def _leave(self, program: Program, event: ShutDown) -> None:
-        await program.leave()
+    async def _stop_program(self, program: Program, event: ShutDown) -> None:
+        await program.shut_down()
         if not self._off:
             self.feed(event)
 
-    def inject_fault(self, how: str) -> None:
+    def inject_fault(self, fault: str) -> None:
         """Inject a fault. A hang also freezes the program."""
-        heard = self.injected.inject_fault(how)
-        if heard is not None:
-            self.feed(heard)
-        elif how == "hang":
-            self._still(True)
+        event = self.injected.inject_fault(fault)
+        if event is not None:
+            self.feed(event)
+        elif fault == "hang":
+            self._set_frozen(True)
 
-    def _still(self, still: bool) -> None:
+    def _set_frozen(self, frozen: bool) -> None:
         if self._program is not None:
-            (self._program.freeze if still else self._program.thaw)()
+            (self._program.freeze if frozen else self._program.thaw)()
 
     def _perform(self, effect: GuestEffect) -> None:
         match effect:
             case SubmitScsi(token, path, lun, command):
-                self._host.submit(path, lun, command, lambda result: self._answered(token, result))
+                self._host.submit(path, lun, command, lambda result: self._scsi_completed(token, result))
             case Acknowledge() | Fetched() | Refuse():
-                self._answer(effect)
+                self._reply(effect)
             case SetTimer(name, at):
                 self._cancel(name)
                 delay_s = max(0, at - now_us()) / US_PER_S
@@ -148,22 +148,22 @@ class VirtualMachine:
                 self.restored = restored
                 self._online()
             case Frozen(reason):
-                self._still(True)
-                self._host.frozen(self._group, self._guest.generation, reason)
+                self._set_frozen(True)
+                self._host.report_frozen(self._group, self._guest.generation, reason)
             case Thawed():
-                self._still(False)
-                self._host.frozen(self._group, self._guest.generation, None)
+                self._set_frozen(False)
+                self._host.report_frozen(self._group, self._guest.generation, None)
             case Paused(move, image):
                 self._host.on_paused(self._group, self._guest.generation, move, image)
             case Damaged() | Infects():
                 self.injected.observe(effect)
-                self._host.on_ill(self._group, self._guest.generation, effect)
+                self._host.on_damage(self._group, self._guest.generation, effect)
             case Stopped(cause, reason):
                 self._stopped(cause, reason)
             case _:
                 assert_never(effect)
 
-    def _answered(self, token: int, result: Result) -> None:
+    def _scsi_completed(self, token: int, result: Result) -> None:
         if not self._off:
             self.feed(ScsiCompleted(token, result))
 
@@ -179,53 +179,53 @@ class VirtualMachine:
     def _online(self) -> None:
         try:
             port = self._service.bind(self._placement.bind_host)
-            lun = "" if self._program is None else self._lend()
+            lun = "" if self._program is None else self._export()
         except OSError as error:
             self._failure = f"the guest's service cannot listen on {self._placement.bind_host}: {error.strerror}"
             self._inbox.append(PowerOff(self._failure))
             return
-        self._host.keep(self._service.serve(), f"{self._group}: guest service")
+        self._host.spawn(self._service.serve(), f"{self._group}: guest service")
         if self._program is None:
-            self._serves(port)
+            self._announce(port)
         else:
             self._disk_port = port
-            disk = f"http://{_at(self._placement.bind_host, port)}"
-            self._host.keep(
-                self._program.run(disk, lun, self._before if self.resumed else 0), f"{self._group}: program"
+            disk = f"http://{_host_port(self._placement.bind_host, port)}"
+            self._host.spawn(
+                self._program.run(disk, lun, self._previous if self.resumed else 0), f"{self._group}: program"
             )
 
-    def _serves(self, port: int) -> None:
-        self.address = _at(self._placement.advertise_host or self._placement.bind_host, port)
-        self._host.came_online(self._group, self._guest.generation, self.address)
+    def _announce(self, port: int) -> None:
+        self.address = _host_port(self._placement.advertise_host or self._placement.bind_host, port)
+        self._host.report_online(self._group, self._guest.generation, self.address)
 
-    def _program_serves(self, port: int) -> None:
-        self._serves(port or self._disk_port)
+    def _program_ready(self, port: int) -> None:
+        self._announce(port or self._disk_port)
 
-    def _program_ended(self, why: str) -> None:
+    def _program_ended(self, reason: str) -> None:
         if not self._off:
-            self.feed(PowerOff(why, "crashed"))
+            self.feed(PowerOff(reason, "crashed"))
 
     def _stopped(self, cause: str, reason: str) -> None:
         self._off = True
         self.address = None
         if self._program is not None:
-            (self._program.let_go if cause == "moved" else self._program.end)()
+            (self._program.release if cause == "moved" else self._program.end)()
         for name in list(self._timers):
             self._cancel(name)
         if cause == "moved":
             self._service.moved()
             work = self._host.linger(self._group, self._guest.generation, self._service)
-            self._host.keep(work, f"{self._group}: request forwarding")
-            self._host.went_off(self._group, self._guest.generation, cause, reason)
+            self._host.spawn(work, f"{self._group}: request forwarding")
+            self._host.report_stopped(self._group, self._guest.generation, cause, reason)
             return
         self._service.close()
         if cause == "terminated":
             self._service.abort()
         else:
-            self._host.keep(self._service.drain(), f"{self._group}: draining")
+            self._host.spawn(self._service.drain(), f"{self._group}: draining")
         if self._failure is not None:
             cause = "crashed"
-        self._host.went_off(self._group, self._guest.generation, cause, reason)
+        self._host.report_stopped(self._group, self._guest.generation, cause, reason)
 
     # Callbacks of the HTTP service
 
@@ -240,28 +240,28 @@ class VirtualMachine:
             "most": self._guest.max_sequence,
         }
 
-    def _append(self, payload: bytes) -> asyncio.Future[Answer]:
-        ticket, answer = self._ask()
+    def _append(self, payload: bytes) -> asyncio.Future[GuestReply]:
+        ticket, reply = self._new_request()
         self.feed(Append(ticket, payload))
-        return answer
+        return reply
 
-    def _fetch(self, first: int, limit: int) -> asyncio.Future[Answer]:
-        ticket, answer = self._ask()
+    def _fetch(self, first: int, limit: int) -> asyncio.Future[GuestReply]:
+        ticket, reply = self._new_request()
         self.feed(Fetch(ticket, first, limit))
-        return answer
+        return reply
 
-    def _ask(self) -> tuple[int, asyncio.Future[Answer]]:
+    def _new_request(self) -> tuple[int, asyncio.Future[GuestReply]]:
         ticket = self._next_ticket
         self._next_ticket += 1
-        answer: asyncio.Future[Answer] = self._loop.create_future()
-        self._asked[ticket] = answer
-        return ticket, answer
+        reply: asyncio.Future[GuestReply] = self._loop.create_future()
+        self._pending[ticket] = reply
+        return ticket, reply
 
-    def _answer(self, answer: Answer) -> None:
-        future = self._asked.pop(answer.ticket)
+    def _reply(self, reply: GuestReply) -> None:
+        future = self._pending.pop(reply.ticket)
         if not future.done():
-            future.set_result(answer)
+            future.set_result(reply)
 
 
-def _at(host: str, port: int) -> str:
+def _host_port(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -29,11 +29,11 @@ from typing import Any, Final
 from model.formats import canonical_json
 from runtime.process import ready
 
-from .program import LIFE, OFFER, READY_S, ProgramFile, Watched, signal_all
+from .program import MARKER_VARIABLE, OFFER, READY_TIMEOUT_S, ProgramFile, WatchedProcess, signal_all
 
-FREE_S: Final = 30.0
+ADOPTION_TIMEOUT_S: Final = 30.0
 """A destination host adopts the program within milliseconds, or never."""
-LOOK_S: Final = 0.02
+POLL_INTERVAL_S: Final = 0.02
 """Interval for polling the host, because a process is not notified when another is stopped.
 
 Writes that the VM makes in the meantime are late, and are fenced like any other late write.
@@ -43,30 +43,30 @@ Writes that the VM makes in the meantime are late, and are fenced like any other
 class Worker:
     """A program, the proxy for its disk, and its current host."""
 
-    def __init__(self, file: ProgramFile, told: dict[str, str]) -> None:
+    def __init__(self, file: ProgramFile, env: dict[str, str]) -> None:
         """Create the worker. `env` is added to the program's environment."""
         self._file = file
-        self._told = told
+        self._env = env
         self._host = 0
         self._disk = ("", 0)
         self._owner: asyncio.StreamWriter | None = None
-        self._turn = asyncio.Lock()
+        self._host_lock = asyncio.Lock()
         self._owned = asyncio.Event()
         self._next: asyncio.Server | None = None
         self._free: asyncio.TimerHandle | None = None
         self._port: int | None = None
         self._program: subprocess.Popen[bytes] | None = None
-        self._lines: set[asyncio.StreamWriter] = set()
+        self._connections: set[asyncio.StreamWriter] = set()
 
     async def run(self, first: socket.socket) -> None:
         """Run the program until it exits. `first` is the connection to the first host."""
         async with asyncio.TaskGroup() as tasks:
-            host = tasks.create_task(self._belong(*await asyncio.open_unix_connection(sock=first)), name="host")
+            host = tasks.create_task(self._serve_host(*await asyncio.open_unix_connection(sock=first)), name="host")
             watch = tasks.create_task(self._watch(), name="host watcher")
             async with await asyncio.start_server(self._relay, "127.0.0.1", 0) as disk:
                 await self._owned.wait()
                 ended = await self._run(f"http://127.0.0.1:{disk.sockets[0].getsockname()[1]}")
-                self._say({"ended": ended})
+                self._send({"ended": ended})
                 if self._owner is not None:
                     with contextlib.suppress(OSError):
                         await self._owner.drain()
@@ -77,15 +77,17 @@ class Worker:
     async def _run(self, disk: str) -> str:
         with ready.Announcement() as announcement:
             try:
-                watched = Watched(self._start(disk, announcement.fd))
+                watched = WatchedProcess(self._start(disk, announcement.fd))
             except OSError as error:
                 return f"could not be started: {error.strerror}"
             try:
-                said = await announcement.wait(watched, "the program", READY_S, Path(self._file.log or os.devnull))
+                message = await announcement.wait(
+                    watched, "the program", READY_TIMEOUT_S, Path(self._file.log or os.devnull)
+                )
             except ready.NotReady as error:
                 return "; ".join((error.why, *error.log_tail))
-        self._port = next(iter(said.ports.values()), 0)
-        self._greet()
+        self._port = next(iter(message.ports.values()), 0)
+        self._report_ready()
         return f"exited with status {await watched.wait()}"
 
     def _start(self, disk: str, ready_fd: int) -> subprocess.Popen[bytes]:
@@ -94,16 +96,16 @@ class Worker:
             stdin=subprocess.DEVNULL,
             process_group=0,
             pass_fds=(ready_fd,),
-            env={**os.environ, **self._told, "HVC_DISK": disk, "HVC_READY_FD": str(ready_fd)},
+            env={**os.environ, **self._env, "HVC_DISK": disk, "HVC_READY_FD": str(ready_fd)},
         )
         return self._program
 
-    async def _belong(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_host(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve one host until it releases the program. The next host waits on the lock."""
-        async with self._turn:
+        async with self._host_lock:
             if self._owned.is_set():
                 writer.write(OFFER)
-            hello = await _line(reader)
+            hello = await _read_message(reader)
             if not hello:  # the host gave up waiting
                 writer.close()
                 return
@@ -114,67 +116,67 @@ class Worker:
             await self._listen(str(hello["name"]))
             self._owned.set()
             self._signal(signal.SIGCONT)
-            self._greet()
-            while (said := await _line(reader)).get("do") == "leave":
+            self._report_ready()
+            while (message := await _read_message(reader)).get("do") == "leave":
                 if self._program is not None:
                     self._program.send_signal(signal.SIGTERM)
-            if said.get("do") != "free":
+            if message.get("do") != "free":
                 self._end()
             self._owner, self._host = None, 0
             writer.close()
-            for line in tuple(self._lines):
-                line.close()  # further disk requests go to the next host
-            self._free = asyncio.get_running_loop().call_later(FREE_S, self._end)
+            for connection in tuple(self._connections):
+                connection.close()  # further disk requests go to the next host
+            self._free = asyncio.get_running_loop().call_later(ADOPTION_TIMEOUT_S, self._end)
 
     async def _listen(self, name: str) -> None:
         """Listen for the next host on an abstract socket, which leaves no file behind."""
         if self._next is not None:
             self._next.close()
-        self._next = await asyncio.start_unix_server(self._belong, f"\0{name}")
+        self._next = await asyncio.start_unix_server(self._serve_host, f"\0{name}")
 
     async def _relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Proxy one connection from the program to its disk."""
         try:
-            answers, far = await asyncio.open_connection(*self._disk)
+            disk_reader, disk_writer = await asyncio.open_connection(*self._disk)
         except OSError:
             writer.close()
             return
-        self._lines |= {writer, far}
-        await asyncio.gather(_pump(reader, far), _pump(answers, writer))
-        self._lines -= {writer, far}
+        self._connections |= {writer, disk_writer}
+        await asyncio.gather(_pump(reader, disk_writer), _pump(disk_reader, writer))
+        self._connections -= {writer, disk_writer}
 
     async def _watch(self) -> None:
         """Freeze the program while its host is stopped."""
-        still = False
+        frozen = False
         while True:
-            await asyncio.sleep(LOOK_S)
-            if _is_stopped(self._host) != still:
-                still = not still
-                self._signal(signal.SIGSTOP if still else signal.SIGCONT)
+            await asyncio.sleep(POLL_INTERVAL_S)
+            if _is_stopped(self._host) != frozen:
+                frozen = not frozen
+                self._signal(signal.SIGSTOP if frozen else signal.SIGCONT)
 
-    def _greet(self) -> None:
+    def _report_ready(self) -> None:
         if self._port is not None:
-            self._say({"port": self._port, "mark": self._told[LIFE]})
+            self._send({"port": self._port, "mark": self._env[MARKER_VARIABLE]})
 
-    def _say(self, what: dict[str, Any]) -> None:
+    def _send(self, message: dict[str, Any]) -> None:
         if self._owner is not None:
-            self._owner.write(json.dumps(what).encode() + b"\n")
+            self._owner.write(json.dumps(message).encode() + b"\n")
 
     def _signal(self, number: signal.Signals) -> None:
-        signal_all(self._told[LIFE], number)
+        signal_all(self._env[MARKER_VARIABLE], number)
 
     def _end(self) -> None:
         self._signal(signal.SIGKILL)
         os._exit(0)
 
 
-async def _line(reader: asyncio.StreamReader) -> dict[str, Any]:
+async def _read_message(reader: asyncio.StreamReader) -> dict[str, Any]:
     """Return the host's next message, or {} if it has disconnected."""
     try:
-        said: dict[str, Any] = json.loads(await reader.readline() or b"{}")
+        message: dict[str, Any] = json.loads(await reader.readline() or b"{}")
     except OSError:
         return {}
-    return said
+    return message
 
 
 async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -194,8 +196,8 @@ def _is_stopped(pid: int) -> bool:
 
 def main(arguments: Sequence[str]) -> None:
     """Run a worker. The arguments are the first host's socket descriptor, the program file and the environment."""
-    descriptor, file, told = arguments
-    worker = Worker(canonical_json.load(ProgramFile, file.encode()), json.loads(told))
+    descriptor, file, env = arguments
+    worker = Worker(canonical_json.load(ProgramFile, file.encode()), json.loads(env))
     asyncio.run(worker.run(socket.socket(fileno=int(descriptor))))
 
 

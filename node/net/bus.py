@@ -1,13 +1,10 @@
-"""Heartbeat networks: the `HeartbeatBus` protocol, its MQTT 3.1.1 implementation, and the node's announcements.
+"""Heartbeat networks: the `HeartbeatBus` protocol and its MQTT 3.1.1 implementation.
 
 Each bus has one client, which reconnects forever. A broker can never block the event loop or the other bus. Messages
 published while disconnected are lost, except retained announcements, which are resent on reconnection.
 
 Incoming messages go to a custom aiomqtt `queue_type` whose `put_nowait` delivers them immediately. This costs half as
 much as iterating over `Client.messages`, which creates two tasks per message.
-
-`Announcer` publishes the node's state and its VMs' addresses for observers and the virtual switch. Nodes never act on
-announcements.
 """
 
 from __future__ import annotations
@@ -19,60 +16,18 @@ import random
 import select
 import socket
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Final, Protocol
 
 import aiomqtt
 
-from hvcluster.v1 import heartbeat_pb2
-from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import NO_NODE, US_PER_S, Generation, Incarnation, NodeId
+from model.cluster.vocabulary import NO_NODE, US_PER_S, Incarnation, NodeId
 from node.core.interface.messages import Heartbeat
 from runtime.process.logs import Logger, OncePerSender
 
 from . import codec
 from .codec import Membership, Reason, Rejected
-from .wire_faults import PERFECT, Cuts, Direction, Wire
-
-
-class Announcer:
-    """Publishes one node's retained announcements."""
-
-    def __init__(self, definition: ClusterDefinition, node: NodeId, buses: Sequence[HeartbeatBus]) -> None:
-        self._definition = definition
-        self._node = node
-        self._buses = buses
-        self._said: tuple[str, Incarnation] | None = None
-
-    def vm(self, group: str, generation: Generation, address: str, resumed: bool = False) -> None:
-        """Announce the address of a VM or role."""
-        payload = heartbeat_pb2.VmAnnouncement(
-            cluster_id=self._definition.id,
-            vm=group,
-            node=self._node,
-            generation=generation,
-            address=address,
-            resumed=resumed,
-        ).SerializeToString()
-        for bus in self._buses:
-            bus.announce("vm", group, payload)
-
-    def node(self, state: str, incarnation: Incarnation, admin_address: str) -> None:
-        """Announce the node's state if it changed."""
-        if (state, incarnation) == self._said:
-            return
-        self._said = (state, incarnation)
-        payload = heartbeat_pb2.NodeAnnouncement(
-            cluster_id=self._definition.id,
-            node=self._node,
-            name=self._definition.node_name(self._node),
-            state=state,
-            incarnation=incarnation,
-            admin_address=admin_address,
-        ).SerializeToString()
-        for bus in self._buses:
-            bus.announce("node", str(self._node), payload)
-
+from .link_faults import PERFECT, Cuts, Direction, Link
 
 FIRST_BACKOFF_S: Final = 0.05
 MAX_BACKOFF_S: Final = 1.0
@@ -80,7 +35,7 @@ MAX_BACKOFF_S: Final = 1.0
 MIN_BACKOFF_S: Final = 0.02
 CONNECT_S: Final = 1.0
 """TCP connect timeout. It is short so that a broker that drops packets does not delay the next attempt."""
-ANSWER_S: Final = 2.0
+RESPONSE_TIMEOUT_S: Final = 2.0
 """Timeout for CONNACK, SUBACK and the final write. A local broker needs 1 ms, or a few hundred on a busy machine."""
 MAX_UNWRITTEN: Final = 128
 """Limit on messages not yet written to the socket: more than one turn produces, but no backlog of stale ones."""
@@ -105,7 +60,7 @@ class Listener(Protocol):
 
     def will(self, bus: str, node: NodeId, incarnation: Incarnation) -> None: ...
 
-    def part(self, bus: str, message: bytes) -> None:
+    def fragment(self, bus: str, message: bytes) -> None:
         """Handle a fragment of a direct message from a peer (see `fragments`)."""
 
 
@@ -121,7 +76,7 @@ class HeartbeatBus(Protocol):
     def publish(self, heartbeat: bytes, to: NodeId) -> None:
         """Publish a heartbeat to one node or to all (NO_NODE). It may be lost."""
 
-    def tell(self, node: NodeId, part: bytes) -> None:
+    def send_fragment(self, node: NodeId, fragment: bytes) -> None:
         """Publish a fragment of a direct message to one peer (see `fragments`). It may be lost."""
 
     def announce(self, kind: str, name: str, payload: bytes) -> None:
@@ -171,7 +126,7 @@ class MqttBus:
         self._retained: dict[str, bytes] = {}
         self._unsent: dict[str, bytes] = {}
         self._client: _Client | None = None
-        self._told = ""
+        self._logged = ""
         self._lookups = 0
         self.delivered = 0
         self.connections = 0  # total so far
@@ -196,17 +151,17 @@ class MqttBus:
     def publish(self, heartbeat: bytes, to: NodeId) -> None:
         """Publish a heartbeat, or drop it if the socket is congested: a late heartbeat is useless."""
         client = self._client
-        if client is None or self._cuts.loses(Wire.BUS, self._name, Direction.OUT):
+        if client is None or self._cuts.loses(Link.BUS, self._name, Direction.OUT):
             return
         if client.writable():
             client.put(self._own_beat if to == NO_NODE else f"{self._beats}{to}/{self._membership.node}", heartbeat)
         if self._unsent:
             self._flush()
 
-    def tell(self, node: NodeId, part: bytes) -> None:
+    def send_fragment(self, node: NodeId, fragment: bytes) -> None:
         client = self._client
-        if client is not None and not self._cuts.loses(Wire.BUS, self._name, Direction.OUT) and client.writable():
-            client.put(f"{self._peers}{node}", part)
+        if client is not None and not self._cuts.loses(Link.BUS, self._name, Direction.OUT) and client.writable():
+            client.put(f"{self._peers}{node}", fragment)
 
     def announce(self, kind: str, name: str, payload: bytes) -> None:
         topic = f"{self._root}{kind}/{name}"
@@ -219,7 +174,7 @@ class MqttBus:
     async def run(self) -> None:
         backoff_s = FIRST_BACKOFF_S
         while True:
-            _end_if_cancelled()
+            _raise_if_cancelled()
             await self._identified.wait()
             self._changed.clear()
             try:
@@ -230,10 +185,10 @@ class MqttBus:
                 lost = self._client is not None
                 if lost:
                     backoff_s = FIRST_BACKOFF_S
-                self._tell("bus lost" if lost else "bus cannot be reached", str(error) or "no reason given")
+                self._log_change("bus lost" if lost else "bus cannot be reached", str(error) or "no reason given")
             finally:
                 self._client = None
-            await _either(self._changed, max(MIN_BACKOFF_S, backoff_s))
+            await _wait_or_timeout(self._changed, max(MIN_BACKOFF_S, backoff_s))
             backoff_s = min(backoff_s * 2, self._max_backoff_s)
 
     async def _session(self) -> None:
@@ -241,14 +196,14 @@ class MqttBus:
         assert self._incarnation is not None
         will = codec.will_bytes(self._membership.cluster_id, self._membership.node, self._incarnation)
         client = _Client(
-            *await self._found(),
+            *await self._resolve(),
             identifier=f"{self._membership.cluster_id}-node-{self._membership.node}",
             protocol=aiomqtt.ProtocolVersion.V311,
             will=aiomqtt.Will(self._own_will, will, qos=1),
             logger=_LIBRARY_LOG,
-            timeout=ANSWER_S,
+            timeout=RESPONSE_TIMEOUT_S,
             keepalive=self._keepalive_s,
-            queue_type=_handing_to(self._deliver),
+            queue_type=_delivering_queue(self._deliver),
             socket_options=((socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),),
         )
         try:
@@ -261,16 +216,16 @@ class MqttBus:
             await client.subscribe([*beats, (self._wills + "+", 1), (self._for_us, 0)])
             self._client = client
             self.connections += 1
-            self._tell("bus connected", "")
+            self._log_change("bus connected", "")
             self._unsent = dict(self._retained)
             self._flush()
-            _end_if_cancelled()
+            _raise_if_cancelled()
             await self._until_changed(client)
         finally:
             with contextlib.suppress(aiomqtt.MqttError):  # would mask the original error or cancellation
                 await client.__aexit__(None, None, None)
 
-    async def _found(self) -> tuple[str, int]:
+    async def _resolve(self) -> tuple[str, int]:
         """Resolve the broker's address, rotating through the results on successive calls.
 
         paho starts the keep-alive timer before resolving the name, so it would close the connection after a slow
@@ -282,7 +237,7 @@ class MqttBus:
         return str(rows[(self._lookups - 1) % len(rows)][4][0]), port
 
     async def _until_changed(self, client: aiomqtt.Client) -> None:
-        lost = asyncio.create_task(_next(client), name=f"bus {self._name} connection")
+        lost = asyncio.create_task(_wait_for_disconnect(client), name=f"bus {self._name} connection")
         changed = asyncio.create_task(self._changed.wait(), name=f"bus {self._name} incarnation")
         tasks = (lost, changed)
         try:
@@ -297,7 +252,7 @@ class MqttBus:
     def _flush(self) -> None:
         """Send pending announcements while the socket accepts them. Each heartbeat retries the rest."""
         client = self._client
-        if client is None or self._cuts.loses(Wire.BUS, self._name, Direction.OUT):
+        if client is None or self._cuts.loses(Link.BUS, self._name, Direction.OUT):
             return
         while self._unsent and client.writable():
             topic = next(iter(self._unsent))
@@ -305,21 +260,21 @@ class MqttBus:
 
     def _deliver(self, message: aiomqtt.Message) -> None:
         topic = message.topic.value
-        if topic in (self._own_beat, self._own_will) or self._cuts.loses(Wire.BUS, self._name, Direction.IN):
+        if topic in (self._own_beat, self._own_will) or self._cuts.loses(Link.BUS, self._name, Direction.IN):
             return
         self.delivered += 1
         quality = self._cuts.quality
         if quality is PERFECT or not topic.startswith(self._beats):
-            self._take(topic, message)
+            self._receive_message(topic, message)
         elif random.random() < quality.loss:
             return
         elif not quality.message_delay_us:
-            self._take(topic, message)
+            self._receive_message(topic, message)
         else:
             delay_s = random.uniform(0.0, 2.0 * quality.message_delay_us / US_PER_S)
-            asyncio.get_running_loop().call_later(delay_s, self._take, topic, message)
+            asyncio.get_running_loop().call_later(delay_s, self._receive_message, topic, message)
 
-    def _take(self, topic: str, message: aiomqtt.Message) -> None:
+    def _receive_message(self, topic: str, message: aiomqtt.Message) -> None:
         try:
             self._read(topic, message)
         except Rejected as error:
@@ -342,23 +297,23 @@ class MqttBus:
                 raise Rejected(Reason.WRONG_TOPIC, topic, f"node {node}")
             self._listener.will(self._name, node, incarnation)
         elif topic == self._for_us:
-            self._listener.part(self._name, payload)
+            self._listener.fragment(self._name, payload)
         else:
             raise Rejected(Reason.WRONG_TOPIC, topic, "the broker")
 
-    def _cut_changed(self, kind: Wire, name: str, direction: Direction) -> None:
-        if kind is Wire.BUS and name == self._name and not direction & Direction.OUT:
+    def _cut_changed(self, kind: Link, name: str, direction: Direction) -> None:
+        if kind is Link.BUS and name == self._name and not direction & Direction.OUT:
             self._unsent = dict(self._retained)
             self._flush()
 
-    def _tell(self, what: str, why: str) -> None:
+    def _log_change(self, event: str, reason: str) -> None:
         """Log a change of connection state, skipping repeats."""
-        if what != self._told:
-            self._told = what
-            self._log.info(what, bus=self._name, address="{}:{}".format(*self._address), reason=why)
+        if event != self._logged:
+            self._logged = event
+            self._log.info(event, bus=self._name, address="{}:{}".format(*self._address), reason=reason)
 
 
-class _Written(Protocol):
+class _MessageInfo(Protocol):
     """paho's handle for a queued message."""
 
     def is_published(self) -> bool: ...
@@ -370,7 +325,7 @@ class _Client(aiomqtt.Client):
     def __init__(self, hostname: str, port: int, **options: object) -> None:
         super().__init__(hostname, port, **options)  # type: ignore[arg-type]  # passed through as they are
         self._client.connect_timeout = CONNECT_S
-        self._unwritten: deque[_Written] = deque()
+        self._unwritten: deque[_MessageInfo] = deque()
         self._received = bytearray()
         self._receive_more = self._client._sock_recv
         self._client._sock_recv = self._receive  # type: ignore[method-assign]
@@ -424,22 +379,22 @@ class _Client(aiomqtt.Client):
         self._client.disconnect()
 
 
-def _handing_to(deliver: Callable[[aiomqtt.Message], None]) -> type[asyncio.Queue[aiomqtt.Message]]:
-    class Handing(asyncio.Queue[aiomqtt.Message]):
+def _delivering_queue(deliver: Callable[[aiomqtt.Message], None]) -> type[asyncio.Queue[aiomqtt.Message]]:
+    class DeliveringQueue(asyncio.Queue[aiomqtt.Message]):
         """A queue that delivers each message instead of storing it."""
 
         def put_nowait(self, item: aiomqtt.Message) -> None:
             deliver(item)
 
-    return Handing
+    return DeliveringQueue
 
 
-async def _next(client: aiomqtt.Client) -> None:
+async def _wait_for_disconnect(client: aiomqtt.Client) -> None:
     """Wait for the connection to be lost and raise MqttError. The queue behind `messages` is always empty."""
     await anext(client.messages)
 
 
-def _end_if_cancelled() -> None:
+def _raise_if_cancelled() -> None:
     """Re-raise a swallowed cancellation.
 
     Before Python 3.12, `asyncio.wait_for` (used by aiomqtt) loses a cancellation that coincides with the result.
@@ -449,7 +404,7 @@ def _end_if_cancelled() -> None:
         raise asyncio.CancelledError
 
 
-async def _either(event: asyncio.Event, timeout_s: float) -> None:
+async def _wait_or_timeout(event: asyncio.Event, timeout_s: float) -> None:
     try:
         async with asyncio.timeout(timeout_s):
             await event.wait()

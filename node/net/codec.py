@@ -27,7 +27,7 @@ MAX_NUMBER: Final = 2**63 - 1
 """Limit for terms, indexes and other counters, which the saved state stores as signed 64-bit integers."""
 MAX_HEARTBEAT_BYTES: Final = 8 * 1024
 """Four times the largest real heartbeat: 63 peers at about 25 bytes each, plus identifiers, is under 2 KiB."""
-MAX_NETWORKS, MAX_NETWORK = 64, 32
+MAX_NETWORKS, MAX_NETWORK_NAME = 64, 32
 """Limits on the number of VM networks and on the length of their names."""
 MAX_TEXT: Final = 1_024
 """Limit for a reason text. Outgoing texts are truncated; longer incoming ones are rejected."""
@@ -66,7 +66,7 @@ class Membership:
 
 def heartbeat_bytes(cluster_id: str, beat: m.Heartbeat) -> bytes:
     """Encode a heartbeat as an MQTT payload."""
-    return heartbeat_out(cluster_id, beat).SerializeToString()
+    return heartbeat_to_proto(cluster_id, beat).SerializeToString()
 
 
 @lru_cache(maxsize=MAX_NODES)  # each heartbeat arrives once per bus
@@ -79,7 +79,7 @@ def read_heartbeat(payload: bytes, membership: Membership) -> m.Heartbeat:
     except DecodeError:
         raise Rejected(Reason.MALFORMED, "not a Heartbeat message") from None
     check_origin(proto.cluster_id, proto.node, membership)
-    return heartbeat_in(proto, membership.node)
+    return heartbeat_from_proto(proto, membership.node)
 
 
 def will_bytes(cluster_id: str, node: NodeId, incarnation: Incarnation) -> bytes:
@@ -110,7 +110,7 @@ def check_origin(cluster_id: str, sender: int, membership: Membership) -> None:
         )
 
 
-def heartbeat_out(cluster_id: str, beat: m.Heartbeat) -> heartbeat_pb2.Heartbeat:
+def heartbeat_to_proto(cluster_id: str, beat: m.Heartbeat) -> heartbeat_pb2.Heartbeat:
     proto = heartbeat_pb2.Heartbeat(
         cluster_id=cluster_id,
         node=beat.node,
@@ -135,32 +135,32 @@ def heartbeat_out(cluster_id: str, beat: m.Heartbeat) -> heartbeat_pb2.Heartbeat
     return proto
 
 
-class _Hears(Sequence[m.Heard]):
+class _LazyHeardList(Sequence[m.Heard]):
     """A heartbeat's list of heard peers, decoded lazily. Invalid entries are skipped.
 
     A node mostly needs only its own entry, so that one comes first. With 64 nodes, decoding all entries would take 80%
     of the time spent on a heartbeat.
     """
 
-    __slots__ = ("_entries", "_us")
+    __slots__ = ("_entries", "_node")
 
-    def __init__(self, entries: Sequence[heartbeat_pb2.Heard], us: NodeId) -> None:
+    def __init__(self, entries: Sequence[heartbeat_pb2.Heard], node: NodeId) -> None:
         self._entries = entries
-        self._us = us
+        self._node = node
 
-    def _ours(self) -> int:
+    def _own_index(self) -> int:
         """Return the index of this node's entry, or -1. Entries are sorted by node id, with few gaps."""
-        at = min(len(self._entries), self._us) - 1
-        while at >= 0 and self._entries[at].node > self._us:
+        at = min(len(self._entries), self._node) - 1
+        while at >= 0 and self._entries[at].node > self._node:
             at -= 1
-        return at if at >= 0 and self._entries[at].node == self._us else -1
+        return at if at >= 0 and self._entries[at].node == self._node else -1
 
     def __iter__(self) -> Iterator[m.Heard]:
-        ours = self._ours()
-        if ours >= 0:
-            yield from _heard(self._entries[ours])
+        own = self._own_index()
+        if own >= 0:
+            yield from _heard(self._entries[own])
         for at, entry in enumerate(self._entries):
-            if at != ours:
+            if at != own:
                 yield from _heard(entry)
 
     def __len__(self) -> int:
@@ -181,7 +181,7 @@ def _heard(entry: heartbeat_pb2.Heard) -> Iterator[m.Heard]:
         yield m.Heard(NodeId(entry.node), Incarnation(entry.incarnation), entry.sequence, entry.on_bus)
 
 
-def heartbeat_in(proto: heartbeat_pb2.Heartbeat, us: NodeId) -> m.Heartbeat:
+def heartbeat_from_proto(proto: heartbeat_pb2.Heartbeat, node: NodeId) -> m.Heartbeat:
     numbers = (
         proto.store, proto.incarnation, proto.sequence, proto.term, proto.last_index, proto.commit
     )  # fmt: skip
@@ -189,7 +189,7 @@ def heartbeat_in(proto: heartbeat_pb2.Heartbeat, us: NodeId) -> m.Heartbeat:
         raise Rejected(Reason.OUT_OF_RANGE, "a heartbeat field is out of range", f"node {proto.node}")
     if len(proto.hears) > MAX_NODES:
         raise Rejected(Reason.OUT_OF_RANGE, f"the heartbeat lists {len(proto.hears)} peers", f"node {proto.node}")
-    if len(proto.unlinked) > MAX_NETWORKS or any(len(network) > MAX_NETWORK for network in proto.unlinked):
+    if len(proto.unlinked) > MAX_NETWORKS or any(len(network) > MAX_NETWORK_NAME for network in proto.unlinked):
         raise Rejected(Reason.OUT_OF_RANGE, "its networks", "too many networks, or a network name is too long")
     store, incarnation, sequence, term, last_index, commit = numbers
     return m.Heartbeat(
@@ -205,7 +205,7 @@ def heartbeat_in(proto: heartbeat_pb2.Heartbeat, us: NodeId) -> m.Heartbeat:
         commit,
         proto.storage,
         proto.leaving,
-        _Hears(proto.hears, us),
+        _LazyHeardList(proto.hears, node),
         tuple(sorted(set(proto.unlinked))),
         proto.ignores,
         proto.redirected,
@@ -319,7 +319,7 @@ def _delivery(envelope: consensus_pb2.Envelope, membership: Membership) -> Deliv
 def _fill(envelope: consensus_pb2.Envelope, message: m.Message, cluster_id: str) -> None:
     match message:
         case m.Heartbeat():
-            envelope.heartbeat.CopyFrom(heartbeat_out(cluster_id, message))
+            envelope.heartbeat.CopyFrom(heartbeat_to_proto(cluster_id, message))
         case m.PreVote(term, index, last_term, transfer):
             envelope.pre_vote.CopyFrom(
                 consensus_pb2.PreVote(term=term, last_index=index, last_term=last_term, transfer=transfer)
@@ -339,19 +339,19 @@ def _fill(envelope: consensus_pb2.Envelope, message: m.Message, cluster_id: str)
                 consensus_pb2.VoteReply(term=term, granted=granted, own_term=own, reason=reason[:MAX_TEXT])
             )
         case m.AppendEntries():
-            envelope.append_entries.CopyFrom(_append_out(message))
+            envelope.append_entries.CopyFrom(_append_to_proto(message))
         case m.AppendReply(term, success, match, probe):
             envelope.append_reply.CopyFrom(
                 consensus_pb2.AppendReply(term=term, success=success, match=match, probe=probe)
             )
         case m.InstallSnapshot():
-            envelope.install_snapshot.CopyFrom(_snapshot_out(message))
+            envelope.install_snapshot.CopyFrom(_snapshot_to_proto(message))
         case m.TimeoutNow(term):
             envelope.timeout_now.CopyFrom(consensus_pb2.TimeoutNow(term=term))
         case m.Nominate(entries, snapshot):
-            envelope.nominate.entries.CopyFrom(_append_out(entries))
+            envelope.nominate.entries.CopyFrom(_append_to_proto(entries))
             if snapshot is not None:
-                envelope.nominate.snapshot.CopyFrom(_snapshot_out(snapshot))
+                envelope.nominate.snapshot.CopyFrom(_snapshot_to_proto(snapshot))
         case m.GroupReport(group, generation, outcome, cause, reason, revision, resources):
             envelope.group_report.CopyFrom(
                 consensus_pb2.GroupReport(
@@ -380,7 +380,7 @@ def _message(envelope: consensus_pb2.Envelope, membership: Membership) -> m.Mess
             beat = envelope.heartbeat
             if beat.cluster_id != membership.cluster_id or beat.node != envelope.sender:
                 raise Rejected(Reason.MALFORMED, "the heartbeat does not match the envelope's sender")
-            return heartbeat_in(beat, membership.node)
+            return heartbeat_from_proto(beat, membership.node)
         case "pre_vote":
             v = envelope.pre_vote
             return m.PreVote(number(v.term), number(v.last_index), number(v.last_term), v.transfer)
@@ -397,29 +397,31 @@ def _message(envelope: consensus_pb2.Envelope, membership: Membership) -> m.Mess
             s = envelope.vote_reply
             return m.VoteReply(number(s.term), s.granted, number(s.own_term), text(s.reason))
         case "append_entries":
-            return _append_in(envelope.append_entries)
+            return _append_from_proto(envelope.append_entries)
         case "append_reply":
             a = envelope.append_reply
             return m.AppendReply(number(a.term), a.success, number(a.match), number(a.probe))
         case "install_snapshot":
-            return _snapshot_in(envelope.install_snapshot)
+            return _snapshot_from_proto(envelope.install_snapshot)
         case "timeout_now":
             return m.TimeoutNow(number(envelope.timeout_now.term))
         case "nominate":
             n = envelope.nominate
-            return m.Nominate(_append_in(n.entries), _snapshot_in(n.snapshot) if n.HasField("snapshot") else None)
+            return m.Nominate(
+                _append_from_proto(n.entries), _snapshot_from_proto(n.snapshot) if n.HasField("snapshot") else None
+            )
         case "group_report":
-            return _report_in(envelope.group_report)
+            return _report_from_proto(envelope.group_report)
         case "forward":
             return m.Forward(number(envelope.forward.ticket), envelope.forward.command)
         case "forwarded":
             f = envelope.forwarded
             return m.Forwarded(number(f.ticket), f.ok, text(f.code, MAX_NAME), text(f.text))
         case "migration":
-            return _migration_in(envelope.migration)
+            return _migration_from_bytes(envelope.migration)
 
 
-def _migration_in(data: bytes) -> m.MigrationMessage:
+def _migration_from_bytes(data: bytes) -> m.MigrationMessage:
     if len(data) > MAX_MIGRATION_BYTES:
         raise Rejected(Reason.OVERSIZED, f"migration message of {len(data)} bytes")
     try:
@@ -429,23 +431,23 @@ def _migration_in(data: bytes) -> m.MigrationMessage:
 
 
 @lru_cache(maxsize=4 * MAX_ENTRIES)
-def _entry_out(entry: m.Entry) -> consensus_pb2.Entry:
+def _entry_to_proto(entry: m.Entry) -> consensus_pb2.Entry:
     """Encode an entry. It is cached because the leader sends it to every follower; protobuf copies the result."""
     return consensus_pb2.Entry(index=entry.index, term=entry.term, command=canonical_json.dump_tagged(entry.command))
 
 
-def _append_out(message: m.AppendEntries) -> consensus_pb2.AppendEntries:
+def _append_to_proto(message: m.AppendEntries) -> consensus_pb2.AppendEntries:
     return consensus_pb2.AppendEntries(
         term=message.term,
         prev_index=message.prev_index,
         prev_term=message.prev_term,
         commit=message.commit,
-        entries=[_entry_out(entry) for entry in message.entries],
+        entries=[_entry_to_proto(entry) for entry in message.entries],
         probe=message.probe,
     )
 
 
-def _append_in(proto: consensus_pb2.AppendEntries) -> m.AppendEntries:
+def _append_from_proto(proto: consensus_pb2.AppendEntries) -> m.AppendEntries:
     if len(proto.entries) > MAX_ENTRIES:
         raise Rejected(Reason.OUT_OF_RANGE, f"{len(proto.entries)} entries; the limit is {MAX_ENTRIES}")
     previous = number(proto.prev_index, "previous index")
@@ -468,7 +470,7 @@ def _append_in(proto: consensus_pb2.AppendEntries) -> m.AppendEntries:
     )
 
 
-def _snapshot_out(message: m.InstallSnapshot) -> consensus_pb2.InstallSnapshot:
+def _snapshot_to_proto(message: m.InstallSnapshot) -> consensus_pb2.InstallSnapshot:
     voters = (consensus_pb2.Voter(node=v.node, store=v.store) for v in message.configuration.voters)
     return consensus_pb2.InstallSnapshot(
         term=message.term,
@@ -480,7 +482,7 @@ def _snapshot_out(message: m.InstallSnapshot) -> consensus_pb2.InstallSnapshot:
     )
 
 
-def _snapshot_in(proto: consensus_pb2.InstallSnapshot) -> m.InstallSnapshot:
+def _snapshot_from_proto(proto: consensus_pb2.InstallSnapshot) -> m.InstallSnapshot:
     configuration = Configuration(_voters(proto.configuration.voters), proto.configuration.witness)
     return m.InstallSnapshot(
         number(proto.term),
@@ -499,7 +501,7 @@ def _voters(protos: Iterable[consensus_pb2.Voter]) -> tuple[Voter, ...]:
     return voters
 
 
-def _report_in(proto: consensus_pb2.GroupReport) -> m.GroupReport:
+def _report_from_proto(proto: consensus_pb2.GroupReport) -> m.GroupReport:
     if proto.outcome not in _OUTCOMES:
         raise Rejected(Reason.MALFORMED, f"unknown outcome {proto.outcome[:40]!r}")
     generation = Generation(number(proto.generation, "generation"))

@@ -19,20 +19,20 @@ from node.core.interface.effects import SendMemory
 from runtime.rpc import channels
 
 from .codec import Membership, Rejected, check_origin
-from .wire_faults import Cuts, Direction, Wire
+from .link_faults import Cuts, Direction, Link
 
 CHUNK_BYTES: Final = 512 * 1024
 """Small enough not to delay heartbeats, large enough to make the per-message overhead negligible."""
 STALL_S: Final = 2.0
 """A peer that accepts no chunk for this long is considered unreachable."""
-SLOWEST_BYTES_PER_S: Final = 4 << 20
+MIN_BYTES_PER_S: Final = 4 << 20
 """On a slower network, the VM would dirty its memory again before a copy round finished."""
 SERVICE: Final = consensus_pb2.DESCRIPTOR.services_by_name["Memory"].full_name
 
 _PAGES: Final = bytes(CHUNK_BYTES)
 
 
-class _WireCut(Exception):
+class _LinkCut(Exception):
     """The link that the stream uses was cut by fault injection."""
 
 
@@ -45,16 +45,16 @@ class MemoryStreams:
         self._cuts = cuts
         self._tasks: dict[int, asyncio.Task[None]] = {}
 
-    def send(self, effect: SendMemory, answer: Callable[[bool, str], None]) -> None:
+    def send(self, effect: SendMemory, callback: Callable[[bool, str], None]) -> None:
         """Start a stream. `callback` is called exactly once, asynchronously."""
-        task = asyncio.get_running_loop().create_task(self._send(effect, answer), name=f"memory of {effect.group}")
+        task = asyncio.get_running_loop().create_task(self._send(effect, callback), name=f"memory of {effect.group}")
         self._tasks[effect.token] = task
 
-        def over(_: asyncio.Task[None]) -> None:
+        def on_done(_: asyncio.Task[None]) -> None:
             if self._tasks.get(effect.token) is task:
                 del self._tasks[effect.token]
 
-        task.add_done_callback(over)
+        task.add_done_callback(on_done)
 
     def cancel(self, token: int) -> None:
         task = self._tasks.get(token)
@@ -68,28 +68,28 @@ class MemoryStreams:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _send(self, effect: SendMemory, answer: Callable[[bool, str], None]) -> None:
+    async def _send(self, effect: SendMemory, callback: Callable[[bool, str], None]) -> None:
         try:
-            answer(*await self._stream(effect))
+            callback(*await self._stream(effect))
         except asyncio.CancelledError:
-            answer(False, "the transfer was cancelled")
+            callback(False, "the transfer was cancelled")
             raise
 
     async def _stream(self, effect: SendMemory) -> tuple[bool, str]:
         address = self._addresses.get(effect.to)
         if address is None:
             return False, f"no address is configured for node {effect.to}"
-        deadline_s = STALL_S + effect.size / SLOWEST_BYTES_PER_S
-        wire = channels.channel(*address)
+        deadline_s = STALL_S + effect.size / MIN_BYTES_PER_S
+        channel = channels.channel(*address)
         try:
-            stub = consensus_pb2_grpc.MemoryStub(wire)
+            stub = consensus_pb2_grpc.MemoryStub(channel)
             copied = await stub.Copy(self._chunks(effect), timeout=deadline_s)
         except grpc.aio.AioRpcError as error:
             return False, error.details() or error.code().name
-        except _WireCut:
+        except _LinkCut:
             return False, "the link is cut"
         finally:
-            await wire.close()
+            await channel.close()
         return copied.bytes == effect.size, f"{copied.bytes} of {effect.size} bytes arrived"
 
     async def _chunks(self, effect: SendMemory) -> AsyncIterator[consensus_pb2.MemoryChunk]:
@@ -101,8 +101,8 @@ class MemoryStreams:
             group=effect.group,
         )
         while left > 0:
-            if self._cuts.loses(Wire.PEER, str(effect.to), Direction.OUT):
-                raise _WireCut
+            if self._cuts.loses(Link.PEER, str(effect.to), Direction.OUT):
+                raise _LinkCut
             size = min(left, CHUNK_BYTES)
             chunk.data = _PAGES if size == CHUNK_BYTES else _PAGES[:size]
             yield chunk
@@ -123,17 +123,17 @@ class MemoryServer(consensus_pb2_grpc.MemoryServicer):
         context: grpc.aio.ServicerContext[consensus_pb2.MemoryChunk, consensus_pb2.MemoryCopied],
     ) -> consensus_pb2.MemoryCopied:
         """Receive one copy round of a VM's memory."""
-        taken, sender = 0, ""
+        received, sender = 0, ""
         async for chunk in request_iterator:
             if not sender:
                 problem = self._problem(chunk)
                 if problem:
                     await context.abort(grpc.StatusCode.PERMISSION_DENIED, problem)
                 sender = str(chunk.sender)
-            if self._cuts.loses(Wire.PEER, sender, Direction.IN):
+            if self._cuts.loses(Link.PEER, sender, Direction.IN):
                 await context.abort(grpc.StatusCode.UNAVAILABLE, "the link is cut")
-            taken += len(chunk.data)
-        return consensus_pb2.MemoryCopied(bytes=taken)
+            received += len(chunk.data)
+        return consensus_pb2.MemoryCopied(bytes=received)
 
     def _problem(self, chunk: consensus_pb2.MemoryChunk) -> str:
         try:

@@ -13,17 +13,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-import struct
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from typing import Final, Protocol, TypeAlias
 
 import grpc
 import grpc.aio
 
 from hvcluster.v1 import consensus_pb2
-from model.cluster.vocabulary import MAX_NODES, US_PER_S, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import US_PER_S, Incarnation, NodeId, StoreId
 from node.core.interface.events import ProbeOutcome
 from node.core.interface.messages import Heartbeat, Message
 from runtime.process.logs import Logger, OncePerSender
@@ -32,26 +31,26 @@ from runtime.rpc.channels import CallOutcome
 
 from . import codec
 from .codec import MAX_ENVELOPE_BYTES, Delivery, Membership, Reason, Rejected
-from .wire_faults import PERFECT, Cuts, Direction, Quality, Wire
+from .link_faults import PERFECT, Cuts, Direction, Link, Quality
 
 MIN_DEADLINE_S: Final = 0.1
 """Minimum call timeout, so that a call survives a scheduling delay on a busy machine."""
-MAX_WAITING: Final = 512
+MAX_QUEUED: Final = 512
 """Limit on messages queued per peer. A responsive peer never has more than a burst of one report per group."""
-MAX_TOGETHER_BYTES: Final = MAX_ENVELOPE_BYTES - 1024
-MAX_TOGETHER: Final = 256
+MAX_BATCH_BYTES: Final = MAX_ENVELOPE_BYTES - 1024
+MAX_BATCH: Final = 256
 """Limit on messages per call, so that one peer cannot occupy the receiver for too long."""
 SERVICE: Final = consensus_pb2.DESCRIPTOR.services_by_name["Consensus"].full_name
 METHOD: Final = "Deliver"
-ANOTHERS: Final = (Reason.WRONG_RECEIVER, Reason.FOREIGN_CLUSTER)
+MISADDRESSED: Final = (Reason.WRONG_RECEIVER, Reason.FOREIGN_CLUSTER)
 """Reasons that indicate a message was meant for another node."""
-TAKEN: Final = consensus_pb2.Delivered().SerializeToString()
+DELIVERED: Final = consensus_pb2.Delivered().SerializeToString()
 
 
 ByBus: TypeAlias = Callable[[NodeId, bytes], None]
 
 
-def _nowhere(_: NodeId, __: bytes) -> None:
+def _discard(_: NodeId, __: bytes) -> None:
     """Do nothing. This is the `by_bus` callback of a node without buses."""
 
 
@@ -72,7 +71,7 @@ class Peers:
         ignored: OncePerSender,
         log: Logger,
         deadline_s: float,
-        by_bus: ByBus = _nowhere,
+        by_bus: ByBus = _discard,
     ) -> None:
         """Create the queues. `by_bus` sends a payload to a peer over the buses."""
         self._membership = membership
@@ -81,7 +80,7 @@ class Peers:
         self._identity: tuple[StoreId, Incarnation] | None = None
         self._deadline_s = max(MIN_DEADLINE_S, deadline_s)
         self._addresses = dict(addresses)
-        self._lines = {node: _Line(node, self._deadline_s, log, by_bus) for node in addresses}
+        self._queues = {node: _PeerQueue(node, self._deadline_s, log, by_bus) for node in addresses}
         self._tasks: asyncio.TaskGroup | None = None
 
     def identify(self, store: StoreId, incarnation: Incarnation) -> None:
@@ -90,11 +89,11 @@ class Peers:
 
     def send(self, to: NodeId, message: Message) -> None:
         """Queue a message to a peer; it may be lost."""
-        line = self._lines.get(to)
-        if line is None or self._identity is None:
+        queue = self._queues.get(to)
+        if queue is None or self._identity is None:
             self._ignored.report("no-address", f"node {to}", "no --peer was given for it")
             return
-        if self._cuts.loses(Wire.PEER, str(to), Direction.OUT):
+        if self._cuts.loses(Link.PEER, str(to), Direction.OUT):
             return
         try:
             envelope = codec.envelope_bytes(self._membership, *self._identity, to, message)
@@ -102,48 +101,48 @@ class Peers:
             self._ignored.report(f"unsendable-{error.reason.value}", error.sender, error.detail)
             return
         if self._cuts.quality is PERFECT:
-            line.push(envelope, isinstance(message, Heartbeat))
+            queue.push(envelope, isinstance(message, Heartbeat))
         else:
-            self._send_badly(line, envelope, isinstance(message, Heartbeat), self._cuts.quality)
+            self._send_degraded(queue, envelope, isinstance(message, Heartbeat), self._cuts.quality)
 
-    def _send_badly(self, line: _Line, envelope: bytes, on_buses: bool, quality: Quality) -> None:
+    def _send_degraded(self, queue: _PeerQueue, envelope: bytes, on_buses: bool, quality: Quality) -> None:
         """Send with injected loss, duplication and delay. Delayed messages may be reordered."""
         if random.random() < quality.loss:
             return
         delay_s = random.uniform(0.0, 2.0 * quality.message_delay_us / US_PER_S)
         later = asyncio.get_running_loop().call_later
-        later(delay_s, line.push, envelope, on_buses)
-        if random.random() < quality.doubling:
-            later(delay_s + random.uniform(0.0, self._deadline_s / 2), line.push, envelope, on_buses)
+        later(delay_s, queue.push, envelope, on_buses)
+        if random.random() < quality.duplication:
+            later(delay_s + random.uniform(0.0, self._deadline_s / 2), queue.push, envelope, on_buses)
 
-    def probe(self, node: NodeId, answer: Callable[[ProbeOutcome], None]) -> None:
+    def probe(self, node: NodeId, callback: Callable[[ProbeOutcome], None]) -> None:
         """Try to connect to a peer's port. `callback` is called exactly once, asynchronously."""
         assert self._tasks is not None, "run() is not running"
-        self._tasks.create_task(self._probe(node, answer), name=f"probe of node {node}")
+        self._tasks.create_task(self._probe(node, callback), name=f"probe of node {node}")
 
     def lost(self) -> dict[str, int]:
         """Return the number of dropped messages, by peer and reason."""
         return {
             f"node {node}: {reason}": count
-            for node, line in self._lines.items()
-            for reason, count in sorted(line.dropped.items())
+            for node, queue in self._queues.items()
+            for reason, count in sorted(queue.dropped.items())
         }
 
     async def run(self) -> None:
         """Send queued messages until cancelled."""
         async with asyncio.TaskGroup() as self._tasks:
-            for node, line in self._lines.items():
-                self._tasks.create_task(line.run(*self._addresses[node]), name=f"messages to node {node}")
+            for node, queue in self._queues.items():
+                self._tasks.create_task(queue.run(*self._addresses[node]), name=f"messages to node {node}")
 
-    async def _probe(self, node: NodeId, answer: Callable[[ProbeOutcome], None]) -> None:
+    async def _probe(self, node: NodeId, callback: Callable[[ProbeOutcome], None]) -> None:
         address = self._addresses.get(node)
         outcome = ProbeOutcome.UNKNOWN
-        if address is not None and not self._cuts.loses(Wire.PEER, str(node), Direction.BOTH):
-            outcome = await knock(*address, self._deadline_s)
-        answer(outcome)
+        if address is not None and not self._cuts.loses(Link.PEER, str(node), Direction.BOTH):
+            outcome = await probe_port(*address, self._deadline_s)
+        callback(outcome)
 
 
-class _Line:
+class _PeerQueue:
     """A bounded send queue for one peer, and the task that drains it."""
 
     def __init__(self, node: NodeId, deadline_s: float, log: Logger, by_bus: ByBus) -> None:
@@ -151,7 +150,7 @@ class _Line:
         self._deadline_s = deadline_s
         self._log = log
         self._by_bus = by_bus
-        self._waiting: deque[tuple[float, bytes, bool]] = deque()  # (expiry, envelope, already sent on the buses)
+        self._queued: deque[tuple[float, bytes, bool]] = deque()  # (expiry, envelope, already sent on the buses)
         self._wake = asyncio.Event()
         self._last = CallOutcome.OK
         self.dropped: Counter[str] = Counter()
@@ -160,10 +159,10 @@ class _Line:
         if self._last is not CallOutcome.OK and not on_buses:
             self._by_bus(self._node, envelope)
             on_buses = True
-        if len(self._waiting) >= MAX_WAITING:
-            self._waiting.popleft()
+        if len(self._queued) >= MAX_QUEUED:
+            self._queued.popleft()
             self.dropped["queue-full"] += 1
-        self._waiting.append((time.monotonic() + self._deadline_s, envelope, on_buses))
+        self._queued.append((time.monotonic() + self._deadline_s, envelope, on_buses))
         self._wake.set()
 
     async def run(self, host: str, port: int) -> None:
@@ -188,39 +187,39 @@ class _Line:
 
     async def _call(self, caller: channels.Caller[grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]]) -> None:
         self._wake.clear()
-        while batch := self._take():
-            together = codec.join([envelope for envelope, _ in batch])
-            answer = await caller.unary(lambda deliver: deliver, together, self._deadline_s)
-            if answer.outcome is not CallOutcome.OK:
-                self.dropped[answer.outcome.value] += len(batch)
-                self._go_around(batch)
-            self._note(answer.outcome, answer.detail)
+        while batch := self._next_batch():
+            payload = codec.join([envelope for envelope, _ in batch])
+            result = await caller.unary(lambda deliver: deliver, payload, self._deadline_s)
+            if result.outcome is not CallOutcome.OK:
+                self.dropped[result.outcome.value] += len(batch)
+                self._fall_back_to_buses(batch)
+            self._log_outcome(result.outcome, result.detail)
 
-    def _go_around(self, batch: list[tuple[bytes, bool]]) -> None:
+    def _fall_back_to_buses(self, batch: list[tuple[bytes, bool]]) -> None:
         """Send a failed batch, and the messages queued behind it, over the buses."""
-        late = [envelope for envelope, on_buses in batch if not on_buses]
-        late += [envelope for _, envelope, on_buses in self._waiting if not on_buses]
-        self._waiting = deque((expires, envelope, True) for expires, envelope, _ in self._waiting)
-        for envelope in late:
+        unsent = [envelope for envelope, on_buses in batch if not on_buses]
+        unsent += [envelope for _, envelope, on_buses in self._queued if not on_buses]
+        self._queued = deque((expires, envelope, True) for expires, envelope, _ in self._queued)
+        for envelope in unsent:
             self._by_bus(self._node, envelope)
 
-    def _take(self) -> list[tuple[bytes, bool]]:
+    def _next_batch(self) -> list[tuple[bytes, bool]]:
         """Dequeue the next batch, dropping expired messages."""
         batch: list[tuple[bytes, bool]] = []
         size, now = 0, time.monotonic()
-        while self._waiting and len(batch) < MAX_TOGETHER:
-            expires, envelope, on_buses = self._waiting[0]
+        while self._queued and len(batch) < MAX_BATCH:
+            expires, envelope, on_buses = self._queued[0]
             if now > expires:
                 self.dropped["too-late"] += 1
-            elif batch and size + len(envelope) > MAX_TOGETHER_BYTES:
+            elif batch and size + len(envelope) > MAX_BATCH_BYTES:
                 break
             else:
                 batch.append((envelope, on_buses))
                 size += len(envelope) + 8
-            self._waiting.popleft()
+            self._queued.popleft()
         return batch
 
-    def _note(self, outcome: CallOutcome, detail: str) -> None:
+    def _log_outcome(self, outcome: CallOutcome, detail: str) -> None:
         """Log only changes of outcome, because every call to a dead peer fails."""
         if outcome is not self._last:
             self._last = outcome
@@ -232,7 +231,7 @@ def _deliver(channel: grpc.aio.Channel) -> grpc.aio.UnaryUnaryMultiCallable[byte
     return method
 
 
-async def knock(host: str, port: int, deadline_s: float) -> ProbeOutcome:
+async def probe_port(host: str, port: int, deadline_s: float) -> ProbeOutcome:
     """Connect to a port, disconnect, and return the outcome."""
     loop = asyncio.get_running_loop()
     try:
@@ -246,7 +245,7 @@ async def knock(host: str, port: int, deadline_s: float) -> ProbeOutcome:
     return ProbeOutcome.ANSWERED
 
 
-def hand_on(
+def deliver_payload(
     payload: bytes, origin: str, membership: Membership, receiver: Receiver, cuts: Cuts, ignored: OncePerSender
 ) -> bool:
     """Deliver the messages of a payload, except invalid ones and those on a cut link.
@@ -256,9 +255,9 @@ def hand_on(
     ours = True
     for item in codec.read(payload, membership):
         if isinstance(item, Rejected):
-            ours = ours and item.reason not in ANOTHERS
+            ours = ours and item.reason not in MISADDRESSED
             ignored.report(item.reason.value, f"{origin}: {item.sender}", item.detail)
-        elif not cuts.loses(Wire.PEER, str(item.sender), Direction.IN):
+        elif not cuts.loses(Link.PEER, str(item.sender), Direction.IN):
             receiver.message(item)
     return ours
 
@@ -273,9 +272,9 @@ def add_to_server(
     """
 
     async def deliver(payload: bytes, context: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:
-        if not hand_on(payload, _origin(context.peer()), membership, receiver, cuts, ignored):
+        if not deliver_payload(payload, _origin(context.peer()), membership, receiver, cuts, ignored):
             await context.abort(grpc.StatusCode.UNAVAILABLE, f"this is node {membership.node}")
-        return TAKEN
+        return DELIVERED
 
     handler: grpc.RpcMethodHandler[bytes, bytes] = grpc.unary_unary_rpc_method_handler(deliver)
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, {METHOD: handler}),))
@@ -284,56 +283,3 @@ def add_to_server(
 def _origin(peer: str) -> str:
     """Strip the port, which differs for each connection, from a peer such as `ipv4:10.0.0.1:4711`."""
     return peer.rpartition(":")[0] or peer
-
-
-MAX_PART_BYTES: Final = 60 * 1024
-"""Brokers accept packets of 64 KiB, including the header and topic."""
-MAX_PARTS: Final = MAX_ENVELOPE_BYTES // MAX_PART_BYTES + 1
-REMEMBERED: Final = 256
-"""Completed payloads remembered per peer, to drop the copy that soon follows on the other bus."""
-_HEADER: Final = struct.Struct(">HQHH")
-"""Sender, payload number, fragment index and fragment count."""
-
-
-class Fragmenter:
-    """Splits payloads. Numbering starts at random, so that payloads after a restart are not taken for duplicates."""
-
-    def __init__(self, node: NodeId) -> None:
-        self._node = node
-        self._number = random.getrandbits(63)
-
-    def parts(self, payload: bytes) -> Iterator[bytes]:
-        """Split a payload of up to MAX_ENVELOPE_BYTES into bus messages."""
-        self._number += 1
-        count = max(1, -(-len(payload) // MAX_PART_BYTES))
-        for at in range(count):
-            data = payload[at * MAX_PART_BYTES : (at + 1) * MAX_PART_BYTES]
-            yield _HEADER.pack(self._node, self._number, at, count) + data
-
-
-class Reassembler:
-    """Reassembles payloads, keeping only the latest incomplete one per peer and bus."""
-
-    def __init__(self) -> None:
-        self._begun: dict[tuple[str, int], tuple[int, dict[int, bytes]]] = {}
-        self._taken: dict[int, deque[int]] = {}
-
-    def take(self, bus: str, message: bytes) -> bytes | None:
-        """Add a fragment, and return its payload if that is now complete. Raises Rejected."""
-        if not _HEADER.size <= len(message) <= _HEADER.size + MAX_PART_BYTES:
-            raise Rejected(Reason.MALFORMED, f"fragment of {len(message)} bytes")
-        sender, number, at, count = _HEADER.unpack_from(message)
-        if not 0 < sender <= MAX_NODES or not at < count <= MAX_PARTS:
-            raise Rejected(Reason.OUT_OF_RANGE, f"fragment {at} of {count} from node {sender}")
-        taken = self._taken.setdefault(sender, deque(maxlen=REMEMBERED))
-        if number in taken:
-            return None
-        known = self._begun.get((bus, sender))
-        if known is None or known[0] != number:
-            known = self._begun[bus, sender] = (number, {})
-        known[1][at] = message[_HEADER.size :]
-        if len(known[1]) < count:
-            return None
-        del self._begun[bus, sender]
-        taken.append(number)
-        return b"".join(known[1][each] for each in sorted(known[1]))

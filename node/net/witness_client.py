@@ -32,24 +32,24 @@ from runtime.rpc.channels import CallOutcome
 from runtime.witness import witness_file
 from runtime.witness.blob_account import BlobAccount
 
-from .wire_faults import Cuts, Direction, Wire
+from .link_faults import Cuts, Direction, Link
 
 NAME: Final = "witness"
 """The name of the only witness link."""
 CONTAINER: Final = "msft-cloud-witness"
 _CHANGED: Final = (404, 409, 412)
 """HTTP statuses with which blob services report a failed precondition."""
-_BARRED: Final = (401, 403)
+_DENIED: Final = (401, 403)
 
 
 WitnessAddress: TypeAlias = BlobAccount | Path | tuple[str, int]
 """A blob service account, a directory on a share, or the host and port of the lab's witness server."""
 
 
-class Place(Protocol):
+class WitnessBackend(Protocol):
     """Storage for the witness file."""
 
-    async def ask(self, request: ShareRequest, deadline_s: float) -> ShareReply:
+    async def call(self, request: ShareRequest, deadline_s: float) -> ShareReply:
         """Execute a request. Raises only CancelledError."""
         ...
 
@@ -58,21 +58,21 @@ class Place(Protocol):
         ...
 
 
-class ShareWire:
+class WitnessClient:
     """A node's witness client. Without an address, every request returns UNKNOWN."""
 
     def __init__(
-        self, kind: FileWitnessKind | None, where: WitnessAddress | None, cluster_id: str, cuts: Cuts, call_s: float
+        self, kind: FileWitnessKind | None, location: WitnessAddress | None, cluster_id: str, cuts: Cuts, call_s: float
     ) -> None:
         self._cuts = cuts
         self._call_s = call_s
         self._tasks: set[asyncio.Task[None]] = set()
-        self._place: Place | None = None
-        self._make = _place(kind, where, cluster_id)
+        self._backend: WitnessBackend | None = None
+        self._make = _backend_factory(kind, location, cluster_id)
 
-    def ask(self, request: ShareRequest, answer: Callable[[ShareReply], None]) -> None:
+    def call(self, request: ShareRequest, callback: Callable[[ShareReply], None]) -> None:
         """Send a request. `callback` is called exactly once, within the call timeout."""
-        task = asyncio.create_task(self._ask(request, answer), name=f"witness {type(request).__name__}")
+        task = asyncio.create_task(self._call(request, callback), name=f"witness {type(request).__name__}")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -81,42 +81,44 @@ class ShareWire:
         for task in tuple(self._tasks):
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        if self._place is not None:
-            await self._place.close()
+        if self._backend is not None:
+            await self._backend.close()
 
-    async def _ask(self, request: ShareRequest, answer: Callable[[ShareReply], None]) -> None:
+    async def _call(self, request: ShareRequest, callback: Callable[[ShareReply], None]) -> None:
         try:
             async with asyncio.timeout(self._call_s):
-                result = await self._answered(request)
+                result = await self._execute(request)
         except TimeoutError:
             result = NO_REPLY
-        answer(result)
+        callback(result)
 
-    async def _answered(self, request: ShareRequest) -> ShareReply:
+    async def _execute(self, request: ShareRequest) -> ShareReply:
         if self._make is None:
             return NO_REPLY
-        if self._place is None:
-            self._place = self._make()
+        if self._backend is None:
+            self._backend = self._make()
         await asyncio.sleep(self._cuts.quality.witness_delay_us / 1_000_000)
-        if self._cuts.loses(Wire.WITNESS, NAME, Direction.OUT):
+        if self._cuts.loses(Link.WITNESS, NAME, Direction.OUT):
             await asyncio.sleep(self._call_s)
-        result = await self._place.ask(request, self._call_s)
-        if self._cuts.loses(Wire.WITNESS, NAME, Direction.IN):
+        result = await self._backend.call(request, self._call_s)
+        if self._cuts.loses(Link.WITNESS, NAME, Direction.IN):
             await asyncio.sleep(self._call_s)
         return result
 
 
-def _place(kind: FileWitnessKind | None, where: WitnessAddress | None, cluster_id: str) -> Callable[[], Place] | None:
-    if kind is None or where is None:
+def _backend_factory(
+    kind: FileWitnessKind | None, location: WitnessAddress | None, cluster_id: str
+) -> Callable[[], WitnessBackend] | None:
+    if kind is None or location is None:
         return None
-    if isinstance(where, Path):
-        return lambda: DirectoryPlace(where, cluster_id)
-    if kind is FileWitnessKind.CLOUD or isinstance(where, BlobAccount):
-        return lambda: BlobPlace(where, cluster_id)
-    return lambda: FileSharePlace(where, cluster_id)
+    if isinstance(location, Path):
+        return lambda: DirectoryBackend(location, cluster_id)
+    if kind is FileWitnessKind.CLOUD or isinstance(location, BlobAccount):
+        return lambda: BlobBackend(location, cluster_id)
+    return lambda: FileShareBackend(location, cluster_id)
 
 
-class FileSharePlace:
+class FileShareBackend:
     """A witness file on the lab's file share, accessed over gRPC."""
 
     def __init__(self, address: tuple[str, int], cluster_id: str) -> None:
@@ -124,17 +126,17 @@ class FileSharePlace:
         self._caller: channels.Caller[share_pb2_grpc.FileShareAsyncStub]
         self._caller = channels.Caller(*address, share_pb2_grpc.FileShareStub)
 
-    async def ask(self, request: ShareRequest, deadline_s: float) -> ShareReply:
-        answer: channels.CallResult[share_pb2.FileReply]
+    async def call(self, request: ShareRequest, deadline_s: float) -> ShareReply:
+        result: channels.CallResult[share_pb2.FileReply]
         match request:
             case ReadFile():
                 read = share_pb2.ReadFileRequest(cluster_id=self._cluster_id)
-                answer = await self._caller.unary(lambda share: share.Read, read, deadline_s)
+                result = await self._caller.unary(lambda share: share.Read, read, deadline_s)
             case WriteFile(data, expected):
                 write = share_pb2.ReplaceFileRequest(cluster_id=self._cluster_id, data=data, expected=expected)
-                answer = await self._caller.unary(lambda share: share.Replace, write, deadline_s)
-        reply = answer.reply
-        if answer.outcome is not CallOutcome.OK or reply is None or len(reply.data) > MAX_FILE_BYTES:
+                result = await self._caller.unary(lambda share: share.Replace, write, deadline_s)
+        reply = result.reply
+        if result.outcome is not CallOutcome.OK or reply is None or len(reply.data) > MAX_FILE_BYTES:
             return NO_REPLY
         return ShareReply(ShareOutcome.DONE if reply.done else ShareOutcome.CHANGED, reply.data, reply.version)
 
@@ -142,7 +144,7 @@ class FileSharePlace:
         await self._caller.close()
 
 
-class DirectoryPlace:
+class DirectoryBackend:
     """A witness file in a directory that every node has mounted, updated under a file lock.
 
     Requests run one at a time, so a hung share blocks only one thread. Requests made meanwhile time out.
@@ -151,18 +153,18 @@ class DirectoryPlace:
     def __init__(self, directory: Path, cluster_id: str) -> None:
         self._directory = directory
         self._cluster_id = cluster_id
-        self._under_way: asyncio.Future[ShareReply] | None = None
+        self._pending: asyncio.Future[ShareReply] | None = None
 
-    async def ask(self, request: ShareRequest, deadline_s: float) -> ShareReply:
+    async def call(self, request: ShareRequest, deadline_s: float) -> ShareReply:
         """Execute a request. A missing or hung share gives UNKNOWN; a foreign file is returned as unreadable data."""
         loop = asyncio.get_running_loop()
         end = loop.time() + deadline_s
-        while self._under_way is not None and not self._under_way.done():
-            if not (await asyncio.wait((self._under_way,), timeout=end - loop.time()))[0]:
+        while self._pending is not None and not self._pending.done():
+            if not (await asyncio.wait((self._pending,), timeout=end - loop.time()))[0]:
                 return NO_REPLY
-        self._under_way = loop.run_in_executor(None, self._blocking, request, end - loop.time())
-        done, _ = await asyncio.wait((self._under_way,), timeout=end - loop.time())
-        return self._under_way.result() if done else NO_REPLY
+        self._pending = loop.run_in_executor(None, self._blocking, request, end - loop.time())
+        done, _ = await asyncio.wait((self._pending,), timeout=end - loop.time())
+        return self._pending.result() if done else NO_REPLY
 
     def _blocking(self, request: ShareRequest, deadline_s: float) -> ShareReply:
         try:
@@ -176,16 +178,18 @@ class DirectoryPlace:
         """Do nothing; a running request finishes by itself."""
 
 
-class BlobPlace:
+class BlobBackend:
     """A witness blob named after the cluster id, written with If-Match over HTTP or HTTPS."""
 
-    def __init__(self, where: BlobAccount | tuple[str, int], cluster_id: str) -> None:
-        self._account = where if isinstance(where, BlobAccount) else None
-        self._container = f"{where.endpoint if isinstance(where, BlobAccount) else _plain(where)}/{CONTAINER}"
+    def __init__(self, location: BlobAccount | tuple[str, int], cluster_id: str) -> None:
+        self._account = location if isinstance(location, BlobAccount) else None
+        self._container = (
+            f"{location.endpoint if isinstance(location, BlobAccount) else _http_url(location)}/{CONTAINER}"
+        )
         self._blob = f"{self._container}/{cluster_id}"
         self._session = ClientSession(timeout=ClientTimeout(total=None), trust_env=False)
 
-    async def ask(self, request: ShareRequest, deadline_s: float) -> ShareReply:
+    async def call(self, request: ShareRequest, deadline_s: float) -> ShareReply:
         """Execute a request. If a write's precondition fails, read and return the current content."""
         try:
             async with asyncio.timeout(deadline_s):
@@ -211,7 +215,7 @@ class BlobPlace:
         async with self._send("GET", self._blob, {}) as response:
             if response.status == 404:
                 return ShareReply(ShareOutcome.DONE)
-            if response.status in _BARRED:
+            if response.status in _DENIED:
                 return ACCESS_DENIED
             tag = response.headers.get("ETag", "")
             if response.status != 200 or not tag:
@@ -224,24 +228,24 @@ class BlobPlace:
     async def _put(self, data: bytes, expected: str) -> ShareReply:
         condition = {"If-None-Match": "*"} if expected == NO_FILE else {"If-Match": expected}
         status, tag = await self._write(data, condition)
-        if status == 404 and expected == NO_FILE and await self._made():
+        if status == 404 and expected == NO_FILE and await self._create_container():
             status, tag = await self._write(data, condition)
         if status in (200, 201, 204) and tag:
             return ShareReply(ShareOutcome.DONE, b"", tag)
-        if status in _BARRED:
+        if status in _DENIED:
             return ACCESS_DENIED
         if status not in _CHANGED:
             return NO_REPLY
         found = await self._get()
-        silent = found.outcome is not ShareOutcome.DONE
-        return found if silent else ShareReply(ShareOutcome.CHANGED, found.data, found.version)
+        failed = found.outcome is not ShareOutcome.DONE
+        return found if failed else ShareReply(ShareOutcome.CHANGED, found.data, found.version)
 
     async def _write(self, data: bytes, condition: dict[str, str]) -> tuple[int, str]:
         headers = condition | {"x-ms-blob-type": "BlockBlob"}
         async with self._send("PUT", self._blob, headers, data) as response:
             return response.status, response.headers.get("ETag", "")
 
-    async def _made(self) -> bool:
+    async def _create_container(self) -> bool:
         """Create the container in a new account, as Set-ClusterQuorum does. An existing one counts as success."""
         async with self._send("PUT", f"{self._container}?restype=container", {}) as response:
             return response.status in (201, 409)
@@ -250,6 +254,6 @@ class BlobPlace:
         await self._session.close()
 
 
-def _plain(address: tuple[str, int]) -> str:
+def _http_url(address: tuple[str, int]) -> str:
     host, port = address
     return f"http://{f'[{host}]' if ':' in host else host}:{port}"

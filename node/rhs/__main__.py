@@ -15,23 +15,23 @@ import threading
 from model.formats.canonical_json import Malformed
 
 from .hosting import Host
-from .protocol import MAX_LINE, Answer, call_in, line
+from .protocol import MAX_LINE, CallReply, decode_call, encode
 
 
 def main() -> int:
     """Serve until standard input closes, then kill the whole process group."""
-    answers = os.fdopen(os.dup(sys.stdout.fileno()), "wb", buffering=0)
+    replies = os.fdopen(os.dup(sys.stdout.fileno()), "wb", buffering=0)
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # keep output from resources out of the reply stream
     lock = threading.Lock()
 
-    def say(answer: Answer) -> None:
+    def send(reply: CallReply) -> None:
         with lock, contextlib.suppress(BrokenPipeError):
-            answers.write(line(answer))
+            replies.write(encode(reply))
 
-    host = Host(say)
+    host = Host(send)
     try:
         for data in iter(lambda: sys.stdin.buffer.readline(MAX_LINE), b""):
-            host.take(call_in(data))
+            host.submit(decode_call(data))
     except Malformed as error:
         print(f"malformed call from the node: {error}", file=sys.stderr)
     finally:

@@ -19,11 +19,11 @@ from typing import Final, cast
 
 from model.cluster.resources import EntryPoint
 
-from .protocol import MAX_REASON, SERVES, Answer, Call
+from .protocol import ADDRESS_PREFIX, MAX_REASON, Call, CallReply
 from .types import Application, CannotRun, IpAddress, NetworkName, Resource, Script
 
 
-def _of(module: str, name: str) -> Callable[[Mapping[str, str]], Resource]:
+def _lazy(module: str, name: str) -> Callable[[Mapping[str, str]], Resource]:
     def make(properties: Mapping[str, str]) -> Resource:
         return cast("Resource", getattr(import_module(f"node.rhs.{module}"), name)(properties))
 
@@ -36,106 +36,106 @@ TYPES: Final[dict[str, Callable[[Mapping[str, str]], Resource]]] = {
     "Generic Application": Application,
     "Generic Service": Application,
     "Generic Script": Script,
-    "Database": _of("services.database", "Database"),
-    "File Server": _of("services.file_services", "FileServer"),
-    "Print Spooler": _of("services.print_spooler", "PrintSpooler"),
-    "Virtual Machine": _of("services.virtual_machine", "VirtualMachine"),
-    "Web Server": _of("services.file_services", "WebServer"),
+    "Database": _lazy("services.database", "Database"),
+    "File Server": _lazy("services.file_server", "FileServer"),
+    "Print Spooler": _lazy("services.print_spooler", "PrintSpooler"),
+    "Virtual Machine": _lazy("services.virtual_machine", "VirtualMachine"),
+    "Web Server": _lazy("services.web_server", "WebServer"),
 }
 
 
-Say = Callable[[Answer], None]
+SendReply = Callable[[CallReply], None]
 
 
-class Hosted:
+class HostedResource:
     """One resource and its worker thread."""
 
-    def __init__(self, call: Call, say: Say) -> None:
+    def __init__(self, call: Call, send: SendReply) -> None:
         self._name = call.name
-        self._say = say
+        self._send = send
         self._calls: queue.SimpleQueue[tuple[int, Call]] = queue.SimpleQueue()
         self._lock = threading.Lock()
-        self._life = 0
+        self._epoch = 0
         self._resource: Resource | None = None
         threading.Thread(target=self._work, name=call.name, daemon=True).start()
 
-    def take(self, call: Call) -> None:
+    def submit(self, call: Call) -> None:
         """Execute a call asynchronously."""
         if call.entry is EntryPoint.TERMINATE:
             with self._lock:
-                self._life += 1
+                self._epoch += 1
             threading.Thread(target=self._terminate, args=(call,), name=f"terminate {self._name}", daemon=True).start()
         else:
-            self._calls.put((self._life, call))
+            self._calls.put((self._epoch, call))
 
     def _terminate(self, call: Call) -> None:
-        self._answer(call, self.end())
+        self._reply(call, self.end())
 
     def end(self) -> str:
         """Terminate the resource. Return an error message, or "" on success."""
         resource = self._resource
-        return "" if resource is None else _tried(resource.terminate)
+        return "" if resource is None else _error_of(resource.terminate)
 
     def _work(self) -> None:
         while True:
-            life, call = self._calls.get()
-            if life != self._life:
-                self._answer(call, "the call was cancelled because the resource was terminated")
+            epoch, call = self._calls.get()
+            if epoch != self._epoch:
+                self._reply(call, "the call was cancelled because the resource was terminated")
                 continue
-            wrong = self._carry_out(call)
-            told = wrong or (self._told() if call.entry is EntryPoint.ONLINE else "")
-            if life != self._life and call.entry is EntryPoint.ONLINE:
+            error_text = self._execute(call)
+            reason = error_text or (self._address_text() if call.entry is EntryPoint.ONLINE else "")
+            if epoch != self._epoch and call.entry is EntryPoint.ONLINE:
                 self.end()  # the resource came online after it was terminated
-                wrong = told = "the resource was terminated while coming online"
-            self._say(Answer(call.token, not wrong, told[:MAX_REASON]))
+                error_text = reason = "the resource was terminated while coming online"
+            self._send(CallReply(call.token, not error_text, reason[:MAX_REASON]))
 
-    def _told(self) -> str:
+    def _address_text(self) -> str:
         """Return the reply text with the resource's client address, or "" if it has none."""
         serves = getattr(self._resource, "serves", "")
-        return f"{SERVES}{serves}" if serves else ""
+        return f"{ADDRESS_PREFIX}{serves}" if serves else ""
 
-    def _carry_out(self, call: Call) -> str:
+    def _execute(self, call: Call) -> str:
         """Call the entry point. Return an error message, or "" on success."""
         if call.entry is EntryPoint.ONLINE:
-            made = TYPES.get(call.type)
-            if made is None:
+            factory = TYPES.get(call.type)
+            if factory is None:
                 return f"unknown resource type {call.type!r}"
             try:
-                self._resource = made(dict(call.properties))
+                self._resource = factory(dict(call.properties))
             except (KeyError, ValueError) as error:
                 return f"missing or invalid property: {error}"
-            return _tried(self._resource.online)
+            return _error_of(self._resource.online)
         resource = self._resource
         if resource is None:
             return "" if call.entry is EntryPoint.OFFLINE else "the resource was never brought online"
         match call.entry:
             case EntryPoint.OFFLINE:
-                return _tried(resource.offline)
+                return _error_of(resource.offline)
             case EntryPoint.LOOKS_ALIVE:
                 return _alive(resource.looks_alive, "the LooksAlive check failed")
             case EntryPoint.IS_ALIVE | EntryPoint.TERMINATE:
                 return _alive(resource.is_alive, "the IsAlive check failed")
 
-    def _answer(self, call: Call, wrong: str) -> None:
-        self._say(Answer(call.token, not wrong, wrong[:MAX_REASON]))
+    def _reply(self, call: Call, error_text: str) -> None:
+        self._send(CallReply(call.token, not error_text, error_text[:MAX_REASON]))
 
 
-def _tried(entry: Callable[[], None]) -> str:
+def _error_of(entry: Callable[[], None]) -> str:
     try:
         entry()
     except Exception as error:  # noqa: BLE001  any exception from a script fails the resource
-        return _why(error)
+        return _describe(error)
     return ""
 
 
-def _alive(entry: Callable[[], bool], no: str) -> str:
+def _alive(entry: Callable[[], bool], failure: str) -> str:
     try:
-        return "" if entry() else no
+        return "" if entry() else failure
     except Exception as error:  # noqa: BLE001  any exception from a script fails the resource
-        return _why(error)
+        return _describe(error)
 
 
-def _why(error: Exception) -> str:
+def _describe(error: Exception) -> str:
     """Return an error message for the administrator. Unexpected exceptions are also logged with a traceback."""
     if isinstance(error, CannotRun):
         return str(error)
@@ -146,14 +146,14 @@ def _why(error: Exception) -> str:
 class Host:
     """All resources of one monitor."""
 
-    def __init__(self, say: Say) -> None:
-        self._say = say
-        self._hosted: dict[tuple[str, str], Hosted] = {}
+    def __init__(self, send: SendReply) -> None:
+        self._send = send
+        self._hosted: dict[tuple[str, str], HostedResource] = {}
 
-    def take(self, call: Call) -> None:
+    def submit(self, call: Call) -> None:
         """Execute a call asynchronously."""
         key = (call.group, call.name)
         hosted = self._hosted.get(key)
         if hosted is None:
-            hosted = self._hosted[key] = Hosted(call, self._say)
-        hosted.take(call)
+            hosted = self._hosted[key] = HostedResource(call, self._send)
+        hosted.submit(call)

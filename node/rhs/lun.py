@@ -19,9 +19,9 @@ from node.core.interface.procedure import should_retry
 from node.iscsi.login import LoginOptions
 from node.iscsi.login_proxy import FORBIDDEN
 
-PATIENCE_S: Final = 30.0
+DISK_TIMEOUT_S: Final = 30.0
 """The same as a VM's disk timeout. A killed array restarts within seconds."""
-PAUSE_S: Final = 0.05
+RETRY_DELAY_S: Final = 0.05
 
 
 class DiskGone(OSError):
@@ -38,12 +38,12 @@ class Lun:
         self._address = (where.hostname or "", where.port or 3260)
         self._lun = LunId(int(lun))
         # Use a distinct initiator port: the ISID of a node's path that starts with 0x80 never ends in zeros.
-        self._who = LoginOptions("iqn.2026-01.lab.hvcluster:role", target, b"\x80" + os.urandom(3) + b"\0\0")
+        self._login = LoginOptions("iqn.2026-01.lab.hvcluster:role", target, b"\x80" + os.urandom(3) + b"\0\0")
         self._session: DiskSession | None = None
         self._lock = threading.Lock()
         self.lost = ""
         """Why the disk is unusable; empty while it is usable."""
-        capacity = self._ask(ReadCapacity())
+        capacity = self._execute(ReadCapacity())
         assert isinstance(capacity, Capacity), "READ CAPACITY returned GOOD without data"
         self.blocks = capacity.blocks
 
@@ -51,16 +51,16 @@ class Lun:
         """Read `blocks` blocks. Raises DiskGone."""
         parts = []
         for at in range(lba, lba + blocks, MAX_TRANSFER_BLOCKS):
-            part = self._ask(Read(at, min(MAX_TRANSFER_BLOCKS, lba + blocks - at)))
+            part = self._execute(Read(at, min(MAX_TRANSFER_BLOCKS, lba + blocks - at)))
             assert isinstance(part, bytes), "READ returned GOOD without data"
             parts.append(part)
         return b"".join(parts)
 
     def write(self, lba: int, data: bytes | bytearray) -> None:
         """Write whole blocks durably. If DiskGone is raised, they may or may not have been written."""
-        most = MAX_TRANSFER_BLOCKS * BLOCK_BYTES
-        for at in range(0, len(data), most):
-            self._ask(Write(lba + at // BLOCK_BYTES, bytes(data[at : at + most])))
+        max_bytes = MAX_TRANSFER_BLOCKS * BLOCK_BYTES
+        for at in range(0, len(data), max_bytes):
+            self._execute(Write(lba + at // BLOCK_BYTES, bytes(data[at : at + max_bytes])))
 
     def close(self) -> None:
         """Close the LUN immediately, aborting any pending command."""
@@ -79,39 +79,39 @@ class Lun:
         if session is not None:
             session.close()
 
-    def _ask(self, command: Command) -> Payload:
+    def _execute(self, command: Command) -> Payload:
         with self._lock:
-            end = time.monotonic() + PATIENCE_S
-            why = ""
+            end = time.monotonic() + DISK_TIMEOUT_S
+            reason = ""
             while time.monotonic() < end:
                 if self.lost:
                     self._drop()
                     raise DiskGone(self.lost)
                 try:
                     if self._session is None:
-                        self._session = DiskSession(self._address, self._who)
+                        self._session = DiskSession(self._address, self._login)
                         continue  # the login may have been slow: check `lost` and the deadline again
                 except CannotLogIn as error:
                     if error.status == FORBIDDEN:
                         self.lost = "the disk has another owner: the login was refused"
-                    why = str(error)
-                    time.sleep(PAUSE_S)
+                    reason = str(error)
+                    time.sleep(RETRY_DELAY_S)
                     continue
-                result = self._session.ask(self._lun, command)
+                result = self._session.execute(self._lun, command)
                 if result.status is Status.GOOD:
                     return result.payload
-                why = str(result.sense or result.status.value)
+                reason = str(result.sense or result.status.value)
                 if result.status is Status.RESERVATION_CONFLICT:
                     self.lost = "the disk has another owner: a write was refused"
                 elif result.status is Status.UNKNOWN:
                     self._drop()  # the next login replaces the session, so its commands cannot execute later
                 elif result.status is Status.BUSY:
-                    time.sleep(PAUSE_S)
+                    time.sleep(RETRY_DELAY_S)
                 elif not should_retry(result):
-                    raise self._gone(f"the array rejected a command: {why}")
-            raise self._gone(f"the disk has not responded for {PATIENCE_S:g} s: {why}")
+                    raise self._mark_lost(f"the array rejected a command: {reason}")
+            raise self._mark_lost(f"the disk has not responded for {DISK_TIMEOUT_S:g} s: {reason}")
 
-    def _gone(self, why: str) -> DiskGone:
+    def _mark_lost(self, reason: str) -> DiskGone:
         """Mark the disk as lost, keeping the first reason, and return the exception to raise."""
-        self.lost = self.lost or why
+        self.lost = self.lost or reason
         return DiskGone(self.lost)

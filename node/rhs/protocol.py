@@ -15,7 +15,7 @@ MAX_LINE: Final = 256 * 1024
 """Limit on a call in bytes. Each property may be a few thousand characters long."""
 MAX_REASON: Final = 500
 """Limit on a reply's reason in characters."""
-SERVES: Final = "it serves at "
+ADDRESS_PREFIX: Final = "it serves at "
 """Prefix of a reply's reason that gives the resource's client address (HOST:PORT)."""
 
 
@@ -32,7 +32,7 @@ class Call:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class CallReply:
     """The result of a call. `reason` explains a failure, or gives an address (see ADDRESS_PREFIX)."""
 
     token: int
@@ -40,16 +40,16 @@ class Answer:
     reason: str
 
 
-def line(value: Call | Answer) -> bytes:
+def encode(value: Call | CallReply) -> bytes:
     """Encode a call or reply as one line. JSON escapes embedded newlines."""
     return canonical_json.dump(value) + b"\n"
 
 
-def call_in(data: bytes) -> Call:
+def decode_call(data: bytes) -> Call:
     """Decode a call. Raises canonical_json.Malformed."""
     return canonical_json.load(Call, data)
 
 
-def answer_in(data: bytes) -> Answer:
+def decode_reply(data: bytes) -> CallReply:
     """Decode a reply. Raises canonical_json.Malformed."""
-    return canonical_json.load(Answer, data)
+    return canonical_json.load(CallReply, data)

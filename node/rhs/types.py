@@ -55,16 +55,16 @@ class IpAddress:
     """A local socket listening on `address` and `port`. It is alive while it accepts connections."""
 
     def __init__(self, properties: Mapping[str, str]) -> None:
-        self._at = (properties["address"], int(properties["port"]))
+        self._address = (properties["address"], int(properties["port"]))
         self._listener: socket.socket | None = None
 
     def online(self) -> None:
         """Start listening. Raises CannotRun if the address is not local or the port is in use."""
         try:
-            self._listener = listener = socket.create_server(self._at, backlog=BACKLOG)
+            self._listener = listener = socket.create_server(self._address, backlog=BACKLOG)
         except OSError as error:
-            raise CannotRun(f"{self._at[0]}:{self._at[1]}: {os.strerror(error.errno or 0)}") from None
-        threading.Thread(target=self._take, args=(listener,), name="connections", daemon=True).start()
+            raise CannotRun(f"{self._address[0]}:{self._address[1]}: {os.strerror(error.errno or 0)}") from None
+        threading.Thread(target=self._accept_loop, args=(listener,), name="connections", daemon=True).start()
 
     def offline(self) -> None:
         listener, self._listener = self._listener, None
@@ -84,12 +84,12 @@ class IpAddress:
         if self._listener is None:
             return False
         try:
-            with socket.create_connection(self._at, CONNECT_S):
+            with socket.create_connection(self._address, CONNECT_S):
                 return True
         except OSError:
             return False
 
-    def _take(self, listener: socket.socket) -> None:
+    def _accept_loop(self, listener: socket.socket) -> None:
         """Accept and close connections, so that the backlog never fills up."""
         while self._listener is listener:
             try:

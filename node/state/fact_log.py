@@ -23,17 +23,17 @@ from runtime.process.logs import Logger
 
 FILE_NAME: Final = "facts.jsonl"
 """When the file reaches the log size limit, it is renamed to `facts.jsonl.1` and a new one is started."""
-KEPT: Final = 100_000
+MAX_RETAINED: Final = 100_000
 """Facts kept in memory: a day of a busy lab, at most about 50 MB."""
-CALM_S: Final = 0.02
-CALM_TIMES: Final = 6
+DEBOUNCE_S: Final = 0.02
+MAX_DEBOUNCES: Final = 6
 """Followers are notified after DEBOUNCE_S without a new fact, or after this many intervals at most."""
 _TAIL_BYTES: Final = 64 * 1024
 """Enough to contain the last line, since a fact is under 4 KiB."""
 
 
 @dataclass(frozen=True, slots=True)
-class Numbered:
+class NumberedFact:
     """A fact with its sequence number and recording time (Unix time and CLOCK_MONOTONIC, in microseconds)."""
 
     sequence: int
@@ -45,19 +45,19 @@ class Numbered:
 class FactLog:
     """Records facts and serves them to readers. The file is written without fsync."""
 
-    def __init__(self, folder: Path, log: Logger, kept: int = KEPT) -> None:
+    def __init__(self, folder: Path, log: Logger, retained: int = MAX_RETAINED) -> None:
         self._path = folder / FILE_NAME
         self._log = log
-        self._ring: deque[Numbered] = deque(maxlen=kept)
+        self._ring: deque[NumberedFact] = deque(maxlen=retained)
         self._next = (last_sequence(self._path) or last_sequence(log_rotation.previous(self._path))) + 1
         self._max_bytes = log_rotation.max_bytes()
         self._file = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
-        self._bytes = _begin_a_line(self._file, self._path)
+        self._bytes = _terminate_torn_line(self._file, self._path)
         self._more = asyncio.Event()
 
     def record(self, fact: Fact) -> None:
         """Record a fact. A write error, such as a full disk, is logged and does not stop the node."""
-        item = Numbered(self._next, time.time_ns() // 1000, time.monotonic_ns() // 1000, fact)
+        item = NumberedFact(self._next, time.time_ns() // 1000, time.monotonic_ns() // 1000, fact)
         self._next += 1
         self._ring.append(item)
         try:
@@ -69,7 +69,7 @@ class FactLog:
         self._more.set()
         self._more = asyncio.Event()
 
-    def since(self, sequence: int) -> list[Numbered]:
+    def since(self, sequence: int) -> list[NumberedFact]:
         """Return the retained facts from `sequence` on, in order."""
         if not self._ring or sequence >= self._next:
             return []
@@ -77,7 +77,7 @@ class FactLog:
         ring = self._ring
         return [ring[at] for at in range(skip, len(ring))] if skip > len(ring) // 2 else list(ring)[skip:]
 
-    async def follow(self, sequence: int) -> AsyncIterator[Numbered]:
+    async def follow(self, sequence: int) -> AsyncIterator[NumberedFact]:
         """Yield the retained facts from `sequence` on, then each new fact, forever."""
         while True:
             more = self._more
@@ -86,13 +86,13 @@ class FactLog:
                 yield item
             if more is self._more:
                 await more.wait()
-                await self._calm()
+                await self._debounce()
 
-    async def _calm(self) -> None:
+    async def _debounce(self) -> None:
         """Wait for a burst of facts to end, so that the node acts on its decisions before it serves followers."""
-        for _ in range(CALM_TIMES):
+        for _ in range(MAX_DEBOUNCES):
             before = self._next
-            await asyncio.sleep(CALM_S)
+            await asyncio.sleep(DEBOUNCE_S)
             if self._next == before:
                 return
 
@@ -109,7 +109,7 @@ class FactLog:
         self._bytes += os.write(self._file, text)
 
 
-def line(item: Numbered) -> bytes:
+def line(item: NumberedFact) -> bytes:
     """Encode a fact as a JSON line: the fields of FactLine (node.proto), plus `at` (the core's time) and `pid`."""
     fact = item.fact
     document = {
@@ -145,7 +145,7 @@ def last_sequence(path: Path) -> int:
     return 0
 
 
-def _begin_a_line(file: int, path: Path) -> int:
+def _terminate_torn_line(file: int, path: Path) -> int:
     """Terminate a last line torn by a crash, and return the file's size."""
     size = path.stat().st_size
     if size:

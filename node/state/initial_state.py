@@ -31,12 +31,12 @@ class Origin(enum.Enum):
     KEPT = "loaded the saved state"
     FOUNDED = "created the initial state of a new cluster"
     WIPED = "starting with an empty state: the disk was wiped"
-    PUT_BACK = "starting with an empty state: the VM's disk was restored to an earlier point in time"
+    ROLLED_BACK = "starting with an empty state: the VM's disk was restored to an earlier point in time"
     REJOINED = "starting with an empty state, as requested by --rejoin-empty"
 
 
 @dataclass(frozen=True, slots=True)
-class Beginning:
+class InitialState:
     """An open store, its state, the state's origin, and any old files that were set aside."""
 
     store: Store | SystemDisk
@@ -45,7 +45,7 @@ class Beginning:
     set_aside: tuple[Path, ...] = ()
 
 
-def begin(
+def load_initial_state(
     folder: Path,
     marker: Path,
     definition: ClusterDefinition,
@@ -53,7 +53,7 @@ def begin(
     rejoin_empty: bool = False,
     system_disk: str = "",
     power_loss_safe: bool = True,
-) -> Beginning:
+) -> InitialState:
     """Open or create the saved state in `folder`, or on the VM's disk for a guest node.
 
     Raises CorruptState if the existing state is damaged, and CannotSave or OSError if the disk cannot be written.
@@ -62,7 +62,7 @@ def begin(
     if system_disk:
         durable_files.make_directory(marker.parent)
         seen = marker.with_name(f"{marker.name}.seen")
-        return _in_a_vm(SystemDisk(system_disk, seen), marker, definition, node, rejoin_empty)
+        return _load_from_vm_disk(SystemDisk(system_disk, seen), marker, definition, node, rejoin_empty)
     aside: list[Path] = []
     if rejoin_empty and Store.exists(folder):
         aside = set_aside(folder, time.strftime("aside-%Y%m%dT%H%M%S", time.gmtime()))
@@ -71,29 +71,31 @@ def begin(
         try:
             state = store.load()
             _mark(marker, definition, node)  # restores a lost marker
-            return Beginning(store, state, Origin.KEPT)
+            return InitialState(store, state, Origin.KEPT)
         except BaseException:
             store.close()
             raise
-    state, origin = _first(marker, definition, node, rejoin_empty)
+    state, origin = _first_state(marker, definition, node, rejoin_empty)
     store = Store.create(folder, state, power_loss_safe)
-    return Beginning(store, store.load(), origin, tuple(aside))
+    return InitialState(store, store.load(), origin, tuple(aside))
 
 
-def _in_a_vm(
+def _load_from_vm_disk(
     disk: SystemDisk, marker: Path, definition: ClusterDefinition, node: NodeId, rejoin_empty: bool
-) -> Beginning:
+) -> InitialState:
     """Open or create the state on a VM's disk. An old state is never deleted there, only superseded."""
-    there, put_back = disk.exists(), disk.put_back()
-    if there and not put_back and not rejoin_empty:
+    exists, rolled_back = disk.exists(), disk.rolled_back()
+    if exists and not rolled_back and not rejoin_empty:
         _mark(marker, definition, node)
-        return Beginning(disk, disk.load(), Origin.KEPT)
-    state, origin = _first(marker, definition, node, rejoin_empty or put_back)
+        return InitialState(disk, disk.load(), Origin.KEPT)
+    state, origin = _first_state(marker, definition, node, rejoin_empty or rolled_back)
     disk.create(state)
-    return Beginning(disk, disk.load(), Origin.PUT_BACK if there and put_back else origin)
+    return InitialState(disk, disk.load(), Origin.ROLLED_BACK if exists and rolled_back else origin)
 
 
-def _first(marker: Path, definition: ClusterDefinition, node: NodeId, rejoin_empty: bool) -> tuple[SavedState, Origin]:
+def _first_state(
+    marker: Path, definition: ClusterDefinition, node: NodeId, rejoin_empty: bool
+) -> tuple[SavedState, Origin]:
     """Write the marker and return the first state for a disk that has none."""
     if rejoin_empty or marker.exists():
         # Unix time exceeds any incarnation that the lost disk could have reached.

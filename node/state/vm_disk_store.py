@@ -33,22 +33,22 @@ from runtime.process import logs
 
 from .store import CannotSave, CorruptState
 
-ASK_S: Final = 3_600.0
+REQUEST_TIMEOUT_S: Final = 3_600.0
 """Effectively unlimited: an unresponsive disk stops the VM, and this process with it."""
-WIDTH: Final = 8
+CONCURRENCY: Final = 8
 """Concurrent appends. The guest batches queued records into one write."""
 PAGE: Final = 128  # records per read; the journal service's limit
-WHOLE_AFTER: Final = 1_000
+FULL_STATE_INTERVAL: Final = 1_000
 """The full state is rewritten after this many records, so that startup needs about eight reads."""
-MUCH: Final = 0.8
+WARN_FRACTION: Final = 0.8
 """Warn when the journal is this full, because records are never removed from it."""
 REMEDY: Final = "restore or wipe the VM's disk; the guest node then rejoins and copies the database from its peers"
 
 _MARK: Final = b"HVS1"
 _HEAD: Final = struct.Struct(">4sQQHH")  # magic, frame number, start of the full state, index, count
 _SEEN: Final = struct.Struct(">QI")  # sequence number and checksum of a record
-_ROOM: Final = MAX_PAYLOAD_BYTES - _HEAD.size
-_NOTHING: Final = SavedState(StoreId(0), Incarnation(0), 0, NO_NODE, None, ())
+_MAX_PART: Final = MAX_PAYLOAD_BYTES - _HEAD.size
+_EMPTY: Final = SavedState(StoreId(0), Incarnation(0), 0, NO_NODE, None, ())
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,17 +79,19 @@ class SystemDisk:
         self._seen = os.open(seen, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         self._url = url
         address = urlsplit(url)
-        self.lines = [http.client.HTTPConnection(address.netloc, timeout=ASK_S) for _ in range(WIDTH)]
+        self.connections = [
+            http.client.HTTPConnection(address.netloc, timeout=REQUEST_TIMEOUT_S) for _ in range(CONCURRENCY)
+        ]
         self._newest = 0  # highest known sequence number
-        self._whole = 0  # start of the latest full state; 0 if there is none
+        self._full_state_at = 0  # start of the latest full state; 0 if there is none
         self._state: SavedState | None = None
-        self._enough = 0.0  # warn above this sequence number
+        self._warn_above = 0.0  # warn above this sequence number
 
     def exists(self) -> bool:
         """Return True if the disk has a saved state. Raises CorruptState or CannotSave."""
         return self._read() is not None
 
-    def put_back(self) -> bool:
+    def rolled_back(self) -> bool:
         """Return True if the disk was restored to an earlier time, so that the last acknowledged record is missing.
 
         The node has then forgotten votes and acknowledged entries, and must not keep its identity as a voter.
@@ -102,8 +104,8 @@ class SystemDisk:
 
     def create(self, state: SavedState) -> None:
         """Save an initial state. Raises CannotSave."""
-        self._look()
-        self._put_whole(state)
+        self._read_status()
+        self._put_full_state(state)
 
     def load(self) -> SavedState:
         """Read the whole state from the disk. Raises CorruptState."""
@@ -118,49 +120,49 @@ class SystemDisk:
         state = self._state
         for save in saves:
             state = saved_after(state, save)
-        if self._newest - self._whole > WHOLE_AFTER:
-            self._put_whole(state)
+        if self._newest - self._full_state_at > FULL_STATE_INTERVAL:
+            self._put_full_state(state)
         else:
-            self._put(_Frame(False, tuple(map(_written, saves))), self._whole)
+            self._put(_Frame(False, tuple(map(_written, saves))), self._full_state_at)
             self._state = state
 
     def close(self) -> None:
-        self._hang_up()
+        self._disconnect()
         os.close(self._seen)
 
-    def _hang_up(self) -> None:
-        for line in self.lines:
-            line.close()
+    def _disconnect(self) -> None:
+        for connection in self.connections:
+            connection.close()
 
-    def _put_whole(self, state: SavedState) -> None:
+    def _put_full_state(self, state: SavedState) -> None:
         identity, vote = (state.store, state.incarnation), (state.term, state.voted_for)
         save = Save(identity=identity, vote=vote, snapshot=state.snapshot, reset_log=True, append=state.entries)
         first = self._newest + 1
         self._put(
-            _Frame(True, (_written(save),)), self._whole or first
+            _Frame(True, (_written(save),)), self._full_state_at or first
         )  # the previous full state stays valid until this one is complete
-        self._whole, self._state = first, state
+        self._full_state_at, self._state = first, state
 
     def _put(self, frame: _Frame, whole: int) -> None:
         """Append a frame's records, CONCURRENCY at a time. Their order on the disk does not matter."""
         body, number = zlib.compress(canonical_json.dump(frame), 1), self._newest + 1
-        parts = [body[at : at + _ROOM] for at in range(0, len(body), _ROOM)]
+        parts = [body[at : at + _MAX_PART] for at in range(0, len(body), _MAX_PART)]
         records = [_HEAD.pack(_MARK, number, whole, at, len(parts)) + part for at, part in enumerate(parts)]
-        for at in range(0, len(records), WIDTH):
-            answers = self._exchange("POST", "/append", records[at : at + WIDTH])
-            refused = [answer for answer in answers if "sequence" not in answer]
+        for at in range(0, len(records), CONCURRENCY):
+            replies = self._exchange("POST", "/append", records[at : at + CONCURRENCY])
+            refused = [reply for reply in replies if "sequence" not in reply]
             if refused:
                 if refused[0].get("error") == "full":
                     raise CannotSave(f"cannot save the node's state: the VM's disk is full. To recover, {REMEDY}.")
                 raise CannotSave(
                     f"cannot save the node's state: the VM's disk refused a write ({refused[0].get('reason')})"
                 )
-            numbers = [int(answer["sequence"]) for answer in answers]
+            numbers = [int(reply["sequence"]) for reply in replies]
             self._newest = max(self._newest, *numbers)
-            os.pwrite(self._seen, _SEEN.pack(numbers[-1], zlib.crc32(records[at : at + WIDTH][-1])), 0)
-        if self._newest > self._enough:
+            os.pwrite(self._seen, _SEEN.pack(numbers[-1], zlib.crc32(records[at : at + CONCURRENCY][-1])), 0)
+        if self._newest > self._warn_above:
             logs.get().warning("the VM's disk is nearly full", records=self._newest, remedy=REMEDY)
-            self._enough = math.inf
+            self._warn_above = math.inf
 
     def _exchange(self, method: str, path: str, bodies: Sequence[bytes]) -> list[Any]:
         """Send one request per body and return the responses. Raises CannotSave.
@@ -169,37 +171,40 @@ class SystemDisk:
         """
         for last in (False, True):
             try:
-                for line, body in zip(self.lines, bodies, strict=False):
-                    line.request(method, path, body)
-                return [json.loads(line.getresponse().read()) for line, _ in zip(self.lines, bodies, strict=False)]
+                for connection, body in zip(self.connections, bodies, strict=False):
+                    connection.request(method, path, body)
+                return [
+                    json.loads(connection.getresponse().read())
+                    for connection, _ in zip(self.connections, bodies, strict=False)
+                ]
             except (OSError, http.client.HTTPException, ValueError) as error:
-                self._hang_up()
+                self._disconnect()
                 if last:
                     raise CannotSave(f"the VM's disk at {self._url} is not responding: {error}") from None
         raise AssertionError("the last attempt returns or raises")
 
-    def _ask(self, path: str) -> Any:
-        (answer,) = self._exchange("GET", path, [b""])
-        if isinstance(answer, dict) and "error" in answer:
-            raise CorruptState(self._url, f"the VM's journal cannot be read ({answer.get('reason')})", REMEDY)
-        return answer
+    def _get(self, path: str) -> Any:
+        (reply,) = self._exchange("GET", path, [b""])
+        if isinstance(reply, dict) and "error" in reply:
+            raise CorruptState(self._url, f"the VM's journal cannot be read ({reply.get('reason')})", REMEDY)
+        return reply
 
-    def _look(self) -> None:
-        about = self._ask("/")
-        self._newest, self._enough = int(about["sequence"]), MUCH * int(about["most"])
+    def _read_status(self) -> None:
+        about = self._get("/")
+        self._newest, self._warn_above = int(about["sequence"]), WARN_FRACTION * int(about["most"])
 
     def _read(self) -> SavedState | None:
-        self._look()
-        self._whole = self._find_whole()
-        if not self._whole:
+        self._read_status()
+        self._full_state_at = self._find_full_state()
+        if not self._full_state_at:
             return None
         try:
-            self._state = _replayed(self._records(self._whole, self._newest))
+            self._state = _replayed(self._records(self._full_state_at, self._newest))
         except (canonical_json.Malformed, zlib.error) as error:
             raise CorruptState(self._url, f"a save cannot be read ({error})", REMEDY) from None
         return self._state
 
-    def _find_whole(self) -> int:
+    def _find_full_state(self) -> int:
         """Return the start of the latest full state according to the newest record, or 0."""
         last = self._newest
         while last > 0:
@@ -215,7 +220,7 @@ class SystemDisk:
         """Return this store's payloads in a range of sequence numbers, in order."""
         found: list[bytes] = []
         while first <= last:
-            rows = self._ask(f"/records?from={first}&limit={min(PAGE, last - first + 1)}")
+            rows = self._get(f"/records?from={first}&limit={min(PAGE, last - first + 1)}")
             if not rows:
                 break
             first += len(rows)
@@ -237,7 +242,7 @@ def _replayed(records: Sequence[bytes]) -> SavedState | None:
             continue
         frame = canonical_json.load(_Frame, zlib.decompress(b"".join(part for _, part in sorted(parts.items()))))
         if frame.whole or state is None:
-            state = _NOTHING
+            state = _EMPTY
         for save in map(_read_save, frame.saves):
             state = saved_after(state, save)
     return state

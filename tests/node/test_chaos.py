@@ -7,7 +7,7 @@ import pytest
 
 from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
 from node import chaos
-from node.net.wire_faults import MAX_DELAY_US, PERFECT, Cuts, Quality, Wire
+from node.net.link_faults import MAX_DELAY_US, PERFECT, Cuts, Link, Quality
 from runtime.process import ports
 from runtime.rpc import channels, servers
 
@@ -24,25 +24,25 @@ async def served(cuts: Cuts) -> servers.Served:
 
 async def test_degrade_replaces_link_quality_and_notifies_observers() -> None:
     """Link quality is independent of cuts."""
-    cuts = Cuts({Wire.BUS: ("A",)})
-    told: list[Quality] = []
-    cuts.observe_quality(told.append)
+    cuts = Cuts({Link.BUS: ("A",)})
+    observed: list[Quality] = []
+    cuts.observe_quality(observed.append)
     server = await served(cuts)
     try:
         async with channels.channel(ports.LOOPBACK, server.port) as channel:
             stub: chaos_pb2_grpc.ChaosAsyncStub = chaos_pb2_grpc.ChaosStub(channel)
             await stub.Cut(chaos_pb2.CutRequest(wire=chaos_pb2.WIRE_BUS), timeout=DEADLINE_S)
             bad = chaos_pb2.Quality(loss=0.25, doubling=0.5, message_delay_us=3, array_delay_us=4)
-            answer = await stub.Degrade(chaos_pb2.DegradeRequest(quality=bad), timeout=DEADLINE_S)
-            assert (answer.quality, len(answer.cuts)) == (bad, 1)
+            reply = await stub.Degrade(chaos_pb2.DegradeRequest(quality=bad), timeout=DEADLINE_S)
+            assert (reply.quality, len(reply.cuts)) == (bad, 1)
             assert cuts.quality == Quality(0.25, 0.5, 3, 4)
             assert (await stub.Heal(chaos_pb2.HealRequest(), timeout=DEADLINE_S)).quality == bad
-            answer = await stub.Degrade(chaos_pb2.DegradeRequest(), timeout=DEADLINE_S)
-            assert answer.quality == chaos_pb2.Quality()
+            reply = await stub.Degrade(chaos_pb2.DegradeRequest(), timeout=DEADLINE_S)
+            assert reply.quality == chaos_pb2.Quality()
     finally:
         await server.stop(0)
     assert cuts.quality is PERFECT, "the fast path compares by identity"
-    assert told == [Quality(0.25, 0.5, 3, 4), PERFECT]
+    assert observed == [Quality(0.25, 0.5, 3, 4), PERFECT]
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ from node.core.interface.events import Event
 from node.core.interface.messages import Heartbeat, Message, TimeoutNow
 from node.core.interface.saved_state import SavedState
 from node.core.interface.view import View
-from node.driver import EVENTS_PER_TURN, WAKE_TURNS, CoreFailed, Service, monotonic_us
+from node.driver import EVENTS_PER_TURN, WAKE_TURNS, ClusterService, CoreFailed, monotonic_us
 from runtime.process import logs
 
 DEADLINE_S = 10.0
@@ -48,8 +48,8 @@ class World:
 
     def __init__(self) -> None:
         self.log: list[str] = []
-        self.answers: list[Callable[[Result], None]] = []
-        self.service: Service | None = None
+        self.callbacks: list[Callable[[Result], None]] = []
+        self.service: ClusterService | None = None
 
     def save(self, saves: Sequence[fx.Save]) -> None:
         self.log.append("save " + "+".join(str(save.vote[0]) for save in saves if save.vote))
@@ -68,11 +68,11 @@ class World:
         assert isinstance(message, TimeoutNow)
         self.log.append(f"send {message.term}")
 
-    def probe(self, node: NodeId, answer: Callable[[ev.ProbeOutcome], None]) -> None:
-        asyncio.get_running_loop().call_soon(answer, ev.ProbeOutcome.REFUSED)
+    def probe(self, node: NodeId, callback: Callable[[ev.ProbeOutcome], None]) -> None:
+        asyncio.get_running_loop().call_soon(callback, ev.ProbeOutcome.REFUSED)
 
-    def submit(self, path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:
-        self.answers.append(answer)
+    def submit(self, path: PathName, lun: LunId, command: Command, callback: Callable[[Result], None]) -> None:
+        self.callbacks.append(callback)
 
     def start_vm(self, effect: fx.StartVm) -> None:
         self.log.append(f"start {effect.group}")
@@ -92,8 +92,8 @@ class World:
     def migrate_vm(self, effect: fx.PauseVm | fx.ContinueVm | fx.RedirectVm) -> None:
         self.log.append(f"{type(effect).__name__} {effect.group}")
 
-    def send_memory(self, effect: fx.SendMemory, answer: Callable[[bool, str], None]) -> None:
-        asyncio.get_running_loop().call_soon(answer, True, "")
+    def send_memory(self, effect: fx.SendMemory, callback: Callable[[bool, str], None]) -> None:
+        asyncio.get_running_loop().call_soon(callback, True, "")
 
     def cancel_memory(self, token: int) -> None:
         self.log.append(f"cancel {token}")
@@ -106,8 +106,8 @@ class World:
     def announce(self, group: str, generation: Generation) -> None:
         self.log.append(f"announce {group}")
 
-    def ask_witness(self, request: ShareRequest, answer: Callable[[ShareReply], None]) -> None:
-        asyncio.get_running_loop().call_soon(answer, NO_REPLY)
+    def call_witness(self, request: ShareRequest, callback: Callable[[ShareReply], None]) -> None:
+        asyncio.get_running_loop().call_soon(callback, NO_REPLY)
 
     def redirect(self, effect: fx.OpenRedirection) -> None:
         self.log.append(f"redirect {effect.path}")
@@ -136,12 +136,12 @@ class Driven:
 
     def __init__(self, world: World, script: Script) -> None:
         self.world, self.script = world, script
-        self.service = Service(lambda _: script, world, STATE, world, logs.get())
+        self.service = ClusterService(lambda _: script, world, STATE, world, logs.get())
         world.service = self.service
 
-    async def until(self, true: Callable[[], bool]) -> None:
+    async def until(self, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(DEADLINE_S):
-            while not true():  # noqa: ASYNC110  (there is no event to wait for)
+            while not condition():  # noqa: ASYNC110  (there is no event to wait for)
                 await asyncio.sleep(0.001)
 
 
@@ -149,7 +149,7 @@ def vote(term: int) -> fx.Save:
     return fx.Save(vote=(term, PEER))
 
 
-def say(term: int) -> fx.Send:
+def send(term: int) -> fx.Send:
     return fx.Send(PEER, TimeoutNow(term))
 
 
@@ -174,9 +174,9 @@ Drive = Callable[[Callable[[Event], Sequence[Effect]]], Driven]
 async def test_started_comes_first_and_effects_are_performed_in_order(drive: Drive) -> None:
     driven = drive(
         lambda event: [
-            say(1),
+            send(1),
             vote(1),
-            say(2),
+            send(2),
             fx.StartVm("D1", Generation(1), LunId(2), 0, False),
             fx.Announce("D1", Generation(1)),
         ]
@@ -187,7 +187,7 @@ async def test_started_comes_first_and_effects_are_performed_in_order(drive: Dri
 
 
 async def test_saves_of_one_turn_are_committed_together_at_the_first_save(drive: Drive) -> None:
-    driven = drive(lambda event: [say(event.term), vote(event.term)] if isinstance(event, _Term) else [])
+    driven = drive(lambda event: [send(event.term), vote(event.term)] if isinstance(event, _Term) else [])
     for term in (1, 2, 3):
         driven.service.post(_term(term))
     await driven.until(lambda: len(driven.world.log) == 4)
@@ -298,7 +298,7 @@ async def test_each_request_effect_produces_one_reply_event(drive: Drive) -> Non
         )
     )
     await driven.until(lambda: len(driven.script.seen) == 2)
-    driven.world.answers[0](GOOD)
+    driven.world.callbacks[0](GOOD)
     await driven.until(lambda: len(driven.script.seen) == 3)
     assert driven.script.seen[1:] == [ev.PeerProbed(PEER, ev.ProbeOutcome.REFUSED), ev.ScsiCompleted(7, GOOD)]
 
@@ -317,9 +317,9 @@ async def test_restart_stops_vms_and_discards_timers_replies_and_events(drive: D
         return []
 
     driven = drive(on)
-    await driven.until(lambda: len(driven.world.answers) == 1)
+    await driven.until(lambda: len(driven.world.callbacks) == 1)
     reply = await driven.service.request(ev.StopNode(NodeId(1)), DEADLINE_S)
-    driven.world.answers[0](GOOD)
+    driven.world.callbacks[0](GOOD)
     await asyncio.sleep(0.06)
     await driven.until(lambda: len(driven.script.seen) >= 4)
     assert (reply.ok, reply.code) == (False, "restarted")
@@ -342,7 +342,7 @@ async def test_request_returns_its_reply_or_times_out(drive: Drive) -> None:
 
 
 async def test_end_process_stops_the_driver() -> None:
-    driven = Driven(World(), Script(lambda _: [say(1), fx.EndProcess()]))
+    driven = Driven(World(), Script(lambda _: [send(1), fx.EndProcess()]))
     async with asyncio.timeout(DEADLINE_S):
         await driven.service.run()
     assert driven.world.log == ["send 1"]

@@ -34,11 +34,11 @@ def node(folder: Path, *options: str) -> subprocess.CompletedProcess[str]:
     ],
 )
 def test_invalid_options_exit_with_status_2_and_write_nothing(
-    tmp_path: Path, options: tuple[str, ...], words: str
+    tmp_path: Path, options: tuple[str, ...], message: str
 ) -> None:
     done = node(tmp_path, *options)
     assert done.returncode == 2
-    assert words in done.stderr
+    assert message in done.stderr
     assert not (tmp_path / "hv1").exists()
 
 

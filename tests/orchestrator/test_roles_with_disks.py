@@ -55,7 +55,7 @@ class Shop:
         self.folder = hvc.folder / "state" / "hvcluster" / "SHOP"
         self.serial = hvc.folder / "serial"
         image = hvc.folder / "boot.raw"
-        image.write_bytes(boot_image(counts_on=True))
+        image.write_bytes(boot_image(keep_counting=True))
         guest = f'image = "{image}", memory_mb = 16, serial_file = "{self.serial}"'
         roles = [("Orders", "Database", ""), *([("Counter", "Virtual Machine", guest)] if QEMU else [])]
         (hvc.folder / "lab.toml").write_text(

@@ -130,7 +130,7 @@ def set_command_timeout(initiator: Initiator, path: PathName, seconds: float) ->
     Use a short timeout only while a command is expected to get no response: any process can stall for a long time.
     """
     found = initiator._paths[path]
-    found._patience = replace(found._patience, command_s=seconds)
+    found._timeouts = replace(found._timeouts, command_s=seconds)
     due = asyncio.get_running_loop().time() + seconds
     found._outstanding = {tag: (answer, due) for tag, (answer, _) in found._outstanding.items()}
     if found._watch is not None:

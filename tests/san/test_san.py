@@ -32,7 +32,7 @@ from model.storage.scsi import (
     Transport,
     Write,
 )
-from node.array.path import Direction
+from node.array.path import PathDirection
 from runtime.iscsi.isid import isid_of
 from runtime.rpc import scsi_codec
 from san.scsi.operations import port_of
@@ -227,11 +227,11 @@ class TestSessions:
             assert await a.execute(Write(30, block(8))) == GOOD
             assert (await a.execute(Read(0, 20))).payload == seen
 
-    @pytest.mark.parametrize("direction", Direction)
+    @pytest.mark.parametrize("direction", PathDirection)
     async def test_cut_path_returns_unknown_and_recovers_when_healed(
-        self, either: SanProcess, direction: Direction
+        self, either: SanProcess, direction: PathDirection
     ) -> None:
-        expected = block(1) if direction is Direction.IN else block(0)
+        expected = block(1) if direction is PathDirection.IN else block(0)
         async with host("a", either) as a, host("b", either) as b:
             a.initiator.cut(PATH, direction)
             await write_without_response(a, b, expected)
@@ -293,7 +293,7 @@ class TestFaults:
     async def test_commands_delayed_in_the_node_keep_their_order_or_time_out(self, either: SanProcess) -> None:
         """The timeout runs from when a command is submitted, not from when it is sent."""
         async with host("a", either) as a, host("b", either) as b:
-            a.initiator.slow(0.02)
+            a.initiator.set_delay(0.02)
             order: list[int] = []
             futures = [a.submit(Write(0, block(number))) for number in range(5)]
             for number, future in enumerate(futures):
@@ -301,12 +301,12 @@ class TestFaults:
             await asyncio.wait(futures)
             assert {future.result().status for future in futures} == {Status.GOOD}
             assert order == sorted(order)
-            a.initiator.slow(DEADLINE_S)
+            a.initiator.set_delay(DEADLINE_S)
             set_command_timeout(a.initiator, PATH, SHORT_TIMEOUT_S)
             assert await a.execute(Write(0, block(9))) == UNKNOWN
             assert (await b.execute(Read(0, 1))).payload == block(4)
             set_command_timeout(a.initiator, PATH, DEADLINE_S)
-            a.initiator.slow(0.0)
+            a.initiator.set_delay(0.0)
             await a.ready()
 
     async def test_fault_injection_requires_allow_chaos(self, tmp_path: Path) -> None:

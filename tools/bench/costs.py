@@ -53,7 +53,9 @@ def tail_range(lab: LargeLab) -> Snapshot:
     answers = {}
     for node, machine in world.machines.items():
         admin = Admin(world.definition, node, Mock(), vms, Mock(), dict, {}, {})
-        answers[node] = admin.reply_of(machine.core.view(machine.clock(), brief=brief and machine is not lab.leader))
+        answers[node] = admin.status_reply(
+            machine.core.view(machine.clock(), brief=brief and machine is not lab.leader)
+        )
     return Snapshot(world.definition, (), answers)
 
 

@@ -19,7 +19,8 @@ from node.rhs.lun import DiskGone, Lun
 from node.rhs.types import CannotRun
 from runtime.process import parent, ready
 
-from .virtual_machine import CannotStart, Hardware, QemuProcess, put
+from .qemu import CannotStart, Hardware, QemuProcess
+from .virtual_machine import write_image
 
 EXIT_STOPPED: Final = 1
 SHUT_DOWN_S: Final = 10.0
@@ -27,19 +28,19 @@ SHUT_DOWN_S: Final = 10.0
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the guest and return the exit status."""
-    made = argparse.ArgumentParser(prog="hvc --module node.rhs.services.qemu_program", description=__doc__)
+    parser = argparse.ArgumentParser(prog="hvc --module node.rhs.services.qemu_program", description=__doc__)
     text = f"boot image to write to a blank disk (at most {JOURNAL_LBA} blocks)"
-    made.add_argument("--image", type=Path, metavar="FILE", help=text)
-    made.add_argument("--memory-mb", type=int, default=64, metavar="N", help="(%(default)d)")
-    made.add_argument(
+    parser.add_argument("--image", type=Path, metavar="FILE", help=text)
+    parser.add_argument("--memory-mb", type=int, default=64, metavar="N", help="(%(default)d)")
+    parser.add_argument(
         "--serial-file",
         type=Path,
         metavar="FILE",
         help="write the guest's serial output to FILE.TOKEN (its fencing token)",
     )
-    ready.add_arguments(made)
-    parent.add_arguments(made)
-    options = made.parse_args(arguments)
+    ready.add_arguments(parser)
+    parent.add_arguments(parser)
+    options = parser.parse_args(arguments)
     parent.tie(options.die_with_parent, options.parent_fd)
     signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit(0))
     disk = os.environ["HVC_LUN"]
@@ -47,7 +48,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if options.image is not None:
             lun = Lun(disk)
             try:
-                put(options.image, lun, JOURNAL_LBA)
+                write_image(options.image, lun, JOURNAL_LBA)
             finally:
                 lun.close()
         serial = options.serial_file and Path(f"{options.serial_file}.{os.environ['HVC_GENERATION']}")
@@ -57,12 +58,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return EXIT_STOPPED
     try:
         ready.announce(options.ready_fd, options.ready_file)
-        why = machine.until_it_stops()
+        reason = machine.wait_until_stopped()
     except SystemExit:
         machine.shut_down(SHUT_DOWN_S)
         raise
     machine.kill()
-    print(f"the guest has stopped: {why}", file=sys.stderr)
+    print(f"the guest has stopped: {reason}", file=sys.stderr)
     return EXIT_STOPPED
 
 

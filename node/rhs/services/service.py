@@ -20,7 +20,8 @@ from node.rhs.lun import DiskGone, Lun
 from node.rhs.types import CannotRun
 from runtime.process import origin
 
-from .sqlite_on_lun import BROKEN, LunFiles, NotOurs, Store
+from .lun_files import ForeignData, LunFiles
+from .sqlite_on_lun import DISK_ERRORS, SqliteStore
 
 THREADS: Final = 4
 BACKLOG: Final = 64
@@ -30,11 +31,11 @@ MAX_BODY: Final = 8 << 20
 """Limit on a request body in bytes. It is held in memory and written in one transaction."""
 
 Environ: TypeAlias = dict[str, Any]
-Start: TypeAlias = Callable[..., Any]
-App: TypeAlias = Callable[[Environ, Start], Iterable[bytes]]
+StartResponse: TypeAlias = Callable[..., Any]
+App: TypeAlias = Callable[[Environ, StartResponse], Iterable[bytes]]
 
 
-class Problem(Exception):
+class HttpError(Exception):
     """A failed request, with its HTTP status line and a reason."""
 
     def __init__(self, status: str, reason: str) -> None:
@@ -42,46 +43,46 @@ class Problem(Exception):
         self.status = status
 
 
-class Service(ABC):
+class HttpService(ABC):
     """A resource that serves HTTP on `address` and `port` (default: any free port)."""
 
     SCHEMA: ClassVar[str]
 
     def __init__(self, properties: Mapping[str, str]) -> None:
         self._disk = properties["disk"]
-        self._at = properties.get("address", "127.0.0.1"), int(properties.get("port", "0"))
+        self._address = properties.get("address", "127.0.0.1"), int(properties.get("port", "0"))
         self._lun: Lun | None = None
-        self._store: Store | None = None
+        self._store: SqliteStore | None = None
         self._server: wsgi.Server | None = None
         self._thread: threading.Thread | None = None
         self.serves = ""
         """HOST:PORT while online, otherwise empty."""
 
     @abstractmethod
-    def app(self, store: Store) -> App:
+    def app(self, store: SqliteStore) -> App:
         """Return the WSGI application."""
 
     def online(self) -> None:
         """Open the database, then listen."""
         try:
             self._lun = Lun(self._disk)
-            self._store = Store(LunFiles(self._lun), self.SCHEMA)
+            self._store = SqliteStore(LunFiles(self._lun), self.SCHEMA)
             server = wsgi.Server(
-                self._at, _guarded(self.app(self._store), self._lun, self._store), THREADS, "hvcluster",
+                self._address, _guarded(self.app(self._store), self._lun, self._store), THREADS, "hvcluster",
                 timeout=IDLE_S, request_queue_size=BACKLOG, accepted_queue_size=BACKLOG, shutdown_timeout=1,
             )  # fmt: skip
             server.max_request_body_size = MAX_BODY
             server.prepare()
-        except (DiskGone, NotOurs) as error:
+        except (DiskGone, ForeignData) as error:
             self.terminate()
             raise CannotRun(str(error)) from None
         except OSError as error:
             self.terminate()
-            raise CannotRun(f"{self._at[0]}:{self._at[1]}: {error}") from None
+            raise CannotRun(f"{self._address[0]}:{self._address[1]}: {error}") from None
         self._server = server
         self._thread = threading.Thread(target=server.serve, name="service", daemon=True)
         self._thread.start()
-        self.serves = f"{self._at[0]}:{server.bind_addr[1]}"
+        self.serves = f"{self._address[0]}:{server.bind_addr[1]}"
 
     def offline(self) -> None:
         """Finish pending requests, then close the database."""
@@ -111,13 +112,13 @@ class Service(ABC):
 
     def is_alive(self) -> bool:
         """Return True if the service looks alive and its database responds."""
-        return self.looks_alive() and self._store is not None and bool(self._store.ask("select 1"))
+        return self.looks_alive() and self._store is not None and bool(self._store.execute("select 1"))
 
 
-def _guarded(app: App, lun: Lun, store: Store) -> App:
+def _guarded(app: App, lun: Lun, store: SqliteStore) -> App:
     """Wrap `app` to check the origin, serve HEALTH_PATH and turn exceptions into error responses."""
 
-    def answer(environ: Environ, start: Start) -> Iterable[bytes]:
+    def handle(environ: Environ, start: StartResponse) -> Iterable[bytes]:
         if origin.is_foreign(environ.get("HTTP_ORIGIN"), environ.get("HTTP_HOST")):
             return reply(start, {"reason": origin.REFUSAL}, "403 Forbidden")
         try:
@@ -130,9 +131,9 @@ def _guarded(app: App, lun: Lun, store: Store) -> App:
             return app(environ, start)
         except apsw.FullError:
             status, reason = "507 Insufficient Storage", "the disk is full"
-        except Problem as problem:
-            status, reason = problem.status, str(problem)
-        except (DiskGone, *BROKEN) as error:
+        except HttpError as failure:
+            status, reason = failure.status, str(failure)
+        except (DiskGone, *DISK_ERRORS) as error:
             status, reason = "", str(error)
             lun.lost = lun.lost or reason  # SQLite's cache may now be ahead of the disk
         except apsw.Error as error:
@@ -141,28 +142,28 @@ def _guarded(app: App, lun: Lun, store: Store) -> App:
             status, reason = "503 Service Unavailable", f"{lun.lost}; the request may have taken effect"
         return reply(start, {"reason": reason}, status)
 
-    return answer
+    return handle
 
 
 def body(environ: Environ) -> bytes:
     """Return the request body. Raises HttpError if it is too large or truncated."""
     size = environ.get("CONTENT_LENGTH") or "0"
     if not size.isdecimal() or int(size) > MAX_BODY:
-        raise Problem("413 Content Too Large", f"the body must not exceed {MAX_BODY} bytes")
+        raise HttpError("413 Content Too Large", f"the body must not exceed {MAX_BODY} bytes")
     data = environ["wsgi.input"].read(int(size)) if int(size) else b""
     if len(data) < int(size):
-        raise Problem("400 Bad Request", "the body is shorter than Content-Length")
+        raise HttpError("400 Bad Request", "the body is shorter than Content-Length")
     return bytes(data)
 
 
-def reply(start: Start, value: object, status: str = "200 OK") -> Iterable[bytes]:
+def reply(start: StartResponse, value: object, status: str = "200 OK") -> Iterable[bytes]:
     """Send a JSON response."""
     return send(start, json.dumps(value).encode() + b"\n", "application/json", status)
 
 
 def send(
-    start: Start, data: bytes, kind: str, status: str = "200 OK", more: Iterable[tuple[str, str]] = ()
+    start: StartResponse, data: bytes, kind: str, status: str = "200 OK", headers: Iterable[tuple[str, str]] = ()
 ) -> Iterable[bytes]:
     """Send a response with the given content type."""
-    start(status, [("Content-Type", kind), ("Content-Length", str(len(data))), *more])
+    start(status, [("Content-Type", kind), ("Content-Length", str(len(data))), *headers])
     return [data]

@@ -15,7 +15,7 @@ from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId, ReservationKey
 from model.storage.scsi import GOOD, PersistentReserveOut, ReserveOut, Transport, Write
 from node.array.blocking_session import CannotLogIn, DiskSession
-from node.array.disk_export import DiskRelay
+from node.array.disk_export import DiskExporter
 from node.iscsi.login import LoginOptions
 from runtime.process import ports
 from tests.san.san_process import LUN, TARGET, Host
@@ -23,17 +23,17 @@ from tests.san.san_process import LUN, TARGET, Host
 
 def program(port: int) -> None:
     """Write and print a counter until a write is refused, then try to log in again."""
-    who = LoginOptions("guest", TARGET, bytes.fromhex("805678560000"))
-    session = DiskSession((ports.LOOPBACK, port), who)
+    login = LoginOptions("guest", TARGET, bytes.fromhex("805678560000"))
+    session = DiskSession((ports.LOOPBACK, port), login)
     number = 0
-    while (result := session.ask(LUN, Write(3, number.to_bytes(BLOCK_BYTES, "big")))) == GOOD or result.sense:
+    while (result := session.execute(LUN, Write(3, number.to_bytes(BLOCK_BYTES, "big")))) == GOOD or result.sense:
         number += 1
         print("wrote", number, flush=True)
     print("refused", result.status.name)
     session.close()
     print("logged out")
     try:
-        DiskSession((ports.LOOPBACK, port), who)
+        DiskSession((ports.LOOPBACK, port), login)
     except CannotLogIn:
         print("no new session", end="", flush=True)
 
@@ -51,8 +51,8 @@ async def main(portal: int, generation: int, victim: int) -> None:
         while (result := await host.execute(command)).sense is not None:
             pass
         assert result == GOOD
-    relay = DiskRelay(node, host.initiator, TARGET, structlog.get_logger())
-    address = relay.lend("D1", Generation(generation), LUN)
+    relay = DiskExporter(node, host.initiator, TARGET, structlog.get_logger())
+    address = relay.export("D1", Generation(generation), LUN)
     await asyncio.to_thread(program, int(address.split("/")[2].rpartition(":")[2]))
     relay.end()
     running.cancel()

@@ -55,9 +55,9 @@ async def test_path_logs_in_only_with_correct_chap_secrets(tmp_path: Path) -> No
         (b"a x\nb y\n", "exactly one initiator secret, found 2"),
     ],
 )
-def test_invalid_chap_file_is_rejected_with_a_reason(tmp_path: Path, text: bytes | None, words: str) -> None:
+def test_invalid_chap_file_is_rejected_with_a_reason(tmp_path: Path, text: bytes | None, message: str) -> None:
     file = tmp_path / "secrets"
     if text is not None:
         file.write_bytes(text)
-    with pytest.raises(BadChapFile, match=words):
+    with pytest.raises(BadChapFile, match=message):
         chap_secrets.credentials(file)

@@ -38,12 +38,12 @@ from model.storage.scsi import (
     Write,
 )
 from node.array.blocking_session import CannotLogIn, DiskSession
-from node.array.disk_export import Claim, DiskRelay, admit
-from node.array.path import Direction
+from node.array.disk_export import Claim, DiskExporter, admit
+from node.array.path import PathDirection
 from node.core.interface.effects import CallResource
 from node.guest.interface import Placement
 from node.iscsi.login import LoginOptions
-from node.rhs.monitor import Roles
+from node.rhs.roles import Roles
 from runtime.iscsi.isid import isid_of
 from runtime.process import ports
 from tests.san.san_process import BLOCKS, DEADLINE_S, LUN, PATH, TARGET, Host, SanProcess, host
@@ -61,7 +61,7 @@ async def in_thread(work: Callable[[], T]) -> T:
         return await asyncio.to_thread(work)
 
 
-async def told(host: Host, command: Command) -> None:
+async def expect_good(host: Host, command: Command) -> None:
     """Execute a command, retrying after unit attentions, and assert that it succeeds."""
     while (result := await host.execute(command)).sense is not None:
         pass
@@ -73,23 +73,23 @@ class Owner:
 
     def __init__(self, san: SanProcess, one: Host, two: Host) -> None:
         self.san, self.one, self.two = san, one, two
-        self.relay = DiskRelay(OLD.node, one.initiator, TARGET, structlog.get_logger())
-        self.address = self.relay.lend("D1", OLD.generation, LUN)
+        self.relay = DiskExporter(OLD.node, one.initiator, TARGET, structlog.get_logger())
+        self.address = self.relay.export("D1", OLD.generation, LUN)
 
     async def take(self, host: Host, key: ReservationKey, victim: ReservationKey | None = None) -> None:
         """Register, then reserve the disk or preempt `victim`."""
         mine = key.encode()
-        await told(host, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=mine))
+        await expect_good(host, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=mine))
         if victim is None:
-            await told(host, PersistentReserveOut(ReserveOut.RESERVE, key=mine))
+            await expect_good(host, PersistentReserveOut(ReserveOut.RESERVE, key=mine))
         else:
-            await told(host, PersistentReserveOut(ReserveOut.PREEMPT, key=mine, service_key=victim.encode()))
+            await expect_good(host, PersistentReserveOut(ReserveOut.PREEMPT, key=mine, service_key=victim.encode()))
 
     async def program(self, isid: bytes = ISID) -> DiskSession:
         """Log in as a program, with an arbitrary initiator name."""
         port = int(self.address.split("/")[2].rpartition(":")[2])
-        who = LoginOptions("iqn.2008-11.org.linux-kvm:guest", TARGET, isid)
-        return await in_thread(lambda: DiskSession((ports.LOOPBACK, port), who, DEADLINE_S, DEADLINE_S))
+        login = LoginOptions("iqn.2008-11.org.linux-kvm:guest", TARGET, isid)
+        return await in_thread(lambda: DiskSession((ports.LOOPBACK, port), login, DEADLINE_S, DEADLINE_S))
 
     async def registered(self) -> list[tuple[str, str, int]]:
         """Return the initiator, port and key of every registration, as HyperV-2 sees them."""
@@ -105,12 +105,12 @@ FULL_STATUS = PersistentReserveIn(ReserveIn.READ_FULL_STATUS)
 async def blank(owner: Owner) -> None:
     """Fill the disk with zeros."""
     for lba in range(0, BLOCKS, 1024):
-        await told(owner.one, Write(lba, bytes(1024 * BLOCK_BYTES)))
+        await expect_good(owner.one, Write(lba, bytes(1024 * BLOCK_BYTES)))
 
 
 async def write(program: DiskSession, lba: int = 3) -> Result:
     """Write a block, retrying after unit attentions, and return the result."""
-    while (result := await in_thread(lambda: program.ask(LUN, Write(lba, BLOCK)))).sense is not None:
+    while (result := await in_thread(lambda: program.execute(LUN, Write(lba, BLOCK)))).sense is not None:
         pass
     return result
 
@@ -131,8 +131,8 @@ async def san(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[SanProc
 async def owner(san: SanProcess) -> AsyncIterator[Owner]:
     """HyperV-1 holding the disk with fencing token 1."""
     async with host(NAMES[0], san) as one, host(NAMES[1], san) as two:
-        await told(one, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=1))
-        await told(one, PersistentReserveOut(ReserveOut.CLEAR, key=1))
+        await expect_good(one, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=1))
+        await expect_good(one, PersistentReserveOut(ReserveOut.CLEAR, key=1))
         made = Owner(san, one, two)
         await made.take(one, OLD)
         yield made
@@ -142,7 +142,7 @@ async def owner(san: SanProcess) -> AsyncIterator[Owner]:
 async def test_program_is_registered_with_node_key_until_it_logs_out(owner: Owner) -> None:
     program = await owner.program()
     assert await write(program) == GOOD
-    assert (await in_thread(lambda: program.ask(LUN, Read(3, 1)))).payload == BLOCK
+    assert (await in_thread(lambda: program.execute(LUN, Read(3, 1)))).payload == BLOCK
     assert (NAMES[0], f"{ISID.hex()},1", OLD.encode()) in await owner.registered()
     await in_thread(program.close)
     async with asyncio.timeout(DEADLINE_S):
@@ -177,18 +177,18 @@ class Interrupted(DiskSession):
         super().__init__(address, LoginOptions(NAMES[0], TARGET, ISID), DEADLINE_S, DEADLINE_S)
         self.left, self._what = at, what
 
-    def ask(self, lun: LunId, command: Command) -> Result:
+    def execute(self, lun: LunId, command: Command) -> Result:
         self.left -= 1
         if not self.left:
             self._what()
-        return super().ask(lun, command)
+        return super().execute(lun, command)
 
 
 def late_write(portal: int, at: int, claim: Claim, take: Callable[[], object]) -> Result:
     """Preempt the disk before the `at`-th command, and return the result of a write after that."""
     with contextlib.closing(Interrupted((ports.LOOPBACK, portal), at, take)) as session:
         admit(session, claim)
-        while (result := session.ask(LUN, Write(3, BLOCK))).sense is not None or session.left > 0:
+        while (result := session.execute(LUN, Write(3, BLOCK))).sense is not None or session.left > 0:
             pass
         return result
 
@@ -218,7 +218,7 @@ async def test_program_cannot_use_the_isid_of_a_node_path(owner: Owner) -> None:
 
 async def test_program_loses_disk_while_node_path_is_cut_and_can_log_in_again(owner: Owner) -> None:
     program = await owner.program()
-    owner.one.initiator.cut(PATH, Direction.BOTH)
+    owner.one.initiator.cut(PATH, PathDirection.BOTH)
     assert await write(program) == UNKNOWN
     with pytest.raises(CannotLogIn, match="target is unavailable"):
         await owner.program()
@@ -230,7 +230,7 @@ async def test_program_loses_disk_while_node_path_is_cut_and_can_log_in_again(ow
 
 
 @contextlib.contextmanager
-def no_file_more() -> Iterator[None]:
+def no_free_descriptors() -> Iterator[None]:
     """Prevent this process from opening more files."""
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     free = os.open(os.devnull, os.O_RDONLY)
@@ -244,7 +244,7 @@ def no_file_more() -> Iterator[None]:
 
 async def test_export_survives_running_out_of_file_descriptors(owner: Owner) -> None:
     with socket.socket() as early:
-        with no_file_more():
+        with no_free_descriptors():
             early.connect((ports.LOOPBACK, urlsplit(owner.address).port))
             for _ in range(9):
                 await asyncio.sleep(0)  # let the exporter's accept() fail
@@ -252,23 +252,23 @@ async def test_export_survives_running_out_of_file_descriptors(owner: Owner) -> 
 
 
 async def test_resource_fails_if_its_disk_cannot_be_exported(owner: Owner) -> None:
-    answers: asyncio.Queue[tuple[int, bool, str]] = asyncio.Queue()
+    replies: asyncio.Queue[tuple[int, bool, str]] = asyncio.Queue()
     roles = Roles(
-        Placement(OLD.node, "HyperV-1"), owner.relay, lambda *answer: answers.put_nowait(answer), pytest.fail,
+        Placement(OLD.node, "HyperV-1"), owner.relay, lambda *reply: replies.put_nowait(reply), pytest.fail,
         lambda *_: None, structlog.get_logger(),
     )  # fmt: skip
     shop = ResourceDefinition("Shop", "Database")
-    with no_file_more():
+    with no_free_descriptors():
         roles.call(CallResource(7, EntryPoint.ONLINE, "Shop", Generation(1), shop), lambda _: LUN)
-        assert await answers.get() == (7, False, "its disk could not be exported: Too many open files")
+        assert await replies.get() == (7, False, "its disk could not be exported: Too many open files")
 
 
 async def test_newer_fencing_token_ends_the_previous_export(owner: Owner) -> None:
     program = await owner.program()
     newer = ReservationKey(Generation(2), OLD.node)
-    address = owner.relay.lend("D1", newer.generation, LUN)
+    address = owner.relay.export("D1", newer.generation, LUN)
     assert address != owner.address
-    assert owner.relay.lend("D1", newer.generation, LUN) == address
+    assert owner.relay.export("D1", newer.generation, LUN) == address
     assert await write(program) == UNKNOWN
 
 
@@ -291,8 +291,8 @@ async def test_program_frozen_with_its_node_cannot_write_after_takeover(owner: O
             await owner.take(owner.two, after, victim=key)
             taken = len(await owner.san.journal())
             process.send_signal(SIGCONT)
-            said = (await process.stdout.read()).split(b"\n")
-        assert said[-3:] == [b"refused RESERVATION_CONFLICT", b"logged out", b"no new session"]
+            output = (await process.stdout.read()).split(b"\n")
+        assert output[-3:] == [b"refused RESERVATION_CONFLICT", b"logged out", b"no new session"]
         late = [row for row in (await owner.san.journal())[taken:] if row.command == "WRITE"]
         assert late
         assert {row.status for row in late} == {san_pb2.SCSI_STATUS_RESERVATION_CONFLICT}

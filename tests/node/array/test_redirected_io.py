@@ -34,10 +34,10 @@ from model.storage.scsi import (
 from model.storage.scsi import TestUnitReady as UnitReady
 from node.array import redirected_io
 from node.array.initiator import Initiator
-from node.array.path import Direction as Lost
+from node.array.path import PathDirection
 from node.array.redirected_io import Relay
 from node.core.owner.redirected_io import path_through
-from node.net.wire_faults import Cuts, Direction, Wire
+from node.net.link_faults import Cuts, Direction, Link
 from runtime.process import ports
 from runtime.rpc import channels, scsi_codec, servers
 from tests.san.san_process import DEADLINE_S, LUN, TARGET, SanProcess, set_command_timeout
@@ -49,9 +49,9 @@ VIA = path_through(NodeId(2))
 BLOCK = b"\x5a" * BLOCK_BYTES
 
 
-async def until(true: Callable[[], bool]) -> None:
+async def until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(DEADLINE_S):
-        while not true():  # noqa: ASYNC110  (there is no event to wait for)
+        while not condition():  # noqa: ASYNC110  (there is no event to wait for)
             await asyncio.sleep(0.005)
 
 
@@ -60,7 +60,7 @@ class Pair:
 
     def __init__(self, san: SanProcess) -> None:
         self.san = san
-        self.cuts = Cuts({Wire.PEER: ("1",)})
+        self.cuts = Cuts({Link.PEER: ("1",)})
         kind = Transport.ISCSI if san.iscsi_port else Transport.FC
         self.carrier = self._initiator(NAMES[1], {OWN: (ports.LOOPBACK, san.iscsi_port or san.port)}, kind=kind)
         self.sender = self._initiator(NAMES[0], {})
@@ -88,17 +88,17 @@ class Pair:
     def redirect(self) -> None:
         self.sender.open(VIA, (ports.LOOPBACK, self.port), None)
 
-    async def ask(self, command: Command) -> Result:
-        return await _ask(self.sender, VIA, command)
+    async def execute(self, command: Command) -> Result:
+        return await _execute(self.sender, VIA, command)
 
     async def ready(self) -> None:
         """Wait until the redirected path is up and its unit attentions are cleared."""
         async with asyncio.timeout(DEADLINE_S):
-            while (await self.ask(UnitReady())).status is not Status.GOOD:
+            while (await self.execute(UnitReady())).status is not Status.GOOD:
                 await until(lambda: self.sender.is_up(VIA))
 
 
-async def _ask(initiator: Initiator, path: PathName, command: Command) -> Result:
+async def _execute(initiator: Initiator, path: PathName, command: Command) -> Result:
     future: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
     initiator.submit(path, LUN, command, future.set_result)
     async with asyncio.timeout(DEADLINE_S):
@@ -134,10 +134,10 @@ async def login(pair: Pair, initiator: str, port: str) -> san_pb2.PathLoginAnswe
         channel = channels.channel(ports.LOOPBACK, pair.port)
         stack.push_async_callback(channel.close)
         call = san_pb2_grpc.SanStub(channel).Path(timeout=DEADLINE_S)
-        asked = san_pb2.PathLogin(
+        request = san_pb2.PathLogin(
             protocol_version=scsi_codec.PROTOCOL_VERSION, target=TARGET, initiator=initiator, port=port
         )
-        await call.write(san_pb2.PathRequest(login=asked))
+        await call.write(san_pb2.PathRequest(login=request))
         response = await call.read()
         assert isinstance(response, san_pb2.PathResponse)
         return response.login
@@ -149,15 +149,15 @@ async def test_array_registers_the_sender_not_the_relay(pair: Pair) -> None:
     await pair.ready()
     key = 0x11
     register = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=key)
-    assert await pair.ask(register) == GOOD
+    assert await pair.execute(register) == GOOD
     reserve = PersistentReserveOut(ReserveOut.RESERVE, key=key)
-    assert await pair.ask(reserve) == GOOD
-    assert await pair.ask(Write(3, BLOCK)) == GOOD
-    assert (await pair.ask(Read(3, 1))).payload == BLOCK
-    status = (await pair.ask(PersistentReserveIn(ReserveIn.READ_FULL_STATUS))).payload
+    assert await pair.execute(reserve) == GOOD
+    assert await pair.execute(Write(3, BLOCK)) == GOOD
+    assert (await pair.execute(Read(3, 1))).payload == BLOCK
+    status = (await pair.execute(PersistentReserveIn(ReserveIn.READ_FULL_STATUS))).payload
     assert isinstance(status, FullStatus)
     assert [(row.nexus, row.key) for row in status.registrations] == [(Nexus(initiator_name(NAMES[0]), VIA), key)]
-    while (own := await _ask(pair.carrier, OWN, Write(3, BLOCK))).status is Status.CHECK_CONDITION:
+    while (own := await _execute(pair.carrier, OWN, Write(3, BLOCK))).status is Status.CHECK_CONDITION:
         pass
     assert own == CONFLICT
 
@@ -168,21 +168,21 @@ async def test_failure_on_the_route_gives_unknown_and_path_recovers(pair: Pair, 
     await pair.ready()
     match what:
         case "the relay's path":
-            pair.carrier.cut(OWN, Lost.BOTH)
+            pair.carrier.cut(OWN, PathDirection.BOTH)
         case "the peer link":
-            pair.cuts.cut(Wire.PEER, "1", Direction.BOTH)
+            pair.cuts.cut(Link.PEER, "1", Direction.BOTH)
         case _:
             await pair.san.end(SIGKILL)
     set_command_timeout(pair.sender, VIA, 0.5)
-    assert await pair.ask(Write(3, BLOCK)) == UNKNOWN
+    assert await pair.execute(Write(3, BLOCK)) == UNKNOWN
     await until(lambda: not pair.sender.is_up(VIA))
     set_command_timeout(pair.sender, VIA, DEADLINE_S)
     pair.carrier.heal(OWN)
-    pair.cuts.heal(Wire.PEER, "1")
+    pair.cuts.heal(Link.PEER, "1")
     if what == "the array":
         await pair.san.start()
     await pair.ready()
-    assert await pair.ask(Write(3, BLOCK)) == GOOD
+    assert await pair.execute(Write(3, BLOCK)) == GOOD
 
 
 @pytest.mark.parametrize(
@@ -196,8 +196,8 @@ async def test_failure_on_the_route_gives_unknown_and_path_recovers(pair: Pair, 
     ],
 )
 async def test_relay_refuses_foreign_initiators_and_other_ports(pair: Pair, initiator: str, port: str) -> None:
-    answer = await login(pair, initiator, port)
-    assert (answer.accepted, answer.reason) == (
+    reply = await login(pair, initiator, port)
+    assert (reply.accepted, reply.reason) == (
         False, "this node relays only port via-2, and only for other nodes of its cluster",
     )  # fmt: skip
 
@@ -205,8 +205,8 @@ async def test_relay_refuses_foreign_initiators_and_other_ports(pair: Pair, init
 async def test_relay_without_a_direct_path_refuses_logins(pair: Pair) -> None:
     await pair.san.end(SIGKILL)
     await until(lambda: not pair.carrier.is_up(OWN))
-    answer = await login(pair, initiator_name(NAMES[0]), VIA)
-    assert (answer.accepted, answer.reason) == (False, "this node has no direct path to the array")
+    reply = await login(pair, initiator_name(NAMES[0]), VIA)
+    assert (reply.accepted, reply.reason) == (False, "this node has no direct path to the array")
 
 
 async def test_stream_ends_without_a_timeout_when_relay_loses_its_path(pair: Pair) -> None:
@@ -215,7 +215,7 @@ async def test_stream_ends_without_a_timeout_when_relay_loses_its_path(pair: Pai
     try:
         await until(lambda: patient.is_up(VIA))
         pair.carrier._paths[OWN].up = False
-        assert await _ask(patient, VIA, Write(3, BLOCK)) == UNKNOWN
+        assert await _execute(patient, VIA, Write(3, BLOCK)) == UNKNOWN
         pair.carrier._paths[OWN].up = True
         await until(lambda: patient.is_up(VIA))
     finally:
@@ -226,10 +226,10 @@ async def test_stream_ends_without_a_timeout_when_relay_loses_its_path(pair: Pai
 async def test_closing_a_path_completes_its_commands_and_ends_its_session(pair: Pair) -> None:
     pair.redirect()
     await pair.ready()
-    asked: Awaitable[Result] = asyncio.ensure_future(pair.ask(Write(3, BLOCK)))
+    request: Awaitable[Result] = asyncio.ensure_future(pair.execute(Write(3, BLOCK)))
     await asyncio.sleep(0)
     pair.sender.close(VIA)
-    assert (await asked) in (UNKNOWN, GOOD)
+    assert (await request) in (UNKNOWN, GOOD)
 
     async def sessions() -> int:
         return len((await pair.san.admin().ListSessions(san_pb2.SanSessionsRequest(), timeout=DEADLINE_S)).sessions)

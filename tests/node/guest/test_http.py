@@ -52,20 +52,20 @@ class San:
             for name in "ab":
                 assert self.bench.administer(Unmask(2, lun, name)) is None
         self.held: list[Callable[[], None]] | None = None
-        self.asked = asyncio.Event()
+        self.received = asyncio.Event()
         self.commands = 0
 
     def submit_of(self, name: str) -> Callable[[PathName, LunId, Command, Callable[[Result], None]], None]:
         """Return the `submit` function that the named node's initiator would give its VM host."""
 
-        def submit(path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:
+        def submit(path: PathName, lun: LunId, command: Command, reply: Callable[[Result], None]) -> None:
             def execute() -> None:
-                answer(self.bench.execute(Nexus(name, path), command, lun))
+                reply(self.bench.execute(Nexus(name, path), command, lun))
 
             self.commands += 1
             if self.held is not None:
                 self.held.append(execute)
-                self.asked.set()
+                self.received.set()
             else:
                 asyncio.get_running_loop().call_soon(execute)
 
@@ -74,9 +74,9 @@ class San:
     def hold(self) -> None:
         """Hold back further commands. `received` is set when the first one arrives."""
         self.held = []
-        self.asked.clear()
+        self.received.clear()
 
-    def go_on(self) -> None:
+    def release(self) -> None:
         """Execute the held commands."""
         held, self.held = self.held or [], None
         for execute in held:
@@ -84,12 +84,12 @@ class San:
 
     def take_over(self, name: str, lun: LunId = LUN) -> None:
         """Register, reserve and preempt as another node, as in a failover."""
-        for who, key in ((Nexus("a", A), 1), (Nexus(name, A), 2)):
+        for nexus, key in ((Nexus("a", A), 1), (Nexus(name, A), 2)):
             ignore = ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY
-            while self.bench.execute(who, TestUnitReady(), lun).status.name != "GOOD":
+            while self.bench.execute(nexus, TestUnitReady(), lun).status.name != "GOOD":
                 pass
             command = PersistentReserveOut(ignore, service_key=key)
-            assert self.bench.execute(who, command, lun).status.name == "GOOD"
+            assert self.bench.execute(nexus, command, lun).status.name == "GOOD"
         for action, service_key in ((ReserveOut.RESERVE, 0), (ReserveOut.PREEMPT, 1)):
             command = PersistentReserveOut(action, 2, service_key)
             assert self.bench.execute(Nexus(name, A), command, lun).status.name == "GOOD"
@@ -144,14 +144,14 @@ async def lab(san: San, name: str = "a", node: int = 1, disk_timeout_us: int = 6
 
 async def get(url: str) -> tuple[int, object]:
     """Return the status and JSON body of a GET."""
-    async with aiohttp.ClientSession() as client, client.get(url) as answer:
-        return answer.status, await answer.json()
+    async with aiohttp.ClientSession() as client, client.get(url) as reply:
+        return reply.status, await reply.json()
 
 
 async def post(url: str, body: bytes) -> tuple[int, dict[str, object]]:
     """Return the status and JSON body of a POST."""
-    async with aiohttp.ClientSession() as client, client.post(url, data=body) as answer:
-        return answer.status, await answer.json()
+    async with aiohttp.ClientSession() as client, client.post(url, data=body) as reply:
+        return reply.status, await reply.json()
 
 
 async def raw(address: str, request: bytes) -> bytes:
@@ -245,10 +245,10 @@ async def test_invalid_request_gets_json_error_and_writes_nothing(
     async with lab(San()) as node:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
-        async with aiohttp.ClientSession() as client, client.request(method, base + path, data=body) as answer:
-            told = await answer.json()
-            assert (answer.status, told["error"]) == (status, code)
-            assert told["reason"]
+        async with aiohttp.ClientSession() as client, client.request(method, base + path, data=body) as reply:
+            error = await reply.json()
+            assert (reply.status, error["error"]) == (status, code)
+            assert error["reason"]
         _, about = await get(f"{base}/")
         assert isinstance(about, dict)
         assert about["sequence"] == 1
@@ -274,10 +274,10 @@ async def test_append_is_not_acknowledged_until_the_array_responds() -> None:
         base = await node.online()
         node.san.hold()
         waiting = asyncio.create_task(post(f"{base}/append", b"a"), name="append")
-        await asyncio.wait_for(node.san.asked.wait(), WAIT_S)
+        await asyncio.wait_for(node.san.received.wait(), WAIT_S)
         assert (await get(f"{base}/"))[0] == 200
         assert not waiting.done()
-        node.san.go_on()
+        node.san.release()
         assert (await waiting)[0] == 200
 
 
@@ -287,9 +287,9 @@ async def test_fenced_vm_stops_and_reports_unknown_outcome() -> None:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
         node.san.take_over("b")
-        status, told = await post(f"{base}/append", b"late")
-        assert (status, told["error"]) == (503, "unknown")
-        assert "may or may not" in str(told["reason"])
+        status, error = await post(f"{base}/append", b"late")
+        assert (status, error["error"]) == (503, "unknown")
+        assert "may or may not" in str(error["reason"])
         assert [entry[:3] for entry in node.stopped] == [("D1", FIRST, "fenced")]
         commands = node.san.commands
         with pytest.raises(aiohttp.ClientError):
@@ -305,14 +305,14 @@ async def test_power_off_drops_all_connections_immediately() -> None:
         node.san.hold()
         append = raw(base, b"POST /append HTTP/1.1\r\nHost: d1\r\nContent-Length: 1\r\n\r\na")
         waiting = asyncio.create_task(append, name="append")
-        await asyncio.wait_for(node.san.asked.wait(), WAIT_S)
-        node.host.stop("D1", FIRST, polite=False, reason="killed")
+        await asyncio.wait_for(node.san.received.wait(), WAIT_S)
+        node.host.stop("D1", FIRST, graceful=False, reason="killed")
         assert node.stopped == [("D1", FIRST, "terminated", "killed")]
         assert await waiting == b""
         with pytest.raises(aiohttp.ClientError):
             await get(f"{base}/")
-        node.san.go_on()
-        node.host.stop("D1", FIRST, polite=False, reason="again")
+        node.san.release()
+        node.host.stop("D1", FIRST, graceful=False, reason="again")
         assert len(node.stopped) == 1
 
 
@@ -337,10 +337,10 @@ async def test_graceful_stop_completes_pending_appends() -> None:
         base = await node.online()
         node.san.hold()
         waiting = asyncio.create_task(post(f"{base}/append", b"a"), name="append")
-        await asyncio.wait_for(node.san.asked.wait(), WAIT_S)
-        node.host.stop("D1", FIRST, polite=True, reason="moved")
+        await asyncio.wait_for(node.san.received.wait(), WAIT_S)
+        node.host.stop("D1", FIRST, graceful=True, reason="moved")
         assert node.stopped == []
-        node.san.go_on()
+        node.san.release()
         assert await waiting == (200, {"sequence": 2, "generation": 1})
         assert node.stopped == [("D1", FIRST, "shutdown", "moved")]
 
@@ -351,12 +351,12 @@ async def test_unresponsive_array_stops_vm_after_disk_timeout() -> None:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
 
-        def silent(path: PathName, lun: LunId, command: Command, answer: Callable[[Result], None]) -> None:
-            answer(UNKNOWN)  # a synchronous reply is the worst case for effect ordering
+        def silent(path: PathName, lun: LunId, command: Command, reply: Callable[[Result], None]) -> None:
+            reply(UNKNOWN)  # a synchronous reply is the worst case for effect ordering
 
         node.host._submit = silent
-        status, told = await post(f"{base}/append", b"a")
-        assert (status, told["error"]) == (503, "unknown")
+        status, error = await post(f"{base}/append", b"a")
+        assert (status, error["error"]) == (503, "unknown")
         assert [entry[2] for entry in node.stopped] == ["disk"]
 
 
@@ -379,7 +379,7 @@ async def test_every_start_reports_exactly_one_stop() -> None:
         node.host.start("D1", FIRST, LunId(LUN + 1), 60_000_000, (A, B))
         node.host.start("D2", FIRST, LunId(99), 0, (A, B))
         node.host.start("D3", FIRST, LunId(LUN + 3), 0, (A, B))
-        node.host.stop("D3", FIRST, polite=True, reason="cancelled")
+        node.host.stop("D3", FIRST, graceful=True, reason="cancelled")
         await node.online("D0")
         await node.until(lambda: len(node.stopped) == 2)
         node.host.kill_all("quorum lost")

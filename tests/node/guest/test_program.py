@@ -27,10 +27,10 @@ from node.core.interface.messages import Entry
 from node.core.interface.saved_state import SavedState, Snapshot
 from node.guest.host import VmHost
 from node.guest.interface import Placement
-from node.guest.program import BadProgram, Movable, ProgramFile, load, marked
-from node.state.initial_state import Origin, begin
+from node.guest.program import BadProgram, MigratableProgram, ProgramFile, find_marked, load
+from node.state.initial_state import Origin, load_initial_state
 from node.state.store import CannotSave
-from node.state.vm_disk_store import PAGE, WHOLE_AFTER, SystemDisk
+from node.state.vm_disk_store import FULL_STATE_INTERVAL, PAGE, SystemDisk
 from tests.node.guest.test_http import FIRST, LUN, A, B, Lab, San, get, lab
 
 FOUNDED = SavedState(
@@ -51,7 +51,7 @@ time.sleep(600)
 """
 
 
-def runs(pid: str) -> bool:
+def is_running(pid: str) -> bool:
     """Return True if a process is alive. A killed process loses its environment before it disappears."""
     try:
         return Path(f"/proc/{pid}/environ").read_bytes() != b""
@@ -59,10 +59,10 @@ def runs(pid: str) -> bool:
         return False
 
 
-async def until_it_runs(pid: str) -> None:
-    """Wait until `runs` is True; the environment is also empty during `exec`. Raises TimeoutError."""
+async def wait_until_running(pid: str) -> None:
+    """Wait until `is_running` is True; the environment is also empty during `exec`. Raises TimeoutError."""
     async with asyncio.timeout(10):
-        while not runs(pid):  # noqa: ASYNC110  (there is no event to wait for)
+        while not is_running(pid):  # noqa: ASYNC110  (there is no event to wait for)
             await asyncio.sleep(0.01)
 
 
@@ -83,7 +83,7 @@ async def test_guest_node_state_survives_failover_of_its_vm(tmp_path: Path) -> N
             await asyncio.to_thread(disk.save, [save])
             expected = saved_after(expected, save)
             if number == 20:
-                for line in disk.lines:
+                for line in disk.connections:
                     line.sock.shutdown(socket.SHUT_RDWR)  # as the service does with an idle connection
         san.take_over("b")
         with pytest.raises(CannotSave):
@@ -103,7 +103,7 @@ async def test_load_reads_only_from_the_latest_full_state(tmp_path: Path) -> Non
         disk = SystemDisk(await node.online("G1"), tmp_path / "seen")
         await asyncio.to_thread(disk.create, FOUNDED)
 
-        snapshot, last = FOUNDED.snapshot, WHOLE_AFTER // 10
+        snapshot, last = FOUNDED.snapshot, FULL_STATE_INTERVAL // 10
         assert snapshot is not None
 
         def many() -> None:
@@ -116,7 +116,7 @@ async def test_load_reads_only_from_the_latest_full_state(tmp_path: Path) -> Non
         again = SystemDisk(await node.online("G1"), tmp_path / "seen")
         state = await asyncio.to_thread(again.load)
         assert (state.term, state.snapshot) == (last, snapshot)
-        assert san.commands - before < 2 * WHOLE_AFTER // PAGE + 5
+        assert san.commands - before < 2 * FULL_STATE_INTERVAL // PAGE + 5
         for each in (disk, again):
             each.close()
 
@@ -132,9 +132,9 @@ async def test_guest_node_warns_before_its_disk_is_full(tmp_path: Path) -> None:
             for number in range(200):
                 disk.save([Save(vote=(number, NodeId(1)))])
 
-        with capture_logs() as said, pytest.raises(CannotSave, match=r"disk is full\. To recover, restore or wipe"):
+        with capture_logs() as output, pytest.raises(CannotSave, match=r"disk is full\. To recover, restore or wipe"):
             await asyncio.to_thread(fill)
-        assert [(line["event"], line["records"]) for line in said] == [("the VM's disk is nearly full", 161)]
+        assert [(line["event"], line["records"]) for line in output] == [("the VM's disk is nearly full", 161)]
         disk.close()
 
 
@@ -144,7 +144,7 @@ async def test_guest_node_with_restored_disk_joins_empty(tmp_path: Path) -> None
 
     async def started(url: str, *, empty: bool = False) -> tuple[Origin, SavedState]:
         where = (tmp_path / "data", tmp_path / "genesis" / "G1", definition, NodeId(1))
-        found = await asyncio.to_thread(begin, *where, empty, url)
+        found = await asyncio.to_thread(load_initial_state, *where, empty, url)
         await asyncio.to_thread(found.store.save, [Save(vote=(found.state.term + 1, NodeId(2)))])
         found.store.close()
         return found.origin, found.state
@@ -157,18 +157,18 @@ async def test_guest_node_with_restored_disk_joins_empty(tmp_path: Path) -> None
         checkpoint = san.bench.execute(Nexus("a", A), Read(0, 1024), LUN).payload
         assert isinstance(checkpoint, bytes)
         assert (await started(url))[0] is Origin.KEPT
-        node.host.stop("G1", FIRST, polite=False, reason="to be restored")
+        node.host.stop("G1", FIRST, graceful=False, reason="to be restored")
         assert san.bench.execute(Nexus("a", A), Write(0, checkpoint, fua=True), LUN).status.name == "GOOD"
         node.host.start("G1", Generation(2), LUN, 0, (A, B))
         url = await node.online("G1", Generation(2))
         origin, state = await started(url)
-        assert (origin, state.snapshot, state.term) == (Origin.PUT_BACK, None, 0)
+        assert (origin, state.snapshot, state.term) == (Origin.ROLLED_BACK, None, 0)
         assert (await started(url)) == (Origin.KEPT, replace(state, term=1, voted_for=NodeId(2)))
         assert (await started(url, empty=True))[1].store != state.store
 
 
 @contextlib.asynccontextmanager
-async def with_program(program: ProgramFile, lend: Callable[..., str] = lambda *_: "") -> AsyncIterator[Lab]:
+async def with_program(program: ProgramFile, export: Callable[..., str] = lambda *_: "") -> AsyncIterator[Lab]:
     """Run a VM host that has this program in VM G1."""
     made: Lab
 
@@ -182,7 +182,7 @@ async def with_program(program: ProgramFile, lend: Callable[..., str] = lambda *
 
     san = San()
     placement = Placement(NodeId(1), "HyperV-1")
-    host = VmHost(placement, san.submit_of("a"), started, stopped, 60_000_000, programs={"G1": program}, lend=lend)
+    host = VmHost(placement, san.submit_of("a"), started, stopped, 60_000_000, programs={"G1": program}, export=export)
     made = Lab(san, host)
     try:
         yield made
@@ -198,10 +198,10 @@ async def test_program_and_its_children_run_only_as_long_as_the_vm(tmp_path: Pat
         vm, generation, disk, child = log.read_text().split()
         assert (vm, generation) == ("G1", "1")
         assert (await get(f"{disk}/"))[0] == 200
-        await until_it_runs(child)
+        await wait_until_running(child)
         assert node.host.break_vm("G1", "crash")
         assert [stop[2] for stop in node.stopped] == ["crashed"]
-        assert not runs(child)
+        assert not is_running(child)
 
 
 async def generation_of(disk: str) -> object:
@@ -219,51 +219,51 @@ async def test_program_survives_live_migration_with_its_port_and_disk(tmp_path: 
         one.host.start("G1", FIRST, LUN, 0, (A, B))
         ports: asyncio.Queue[int] = asyncio.Queue()
         ends: asyncio.Queue[str] = asyncio.Queue()
-        first = Movable(file, "G1", FIRST, ports.put_nowait, ends.put_nowait)
-        second = Movable(file, "G1", Generation(2), ports.put_nowait, ends.put_nowait)
+        first = MigratableProgram(file, "G1", FIRST, ports.put_nowait, ends.put_nowait)
+        second = MigratableProgram(file, "G1", Generation(2), ports.put_nowait, ends.put_nowait)
         async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
             tasks.create_task(first.run(await one.online("G1"), ""))
             assert await ports.get() == 4711
             disk, child = log.read_text().split()[2:]
             assert await generation_of(disk) == 1
             first.freeze()
-            first.let_go()
+            first.release()
             san.take_over("b")
             two.host.start("G1", Generation(2), LUN, 0, (A, B))
-            tasks.create_task(second.run(await two.online("G1", Generation(2)), "", before=1))
+            tasks.create_task(second.run(await two.online("G1", Generation(2)), "", previous=1))
             assert await ports.get() == 4711
             assert await generation_of(disk) == 2
             assert log.read_text().split()[3:] == [child], "the program must not restart"
-            await until_it_runs(child)
+            await wait_until_running(child)
             second.end()
-        assert not runs(child)
+        assert not is_running(child)
         assert ends.empty()
 
 
 async def test_program_restarts_if_source_host_does_not_release_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.guest.program.TAKE_S", 0.1)
+    monkeypatch.setattr("node.guest.program.RELEASE_TIMEOUT_S", 0.1)
     log = tmp_path / "log"
     file = ProgramFile("process", (sys.executable, "-c", SERVES), str(log))
     ports: asyncio.Queue[int] = asyncio.Queue()
-    first, second = (Movable(file, "G1", Generation(n), ports.put_nowait, pytest.fail) for n in (1, 2))
+    first, second = (MigratableProgram(file, "G1", Generation(n), ports.put_nowait, pytest.fail) for n in (1, 2))
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
         tasks.create_task(first.run("http://127.0.0.1:1", ""))
         assert await ports.get() == 4711
-        tasks.create_task(second.run("http://127.0.0.1:2", "", before=1))
+        tasks.create_task(second.run("http://127.0.0.1:2", "", previous=1))
         assert await ports.get() == 4711
-        assert [said.split()[:2] for said in log.read_text().splitlines()] == [["G1", "1"], ["G1", "2"]]
+        assert [output.split()[:2] for output in log.read_text().splitlines()] == [["G1", "1"], ["G1", "2"]]
         first.end()
         second.end()
 
 
 async def test_vm_crashes_if_its_disk_cannot_be_exported() -> None:
 
-    def lend(*_: object) -> str:
+    def export(*_: object) -> str:
         raise OSError(errno.EMFILE, "Too many open files")
 
-    async with with_program(ProgramFile("process", ("sleep", "600"), ""), lend) as node:
+    async with with_program(ProgramFile("process", ("sleep", "600"), ""), export) as node:
         node.host.start("G1", FIRST, LUN, 0, (A, B), True)
         await node.until(lambda: bool(node.stopped))
         assert node.stopped[0][2] == "crashed"
@@ -280,13 +280,13 @@ async def test_program_exit_is_reported_as_vm_crash() -> None:
 
 def test_invalid_program_file_is_rejected(tmp_path: Path) -> None:
     file = tmp_path / "program.json"
-    for program, complaint in (
+    for program, message in (
         (ProgramFile("vmware", ("x",), ""), "unknown driver"),
         (ProgramFile("process", (), ""), "requires a command"),
     ):
         file.write_bytes(canonical_json.dump(program))
-        with pytest.raises(BadProgram, match=complaint):
+        with pytest.raises(BadProgram, match=message):
             load(file)
     with pytest.raises(BadProgram, match="cannot read"):
         load(tmp_path / "none.json")
-    assert marked("unused marker") == []
+    assert find_marked("unused marker") == []

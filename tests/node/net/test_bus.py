@@ -21,14 +21,14 @@ import uvloop
 
 from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId, StoreId
 from node.core.interface.messages import Heartbeat
-from node.net import codec, peers
+from node.net import codec, fragments
 from node.net.bus import MqttBus
 from node.net.codec import Membership
-from node.net.wire_faults import PERFECT, Cuts, Direction, Quality, Wire
+from node.net.link_faults import PERFECT, Cuts, Direction, Link, Quality
 from runtime.process import logs, ports
 from tests.runtime.broker.broker_process import DEADLINE_S, BrokerProcess, kinds, running
 
-SLOWLY_FOUND = "broker.test"
+SLOW_HOST = "broker.test"
 NODES = frozenset(map(NodeId, (1, 2, 3)))
 
 
@@ -52,7 +52,7 @@ def beat(node: int, sequence: int) -> Heartbeat:
     )
 
 
-class Ear:
+class Recorder:
     """Records the messages that a bus delivers."""
 
     def __init__(self) -> None:
@@ -66,7 +66,7 @@ class Ear:
     def will(self, bus: str, node: NodeId, incarnation: Incarnation) -> None:
         self.wills.append((node, incarnation))
 
-    def part(self, bus: str, message: bytes) -> None:
+    def fragment(self, bus: str, message: bytes) -> None:
         self.parts.append(message)
 
 
@@ -76,15 +76,15 @@ class Node:
     def __init__(
         self, number: int, port: int, cluster: str = "lab-1", host: str = ports.LOOPBACK, keepalive_s: int = 60
     ) -> None:
-        self.ear = Ear()
+        self.recorder = Recorder()
         self.ignored = logs.OncePerSender(logs.get())
-        self.cuts = Cuts({Wire.BUS: ("A",)})
+        self.cuts = Cuts({Link.BUS: ("A",)})
         self.number = number
         self.bus = MqttBus(
             "A",
             (host, port),
             Membership(cluster, NodeId(number), NODES),
-            self.ear,
+            self.recorder,
             self.cuts,
             self.ignored,
             logs.get(),
@@ -102,14 +102,14 @@ class Node:
 
         def heard() -> bool:
             self.publish(sequence)
-            return (self.number, sequence) in other.ear.beats
+            return (self.number, sequence) in other.recorder.beats
 
         await until(heard)
 
 
-async def until(true: Callable[[], bool]) -> None:
+async def until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(DEADLINE_S):
-        while not true():  # noqa: ASYNC110  (there is no event to wait for)
+        while not condition():  # noqa: ASYNC110  (there is no event to wait for)
             await asyncio.sleep(0.01)
 
 
@@ -137,7 +137,7 @@ async def test_heartbeat_reaches_peers_but_not_its_sender(broker: BrokerProcess)
     async with on_bus(one, two):
         await one.reaches(two, 1)
         await two.reaches(one, 2)
-        assert {node for node, _ in one.ear.beats} == {2}
+        assert {node for node, _ in one.recorder.beats} == {2}
 
 
 async def test_addressed_heartbeat_reaches_only_its_receiver(broker: BrokerProcess) -> None:
@@ -146,22 +146,22 @@ async def test_addressed_heartbeat_reaches_only_its_receiver(broker: BrokerProce
     async with on_bus(one, two, three):
         one.publish(1, to=2)
         await one.reaches(three, 2)
-        await until(lambda: (1, 2) in two.ear.beats)
-        assert (1, 1) in two.ear.beats
-        assert (1, 1) not in three.ear.beats
+        await until(lambda: (1, 2) in two.recorder.beats)
+        assert (1, 1) in two.recorder.beats
+        assert (1, 1) not in three.recorder.beats
 
 
 async def test_fragmented_message_reaches_only_its_receiver(broker: BrokerProcess) -> None:
     one, two, three = (Node(number, broker.port) for number in (1, 2, 3))
-    payload = os.urandom(peers.MAX_PART_BYTES * 3 + 1)
-    receiver = peers.Reassembler()
+    payload = os.urandom(fragments.MAX_FRAGMENT_BYTES * 3 + 1)
+    receiver = fragments.Reassembler()
     async with on_bus(one, two, three):
-        for part in peers.Fragmenter(NodeId(1)).parts(payload):
-            one.bus.tell(NodeId(2), part)
-        await until(lambda: len(two.ear.parts) == 4)
-        assert [receiver.take("A", part) for part in two.ear.parts] == [None, None, None, payload]
+        for part in fragments.Fragmenter(NodeId(1)).split(payload):
+            one.bus.send_fragment(NodeId(2), part)
+        await until(lambda: len(two.recorder.parts) == 4)
+        assert [receiver.add("A", part) for part in two.recorder.parts] == [None, None, None, payload]
         await one.reaches(three, 1)
-        assert three.ear.parts == []
+        assert three.recorder.parts == []
 
 
 async def test_bus_reconnects_and_resends_announcements_after_broker_restart(broker: BrokerProcess) -> None:
@@ -184,13 +184,13 @@ async def test_bus_connects_when_name_lookup_is_slower_than_keepalive(
     look_up = socket.getaddrinfo
 
     def slowly(host: str, *arguments: Any, **options: Any) -> Any:
-        if host != SLOWLY_FOUND:
+        if host != SLOW_HOST:
             return look_up(host, *arguments, **options)
         time.sleep(1.2)  # in a thread
         return look_up(ports.LOOPBACK, *arguments, **options)
 
     monkeypatch.setattr(socket, "getaddrinfo", slowly)
-    one, two = Node(1, broker.port), Node(2, broker.port, host=SLOWLY_FOUND, keepalive_s=1)
+    one, two = Node(1, broker.port), Node(2, broker.port, host=SLOW_HOST, keepalive_s=1)
     async with on_bus(one, two):
         await two.reaches(one, 1)
 
@@ -226,20 +226,22 @@ async def test_idle_bus_uses_no_cpu(broker: BrokerProcess) -> None:
 
 
 async def test_will_is_published_for_lost_connection_but_not_graceful_disconnect(broker: BrokerProcess) -> None:
-    ear = Node(1, broker.port)
+    recorder = Node(1, broker.port)
     payload = codec.will_bytes("lab-1", NodeId(3), Incarnation(9))
     will = aiomqtt.Will("hvcluster/lab-1/will/3", payload, qos=1)
-    async with on_bus(ear):
+    async with on_bus(recorder):
         async with on_bus(Node(2, broker.port)):
             pass
-        reader, writer = await dying(broker, will)
+        reader, writer = await connect_with_will(broker, will)
         writer.transport.abort()
-        await until(lambda: bool(ear.ear.wills))
+        await until(lambda: bool(recorder.recorder.wills))
         del reader
-    assert ear.ear.wills == [(3, 9)]
+    assert recorder.recorder.wills == [(3, 9)]
 
 
-async def dying(broker: BrokerProcess, will: aiomqtt.Will) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def connect_with_will(
+    broker: BrokerProcess, will: aiomqtt.Will
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Send a raw MQTT CONNECT with a will, because aiomqtt cannot abort a connection."""
     reader, writer = await asyncio.open_connection(ports.LOOPBACK, broker.port)
 
@@ -259,15 +261,15 @@ async def test_invalid_messages_are_counted_and_ignored(broker: BrokerProcess) -
     one = Node(1, broker.port)
     good = codec.heartbeat_bytes("lab-1", beat(2, 1))
     topic = "hvcluster/lab-1/heartbeat/"
-    async with on_bus(one), aiomqtt.Client(ports.LOOPBACK, broker.port, timeout=DEADLINE_S) as stranger:
-        await stranger.publish(topic + "2", b"\xff\xff")
-        await stranger.publish(topic + "2", b"\0" * 9000)
-        await stranger.publish(topic + "2", codec.heartbeat_bytes("lab-2", beat(2, 1)))
-        await stranger.publish(topic + "9", codec.heartbeat_bytes("lab-1", beat(9, 1)))
-        await stranger.publish(topic + "3", good)
-        await stranger.publish(topic + "2", good)
-        await until(lambda: bool(one.ear.beats))
-    assert one.ear.beats == [(2, 1)]
+    async with on_bus(one), aiomqtt.Client(ports.LOOPBACK, broker.port, timeout=DEADLINE_S) as intruder:
+        await intruder.publish(topic + "2", b"\xff\xff")
+        await intruder.publish(topic + "2", b"\0" * 9000)
+        await intruder.publish(topic + "2", codec.heartbeat_bytes("lab-2", beat(2, 1)))
+        await intruder.publish(topic + "9", codec.heartbeat_bytes("lab-1", beat(9, 1)))
+        await intruder.publish(topic + "3", good)
+        await intruder.publish(topic + "2", good)
+        await until(lambda: bool(one.recorder.beats))
+    assert one.recorder.beats == [(2, 1)]
     reasons = sorted(reason for reason, _ in one.ignored.counts())
     assert reasons == ["foreign-cluster", "malformed", "oversized", "unknown-sender", "wrong-topic"]
 
@@ -278,22 +280,22 @@ async def test_new_incarnation_reconnects_without_publishing_a_will(broker: Brok
         two.bus.identify(Incarnation(2))
         await until(lambda: two.bus.connections == 2)
         await two.reaches(one, 1)
-        assert one.ear.wills == []
+        assert one.recorder.wills == []
 
 
 async def test_cut_bus_stays_connected_and_drops_only_the_cut_direction(broker: BrokerProcess) -> None:
     one, two = Node(1, broker.port), Node(2, broker.port)
     async with on_bus(one, two):
-        one.cuts.cut(Wire.BUS, "A", Direction.OUT)
+        one.cuts.cut(Link.BUS, "A", Direction.OUT)
         one.publish(1)
         await two.reaches(one, 2)
-        assert two.ear.beats == []
+        assert two.recorder.beats == []
         one.cuts.heal(None, "")
-        one.cuts.cut(Wire.BUS, "", Direction.IN)
-        heard = len(one.ear.beats)
+        one.cuts.cut(Link.BUS, "", Direction.IN)
+        heard = len(one.recorder.beats)
         two.publish(3)
         await one.reaches(two, 4)
-        assert len(one.ear.beats) == heard
+        assert len(one.recorder.beats) == heard
         assert one.bus.connected
 
 
@@ -319,13 +321,13 @@ async def test_frozen_broker_is_detected_without_blocking_the_loop(broker: Broke
         await one.reaches(two, 2)
 
 
-class GivingUp:
+class DisconnectingBroker:
     """A broker that sends a client its backlog of messages and then disconnects it."""
 
     def __init__(self) -> None:
         self.sockets = socket.create_server((ports.LOOPBACK, 0))
         self.port = int(self.sockets.getsockname()[1])
-        self.gives_up = threading.Event()
+        self.disconnect = threading.Event()
         self.gone = threading.Event()
         self.clients = 0
         threading.Thread(target=self._serve, daemon=True).start()
@@ -338,23 +340,23 @@ class GivingUp:
                 with client:
                     client.recv(4096)
                     client.sendall(b"\x20\x02\x00\x00")  # CONNACK
-                    asked = client.recv(4096)
-                    number = asked[2:4] if asked[1] < 128 else asked[3:5]
+                    request = client.recv(4096)
+                    number = request[2:4] if request[1] < 128 else request[3:5]
                     client.sendall(b"\x90\x05" + number + b"\x00\x01\x00")  # SUBACK
-                    self.gives_up.wait(DEADLINE_S)
+                    self.disconnect.wait(DEADLINE_S)
                     client.sendall(b"\x30\x04\x00\x01xy" * 100)
                 self.gone.set()
 
 
 def test_thawed_node_detects_disconnection_before_keepalive_expires() -> None:
     """Runs on uvloop, which reports a reset only once."""
-    broker = GivingUp()
+    broker = DisconnectingBroker()
 
     async def frozen() -> None:
         node = Node(1, broker.port, keepalive_s=60)
         async with on_bus(node):
             node.publish(1)
-            broker.gives_up.set()
+            broker.disconnect.set()
             broker.gone.wait(DEADLINE_S)  # blocks the loop, as if the process were stopped
             await until(lambda: broker.clients > 1)
 
@@ -371,15 +373,15 @@ async def test_degraded_bus_drops_delays_and_reorders_heartbeats(broker: BrokerP
         two.cuts.degrade(Quality(loss=0.5))
         for sequence in range(100, 200):
             one.publish(sequence)
-        two.ear.beats.clear()
+        two.recorder.beats.clear()
         before = two.bus.delivered
         await until(lambda: two.bus.delivered >= before + 100)
-        assert 15 < len(two.ear.beats) < 85
+        assert 15 < len(two.recorder.beats) < 85
         two.cuts.degrade(Quality(message_delay_us=20_000))
         for sequence in range(200, 300):
             one.publish(sequence)
-        await until(lambda: {(1, sequence) for sequence in range(200, 300)} <= set(two.ear.beats))
-        late = [sequence for _, sequence in two.ear.beats if sequence >= 200]
+        await until(lambda: {(1, sequence) for sequence in range(200, 300)} <= set(two.recorder.beats))
+        late = [sequence for _, sequence in two.recorder.beats if sequence >= 200]
         assert late != sorted(late)
         two.cuts.degrade(PERFECT)
         await one.reaches(two, 300)

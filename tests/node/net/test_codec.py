@@ -98,9 +98,9 @@ def test_heartbeat_round_trips(beat: m.Heartbeat) -> None:
 
 
 @given(st.lists(messages, min_size=1, max_size=5))
-def test_joined_messages_round_trip_in_order_with_their_sender(said: list[m.Message]) -> None:
-    payload = codec.join([sent(message) for message in said])
-    expected = [Delivery(NodeId(2), StoreId(5), Incarnation(6), message) for message in said]
+def test_joined_messages_round_trip_in_order_with_their_sender(batch: list[m.Message]) -> None:
+    payload = codec.join([sent(message) for message in batch])
+    expected = [Delivery(NodeId(2), StoreId(5), Incarnation(6), message) for message in batch]
     assert list(codec.read(payload, US)) == expected
 
 

@@ -12,10 +12,10 @@ import pytest
 from model.cluster.vocabulary import Incarnation, NodeId, StoreId
 from node.core.interface.events import ProbeOutcome
 from node.core.interface.messages import Heartbeat, TimeoutNow
-from node.net import codec, peers
+from node.net import codec, fragments, peers
 from node.net.codec import Delivery, Membership, Rejected
+from node.net.link_faults import PERFECT, Cuts, Direction, Link, Quality
 from node.net.peers import Peers
-from node.net.wire_faults import PERFECT, Cuts, Direction, Quality, Wire
 from runtime.process import logs, ports
 from runtime.rpc import channels, servers
 
@@ -34,23 +34,23 @@ class Node:
         """Create the node. `bus` is the node that receives messages sent over the buses."""
         self.membership = Membership("lab-1", NodeId(number), NODES)
         other = NodeId(3 - number)
-        self.cuts = Cuts({Wire.PEER: (str(other),)})
+        self.cuts = Cuts({Link.PEER: (str(other),)})
         self.ignored = logs.OncePerSender(logs.get())
-        self.heard: list[Delivery] = []
+        self.received: list[Delivery] = []
         self.peers = Peers(
             {other: (ports.LOOPBACK, other_port)}, self.membership, self.cuts, self.ignored, logs.get(), DEADLINE_S,
-            lambda _, payload: bus.hears(payload) if bus is not None else None,
+            lambda _, payload: bus.receive_from_bus(payload) if bus is not None else None,
         )  # fmt: skip
         self.peers.identify(StoreId(7), Incarnation(8))
 
-    def hears(self, payload: bytes) -> None:
-        peers.hand_on(payload, "bus A", self.membership, self, self.cuts, self.ignored)
+    def receive_from_bus(self, payload: bytes) -> None:
+        peers.deliver_payload(payload, "bus A", self.membership, self, self.cuts, self.ignored)
 
     def message(self, delivery: Delivery) -> None:
-        self.heard.append(delivery)
+        self.received.append(delivery)
 
     def terms(self) -> list[int]:
-        return [d.message.term for d in self.heard if isinstance(d.message, TimeoutNow)]
+        return [d.message.term for d in self.received if isinstance(d.message, TimeoutNow)]
 
     async def serve(self, port: int) -> servers.Served:
         def register(server: grpc.aio.Server) -> None:
@@ -59,9 +59,9 @@ class Node:
         return await servers.serve(register, [peers.SERVICE], ports.LOOPBACK, port)
 
 
-async def until(true: Callable[[], bool]) -> None:
+async def until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(DEADLINE_S):
-        while not true():  # noqa: ASYNC110  (there is no event to wait for)
+        while not condition():  # noqa: ASYNC110  (there is no event to wait for)
             await asyncio.sleep(0.005)
 
 
@@ -85,11 +85,11 @@ async def test_messages_arrive_in_order_with_their_sender() -> None:
         async with sending(one):
             for term in range(400):
                 one.peers.send(NodeId(2), TimeoutNow(term))
-            await until(lambda: len(two.heard) == 400)
+            await until(lambda: len(two.received) == 400)
     finally:
         await served.stop(0)
     assert two.terms() == list(range(400))
-    assert {(d.sender, d.store, d.incarnation) for d in two.heard} == {(1, 7, 8)}
+    assert {(d.sender, d.store, d.incarnation) for d in two.received} == {(1, 7, 8)}
 
 
 async def test_undeliverable_message_is_counted_and_link_recovers() -> None:
@@ -101,11 +101,11 @@ async def test_undeliverable_message_is_counted_and_link_recovers() -> None:
         served = await two.serve(there)
         try:
 
-            def heard() -> bool:
+            def received() -> bool:
                 one.peers.send(NodeId(2), TimeoutNow(2))
-                return bool(two.heard)
+                return bool(two.received)
 
-            await until(heard)
+            await until(received)
         finally:
             await served.stop(0)
     assert 1 not in two.terms()
@@ -118,7 +118,7 @@ async def test_messages_use_the_buses_while_direct_calls_fail() -> None:
     async with sending(one):
         for term in range(5):
             one.peers.send(NodeId(2), TimeoutNow(term))
-        await until(lambda: len(two.heard) == 5)
+        await until(lambda: len(two.received) == 5)
         one.peers.send(NodeId(2), TimeoutNow(5))
         assert two.terms() == [0, 1, 2, 3, 4, 5], "later messages must not wait for another failed call"
         beat = Heartbeat(
@@ -130,11 +130,11 @@ async def test_messages_use_the_buses_while_direct_calls_fail() -> None:
 
             def direct() -> bool:
                 one.peers.send(NodeId(2), beat)
-                return any(isinstance(delivery.message, Heartbeat) for delivery in two.heard)
+                return any(isinstance(delivery.message, Heartbeat) for delivery in two.received)
 
             await until(direct)
-            await until(lambda: one.peers._lines[NodeId(2)]._last is channels.CallOutcome.OK)
-            two.heard.clear()
+            await until(lambda: one.peers._queues[NodeId(2)]._last is channels.CallOutcome.OK)
+            two.received.clear()
             one.peers.send(NodeId(2), TimeoutNow(6))
             await until(lambda: 6 in two.terms())
             await asyncio.sleep(0.1)
@@ -147,8 +147,8 @@ async def test_wrong_node_at_a_peer_address_fails_the_call() -> None:
     """The sender then uses the buses, so a peer with a new address can join immediately."""
     here, there = ports.free(2)
     two = Node(2, here)
-    one, stranger = Node(1, there, bus=two), Node(1, here)
-    served = await stranger.serve(there)
+    one, wrong_node = Node(1, there, bus=two), Node(1, here)
+    served = await wrong_node.serve(there)
     try:
         async with sending(one):
             one.peers.send(NodeId(2), TimeoutNow(1))
@@ -156,27 +156,27 @@ async def test_wrong_node_at_a_peer_address_fails_the_call() -> None:
     finally:
         await served.stop(0)
     assert one.peers.lost() == {"node 2: unavailable": 1}
-    assert stranger.heard == []
+    assert wrong_node.received == []
 
 
 async def test_reassembler_drops_duplicates_and_incomplete_payloads() -> None:
-    sender, receiver = peers.Fragmenter(NodeId(1)), peers.Reassembler()
-    long = bytes(peers.MAX_PART_BYTES + 1)
-    first, second = sender.parts(long)
-    assert [receiver.take("A", first), receiver.take("B", second), receiver.take("B", first)] == [None, None, long]
-    assert receiver.take("A", second) is None
-    lost, _ = sender.parts(long)
-    assert receiver.take("A", lost) is None
-    (short,) = sender.parts(b"next")
-    assert receiver.take("A", short) == b"next"
-    for bad in (b"", short[:5], bytes(len(short)), next(peers.Fragmenter(NodeId(1)).parts(b""))[:-1]):
+    sender, receiver = fragments.Fragmenter(NodeId(1)), fragments.Reassembler()
+    long = bytes(fragments.MAX_FRAGMENT_BYTES + 1)
+    first, second = sender.split(long)
+    assert [receiver.add("A", first), receiver.add("B", second), receiver.add("B", first)] == [None, None, long]
+    assert receiver.add("A", second) is None
+    lost, _ = sender.split(long)
+    assert receiver.add("A", lost) is None
+    (short,) = sender.split(b"next")
+    assert receiver.add("A", short) == b"next"
+    for bad in (b"", short[:5], bytes(len(short)), next(fragments.Fragmenter(NodeId(1)).split(b""))[:-1]):
         with pytest.raises(Rejected):
-            receiver.take("A", bad)
+            receiver.add("A", bad)
 
 
 async def test_send_queue_is_bounded() -> None:
     one = Node(1, ports.free(1)[0])
-    for term in range(peers.MAX_WAITING + 10):
+    for term in range(peers.MAX_QUEUED + 10):
         one.peers.send(NodeId(2), TimeoutNow(term))
     assert one.peers.lost() == {"node 2: queue-full": 10}
 
@@ -194,12 +194,12 @@ async def test_invalid_and_foreign_payloads_are_counted_and_ignored() -> None:
     channel = channels.channel(ports.LOOPBACK, there)
     method: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{peers.SERVICE}/{peers.METHOD}")
     try:
-        answers = [(await channels.unary(method, payload, DEADLINE_S)).outcome for payload in payloads]
-        assert answers == [channels.CallOutcome.OK, channels.CallOutcome.UNAVAILABLE, channels.CallOutcome.UNAVAILABLE]
+        outcomes = [(await channels.unary(method, payload, DEADLINE_S)).outcome for payload in payloads]
+        assert outcomes == [channels.CallOutcome.OK, channels.CallOutcome.UNAVAILABLE, channels.CallOutcome.UNAVAILABLE]
     finally:
         await channel.close()
         await served.stop(0)
-    assert two.heard == []
+    assert two.received == []
     assert sorted(reason for reason, _ in two.ignored.counts()) == ["foreign-cluster", "malformed", "wrong-receiver"]
 
 
@@ -209,12 +209,12 @@ async def test_one_way_cut_drops_only_that_direction() -> None:
     served, back = await two.serve(there), await one.serve(here)
     try:
         async with sending(one, two):
-            one.cuts.cut(Wire.PEER, "2", Direction.OUT)
+            one.cuts.cut(Link.PEER, "2", Direction.OUT)
             one.peers.send(NodeId(2), TimeoutNow(1))
             two.peers.send(NodeId(1), TimeoutNow(2))
             await until(lambda: one.terms() == [2])
-            one.cuts.heal(Wire.PEER, "2")
-            one.cuts.cut(Wire.PEER, "2", Direction.IN)
+            one.cuts.heal(Link.PEER, "2")
+            one.cuts.cut(Link.PEER, "2", Direction.IN)
             two.peers.send(NodeId(1), TimeoutNow(3))
             one.peers.send(NodeId(2), TimeoutNow(4))
             await until(lambda: two.terms() == [4])
@@ -247,9 +247,9 @@ async def test_degraded_link_drops_duplicates_and_reorders_messages() -> None:
         async with sending(one):
             lossy = await sent(Quality(loss=0.5), range(300))
             assert 50 < len(lossy) < 250
-            doubled = await sent(Quality(doubling=0.5), range(300, 600))
-            assert set(doubled) == set(range(300, 600))
-            assert 350 < len(doubled) < 550
+            duplicated = await sent(Quality(duplication=0.5), range(300, 600))
+            assert set(duplicated) == set(range(300, 600))
+            assert 350 < len(duplicated) < 550
             late = await sent(Quality(message_delay_us=20_000), range(600, 900))
             assert sorted(late) == list(range(600, 900))
             assert late != sorted(late)
@@ -268,7 +268,7 @@ async def test_probe_distinguishes_closed_open_and_cut_ports() -> None:
         served = await two.serve(there)
         one.peers.probe(NodeId(2), outcomes.append)
         await until(lambda: len(outcomes) == 2)
-        one.cuts.cut(Wire.PEER, "", Direction.BOTH)
+        one.cuts.cut(Link.PEER, "", Direction.BOTH)
         one.peers.probe(NodeId(2), outcomes.append)
         await until(lambda: len(outcomes) == 3)
         await served.stop(0)

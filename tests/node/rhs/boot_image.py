@@ -50,7 +50,7 @@ class Code:
         return bytes(self._bytes)
 
 
-def boot_sector(*, counts_on: bool = False) -> bytes:
+def boot_sector(*, keep_counting: bool = False) -> bytes:
     """Return the 512-byte boot sector, which expects the BIOS drive number in DL.
 
     With `keep_counting`, it counts and writes forever instead of resetting the machine.
@@ -84,7 +84,7 @@ def boot_sector(*, counts_on: bool = False) -> bytes:
     code.jump(0xE8, "send", 2)  # call
     code.add("4F")  # dec di
     code.jump(0x75, "digit")  # jnz
-    if counts_on:
+    if keep_counting:
         code.add("B0 0A")  # mov al, newline
         code.jump(0xE8, "send", 2)  # call
         code.add("5A")  # pop dx
@@ -112,6 +112,6 @@ def boot_sector(*, counts_on: bool = False) -> bytes:
     return done.ljust(BLOCK - len(SIGNATURE), b"\0") + SIGNATURE
 
 
-def boot_image(blocks: int = 2048, *, counts_on: bool = False) -> bytes:
+def boot_image(blocks: int = 2048, *, keep_counting: bool = False) -> bytes:
     """Return a disk image that has never been booted."""
-    return boot_sector(counts_on=counts_on).ljust(blocks * BLOCK, b"\0")
+    return boot_sector(keep_counting=keep_counting).ljust(blocks * BLOCK, b"\0")

@@ -8,7 +8,8 @@ import apsw
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES
-from node.rhs.services.sqlite_on_lun import LunFiles, NotOurs, Store
+from node.rhs.services.lun_files import ForeignData, LunFiles
+from node.rhs.services.sqlite_on_lun import SqliteStore
 
 SCHEMA = "create table if not exists word (number integer primary key, text blob)"
 BLOCKS = 8_192
@@ -33,74 +34,74 @@ class Medium:
 
 def numbers(medium: Medium) -> list[int]:
     """Open the database as a new owner, check its integrity, and return the stored numbers."""
-    store = Store(LunFiles(medium), SCHEMA)
-    assert store.ask("pragma integrity_check") == [("ok",)]
-    return [number for (number,) in store.ask("select number from word order by number")]
+    store = SqliteStore(LunFiles(medium), SCHEMA)
+    assert store.execute("pragma integrity_check") == [("ok",)]
+    return [number for (number,) in store.execute("select number from word order by number")]
 
 
 def test_commits_survive_power_failure_at_any_write() -> None:
     """Multi-block writes may be torn at block boundaries."""
-    dice = random.Random(6)
+    rng = random.Random(6)
     medium = Medium()
-    store = Store(LunFiles(medium), SCHEMA)
+    store = SqliteStore(LunFiles(medium), SCHEMA)
     commits = [len(medium.written)]  # number of writes after creating the table, then after each row
     for number in range(1, 400):
-        store.ask("insert into word values (?, ?)", (number, dice.randbytes(dice.randrange(1, 9_000))))
+        store.execute("insert into word values (?, ?)", (number, rng.randbytes(rng.randrange(1, 9_000))))
         commits.append(len(medium.written))
     assert len(medium.written) < 2 * len(commits), "a commit usually takes one write"
 
     left = Medium()
     at = 0
-    for cut in (*range(commits[0]), *sorted(dice.sample(range(commits[0], len(medium.written)), 60))):
+    for cut in (*range(commits[0]), *sorted(rng.sample(range(commits[0], len(medium.written)), 60))):
         for lba, data in medium.written[at:cut]:
             left.write(lba, data)
         at = cut
         lba, data = medium.written[cut]
         torn = Medium(left.data)
-        torn.write(lba, data[: BLOCK_BYTES * dice.randrange(len(data) // BLOCK_BYTES)])
-        promised = max(0, sum(commit <= cut for commit in commits) - 1)
+        torn.write(lba, data[: BLOCK_BYTES * rng.randrange(len(data) // BLOCK_BYTES)])
+        committed = max(0, sum(commit <= cut for commit in commits) - 1)
         found = numbers(torn)
-        assert found in (list(range(1, promised + 1)), list(range(1, promised + 2)))
+        assert found in (list(range(1, committed + 1)), list(range(1, committed + 2)))
 
 
 def test_full_disk_refuses_writes_and_recovers_after_delete() -> None:
     medium = Medium()
-    store = Store(LunFiles(medium), SCHEMA)
+    store = SqliteStore(LunFiles(medium), SCHEMA)
     kept: list[int] = []
     for _ in range(3):
         with pytest.raises(apsw.FullError):  # noqa: PT012  (any of these inserts may fill the disk)
             for number in range(BLOCKS):
-                with store.together():
-                    store.ask("insert into word values (?, zeroblob(40000))", (number + 1,))
+                with store.transaction():
+                    store.execute("insert into word values (?, zeroblob(40000))", (number + 1,))
                 kept.append(number + 1)
-        assert [number for (number,) in store.ask("select number from word")] == kept
+        assert [number for (number,) in store.execute("select number from word")] == kept
         assert numbers(Medium(medium.data)) == kept
         assert len(kept) > 50
-        store.ask("delete from word")
+        store.execute("delete from word")
         kept.clear()
 
 
 def test_unbounded_result_is_refused() -> None:
     """All roles on a node share the monitor's memory."""
-    store = Store(LunFiles(Medium()), SCHEMA)
+    store = SqliteStore(LunFiles(Medium()), SCHEMA)
     for each in ("n", "zeroblob(1000000)"):
         with pytest.raises(apsw.TooBigError):
-            store.obey(f"{COUNT} select {each} from c", (), lambda *_: apsw.SQLITE_OK)
-    assert store.obey("select 1", (), lambda *_: apsw.SQLITE_OK) == ([(1,)], 0)
+            store.execute_untrusted(f"{COUNT} select {each} from c", (), lambda *_: apsw.SQLITE_OK)
+    assert store.execute_untrusted("select 1", (), lambda *_: apsw.SQLITE_OK) == ([(1,)], 0)
 
 
 def test_endless_statement_is_interrupted_and_rolled_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.rhs.services.sqlite_on_lun.PATIENCE_S", 0.05)
-    store = Store(LunFiles(Medium()), SCHEMA)
+    monkeypatch.setattr("node.rhs.services.sqlite_on_lun.STATEMENT_TIMEOUT_S", 0.05)
+    store = SqliteStore(LunFiles(Medium()), SCHEMA)
     for endless in (f"{COUNT} select max(n) from c", f"{COUNT} insert into word select n, null from c where n > 0"):
         with pytest.raises(apsw.InterruptError):
-            store.obey(endless, (), lambda *_: apsw.SQLITE_OK)
-        assert store.ask("select count(*) from word") == [(0,)]
+            store.execute_untrusted(endless, (), lambda *_: apsw.SQLITE_OK)
+        assert store.execute("select count(*) from word") == [(0,)]
 
 
 def test_disk_with_foreign_data_is_not_modified() -> None:
     medium = Medium()
     medium.write(0, b"\xeb".ljust(BLOCK_BYTES, b"\0"))
-    with pytest.raises(NotOurs):
+    with pytest.raises(ForeignData):
         LunFiles(medium)
     assert len(medium.written) == 1

@@ -20,11 +20,12 @@ from hvcluster.v1 import san_pb2
 from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId
 from model.storage.journal import JOURNAL_LBA
 from model.storage.scsi import Read
-from node.array.disk_export import DiskRelay
+from node.array.disk_export import DiskExporter
 from node.guest.host import VmHost
 from node.guest.interface import Placement
 from node.guest.program import ProgramFile
-from node.rhs.services.virtual_machine import CannotStart, Hardware, QemuProcess, VirtualMachine
+from node.rhs.services.qemu import CannotStart, Hardware, QemuProcess
+from node.rhs.services.virtual_machine import VirtualMachine
 from node.rhs.types import CannotRun
 from orchestrator.driver.state import start_time
 from tests.node.array.test_disk_export import NEW, OLD, Owner, blank, in_thread
@@ -38,9 +39,9 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 owner, san = _owner, _san
 
 
-async def until(true: Callable[[], bool]) -> None:
+async def until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(DEADLINE_S):
-        while not true():  # noqa: ASYNC110  (polls a file)
+        while not condition():  # noqa: ASYNC110  (polls a file)
             await asyncio.sleep(0.01)
 
 
@@ -49,14 +50,14 @@ class Guests:
 
     def __init__(self, folder: Path) -> None:
         self.image = folder / "boot.raw"
-        self.image.write_bytes(boot_image(JOURNAL_LBA, counts_on=True))
-        self.said = folder / "serial"
+        self.image.write_bytes(boot_image(JOURNAL_LBA, keep_counting=True))
+        self.serial = folder / "serial"
         self.made: list[VirtualMachine] = []
 
     async def start(self, disk: str, generation: Generation) -> VirtualMachine:
         """Bring a new run online."""
         properties = {
-            "disk": disk, "image": str(self.image), "memory_mb": "16", "serial_file": str(self.said),
+            "disk": disk, "image": str(self.image), "memory_mb": "16", "serial_file": str(self.serial),
             "generation": str(generation),
         }  # fmt: skip
         machine = VirtualMachine(properties)
@@ -66,8 +67,8 @@ class Guests:
 
     def counts(self, generation: Generation) -> list[int]:
         """Return the numbers that a run printed. Each is printed after it is written."""
-        said = Path(f"{self.said}.{generation}")
-        return [int(line.split()[1]) for line in said.read_text().split("\n")[:-1]] if said.exists() else []
+        serial = Path(f"{self.serial}.{generation}")
+        return [int(line.split()[1]) for line in serial.read_text().split("\n")[:-1]] if serial.exists() else []
 
 
 @pytest.fixture
@@ -82,9 +83,9 @@ def guests(tmp_path: Path) -> Iterator[Guests]:
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def successor(owner: Owner) -> AsyncIterator[DiskRelay]:
+async def successor(owner: Owner) -> AsyncIterator[DiskExporter]:
     """The disk exporter of HyperV-2."""
-    made = DiskRelay(NEW.node, owner.two.initiator, TARGET, structlog.get_logger())
+    made = DiskExporter(NEW.node, owner.two.initiator, TARGET, structlog.get_logger())
     yield made
     made.end()
 
@@ -98,7 +99,7 @@ async def counter(owner: Owner) -> int:
 
 
 async def test_frozen_guest_is_fenced_and_successor_continues_its_counter(
-    owner: Owner, successor: DiskRelay, guests: Guests, san: SanProcess
+    owner: Owner, successor: DiskExporter, guests: Guests, san: SanProcess
 ) -> None:
     await blank(owner)
     first = await guests.start(owner.address, OLD.generation)
@@ -109,7 +110,7 @@ async def test_frozen_guest_is_fenced_and_successor_continues_its_counter(
     left = await counter(owner)
     assert left in (before, before + 1), "the last number may be written but not yet printed"
 
-    second = await guests.start(successor.lend("D1", NEW.generation, LUN), NEW.generation)
+    second = await guests.start(successor.export("D1", NEW.generation, LUN), NEW.generation)
     await until(lambda: len(guests.counts(NEW.generation)) > 5)
     assert guests.counts(NEW.generation)[:5] == list(range(left + 1, left + 6))
 
@@ -123,7 +124,7 @@ async def test_frozen_guest_is_fenced_and_successor_continues_its_counter(
 
 
 @contextlib.asynccontextmanager
-async def vm_host(node: NodeId, host: Host, relay: DiskRelay, program: ProgramFile) -> AsyncIterator[Lab]:
+async def vm_host(node: NodeId, host: Host, relay: DiskExporter, program: ProgramFile) -> AsyncIterator[Lab]:
     """Run a VM host that has this program in VM D1."""
     made: Lab
 
@@ -137,7 +138,7 @@ async def vm_host(node: NodeId, host: Host, relay: DiskRelay, program: ProgramFi
 
     vms = VmHost(
         Placement(node, f"HyperV-{node}"), host.initiator.submit, started, stopped, 60_000_000,
-        programs={"D1": program}, lend=relay.lend,
+        programs={"D1": program}, export=relay.export,
     )  # fmt: skip
     made = Lab(San(), vms)
     try:
@@ -147,10 +148,10 @@ async def vm_host(node: NodeId, host: Host, relay: DiskRelay, program: ProgramFi
 
 
 async def test_qemu_program_crashes_when_fenced_and_continues_on_next_host(
-    owner: Owner, successor: DiskRelay, guests: Guests, tmp_path: Path
+    owner: Owner, successor: DiskExporter, guests: Guests, tmp_path: Path
 ) -> None:
     await blank(owner)
-    arguments = ("--image", str(guests.image), "--memory-mb", "16", "--serial-file", str(guests.said))
+    arguments = ("--image", str(guests.image), "--memory-mb", "16", "--serial-file", str(guests.serial))
     program = ProgramFile("qemu", arguments, str(tmp_path / "log"))
     async with (
         vm_host(OLD.node, owner.one, owner.relay, program) as one,
@@ -174,7 +175,7 @@ async def test_qemu_program_crashes_when_fenced_and_continues_on_next_host(
 
 async def test_guest_exits_with_its_parent_process(guests: Guests) -> None:
     code = (
-        "import sys; from node.rhs.services.virtual_machine import Hardware, QemuProcess;"
+        "import sys; from node.rhs.services.qemu import Hardware, QemuProcess;"
         f"print(QemuProcess('guest', Hardware({str(guests.image)!r}, 16)).pid, flush=True); sys.stdin.read()"
     )
     process = await asyncio.create_subprocess_exec(sys.executable, "-c", code, stdin=PIPE, stdout=PIPE)

@@ -20,7 +20,7 @@ from model.cluster.resources import EntryPoint, ResourceDefinition
 from model.cluster.vocabulary import Generation
 from node.core.interface.effects import CallResource
 from node.rhs.monitor import Monitor
-from node.rhs.protocol import Answer, Call, answer_in, call_in, line
+from node.rhs.protocol import Call, CallReply, decode_call, decode_reply, encode
 from node.rhs.types import BACKLOG
 from runtime.process import ports
 
@@ -55,20 +55,20 @@ class Node:
     """A stand-in for the node that calls a monitor and collects its replies."""
 
     def __init__(self) -> None:
-        self.answers: dict[int, asyncio.Future[tuple[bool, str]]] = {}
+        self.replies: dict[int, asyncio.Future[tuple[bool, str]]] = {}
         self.died: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self.monitor = Monitor(self._answered, self.died.set_result, structlog.get_logger())
+        self.monitor = Monitor(self._on_reply, self.died.set_result, structlog.get_logger())
         self._token = 0
 
-    def _answered(self, token: int, ok: bool, reason: str) -> None:
-        self.answers[token].set_result((ok, reason))
+    def _on_reply(self, token: int, ok: bool, reason: str) -> None:
+        self.replies[token].set_result((ok, reason))
 
-    def ask(self, entry: EntryPoint, resource: ResourceDefinition) -> asyncio.Future[tuple[bool, str]]:
+    def call(self, entry: EntryPoint, resource: ResourceDefinition) -> asyncio.Future[tuple[bool, str]]:
         """Call an entry point."""
         self._token += 1
-        answer = self.answers[self._token] = asyncio.get_running_loop().create_future()
+        reply = self.replies[self._token] = asyncio.get_running_loop().create_future()
         self.monitor.call(CallResource(self._token, entry, "Shop", Generation(1), resource))
-        return answer
+        return reply
 
 
 @pytest_asyncio.fixture
@@ -92,22 +92,22 @@ def script(tmp_path: Path) -> Callable[[str], ResourceDefinition]:
     return make
 
 
-def lives(pid: int) -> bool:
+def is_running(pid: int) -> bool:
     """Return True if a process exists and is not a zombie."""
     with contextlib.suppress(OSError):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     return False
 
 
-async def there(file: Path) -> None:
+async def wait_for_file(file: Path) -> None:
     async with asyncio.timeout(10):
         while not file.exists():  # noqa: ASYNC110 - polls a file
             await asyncio.sleep(0.01)
 
 
-async def gone(pid: int) -> None:
+async def wait_for_exit(pid: int) -> None:
     async with asyncio.timeout(10):
-        while lives(pid):  # noqa: ASYNC110 - cannot wait for a process that is not a child
+        while is_running(pid):  # noqa: ASYNC110 - cannot wait for a process that is not a child
             await asyncio.sleep(0.01)
 
 
@@ -125,15 +125,15 @@ async def test_generic_script_entry_points_are_called_with_properties(
 ) -> None:
     web = script(SCRIPT)
     mark = Path(dict(web.properties)["mark"])
-    assert await node.ask(EntryPoint.ONLINE, web) == (True, "")
+    assert await node.call(EntryPoint.ONLINE, web) == (True, "")
     assert mark.read_text() == "online"
-    assert await node.ask(EntryPoint.LOOKS_ALIVE, web) == (True, "")
-    assert await node.ask(EntryPoint.IS_ALIVE, web) == (True, "")
-    assert await node.ask(EntryPoint.OFFLINE, web) == (True, "")
+    assert await node.call(EntryPoint.LOOKS_ALIVE, web) == (True, "")
+    assert await node.call(EntryPoint.IS_ALIVE, web) == (True, "")
+    assert await node.call(EntryPoint.OFFLINE, web) == (True, "")
     assert mark.read_text() == "offline"
-    assert (await node.ask(EntryPoint.LOOKS_ALIVE, web))[0] is False
-    assert await node.ask(EntryPoint.IS_ALIVE, web) == (False, "RuntimeError: the marker file was changed")
-    assert await node.ask(EntryPoint.TERMINATE, web) == (True, "")
+    assert (await node.call(EntryPoint.LOOKS_ALIVE, web))[0] is False
+    assert await node.call(EntryPoint.IS_ALIVE, web) == (False, "RuntimeError: the marker file was changed")
+    assert await node.call(EntryPoint.TERMINATE, web) == (True, "")
     assert mark.read_text() == "terminated"
 
 
@@ -141,14 +141,14 @@ async def test_failed_online_gives_a_reason_and_monitor_survives(
     node: Node, script: Callable[[str], ResourceDefinition]
 ) -> None:
     missing = ResourceDefinition("Other", "Generic Script", (("script_file", "/no/such.py"),))
-    assert await node.ask(EntryPoint.ONLINE, missing) == (False, "/no/such.py does not exist or is not a Python file")
-    ok, reason = await node.ask(EntryPoint.ONLINE, script("def online(p):\n    return False\n"))
+    assert await node.call(EntryPoint.ONLINE, missing) == (False, "/no/such.py does not exist or is not a Python file")
+    ok, reason = await node.call(EntryPoint.ONLINE, script("def online(p):\n    return False\n"))
     assert not ok
     assert reason == "online() in shop.py returned False"
-    assert (await node.ask(EntryPoint.ONLINE, ResourceDefinition("X", "Tape Drive")))[1].startswith(
+    assert (await node.call(EntryPoint.ONLINE, ResourceDefinition("X", "Tape Drive")))[1].startswith(
         "unknown resource type"
     )
-    assert (await node.ask(EntryPoint.ONLINE, ResourceDefinition("Y", "IP Address")))[1].startswith(
+    assert (await node.call(EntryPoint.ONLINE, ResourceDefinition("Y", "IP Address")))[1].startswith(
         "missing or invalid"
     )
     assert not node.died.done()
@@ -158,41 +158,41 @@ async def test_ip_address_listens_while_online_and_fails_on_port_in_use(node: No
     port = ports.free(1)[0]
     address = ResourceDefinition("Address", "IP Address", (("address", "127.0.0.1"), ("port", str(port))))
     with socket.create_server(("127.0.0.1", port)):
-        ok, reason = await node.ask(EntryPoint.ONLINE, address)
+        ok, reason = await node.call(EntryPoint.ONLINE, address)
         assert not ok
         assert str(port) in reason
-    assert await node.ask(EntryPoint.ONLINE, address) == (True, "")
+    assert await node.call(EntryPoint.ONLINE, address) == (True, "")
     for _ in range(2 * BACKLOG):
         socket.create_connection(("127.0.0.1", port)).close()
-    assert await node.ask(EntryPoint.IS_ALIVE, address) == (True, "")
-    assert await node.ask(EntryPoint.OFFLINE, address) == (True, "")
+    assert await node.call(EntryPoint.IS_ALIVE, address) == (True, "")
+    assert await node.call(EntryPoint.OFFLINE, address) == (True, "")
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", port))
 
 
 async def test_generic_application_runs_while_online_and_its_exit_is_detected(node: Node) -> None:
     sleeper = ResourceDefinition("Sleeper", "Generic Application", (("command_line", "sleep 1000"),))
-    assert await node.ask(EntryPoint.ONLINE, sleeper) == (True, "")
-    assert await node.ask(EntryPoint.IS_ALIVE, sleeper) == (True, "")
+    assert await node.call(EntryPoint.ONLINE, sleeper) == (True, "")
+    assert await node.call(EntryPoint.IS_ALIVE, sleeper) == (True, "")
     (child,) = children(node.monitor.pid)
     os.kill(child, signal.SIGKILL)
-    await gone(child)
-    assert (await node.ask(EntryPoint.LOOKS_ALIVE, sleeper))[0] is False
-    assert await node.ask(EntryPoint.ONLINE, sleeper) == (True, "")
+    await wait_for_exit(child)
+    assert (await node.call(EntryPoint.LOOKS_ALIVE, sleeper))[0] is False
+    assert await node.call(EntryPoint.ONLINE, sleeper) == (True, "")
     (again,) = children(node.monitor.pid)
-    assert await node.ask(EntryPoint.OFFLINE, sleeper) == (True, "")
-    assert not lives(again)
+    assert await node.call(EntryPoint.OFFLINE, sleeper) == (True, "")
+    assert not is_running(again)
 
 
 async def test_monitor_crash_is_reported_and_kills_its_applications(node: Node) -> None:
     sleeper = ResourceDefinition("Sleeper", "Generic Application", (("command_line", "sleep 1000"),))
-    await node.ask(EntryPoint.ONLINE, sleeper)
+    await node.call(EntryPoint.ONLINE, sleeper)
     first = node.monitor.pid
     (child,) = children(first)
     os.kill(first, signal.SIGKILL)
     assert await node.died == "its process exited"
-    await gone(child)
-    assert await node.ask(EntryPoint.ONLINE, sleeper) == (True, "")
+    await wait_for_exit(child)
+    assert await node.call(EntryPoint.ONLINE, sleeper) == (True, "")
     assert node.monitor.pid not in (0, first)
 
 
@@ -200,12 +200,12 @@ async def test_hung_call_blocks_neither_other_resources_nor_terminate(
     node: Node, script: Callable[[str], ResourceDefinition]
 ) -> None:
     web = script(HANGS)
-    await node.ask(EntryPoint.ONLINE, web)
-    stuck = node.ask(EntryPoint.IS_ALIVE, web)
-    await there(Path(dict(web.properties)["mark"]))
+    await node.call(EntryPoint.ONLINE, web)
+    stuck = node.call(EntryPoint.IS_ALIVE, web)
+    await wait_for_file(Path(dict(web.properties)["mark"]))
     name = ResourceDefinition("Name", "Network Name")
-    assert await node.ask(EntryPoint.ONLINE, name) == (True, "")
-    assert await node.ask(EntryPoint.TERMINATE, web) == (True, "")
+    assert await node.call(EntryPoint.ONLINE, name) == (True, "")
+    assert await node.call(EntryPoint.TERMINATE, web) == (True, "")
     assert not stuck.done()
     node.monitor.restart("a call has not returned")
     assert await node.died == "its process exited"
@@ -219,19 +219,19 @@ def test_monitor_and_applications_exit_when_the_node_pipe_closes() -> None:
     assert monitor.stdin is not None
     assert monitor.stdout is not None
     call = Call(1, EntryPoint.ONLINE, "Shop", "Sleeper", "Generic Application", (("command_line", "sleep 1000"),))
-    monitor.stdin.write(line(call))
+    monitor.stdin.write(encode(call))
     monitor.stdin.flush()
-    assert answer_in(monitor.stdout.readline()) == Answer(1, True, "")
+    assert decode_reply(monitor.stdout.readline()) == CallReply(1, True, "")
     (child,) = children(monitor.pid)
     monitor.stdin.close()
     assert monitor.wait() == -signal.SIGKILL
-    asyncio.run(gone(child))
+    asyncio.run(wait_for_exit(child))
     monitor.stdout.close()
 
 
 def test_calls_and_replies_round_trip_as_single_lines() -> None:
     call = Call(7, EntryPoint.IS_ALIVE, "Shop\n", "W e b", "Generic Script", (("a", "b\nc"),))
-    assert line(call).count(b"\n") == 1
-    assert call_in(line(call)) == call
-    answer = Answer(7, False, "no\nanswer")
-    assert answer_in(line(answer)) == answer
+    assert encode(call).count(b"\n") == 1
+    assert decode_call(encode(call)) == call
+    reply = CallReply(7, False, "no\nanswer")
+    assert decode_reply(encode(reply)) == reply

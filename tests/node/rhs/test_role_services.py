@@ -16,11 +16,11 @@ from aiohttp import ClientSession, web
 from aiohttp.test_utils import TestServer
 
 from model.cluster.resources import SERVICES
-from node.array.disk_export import DiskRelay
+from node.array.disk_export import DiskExporter
 from node.rhs.hosting import TYPES
-from node.rhs.lun import PATIENCE_S, DiskGone, Lun
-from node.rhs.services.print_spooler import Group, Message, Tag, read, some, written
-from node.rhs.services.service import Service
+from node.rhs.lun import DISK_TIMEOUT_S, DiskGone, Lun
+from node.rhs.services.ipp import Group, Message, Tag, decode, encode, values_of
+from node.rhs.services.service import HttpService
 from node.rhs.types import CannotRun, Resource
 from orchestrator.clients.role_probe import PrintSpoolerClient, RoleProbe
 from orchestrator.driver.driver import Address, Addresses
@@ -46,13 +46,13 @@ def health_error(service: Resource) -> str:
 async def test_terminate_does_not_wait_for_a_frozen_array(owner: Owner, san: SanProcess) -> None:
     await blank(owner)
     service = TYPES["Database"]({"disk": owner.address})
-    assert isinstance(service, Service)
+    assert isinstance(service, HttpService)
     await in_thread(service.online)
     async with RoleProbe("Shop", "Database", service.serves, 0.0) as probe:
         assert await probe.until_acknowledged(1, DEADLINE_S)
         san.signal(SIGSTOP)
         try:
-            async with asyncio.timeout(PATIENCE_S / 2):
+            async with asyncio.timeout(DISK_TIMEOUT_S / 2):
                 await asyncio.to_thread(service.terminate)
             assert not service.serves
         finally:
@@ -62,7 +62,7 @@ async def test_terminate_does_not_wait_for_a_frozen_array(owner: Owner, san: San
 async def test_full_role_disk_fails_the_client_check_until_a_write_succeeds(owner: Owner) -> None:
     await blank(owner)
     service = TYPES["Database"]({"disk": owner.address})
-    assert isinstance(service, Service)
+    assert isinstance(service, HttpService)
     await in_thread(service.online)
     host, _, port = service.serves.partition(":")
     addresses = Addresses(services={"Shop": Address(host, int(port))})
@@ -82,7 +82,7 @@ async def test_full_role_disk_fails_the_client_check_until_a_write_succeeds(owne
 
 async def test_lun_closed_during_login_does_not_write(owner: Owner) -> None:
     """A successor on the same node has the same key, so the array would not fence the write."""
-    there = urlsplit(owner.address)
+    export_url = urlsplit(owner.address)
     lines: asyncio.Queue[asyncio.StreamWriter] = asyncio.Queue()
     opened = asyncio.Event()
     opened.set()
@@ -96,12 +96,12 @@ async def test_lun_closed_during_login_does_not_write(owner: Owner) -> None:
     async def gate(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         lines.put_nowait(writer)
         await opened.wait()
-        answers, far = await asyncio.open_connection(there.hostname, there.port)
+        answers, far = await asyncio.open_connection(export_url.hostname, export_url.port)
         await asyncio.gather(pump(reader, far), pump(answers, writer))
 
     async with await asyncio.start_server(gate, ports.LOOPBACK, 0) as server, asyncio.timeout(DEADLINE_S):
         port = server.sockets[0].getsockname()[1]
-        lun = await in_thread(lambda: Lun(f"iscsi://{ports.LOOPBACK}:{port}{there.path}"))
+        lun = await in_thread(lambda: Lun(f"iscsi://{ports.LOOPBACK}:{port}{export_url.path}"))
         opened.clear()
         (await lines.get()).close()
         before = len(await owner.san.journal())
@@ -118,32 +118,32 @@ async def test_lun_closed_during_login_does_not_write(owner: Owner) -> None:
 async def test_acknowledged_writes_survive_failover(owner: Owner, kind: str) -> None:
     """The old owner is not notified that it lost the disk, yet must acknowledge nothing more."""
     await blank(owner)
-    successor = DiskRelay(NEW.node, owner.two.initiator, TARGET, structlog.get_logger())
+    successor = DiskExporter(NEW.node, owner.two.initiator, TARGET, structlog.get_logger())
     port = str(ports.free(1)[0])
     services = [TYPES[kind]({"disk": owner.address, "port": port})]
     try:
         first = services[0]
-        assert isinstance(first, Service)
+        assert isinstance(first, HttpService)
         await in_thread(first.online)
         assert await in_thread(first.is_alive)
         async with RoleProbe("Shop", kind, first.serves, 0.0) as probe:
             assert await probe.until_acknowledged(20, DEADLINE_S)
             await owner.take(owner.two, NEW, victim=OLD)
             async with asyncio.timeout(DEADLINE_S):
-                while (said := await in_thread(partial(health_error, first))) == "":
+                while (reason := await in_thread(partial(health_error, first))) == "":
                     pass
-            assert said == "the disk has another owner: a write was refused"
-            promised = probe.stats.successes
+            assert reason == "the disk has another owner: a write was refused"
+            acknowledged = probe.stats.successes
             await in_thread(first.terminate)
 
-            second = TYPES[kind]({"disk": successor.lend("Shop", NEW.generation, LUN), "port": port})
+            second = TYPES[kind]({"disk": successor.export("Shop", NEW.generation, LUN), "port": port})
             services.append(second)
             await in_thread(second.online)
             assert await probe.until_acknowledged(20, DEADLINE_S)
             await probe.pause()
             verdict = await probe.verify()
             assert verdict.problems == ()
-            assert verdict.acknowledged >= promised + 20
+            assert verdict.acknowledged >= acknowledged + 20
             await in_thread(second.offline)
     finally:
         for service in services:
@@ -152,15 +152,15 @@ async def test_acknowledged_writes_survive_failover(owner: Owner, kind: str) -> 
 
 
 async def test_probe_finds_job_printed_between_its_two_queries() -> None:
-    job = {"job-id": some(Tag.INTEGER, 7), "job-name": some(Tag.NAME, "word")}
+    job = {"job-id": values_of(Tag.INTEGER, 7), "job-name": values_of(Tag.NAME, "word")}
     printed = False
 
     async def answer(request: web.Request) -> web.Response:
         nonlocal printed
-        wants_printed = read(await request.read()).text("which-jobs") == "completed"
+        wants_printed = decode(await request.read()).text("which-jobs") == "completed"
         groups = [(Group.JOB, job)] if wants_printed == printed else []
         printed = True
-        return web.Response(body=written(Message(0x0101, 0, 1, ((Group.OPERATION, {}), *groups))))
+        return web.Response(body=encode(Message(0x0101, 0, 1, ((Group.OPERATION, {}), *groups))))
 
     app = web.Application()
     app.router.add_post("/", answer)
@@ -168,7 +168,7 @@ async def test_probe_finds_job_printed_between_its_two_queries() -> None:
         assert await PrintSpoolerClient().read(session, str(server.make_url("/"))) == ["word"]
 
 
-async def asked(session: ClientSession, verb: str, url: str, data: bytes = b"", **headers: str) -> tuple[int, bytes]:
+async def fetch(session: ClientSession, verb: str, url: str, data: bytes = b"", **headers: str) -> tuple[int, bytes]:
     """Send a request and return the status and body."""
     async with session.request(verb, url, data=data, headers=headers) as response:
         return response.status, await response.read()
@@ -177,31 +177,31 @@ async def asked(session: ClientSession, verb: str, url: str, data: bytes = b"", 
 async def test_file_server_moves_copies_and_deletes_recursively(owner: Owner) -> None:
     await blank(owner)
     service = TYPES["File Server"]({"disk": owner.address})
-    assert isinstance(service, Service)
+    assert isinstance(service, HttpService)
     try:
         await in_thread(service.online)
         url = f"http://{service.serves}"
         async with ClientSession() as session:
-            assert (await asked(session, "PUT", f"{url}/a/one", b"1"))[0] == 409, "the parent folder does not exist"
+            assert (await fetch(session, "PUT", f"{url}/a/one", b"1"))[0] == 409, "the parent folder does not exist"
             for folder in ("a", "a/b", "other"):
-                assert (await asked(session, "MKCOL", f"{url}/{folder}"))[0] == 201
+                assert (await fetch(session, "MKCOL", f"{url}/{folder}"))[0] == 201
             for file in ("a/one", "a/b/two", "ab"):
-                assert (await asked(session, "PUT", f"{url}/{file}", file.encode()))[0] == 201
-            assert (await asked(session, "MOVE", f"{url}/a", Destination=f"{url}/other/c"))[0] in (201, 204)
-            assert await asked(session, "GET", f"{url}/other/c/b/two") == (200, b"a/b/two")
-            assert (await asked(session, "GET", f"{url}/a/one"))[0] == 404
-            assert await asked(session, "GET", f"{url}/ab") == (200, b"ab"), "/ab only shares a prefix with /a"
-            assert (await asked(session, "COPY", f"{url}/other/c", Destination=f"{url}/d"))[0] in (201, 204)
-            assert (await asked(session, "DELETE", f"{url}/other"))[0] == 204
-            assert await asked(session, "GET", f"{url}/d/b/two") == (200, b"a/b/two")
-            assert (await asked(session, "GET", f"{url}/other/c/one"))[0] == 404
+                assert (await fetch(session, "PUT", f"{url}/{file}", file.encode()))[0] == 201
+            assert (await fetch(session, "MOVE", f"{url}/a", Destination=f"{url}/other/c"))[0] in (201, 204)
+            assert await fetch(session, "GET", f"{url}/other/c/b/two") == (200, b"a/b/two")
+            assert (await fetch(session, "GET", f"{url}/a/one"))[0] == 404
+            assert await fetch(session, "GET", f"{url}/ab") == (200, b"ab"), "/ab only shares a prefix with /a"
+            assert (await fetch(session, "COPY", f"{url}/other/c", Destination=f"{url}/d"))[0] in (201, 204)
+            assert (await fetch(session, "DELETE", f"{url}/other"))[0] == 204
+            assert await fetch(session, "GET", f"{url}/d/b/two") == (200, b"a/b/two")
+            assert (await fetch(session, "GET", f"{url}/other/c/one"))[0] == 404
 
             reader, writer = await asyncio.open_connection(*service.serves.split(":"))
             writer.write(b"PUT /ab HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\nthe first of it")
             writer.write_eof()
             assert b" 400 " in await reader.readline()
             writer.close()
-            assert await asked(session, "GET", f"{url}/ab") == (200, b"ab"), (
+            assert await fetch(session, "GET", f"{url}/ab") == (200, b"ab"), (
                 "a partial upload must not replace the file"
             )
     finally:
@@ -211,7 +211,7 @@ async def test_file_server_moves_copies_and_deletes_recursively(owner: Owner) ->
 async def test_database_request_is_exactly_one_transaction(owner: Owner) -> None:
     await blank(owner)
     service = TYPES["Database"]({"disk": owner.address})
-    assert isinstance(service, Service)
+    assert isinstance(service, HttpService)
     try:
         await in_thread(service.online)
         url = f"http://{service.serves}/"
@@ -219,7 +219,7 @@ async def test_database_request_is_exactly_one_transaction(owner: Owner) -> None
         async with ClientSession() as session:
 
             async def sql(text: str) -> int:
-                return (await asked(session, "POST", url, json.dumps({"sql": text}).encode()))[0]
+                return (await fetch(session, "POST", url, json.dumps({"sql": text}).encode()))[0]
 
             assert await sql("create table t (n integer primary key)") == 200
             for beyond in ("begin", "commit", "pragma synchronous=off", "attach 'x' as y", "savepoint s", "nonsense"):
@@ -229,8 +229,8 @@ async def test_database_request_is_exactly_one_transaction(owner: Owner) -> None
                 {"sql": "select ?"}, {"sql": "select 1", "values": [1]}, {"sql": "select ?", "values": [1 << 70]},
                 {"sql": "select zeroblob(2000000000)"},
             ):  # fmt: skip
-                assert (await asked(session, "POST", url, json.dumps(wrong).encode()))[0] == 400
-            assert await asked(session, "POST", url, b'{"sql": "select count(*) from t"}') == (
+                assert (await fetch(session, "POST", url, json.dumps(wrong).encode()))[0] == 400
+            assert await fetch(session, "POST", url, b'{"sql": "select count(*) from t"}') == (
                 200, b'{"rows": [[0]], "changes": 0}\n',
             )  # fmt: skip
     finally:
@@ -242,7 +242,7 @@ async def test_service_refuses_a_foreign_origin(owner: Owner, kind: str) -> None
     """A page of another site must not write to a role through the user's browser."""
     await blank(owner)
     service = TYPES[kind]({"disk": owner.address})
-    assert isinstance(service, Service)
+    assert isinstance(service, HttpService)
     await in_thread(service.online)
     try:
         async with aiohttp.request("POST", f"http://{service.serves}/", headers={"Origin": "null"}) as response:

@@ -19,7 +19,7 @@ from node.core.interface.commands import NodeDown, Noop
 from node.core.interface.effects import Save
 from node.core.interface.messages import Entry
 from node.core.interface.saved_state import SavedState, Snapshot
-from node.state.initial_state import Origin, begin
+from node.state.initial_state import Origin, load_initial_state
 from node.state.store import FILE_NAME, CorruptState, Store
 
 DEADLINE_S = 30.0
@@ -27,7 +27,7 @@ DEFINITION = ClusterDefinition("lab", "lab-1", (NodeDefinition(NodeId(1), "HV1")
 CONFIGURATION = Configuration((Voter(NodeId(1), StoreId(11)), Voter(NodeId(2), StoreId(12))), True)
 WIPED = SavedState(StoreId(7), Incarnation(0), 0, NO_NODE, None, ())
 
-SAVES_FOR_EVER = """
+SAVE_FOREVER = """
 import sys
 from pathlib import Path
 from node.core.interface.commands import Noop
@@ -110,9 +110,7 @@ def test_sigkill_loses_no_acknowledged_save(tmp_path: Path) -> None:
     Store.create(tmp_path, WIPED).close()
     acknowledged = 0
     for round_ in range(5):
-        child = subprocess.Popen(
-            [sys.executable, "-c", SAVES_FOR_EVER, str(tmp_path)], stdout=subprocess.PIPE, text=True
-        )
+        child = subprocess.Popen([sys.executable, "-c", SAVE_FOREVER, str(tmp_path)], stdout=subprocess.PIPE, text=True)
         assert child.stdout is not None
         until = time.monotonic() + DEADLINE_S
         goal = acknowledged + 40 + 7 * round_
@@ -157,7 +155,7 @@ def test_damaged_state_is_rejected_with_path_and_remedy(tmp_path: Path, statemen
     Store.create(tmp_path, state).close()
     damaged(tmp_path, statement)
     with pytest.raises(CorruptState, match=what) as caught:
-        begin(tmp_path, tmp_path.parent / "marker", DEFINITION, NodeId(1))
+        load_initial_state(tmp_path, tmp_path.parent / "marker", DEFINITION, NodeId(1))
     assert caught.value.path == tmp_path / FILE_NAME
     assert "--rejoin-empty" in str(caught.value)
 
@@ -167,27 +165,27 @@ def test_truncated_file_is_rejected(tmp_path: Path, keep: int) -> None:
     Store.create(tmp_path, SavedState(StoreId(1), Incarnation(1), 2, NO_NODE, snapshot(4), (entry(5),))).close()
     os.truncate(tmp_path / FILE_NAME, keep)
     with pytest.raises(CorruptState):
-        begin(tmp_path, tmp_path.parent / "marker", DEFINITION, NodeId(1))
+        load_initial_state(tmp_path, tmp_path.parent / "marker", DEFINITION, NodeId(1))
 
 
 def test_file_that_is_not_a_database_is_rejected(tmp_path: Path) -> None:
     (tmp_path / FILE_NAME).write_bytes(b"not a database " * 1000)
     with pytest.raises(CorruptState, match="not a database"):
-        begin(tmp_path, tmp_path.parent / "marker", DEFINITION, NodeId(1))
+        load_initial_state(tmp_path, tmp_path.parent / "marker", DEFINITION, NodeId(1))
 
 
 def test_new_disk_is_founded_once_and_wiped_disk_joins_with_new_identity(tmp_path: Path) -> None:
     marker = tmp_path / "genesis" / "hv1"
-    first = begin(tmp_path / "hv1", marker, DEFINITION, NodeId(1))
+    first = load_initial_state(tmp_path / "hv1", marker, DEFINITION, NodeId(1))
     first.store.close()
     assert first.origin is Origin.FOUNDED
     assert first.state.snapshot is not None
-    again = begin(tmp_path / "hv1", marker, DEFINITION, NodeId(1))
+    again = load_initial_state(tmp_path / "hv1", marker, DEFINITION, NodeId(1))
     again.store.close()
     assert (again.origin, again.state) == (Origin.KEPT, first.state)
     for path in (tmp_path / "hv1").iterdir():
         path.unlink()
-    wiped = begin(tmp_path / "hv1", marker, DEFINITION, NodeId(1))
+    wiped = load_initial_state(tmp_path / "hv1", marker, DEFINITION, NodeId(1))
     wiped.store.close()
     assert wiped.origin is Origin.WIPED
     assert wiped.state.snapshot is None
@@ -198,20 +196,20 @@ def test_marker_without_state_counts_as_wiped_disk(tmp_path: Path) -> None:
     """A crash between writing the two causes a rejoin, never a second founding."""
     marker = tmp_path / "marker"
     marker.write_text("node 1")
-    beginning = begin(tmp_path / "hv1", marker, DEFINITION, NodeId(1))
-    beginning.store.close()
-    assert beginning.origin is Origin.WIPED
+    initial = load_initial_state(tmp_path / "hv1", marker, DEFINITION, NodeId(1))
+    initial.store.close()
+    assert initial.origin is Origin.WIPED
 
 
 def test_rejoin_empty_sets_a_corrupt_state_aside(tmp_path: Path) -> None:
     folder = tmp_path / "hv1"
     folder.mkdir()
     (folder / FILE_NAME).write_bytes(b"garbage")
-    beginning = begin(folder, tmp_path / "marker", DEFINITION, NodeId(1), rejoin_empty=True)
-    beginning.store.close()
-    assert beginning.origin is Origin.REJOINED
-    assert beginning.state.snapshot is None
-    assert [path.read_bytes() for path in beginning.set_aside] == [b"garbage"]
+    initial = load_initial_state(folder, tmp_path / "marker", DEFINITION, NodeId(1), rejoin_empty=True)
+    initial.store.close()
+    assert initial.origin is Origin.REJOINED
+    assert initial.state.snapshot is None
+    assert [path.read_bytes() for path in initial.set_aside] == [b"garbage"]
 
 
 def test_create_ignores_leftover_temporary_file(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ import pytest
 from frontends.cli.terminal.options import LabSelector
 from model.cluster.vocabulary import NodeId
 from node.state.fact_log import FactLog
-from node.state.initial_state import Origin, begin
+from node.state.initial_state import Origin, load_initial_state
 from node.state.store import CorruptState
 from orchestrator.driver import processes, stored
 from orchestrator.driver.state import RECORD, LabDir, labs, marked, start_time
@@ -130,7 +130,7 @@ async def open_node(directory: LabDir) -> None:
     definition = stored.cluster(directory)
     assert definition is not None
     data = directory.data("HyperV-1")
-    beginning = begin(data, directory.marker("HyperV-1"), definition, NodeId(1), power_loss_safe=False)
+    beginning = load_initial_state(data, directory.marker("HyperV-1"), definition, NodeId(1), power_loss_safe=False)
     assert beginning.origin is Origin.KEPT
     assert beginning.state.term > 1, "the node has not forgotten the election"
     assert directory.marker("HyperV-1").exists()

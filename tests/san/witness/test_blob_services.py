@@ -19,8 +19,8 @@ from aiohttp import ClientError, ClientSession
 
 from model.cluster.definition import FileWitnessKind
 from model.storage.witness_file import ACCESS_DENIED, NO_FILE, ReadFile, ShareOutcome, ShareReply, WriteFile
-from node.net.wire_faults import Cuts, Wire
-from node.net.witness_client import NAME, ShareWire
+from node.net.link_faults import Cuts, Link
+from node.net.witness_client import NAME, WitnessClient
 from runtime.process import ports
 from runtime.witness import blob_account
 from runtime.witness.blob_account import BlobAccount
@@ -68,9 +68,9 @@ async def service(kind: str, folder: Path) -> AsyncIterator[BlobAccount]:
 
 
 @asynccontextmanager
-async def connection(account: BlobAccount, cluster: str = "c1") -> AsyncIterator[ShareWire]:
+async def connection(account: BlobAccount, cluster: str = "c1") -> AsyncIterator[WitnessClient]:
     """Yield a node's connection to the blob service."""
-    share = ShareWire(FileWitnessKind.CLOUD, account, cluster, Cuts({Wire.WITNESS: (NAME,)}), DEADLINE_S)
+    share = WitnessClient(FileWitnessKind.CLOUD, account, cluster, Cuts({Link.WITNESS: (NAME,)}), DEADLINE_S)
     try:
         yield share
     finally:

@@ -16,8 +16,8 @@ from aiohttp import ClientSession
 from model.cluster.definition import FileWitnessKind
 from model.storage.witness_file import NO_REPLY, ReadFile, ShareOutcome, ShareReply, ShareRequest, WriteFile
 from node.core.quorum.file_arbitration import TagRecord
-from node.net.wire_faults import Cuts, Direction, Quality, Wire
-from node.net.witness_client import CONTAINER, NAME, ShareWire
+from node.net.link_faults import Cuts, Direction, Link, Quality
+from node.net.witness_client import CONTAINER, NAME, WitnessClient
 from runtime.process import parent, ports, ready
 from runtime.witness import witness_file
 from runtime.witness.witness_file import FILE
@@ -52,17 +52,19 @@ async def server(kind: FileWitnessKind, data: Path, port: int) -> AsyncIterator[
 
 
 @asynccontextmanager
-async def connection(kind: FileWitnessKind, port: int, cluster: str = "c1") -> AsyncIterator[tuple[ShareWire, Cuts]]:
+async def connection(
+    kind: FileWitnessKind, port: int, cluster: str = "c1"
+) -> AsyncIterator[tuple[WitnessClient, Cuts]]:
     """Yield a node's connection to the witness server."""
-    cuts = Cuts({Wire.WITNESS: (NAME,)})
-    share = ShareWire(kind, (ports.LOOPBACK, port), cluster, cuts, DEADLINE_S)
+    cuts = Cuts({Link.WITNESS: (NAME,)})
+    share = WitnessClient(kind, (ports.LOOPBACK, port), cluster, cuts, DEADLINE_S)
     try:
         yield share, cuts
     finally:
         await share.close()
 
 
-async def exchange(share: ShareWire, request: ShareRequest) -> ShareReply:
+async def exchange(share: WitnessClient, request: ShareRequest) -> ShareReply:
     """Send one request and assert that it gets exactly one reply."""
     answers: list[ShareReply] = []
     answered = asyncio.Event()
@@ -71,7 +73,7 @@ async def exchange(share: ShareWire, request: ShareRequest) -> ShareReply:
         answers.append(reply)
         answered.set()
 
-    share.ask(request, answer)
+    share.call(request, answer)
     async with asyncio.timeout(2 * DEADLINE_S):
         await answered.wait()
     (reply,) = answers
@@ -134,9 +136,9 @@ async def test_request_on_a_cut_link_is_unknown(direction: Direction, written: b
     (port,) = ports.free(1)
     kind = FileWitnessKind.FILE_SHARE
     async with server(kind, tmp_path / "place", port), connection(kind, port) as (other, _):
-        cuts = Cuts({Wire.WITNESS: (NAME,)})
-        share = ShareWire(kind, (ports.LOOPBACK, port), "c1", cuts, 1.0)
-        cuts.cut(Wire.WITNESS, "", direction)
+        cuts = Cuts({Link.WITNESS: (NAME,)})
+        share = WitnessClient(kind, (ports.LOOPBACK, port), "c1", cuts, 1.0)
+        cuts.cut(Link.WITNESS, "", direction)
         assert await exchange(share, WriteFile(b"once", "")) == NO_REPLY
         async with asyncio.timeout(DEADLINE_S):
             while (
@@ -179,9 +181,9 @@ async def test_second_server_on_the_same_directory_is_refused(tmp_path: Path) ->
 
 
 @asynccontextmanager
-async def mounted(directory: Path, cluster: str = "c1") -> AsyncIterator[ShareWire]:
+async def mounted(directory: Path, cluster: str = "c1") -> AsyncIterator[WitnessClient]:
     """Yield a node's access to a mounted share."""
-    share = ShareWire(FileWitnessKind.FILE_SHARE, directory, cluster, Cuts({Wire.WITNESS: (NAME,)}), DEADLINE_S)
+    share = WitnessClient(FileWitnessKind.FILE_SHARE, directory, cluster, Cuts({Link.WITNESS: (NAME,)}), DEADLINE_S)
     try:
         yield share
     finally:

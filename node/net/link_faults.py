@@ -12,7 +12,7 @@ from enum import Enum, Flag
 from typing import Final, TypeAlias
 
 
-class Wire(Enum):
+class Link(Enum):
     """The types of link. Individual links have the names given on the node's command line."""
 
     BUS = "bus"
@@ -30,16 +30,16 @@ class Direction(Flag):
     BOTH = 3
 
 
-class UnknownWire(ValueError):
+class UnknownLink(ValueError):
     """No link has the given name. The message suggests similar names."""
 
 
-Observer: TypeAlias = Callable[[Wire, str, Direction], None]
+Observer: TypeAlias = Callable[[Link, str, Direction], None]
 """Called with the link type, its name and the directions now cut (`Direction(0)` if healed)."""
 
-WHOLE = Direction(0)
+NOT_CUT = Direction(0)
 
-MAX_SHARE: Final = 0.9
+MAX_RATE: Final = 0.9
 """Limit on the loss and duplication rates. Use a cut for anything higher."""
 MAX_DELAY_US: Final = 60_000_000
 """Limit on delays. Use a cut for anything slower."""
@@ -55,16 +55,16 @@ class Quality:
     """
 
     loss: float = 0.0
-    doubling: float = 0.0
+    duplication: float = 0.0
     message_delay_us: int = 0
     array_delay_us: int = 0
     witness_delay_us: int = 0
 
     def problem(self) -> str:
         """Return an error message if a value is out of range, otherwise an empty string."""
-        for name, share in (("loss", self.loss), ("doubling", self.doubling)):
-            if not 0.0 <= share <= MAX_SHARE:
-                return f"{name} must be between 0 and {MAX_SHARE}, not {share}"
+        for name, rate in (("loss", self.loss), ("duplication", self.duplication)):
+            if not 0.0 <= rate <= MAX_RATE:
+                return f"{name} must be between 0 and {MAX_RATE}, not {rate}"
         for name in ("message_delay_us", "array_delay_us", "witness_delay_us"):
             delay_us = getattr(self, name)
             if not 0 <= delay_us <= MAX_DELAY_US:
@@ -78,11 +78,11 @@ PERFECT: Final = Quality()
 class Cuts:
     """The link faults of one node. Cutting is idempotent, and cuts in opposite directions add up."""
 
-    def __init__(self, names: Mapping[Wire, tuple[str, ...]]) -> None:
+    def __init__(self, names: Mapping[Link, tuple[str, ...]]) -> None:
         self._names = dict(names)
-        self._cut: dict[tuple[Wire, str], Direction] = {}
+        self._cut: dict[tuple[Link, str], Direction] = {}
         self._observers: list[Observer] = []
-        self._degraded: list[Callable[[Quality], None]] = []
+        self._quality_observers: list[Callable[[Quality], None]] = []
         self.quality = PERFECT
 
     def observe(self, observer: Observer) -> None:
@@ -91,55 +91,57 @@ class Cuts:
 
     def observe_quality(self, observer: Callable[[Quality], None]) -> None:
         """Call `observer` whenever the link quality is set."""
-        self._degraded.append(observer)
+        self._quality_observers.append(observer)
 
     def degrade(self, quality: Quality) -> None:
         """Replace the link quality."""
         self.quality = quality if quality != PERFECT else PERFECT
-        for observer in self._degraded:
+        for observer in self._quality_observers:
             observer(quality)
 
-    def loses(self, wire: Wire, name: str, direction: Direction) -> bool:
+    def loses(self, link: Link, name: str, direction: Direction) -> bool:
         """Return True if the link drops traffic in `direction` (OUT or IN)."""
-        return bool(self._cut) and bool(self._cut.get((wire, name), WHOLE) & direction)
+        return bool(self._cut) and bool(self._cut.get((link, name), NOT_CUT) & direction)
 
-    def of(self, wire: Wire, name: str) -> Direction:
+    def of(self, link: Link, name: str) -> Direction:
         """Return the directions in which a link is cut."""
-        return self._cut.get((wire, name), WHOLE)
+        return self._cut.get((link, name), NOT_CUT)
 
-    def cut(self, wire: Wire, name: str, direction: Direction) -> None:
+    def cut(self, link: Link, name: str, direction: Direction) -> None:
         """Cut one link, or all links of a type if `name` is empty. Raises UnknownLink."""
-        for each in self._chosen(wire, name):
-            self._set(wire, each, self._cut.get((wire, each), WHOLE) | direction)
+        for each in self._select(link, name):
+            self._set(link, each, self._cut.get((link, each), NOT_CUT) | direction)
 
-    def heal(self, wire: Wire | None, name: str) -> None:
+    def heal(self, link: Link | None, name: str) -> None:
         """Heal one link, all links of a type (empty `name`), or all links (no type). Raises UnknownLink."""
-        for kind in Wire if wire is None else (wire,):
-            for each in self._chosen(kind, name if wire is not None else ""):
-                self._set(kind, each, WHOLE)
+        for kind in Link if link is None else (link,):
+            for each in self._select(kind, name if link is not None else ""):
+                self._set(kind, each, NOT_CUT)
 
-    def now(self) -> tuple[tuple[Wire, str, Direction], ...]:
+    def now(self) -> tuple[tuple[Link, str, Direction], ...]:
         """Return the current cuts, sorted."""
         return tuple(
-            (wire, name, direction)
-            for (wire, name), direction in sorted(self._cut.items(), key=lambda item: (item[0][0].value, item[0][1]))
+            (link, name, direction)
+            for (link, name), direction in sorted(self._cut.items(), key=lambda item: (item[0][0].value, item[0][1]))
         )
 
-    def _chosen(self, wire: Wire, name: str) -> tuple[str, ...]:
-        names = self._names.get(wire, ())
+    def _select(self, link: Link, name: str) -> tuple[str, ...]:
+        names = self._names.get(link, ())
         if not name:
             return names
         if name in names:
             return (name,)
-        near = difflib.get_close_matches(name, names, 3, 0.4) or names[:8]
-        raise UnknownWire(f"this node has no {wire.value} named {name[:64]!r}; available: {', '.join(near) or 'none'}")
+        suggestions = difflib.get_close_matches(name, names, 3, 0.4) or names[:8]
+        raise UnknownLink(
+            f"this node has no {link.value} named {name[:64]!r}; available: {', '.join(suggestions) or 'none'}"
+        )
 
-    def _set(self, wire: Wire, name: str, direction: Direction) -> None:
-        if self._cut.get((wire, name), WHOLE) == direction:
+    def _set(self, link: Link, name: str, direction: Direction) -> None:
+        if self._cut.get((link, name), NOT_CUT) == direction:
             return
         if direction:
-            self._cut[wire, name] = direction
+            self._cut[link, name] = direction
         else:
-            del self._cut[wire, name]
+            del self._cut[link, name]
         for observer in self._observers:
-            observer(wire, name, direction)
+            observer(link, name, direction)

@@ -1,0 +1,37 @@
+"""The addresses of everything that a node connects to."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from model.cluster.vocabulary import NodeId, PathName
+from model.storage.scsi import Transport
+from runtime.iscsi.chap import Credentials
+
+from .net.witness_client import WitnessAddress
+
+TARGET_NAME: Final = "iqn.2026-01.lab.hvcluster:array"
+"""The array's default target name, as in `hvc --module san`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Addresses:
+    """The addresses a node uses. `advertise` is the host at which others reach its VMs and gRPC server."""
+
+    peers: Mapping[NodeId, tuple[str, int]]
+    buses: Mapping[str, tuple[str, int]]
+    paths: Mapping[PathName, tuple[str, int]]
+    guest_bind: str
+    advertise: str
+    target: str = TARGET_NAME
+    witness: WitnessAddress | None = None
+    """The file share or cloud witness, if any."""
+    transports: Mapping[PathName, Transport] = field(default_factory=dict)
+    """Paths not listed use Fibre Channel."""
+    credentials: Credentials | None = None
+    """This node's iSCSI CHAP credentials."""
+    vm_run: int = 0
+    """For a guest node, the fencing token of its VM's current run; 0 for a host. Each run has its own initiator ports.
+    """

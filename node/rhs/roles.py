@@ -1,0 +1,73 @@
+"""Connects the resource monitor to the disk exporter, and tracks the addresses of role services.
+
+Each address is reported with the fencing token under which the service came online.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TypeAlias
+
+from model.cluster.resources import ON_DISK, EntryPoint
+from model.cluster.vocabulary import Generation, LunId
+from node.array.disk_export import DiskExporter
+from node.core.interface.effects import CallResource
+from node.guest.interface import Placement
+from runtime.process.logs import Logger
+
+from .monitor import Died, Monitor, OnReply
+from .protocol import ADDRESS_PREFIX
+
+OnServing: TypeAlias = Callable[[str, Generation, str], None]
+
+
+class Roles:
+    """The resource-based roles of this node."""
+
+    def __init__(
+        self, placement: Placement, disks: DiskExporter, on_reply: OnReply, died: Died, on_serving: OnServing,
+        log: Logger,
+    ) -> None:  # fmt: skip
+        """Create the roles. `on_serving(group, generation, address)` is called when a service comes online."""
+        self._placement = placement
+        self._disks = disks
+        self._reply_callback = on_reply
+        self._on_serving = on_serving
+        self._pending: dict[int, tuple[str, Generation]] = {}
+        self.monitor = Monitor(self._on_reply, died, log)
+        self.serving: dict[str, tuple[Generation, str]] = {}
+        """By group: the fencing token and address with which its service last came online."""
+
+    def call(self, effect: CallResource, lun_of: Callable[[str], LunId]) -> None:
+        """Send a call to the monitor, adding the disk's URL for a resource that stores data."""
+        extra: tuple[tuple[str, str], ...] = ()
+        if effect.entry is EntryPoint.ONLINE and effect.resource.type in ON_DISK:
+            try:
+                disk = self._disks.export(effect.group, effect.generation, lun_of(effect.group))
+            except OSError as error:
+                reason = f"its disk could not be exported: {error.strerror}"
+                asyncio.get_running_loop().call_soon(self._reply_callback, effect.token, False, reason)
+                return
+            extra = (
+                ("address", self._placement.bind_host), ("disk", disk), ("generation", str(effect.generation)),
+            )  # fmt: skip
+            self._pending[effect.token] = effect.group, effect.generation
+        self.monitor.call(effect, extra)
+
+    def end(self) -> None:
+        """Kill the monitor and end all disk exports."""
+        self.monitor.end()
+        self._disks.end()
+        self._pending.clear()
+        self.serving.clear()
+
+    def _on_reply(self, token: int, ok: bool, reason: str) -> None:
+        group, generation = self._pending.pop(token, ("", Generation(0)))
+        if group and ok and reason.startswith(ADDRESS_PREFIX):
+            host, _, port = reason.removeprefix(ADDRESS_PREFIX).rpartition(":")
+            if host == self._placement.bind_host:
+                host = self._placement.advertise_host or host
+            self.serving[group] = generation, f"{host}:{port}"
+            self._on_serving(group, generation, f"{host}:{port}")
+        self._reply_callback(token, ok, reason)

@@ -1,0 +1,179 @@
+"""The File Server resource type: a WebDAV share, which any common file manager can mount.
+
+wsgidav implements the protocol and `file_tree` stores the files. Locks and dead properties are kept in memory, so
+clients must set them again after a failover.
+"""
+
+from __future__ import annotations
+
+import io
+import mimetypes
+from collections.abc import Iterable
+from typing import Any, cast
+
+import apsw
+from wsgidav.dav_error import (
+    HTTP_BAD_REQUEST,
+    HTTP_CONFLICT,
+    HTTP_FORBIDDEN,
+    HTTP_INSUFFICIENT_STORAGE,
+    DAVError,
+)
+from wsgidav.dav_provider import DAVCollection, DAVNonCollection, DAVProvider
+from wsgidav.wsgidav_app import WsgiDAVApp
+
+from .file_tree import SCHEMA, Entry, FileTree
+from .service import App, Environ, HttpService
+from .sqlite_on_lun import SqliteStore
+
+
+class FileServer(HttpService):
+    """A share without authentication."""
+
+    SCHEMA = SCHEMA
+
+    def app(self, store: SqliteStore) -> App:
+        """Return a WebDAV class 2 application."""
+        settings = {
+            "provider_mapping": {"/": _Share(FileTree(store))},
+            "http_authenticator": {"domain_controller": None},
+            "simple_dc": {"user_mapping": {"*": True}},
+            "property_manager": True,
+            "lock_storage": True,
+            "verbose": 1,
+            "logging": {"enable": False},
+        }
+        return cast("App", WsgiDAVApp(settings))
+
+
+def _clean(path: str) -> str:
+    """Normalize a path from wsgidav, which may have trailing or repeated slashes."""
+    return "/" + "/".join(part for part in path.split("/") if part)
+
+
+class _Share(DAVProvider):
+    def __init__(self, tree: FileTree) -> None:
+        super().__init__()
+        self._tree = tree
+
+    def get_resource_inst(self, path: str, environ: Environ) -> Any:
+        """Return the resource at `path`, or None."""
+        entry = self._tree.find(_clean(path))
+        return None if entry is None else _resource_for(self._tree, entry, environ)
+
+
+def _resource_for(tree: FileTree, entry: Entry, environ: Environ) -> _Folder | _File:
+    return (_Folder if entry.is_folder else _File)(tree, entry, environ)
+
+
+class _Movable:
+    """Behavior shared by files and folders: recursive moves and timestamps."""
+
+    tree: FileTree
+    entry: Entry
+
+    def support_recursive_move(self, _dest_path: str) -> bool:
+        return True
+
+    def move_recursive(self, dest_path: str) -> None:
+        self.tree.move(self.entry.path, _clean(dest_path))
+
+    def get_creation_date(self) -> float:
+        return self.entry.created
+
+    def get_last_modified(self) -> float:
+        return self.entry.modified
+
+
+class _Folder(_Movable, DAVCollection):
+    def __init__(self, tree: FileTree, entry: Entry, environ: Environ) -> None:
+        DAVCollection.__init__(self, entry.path, environ)
+        self.tree, self.entry = tree, entry
+
+    def _child(self, name: str) -> str:
+        return f"{self.entry.path.rstrip('/')}/{name}"
+
+    def get_member_names(self) -> list[str]:
+        return self.tree.names(self.entry.path)
+
+    def get_member(self, name: str) -> Any:
+        entry = self.tree.find(self._child(name))
+        return None if entry is None else _resource_for(self.tree, entry, self.environ)
+
+    def create_empty_resource(self, name: str) -> Any:
+        if not self.tree.write(self._child(name), b""):
+            raise DAVError(HTTP_CONFLICT)
+        return self.get_member(name)
+
+    def create_collection(self, name: str) -> None:
+        if not self.tree.make_folder(self._child(name)):
+            raise DAVError(HTTP_CONFLICT)
+
+    def support_recursive_delete(self) -> bool:
+        return True
+
+    def delete(self) -> None:
+        if self.entry.path == "/":
+            raise DAVError(HTTP_FORBIDDEN)
+        self.tree.delete(self.entry.path)
+
+    def copy_move_single(self, dest_path: str, *, is_move: bool) -> None:
+        assert not is_move, "folders use move_recursive"
+        self.tree.make_folder(_clean(dest_path))
+
+
+class _File(_Movable, DAVNonCollection):
+    def __init__(self, tree: FileTree, entry: Entry, environ: Environ) -> None:
+        DAVNonCollection.__init__(self, entry.path, environ)
+        self.tree, self.entry = tree, entry
+
+    def get_content_length(self) -> int:
+        return self.entry.size
+
+    def get_content_type(self) -> str:
+        return mimetypes.guess_type(self.entry.path)[0] or "application/octet-stream"
+
+    def get_content(self) -> io.BytesIO:
+        return io.BytesIO(self.tree.read(self.entry.path))
+
+    def get_etag(self) -> str:
+        return f"{self.entry.created:.6f}-{self.entry.version}"
+
+    def support_etag(self) -> bool:
+        return True
+
+    def support_ranges(self) -> bool:
+        return True
+
+    def begin_write(self, *, content_type: str | None = None) -> _Upload:
+        return _Upload(self.tree, self.entry.path, self.environ.get("CONTENT_LENGTH") or "")
+
+    def delete(self) -> None:
+        self.tree.delete(self.entry.path)
+
+    def copy_move_single(self, dest_path: str, *, is_move: bool) -> None:
+        assert not is_move, "files use move_recursive"
+        if not self.tree.write(_clean(dest_path), self.tree.read(self.entry.path)):
+            raise DAVError(HTTP_CONFLICT)
+
+
+class _Upload:
+    """An atomic upload, stored on the LUN before the client gets a response."""
+
+    def __init__(self, tree: FileTree, path: str, size: str) -> None:
+        """Start an upload. `size` is the Content-Length, or "" for chunked encoding."""
+        self._tree, self._path, self._size = tree, path, size
+
+    def writelines(self, parts: Iterable[bytes]) -> None:
+        """Store the whole body. Check its length, because a broken connection can look like EOF."""
+        content = b"".join(parts)
+        if self._size and len(content) != int(self._size):
+            raise DAVError(HTTP_BAD_REQUEST, "the body is shorter than Content-Length")
+        try:
+            if not self._tree.write(self._path, content):
+                raise DAVError(HTTP_CONFLICT)
+        except apsw.FullError:
+            raise DAVError(HTTP_INSUFFICIENT_STORAGE, "the disk is full") from None
+
+    def close(self) -> None:
+        """Do nothing; `writelines` has already stored the file."""
