@@ -23,7 +23,7 @@ def node(folder: Path, *options: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize(
-    ("options", "words"),
+    ("options", "message"),
     [
         (("-fq", "-pq"), "cannot be combined with --prevent-quorum"),
         (("--force-quorum", "--rejoin-empty"), "cannot be combined with --rejoin-empty"),

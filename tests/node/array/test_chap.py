@@ -26,7 +26,7 @@ async def test_path_logs_in_only_with_correct_chap_secrets(tmp_path: Path) -> No
             ("hv1 first-secret-of-hv1", True),
             ("hv2 secret-of-the-other\n=array who-the-array-is", True),
             ("hv1 secret-of-the-other", False),
-            ("hv1 first-secret-of-hv1\n=array somebody-else", False),
+            ("hv1 first-secret-of-hv1\n=array wrong-array-key", False),
         ):
             own.write_text(text)
             node = Host("a", san.iscsi_port, transport=Transport.ISCSI, credentials=chap_secrets.credentials(own))
@@ -46,7 +46,7 @@ async def test_path_logs_in_only_with_correct_chap_secrets(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         (None, "No such file"),
         (b"\xff\xfe", "is not UTF-8 text"),

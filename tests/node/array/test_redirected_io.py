@@ -188,7 +188,7 @@ async def test_failure_on_the_route_gives_unknown_and_path_recovers(pair: Pair, 
 @pytest.mark.parametrize(
     ("initiator", "port"),
     [
-        ("stranger", VIA),
+        ("foreign", VIA),
         (initiator_name(NAMES[1]), VIA),
         (initiator_name(NAMES[0]), "A"),
         (initiator_name(NAMES[0]), "via-3"),

@@ -22,7 +22,7 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.scenario.injector import MESSAGE_US, FaultInjector
 from orchestrator.scenario.lab import lab_for, lab_of, require_real
-from sim.faults.injector import parse_request
+from sim.faults.injector import request_of
 
 LAB = 'why = "a test"\n[lab]\nnodes = 4\npaths = 2\n'
 ONE, TWO, THREE, FOUR = (f"HyperV-{number}" for number in (1, 2, 3, 4))
@@ -232,7 +232,7 @@ def test_both_injectors_deliver_the_same_request_to_the_core(kind: FaultKind) ->
     action = action_of(Fault(kind, "D1", amount=1), node=2)
     assert action is not None
     message = node_pb2.OperatorRequest(**{action.name: action.values})
-    assert decode_request(message) == parse_request(action)
+    assert decode_request(message) == request_of(action)
 
 
 def test_simulator_only_features_are_all_reported_before_start() -> None:
