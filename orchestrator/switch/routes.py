@@ -36,11 +36,6 @@ class Routes:
     def __init__(self, vms: Iterable[str]) -> None:
         self._owners: dict[str, Owner | None] = dict.fromkeys(sorted(vms))
 
-    @property
-    def vms(self) -> tuple[str, ...]:
-        """The VMs this switch has a port for."""
-        return tuple(self._owners)
-
     def owner(self, vm: str) -> Owner | None:
         """Return the VM's current owner, or None if none has been announced."""
         return self._owners[vm]

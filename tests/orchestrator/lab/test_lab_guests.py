@@ -157,7 +157,7 @@ def test_small_guest_disk_on_a_volume_is_rejected() -> None:
 
 
 def test_compose_rejects_guest_clusters() -> None:
-    with pytest.raises(Failure, match="no guest clusters"):
+    with pytest.raises(Failure, match="guest clusters are not supported"):
         compose.definition_of(lab_file.parse(LAB))
 
 

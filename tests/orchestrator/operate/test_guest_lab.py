@@ -88,7 +88,7 @@ async def test_buses_array_and_switch_are_forwarded_to_the_host_lab(guests: Gues
     names = [each.name for each in await guests.members()]
     assert names == ["bus-A", "bus-B", "san", "G1", "G2", "switch"]
     for name in ("bus-A", "san", "switch"):
-        with pytest.raises(Failure, match="does not run"):
+        with pytest.raises(Failure, match="is not running"):
             await guests.freeze(name)
 
 
