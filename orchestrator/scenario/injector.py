@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from dataclasses import replace
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from hvcluster.v1 import node_pb2
 from model.cluster.vocabulary import US_PER_MS, NodeId
@@ -277,7 +277,7 @@ class FaultInjector:
 
     async def _request(self, request: OperatorAction, at: NodeId | None) -> None:
         try:
-            reply = await self._observer.request(node_pb2.OperatorRequest(**{request.name: request.values}), at)
+            reply = await self._observer.request(request_message(request), at)
         except Failure as error:
             self._progress(f"request refused: {error.text}")
         else:
@@ -352,3 +352,9 @@ def _roles(snapshot: Snapshot) -> NodeRoles:
         witness_holder=next((name(node) for node in sorted(replies) if replies[node].quorum_row.witness_held_here), ""),
         owners={group.name: name(group.owner) for group in best.groups if group.owner} if best is not None else {},
     )
+
+
+def request_message(action: OperatorAction) -> node_pb2.OperatorRequest:
+    """Return the gRPC request for an operator's action."""
+    fields: dict[str, Any] = {action.name: action.values}
+    return node_pb2.OperatorRequest(**fields)

@@ -20,7 +20,7 @@ from orchestrator.driver.state import ProcessState, Role
 from orchestrator.errors import Exit, Failure
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.scenario.injector import MESSAGE_US, FaultInjector
+from orchestrator.scenario.injector import MESSAGE_US, FaultInjector, request_message
 from orchestrator.scenario.lab import lab_for, lab_of, require_real
 from sim.faults.injector import request_of
 
@@ -231,8 +231,7 @@ async def test_request_goes_to_via_node_and_refusal_is_reported(lab: FakeLab) ->
 def test_both_injectors_deliver_the_same_request_to_the_core(kind: FaultKind) -> None:
     action = action_of(Fault(kind, "D1", amount=1), node=2)
     assert action is not None
-    message = node_pb2.OperatorRequest(**{action.name: action.values})
-    assert decode_request(message) == request_of(action)
+    assert decode_request(request_message(action)) == request_of(action)
 
 
 def test_simulator_only_features_are_all_reported_before_start() -> None:

@@ -126,7 +126,8 @@ async def test_stall_is_reported_for_unmet_expectation_but_not_for_violation(
     assert (outcome.stalled_s >= STALL_S) == (not violation)
 
 
-async def test_scenario_ending_with_infected_vm_reports_unreadable_journal(tmp_path: Path) -> None:
+async def test_scenario_ending_with_infected_vm_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("orchestrator.scenario.run.HEALTHY_S", 15.0)  # the lab never becomes healthy again
     step = '[[step]]\ndo = "infect"\ntarget = "D1"\nexpect = { within_s = 10, unserved = ["D1"] }\n'
     outcome = await run(parse("virus", 'why = "a test"\n[lab]\nnodes = 1\nvms = 1\n' + step), tmp_path)
-    assert "the journal cannot be read" in outcome.broken
+    assert "VM D1 does not serve clients" in outcome.broken
