@@ -1,7 +1,6 @@
-"""Lists the mutants that are hunted in plain labs: deliberate faults in the protocol, which the simulator must find.
+"""The list of mutants: deliberate protocol bugs that the simulator must detect.
 
-The mutants themselves are in the modules `in_...`; those of `in_nesting` need nested labs and are hunted apart. The
-product code knows none of them.
+They are defined in the `in_*` modules. Those in `in_nesting` need nested labs and are not listed here.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ MUTANTS: tuple[Mutant, ...] = (
 
 
 def named(name: str) -> Mutant:
-    """The mutant of that name. Raises KeyError."""
+    """Return the mutant with this name, or raise KeyError."""
     for mutant in MUTANTS:
         if mutant.name == name:
             return mutant

@@ -1,6 +1,6 @@
-"""Runs one hunt for all mutants: chooses the lab that a seed runs in, and says what is wrong under that seed.
+"""Search for a seed that exposes a mutant.
 
-The hunt is the same whichever mutant is in the code, and when there is none.
+Each seed selects a lab and a fault schedule. The search is the same for every mutant and for the unmodified code.
 """
 
 from __future__ import annotations
@@ -35,13 +35,14 @@ _RESILIENT = (
 
 MINUTES: Final = 4.0
 FAULT_EVERY_S: Final = (8.0, 15.0, 30.0)
-"""Seconds between faults, taken in turn as well: where much breaks, few procedures begin that could be interrupted."""
+"""Mean times between faults, used in rotation. At high fault rates few procedures start that a fault could interrupt.
+"""
 
-HURRIED: Final = Plan(nodes=5, vms=1, paths=2, properties=(("time_scale", 0.03), *_SHORT_LOG))
-"""Its nodes wait so briefly that many an answer comes when they have given up: a slow network, as nodes see it."""
+SHORT_TIMEOUTS: Final = Plan(nodes=5, vms=1, paths=2, properties=(("time_scale", 0.03), *_SHORT_LOG))
+"""A lab with timeouts so short that many replies arrive too late, as on a slow network."""
 
-HURRIED_SHARE: Final = 0.25
-"""How long it runs, and how far apart its faults are, beside the other labs."""
+SHORT_TIMEOUTS_SCALE: Final = 0.25
+"""Scale factor for that lab's duration and time between faults."""
 
 LABS: Final[tuple[Plan, ...]] = (
     Plan(nodes=2, vms=2, paths=2, properties=_SHORT_LOG),
@@ -55,93 +56,98 @@ LABS: Final[tuple[Plan, ...]] = (
     Plan(nodes=4, vms=2, connection_loss_detection=True, file_witness=FileWitnessKind.CLOUD),
     Plan(nodes=5, vms=4, paths=2, volumes=1, on_volumes=4, requests_every_s=0.5, properties=_SHORT_LOG),
     Plan(nodes=4, vms=3, connection_loss_detection=True, volumes=1, on_volumes=2),
-    HURRIED,
+    SHORT_TIMEOUTS,
 )
-"""Small labs, taken in turn: what is wrong with a protocol is wrong with few nodes, and few nodes are fast.
+"""Labs used in rotation. They are small because protocol bugs show with few nodes, and small labs run fast.
 
-With connection-loss detection a takeover begins within milliseconds of a death, so that a fault which follows at once
-meets it.
+With connection-loss detection a takeover starts within milliseconds of a failure, so a closely following fault hits it.
 """
 
 QUIET_S: Final = 60
-"""So long nothing happens before a burst: the judge expects most of a cluster that was at rest."""
+"""Quiet time before a burst. The checkers are strictest with a cluster that has been stable."""
 BURST_US: Final = 20_000
 BURST_EVERY: Final = 3
-"""In every third round of the labs a seed has a burst as well."""
+"""In every third rotation through the labs, each seed also runs a burst."""
 AFTER_S: Final = 40
 
 DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "explanation" / "mutants.md"
 
-ENDLESS_CPU_S: Final = 60.0
-"""More than a hundred times what a seed takes: one that needs more counts as endless."""
+MAX_CPU_S: Final = 60.0
+"""CPU limit for one seed, over a hundred times the usual cost. A seed that exceeds it counts as not terminating."""
 
-MOST_MEMORY_BYTES: Final = 4 << 30
-"""Of one worker; a seed takes a hundredth of it, and a list that grows without an end must not take the machine."""
-
-
-UNFIT: Final = re.compile(r"a core failed: (TypeError|AttributeError|NameError)")
-"""How a mutant fails that no longer fits the code: an error in the mutant, and no find."""
+MAX_MEMORY_BYTES: Final = 4 << 30
+"""Memory limit for one worker, about a hundred times what a seed needs. It contains mutants that allocate without
+bound.
+"""
 
 
-class Endless(BaseException):
-    """A seed used up its time."""
+STALE_MUTANT: Final = re.compile(r"a core failed: (TypeError|AttributeError|NameError)")
+"""Errors that mean the mutant no longer matches the code. They do not count as detection."""
+
+
+class CpuLimitExceeded(BaseException):
+    """A seed exceeded its CPU limit."""
 
 
 def lab_of(seed: int) -> Plan:
-    """The lab that a seed runs in."""
+    """Return the lab plan for a seed."""
     every_s = FAULT_EVERY_S[seed // len(LABS) % len(FAULT_EVERY_S)]
     lab = LABS[seed % len(LABS)]
-    share = HURRIED_SHARE if lab is HURRIED else 1.0
-    return replace(lab, minutes=MINUTES * share, fault_every_s=every_s * share)
+    scale = SHORT_TIMEOUTS_SCALE if lab is SHORT_TIMEOUTS else 1.0
+    return replace(lab, minutes=MINUTES * scale, fault_every_s=every_s * scale)
 
 
 def burst_of(seed: int) -> tuple[Plan, int, list[ScheduledFault]]:
-    """A short second history of a seed: a host of a lab at rest dies, and with it another host or the array.
+    """Return a short extra run for a seed: in a stable lab one host dies, closely followed by another host or the
+    array.
 
-    Faults that are drawn one by one seldom fall into the milliseconds of a takeover, and seldom leave a lab at rest.
-    So the history is played with the first death alone, and the array dies in the round trip before a step on a disk.
+    Independent random faults rarely hit the milliseconds of a takeover and rarely leave a lab stable. So the run is
+    first played with only the first failure, and the array is then killed just before one of the observed disk
+    operations.
     """
-    lab, dice = LABS[seed % len(LABS)], random.Random(f"{seed}/burst")
-    share = HURRIED_SHARE if lab is HURRIED else 1.0
-    at = int((QUIET_S + dice.random()) * share * US_PER_S)
-    first = ScheduledFault(at, Fault(FaultKind.KILL, dice.choice((LEADER, f"{OWNER_OF}D1"))))
-    plan = replace(lab, minutes=(QUIET_S + AFTER_S) * share / 60)
-    if dice.random() < 0.2:
-        kill = Fault(FaultKind.KILL, f"HyperV-{dice.randint(1, lab.nodes)}")
-        return plan, seed, [first, ScheduledFault(at + dice.randrange(BURST_US), kill)]
+    lab, rng = LABS[seed % len(LABS)], random.Random(f"{seed}/burst")
+    scale = SHORT_TIMEOUTS_SCALE if lab is SHORT_TIMEOUTS else 1.0
+    at = int((QUIET_S + rng.random()) * scale * US_PER_S)
+    first = ScheduledFault(at, Fault(FaultKind.KILL, rng.choice((LEADER, f"{OWNER_OF}D1"))))
+    plan = replace(lab, minutes=(QUIET_S + AFTER_S) * scale / 60)
+    if rng.random() < 0.2:
+        kill = Fault(FaultKind.KILL, f"HyperV-{rng.randint(1, lab.nodes)}")
+        return plan, seed, [first, ScheduledFault(at + rng.randrange(BURST_US), kill)]
     facts = run_history(plan, seed, [first], keep_facts=True).facts
     steps = [fact.at for fact in facts if fact.at > at and fact.get("lun") is not None]
-    then = dice.choice(steps or [at]) - dice.randrange(2 * LINK_HIGH_US)
+    then = rng.choice(steps or [at]) - rng.randrange(2 * LINK_HIGH_US)
     return plan, seed, [first, ScheduledFault(then, Fault(FaultKind.SAN_KILL), US_PER_S // 10)]
 
 
 def known_seeds() -> dict[str, int]:
-    """Return the seed recorded for each mutant in its document; histories may have changed since."""
+    """Return the seed that the mutants page records for each mutant. Code changes may have made it stale."""
     rows = re.findall(r"^\| `(\w+)`.* \| (\d+) \| [\d.]+ \| ", DOCUMENT.read_text(encoding="utf-8"), re.MULTILINE)
     return {name: int(seeds) - 1 for name, seeds in rows}
 
 
 def hunted(mutant: Mutant | None, seed: int) -> str | None:
-    """What is wrong under this seed; None when nothing was seen."""
+    """Run a seed with the mutant applied. Return the violation, or None if there is none."""
     with put_on(mutant):
-        before = signal.signal(signal.SIGVTALRM, _ring)
-        signal.setitimer(signal.ITIMER_VIRTUAL, ENDLESS_CPU_S)
+        before = signal.signal(signal.SIGVTALRM, _on_cpu_limit)
+        signal.setitimer(signal.ITIMER_VIRTUAL, MAX_CPU_S)
         try:
             verdict = run_seed(lab_of(seed), seed)
             if verdict.ok and seed // len(LABS) % BURST_EVERY == 1:
                 verdict = run_history(*burst_of(seed))
-        except Endless:
-            return f"seed {seed}: does not end ({ENDLESS_CPU_S:g} s of CPU)"
+        except CpuLimitExceeded:
+            return f"seed {seed}: does not terminate within {MAX_CPU_S:g} s of CPU time"
         finally:
             signal.setitimer(signal.ITIMER_VIRTUAL, 0.0)
             signal.signal(signal.SIGVTALRM, before)
-    assert mutant is None or not UNFIT.search(verdict.broken), f"{mutant.name} does not fit the code: {verdict.broken}"
+    assert mutant is None or not STALE_MUTANT.search(verdict.broken), (
+        f"{mutant.name} no longer matches the code: {verdict.broken}"
+    )
     return None if verdict.ok else verdict.broken
 
 
 @dataclass(frozen=True, slots=True)
 class Chunk:
-    """Some seeds in a row: the first, the last that was looked at, and what is wrong under that one ("": nothing)."""
+    """The result for a range of seeds: the first, the last one run, and the violation under the last one ("" if none)."""
 
     first: int
     last: int
@@ -150,7 +156,7 @@ class Chunk:
 
 
 def look(name: str | None, first: int, count: int) -> Chunk:
-    """Look at seeds in order until one shows something wrong that the code as it is does not show."""
+    """Run seeds in order until one fails with the mutant and passes without it."""
     mutant = named(name) if name is not None else None
     began = time.process_time()
     what, seed = "", first
@@ -163,10 +169,10 @@ def look(name: str | None, first: int, count: int) -> Chunk:
 
 
 def limited() -> None:
-    """Make this process a worker that cannot take the machine down with it."""
-    resource.setrlimit(resource.RLIMIT_AS, (MOST_MEMORY_BYTES, MOST_MEMORY_BYTES))
+    """Initialize a worker process: limit its memory and ignore SIGINT."""
+    resource.setrlimit(resource.RLIMIT_AS, (MAX_MEMORY_BYTES, MAX_MEMORY_BYTES))
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
 
-def _ring(_signal: int, _frame: FrameType | None) -> None:
-    raise Endless
+def _on_cpu_limit(_signal: int, _frame: FrameType | None) -> None:
+    raise CpuLimitExceeded

@@ -1,7 +1,4 @@
-"""Mutants that break who may write: in the reservation procedure, groups and their VMs, the guest and the array.
-
-Each is one mistake that a person could make, chosen without regard to how it will be found.
-"""
+"""Mutants of disk fencing: the reservation procedure, groups and their VMs, the guest and the array."""
 
 from __future__ import annotations
 
@@ -47,12 +44,12 @@ from san.core.logical_unit import LogicalUnit
 from san.core.reservations import Access, Reservations, ReserveOutcome
 from tests.mutants.patching import Patch, breaks
 
-# the reservation procedure
+# The reservation procedure
 
 
-@breaks("after step 5 no older owner is registered")
-def nobody_is_preempted(patch: Patch) -> None:
-    """A takeover starts its VM beside the old owner's registration."""
+@breaks("after a takeover no earlier owner is registered")
+def takeover_skips_preempt(patch: Patch) -> None:
+    """A takeover starts its VM while the old owner is still registered."""
 
     def take(*_: object) -> Steps[bool]:
         yield from ()
@@ -62,27 +59,27 @@ def nobody_is_preempted(patch: Patch) -> None:
     patch.set(disk_online, "_alone", lambda *_: True)
 
 
-@breaks("PREEMPT names the key that was seen: one command that fails if somebody else was first")
-def preempt_does_not_name_the_key(patch: Patch) -> None:
-    """A takeover removes whoever is registered by then, and registers and reserves anew."""
+@breaks("PREEMPT names the observed key, so it fails if another node got there first")
+def takeover_clears_instead_of_preempting(patch: Patch) -> None:
+    """A takeover clears all registrations, then registers and reserves."""
 
-    def whoever(path: PathName, lun: LunId, key: int, victim: int) -> Steps[Status]:
+    def clear_and_reserve(path: PathName, lun: LunId, key: int, victim: int) -> Steps[Status]:
         yield from send_scsi(path, lun, PersistentReserveOut(ReserveOut.CLEAR, key=key))
         yield from register(lambda: (path,), lun, key)
         return (yield from reserve(path, lun, key))
 
-    patch.set(disk_online, "preempt", whoever)
+    patch.set(disk_online, "preempt", clear_and_reserve)
 
 
-@breaks("a key of a newer generation means: stop")
-def a_newer_generation_is_not_noticed(patch: Patch) -> None:
-    """A takeover does not ask whether a newer generation has the disk."""
+@breaks("a takeover stops when it sees a key with a newer fencing token")
+def takeover_ignores_newer_token(patch: Patch) -> None:
+    """A takeover does not check whether the disk's owner has a newer fencing token."""
     patch.set(disk_online, "_refusal", lambda *_: None)
 
 
 @breaks("a reservation is never released (decision 0010)")
-def an_offline_disk_is_released(patch: Patch) -> None:
-    """A planned offline takes the reservation back."""
+def offline_releases_reservation(patch: Patch) -> None:
+    """Taking a group offline releases its reservation."""
     real = Groups._released
 
     def released(self: Groups, run: Run) -> None:
@@ -96,9 +93,9 @@ def an_offline_disk_is_released(patch: Patch) -> None:
     patch.set(Groups, "_released", released)
 
 
-@breaks("step 5 removes every other registration, not only the holder's")
-def only_the_holder_is_preempted(patch: Patch) -> None:
-    """A takeover preempts the holder of the reservation, and leaves whoever else is registered."""
+@breaks("a takeover removes all other registrations, not only the holder's")
+def takeover_preempts_only_holder(patch: Patch) -> None:
+    """A takeover preempts the reservation holder and leaves other registrations in place."""
 
     def take(out: Outbox, path: PathName, group: str, lun: LunId, mine: int, what: KeyState) -> Steps[bool]:
         if what.holder is None:
@@ -109,26 +106,26 @@ def only_the_holder_is_preempted(patch: Patch) -> None:
     patch.set(disk_online, "_alone", lambda *_: True)
 
 
-@breaks("an UNKNOWN is never taken for GOOD")
-def an_unknown_preempt_is_taken_for_good(patch: Patch) -> None:
-    """A PREEMPT that had no answer counts as done, and nobody looks again."""
+@breaks("status UNKNOWN is never treated as GOOD")
+def unanswered_preempt_counts_as_good(patch: Patch) -> None:
+    """A PREEMPT that got no response counts as successful and is not verified."""
 
-    def hopeful(path: PathName, lun: LunId, key: int, victim: int) -> Steps[Status]:
+    def assume_success(path: PathName, lun: LunId, key: int, victim: int) -> Steps[Status]:
         status = yield from preempt(path, lun, key, victim)
         return Status.GOOD if status is Status.UNKNOWN else status
 
-    def unasked(path: PathName, lun: LunId) -> Steps[tuple[object, str]]:
+    def skip_proof(path: PathName, lun: LunId) -> Steps[tuple[object, str]]:
         yield from ()
         return object(), ""
 
-    patch.set(disk_online, "preempt", hopeful)
-    patch.set(disk_online, "proof", unasked)
+    patch.set(disk_online, "preempt", assume_success)
+    patch.set(disk_online, "proof", skip_proof)
     patch.set(disk_online, "_alone", lambda *_: True)
 
 
-@breaks("a command that met a unit attention was not executed")
-def a_unit_attention_is_ignored(patch: Patch) -> None:
-    """A command that was answered with a unit attention counts as done."""
+@breaks("a command that returned a unit attention was not executed")
+def unit_attention_counts_as_good(patch: Patch) -> None:
+    """A command that returned a unit attention counts as successful."""
     real = procedure.Procedures._resume
 
     def good(result: Result) -> Result:
@@ -136,17 +133,17 @@ def a_unit_attention_is_ignored(patch: Patch) -> None:
         return Result(Status.GOOD, None, result.payload) if attention else result
 
     def resume(self: procedure.Procedures, now: Instant, running: procedure._Running, answers: Any) -> None:
-        scsi = isinstance(answers, tuple)  # else the answer is that of a file share or cloud witness
+        scsi = isinstance(answers, tuple)  # otherwise a reply from a file share or cloud witness
         real(self, now, running, tuple(map(good, answers)) if scsi else answers)
 
     patch.set(procedure.Procedures, "_resume", resume)
 
 
-# groups and VMs
+# Groups and VMs
 
 
-@breaks("an older VM is off before its node registers a newer generation")
-def registered_before_the_old_vm_is_off(patch: Patch) -> None:
+@breaks("a node turns its old VM off before it registers a newer fencing token")
+def registers_before_old_vm_is_off(patch: Patch) -> None:
     """A superseded VM is turned off only when its node brings the same disk online again."""
     done = Groups._disk_done
 
@@ -158,7 +155,7 @@ def registered_before_the_old_vm_is_off(patch: Patch) -> None:
 
     def disk_done(self: Groups, run: Run, now: Instant, ended: tuple[DiskOutcome, tuple[PathName, ...]]) -> None:
         if ended[0] is DiskOutcome.ONLINE:
-            newest = run.generation  # after quorum was forced this may be a very large number
+            newest = run.generation  # may be very large after forced quorum
             for older in sorted({*range(1, min(20, newest)), *range(max(1, newest - 20), newest)}):
                 self._out.add(StopVm(run.group, Generation(older), False, "its disk comes online again"))
         done(self, run, now, ended)
@@ -167,9 +164,9 @@ def registered_before_the_old_vm_is_off(patch: Patch) -> None:
     patch.set(Groups, "_disk_done", disk_done)
 
 
-@breaks("a node runs what the database gives to this very life of its service")
-def a_restarted_node_runs_what_its_last_life_owned(patch: Patch) -> None:
-    """Membership is looked up by node, whatever its incarnation."""
+@breaks("a node runs only the groups assigned to its current incarnation")
+def membership_ignores_incarnation(patch: Patch) -> None:
+    """Membership is looked up by node only, so a restarted node runs its old groups."""
 
     def is_member(self: Database, node: NodeId, incarnation: Incarnation) -> bool:
         member = self.members.get(node)
@@ -178,9 +175,9 @@ def a_restarted_node_runs_what_its_last_life_owned(patch: Patch) -> None:
     patch.set(Database, "is_member", is_member)
 
 
-@breaks("a generation boots once")
-def a_failed_vm_starts_again_by_itself(patch: Patch) -> None:
-    """An owner starts a VM that failed again, under the same generation, and tells nobody."""
+@breaks("a VM boots once per fencing token")
+def failed_vm_restarts_with_same_token(patch: Patch) -> None:
+    """An owner restarts a failed VM with the same fencing token and does not report it."""
 
     def fail(self: Groups, now: Instant, run: Run, cause: str, reason: str) -> None:
         run.phase = Phase.WAITING
@@ -189,9 +186,9 @@ def a_failed_vm_starts_again_by_itself(patch: Patch) -> None:
     patch.set(Groups, "_fail", fail)
 
 
-@breaks("each assignment has a generation of its own (decision 0005)")
-def an_assignment_to_the_same_owner_keeps_the_generation(patch: Patch) -> None:
-    """A group that is given to its last owner again keeps its generation."""
+@breaks("each assignment gets a new fencing token (decision 0005)")
+def reassignment_keeps_token(patch: Patch) -> None:
+    """A group that is reassigned to the same owner keeps its fencing token."""
     real = Database.apply
 
     def apply(self: Database, command: Command) -> bool:
@@ -204,9 +201,9 @@ def an_assignment_to_the_same_owner_keeps_the_generation(patch: Patch) -> None:
     patch.set(Database, "apply", apply)
 
 
-@breaks("a report counts for the generation it speaks of")
-def a_late_report_counts(patch: Patch) -> None:
-    """The leader takes a report for the present generation, whoever sent it."""
+@breaks("a report applies only to the fencing token that it names")
+def stale_group_report_is_accepted(patch: Patch) -> None:
+    """The leader applies every report to the current assignment, regardless of its sender."""
 
     def report(self: GroupPlanner, sender: NodeId, incarnation: Incarnation, report: GroupReport) -> Command | None:
         group = self._database().groups.get(report.group)
@@ -218,9 +215,9 @@ def a_late_report_counts(patch: Patch) -> None:
     patch.set(GroupPlanner, "report", report)
 
 
-@breaks("a life of a service that was removed does not come back")
-def a_removed_life_is_taken_in_again(patch: Patch) -> None:
-    """A node that was removed is taken in again under the same incarnation."""
+@breaks("a removed incarnation never rejoins")
+def removed_incarnation_rejoins(patch: Patch) -> None:
+    """A removed node is admitted again with the same incarnation."""
     real = Planner._joiners
 
     def joiners(self: Planner, now: Instant, database: Database, down: dict[NodeId, object]) -> list[Command]:
@@ -233,47 +230,47 @@ def a_removed_life_is_taken_in_again(patch: Patch) -> None:
     patch.set(Planner, "_joiners", joiners)
 
 
-@breaks("no quorum, no VMs")
-def the_loss_of_quorum_is_not_noticed(patch: Patch) -> None:
-    """A node without quorum goes on."""
+@breaks("a node without quorum stops its VMs")
+def quorum_loss_is_ignored(patch: Patch) -> None:
+    """A node keeps running after it loses quorum."""
     patch.set(Quorum, "has_expired", lambda *_: False)
 
 
-@breaks("a leader vouches for quorum only while it has it")
-def a_leader_always_vouches_for_quorum(patch: Patch) -> None:
-    """A leader tells its followers that quorum stands, whether it does or not."""
+@breaks("a leader confirms quorum only while it has quorum")
+def leader_always_confirms_quorum(patch: Patch) -> None:
+    """A leader confirms quorum to its followers even when it has none."""
     patch.set(Quorum, "confirm_quorum", lambda *_: True)
 
 
-# the guest
+# The guest
 
 
-@breaks("an UNKNOWN is never taken for GOOD")
-def an_unknown_write_is_acknowledged(patch: Patch) -> None:
-    """A guest acknowledges a write that had no answer."""
-    _answer_writes(patch, Status.UNKNOWN)
+@breaks("status UNKNOWN is never treated as GOOD")
+def unanswered_write_is_acknowledged(patch: Patch) -> None:
+    """A guest acknowledges a write that got no response."""
+    _treat_write_status_as_good(patch, Status.UNKNOWN)
 
 
-@breaks("a write that was refused is not acknowledged")
-def a_refused_write_is_acknowledged(patch: Patch) -> None:
-    """A guest takes RESERVATION CONFLICT for GOOD."""
-    _answer_writes(patch, Status.RESERVATION_CONFLICT)
+@breaks("a rejected write is not acknowledged")
+def rejected_write_is_acknowledged(patch: Patch) -> None:
+    """A guest treats RESERVATION CONFLICT as GOOD."""
+    _treat_write_status_as_good(patch, Status.RESERVATION_CONFLICT)
 
 
-def _answer_writes(patch: Patch, taken_for_good: Status) -> None:
+def _treat_write_status_as_good(patch: Patch, status: Status) -> None:
     real = guest_disk.Channel.complete
 
-    def answered(self, now, result, paths, out):  # type: ignore[no-untyped-def]
-        if result.status is taken_for_good and isinstance(self._command, Write):
+    def complete(self, now, result, paths, out):  # type: ignore[no-untyped-def]
+        if result.status is status and isinstance(self._command, Write):
             result = GOOD
         return real(self, now, result, paths, out)
 
-    patch.set(guest_disk.Channel, "complete", answered)
+    patch.set(guest_disk.Channel, "complete", complete)
 
 
-@breaks("a client is acknowledged after the array has answered")
-def acknowledged_before_it_is_written(patch: Patch) -> None:
-    """A guest acknowledges when it sends the write."""
+@breaks("a write is acknowledged only after the array has completed it")
+def write_is_acknowledged_when_sent(patch: Patch) -> None:
+    """A guest acknowledges a write as soon as it sends it."""
     real = Guest._write_group
 
     def write_group(self: Guest, now: Instant, out: list[GuestEffect]) -> None:
@@ -284,18 +281,18 @@ def acknowledged_before_it_is_written(patch: Patch) -> None:
     patch.set(Guest, "_write_group", write_group)
 
 
-@breaks("a journal is one chain through all lives of its VM")
-def a_vm_begins_its_journal_anew(patch: Patch) -> None:
-    """A guest does not look for the end of its journal."""
+@breaks("a journal is one chain across all runs of its VM")
+def vm_restarts_its_journal(patch: Patch) -> None:
+    """A guest writes from the start of its journal instead of searching for the end."""
     patch.set(journal.TailSearch, "feed", lambda self, data: journal.TailFound(self._empty))
 
 
-# the array
+# The array
 
 
-@breaks("reservations survive a loss of power")
-def the_array_forgets_reservations(patch: Patch) -> None:
-    """An array that restarts has forgotten every registration."""
+@breaks("reservations survive a power loss")
+def array_forgets_reservations(patch: Patch) -> None:
+    """The array loses all registrations when it restarts."""
 
     def save(self: LogicalUnit) -> interface.SaveImage:
         image = interface.LunImage(self.id, self.blocks, tuple(sorted(self.initiators)))
@@ -305,8 +302,8 @@ def the_array_forgets_reservations(patch: Patch) -> None:
 
 
 @breaks("PREEMPT removes the registrations of the key it names")
-def the_array_keeps_who_is_preempted(patch: Patch) -> None:
-    """PREEMPT takes the reservation, and leaves its old holder registered."""
+def array_keeps_preempted_registration(patch: Patch) -> None:
+    """PREEMPT transfers the reservation but leaves the old holder registered."""
     real = Reservations._preempt_holder
 
     def preempt_holder(self: Reservations, nexus: Nexus, victims: list[Nexus], type: ReservationType) -> ReserveOutcome:
@@ -316,9 +313,9 @@ def the_array_keeps_who_is_preempted(patch: Patch) -> None:
     patch.set(disk_online, "_alone", lambda *_: True)
 
 
-@breaks("a write without a registration is refused")
-def the_array_lets_everybody_write(patch: Patch) -> None:
-    """The array does not look at the reservation when it writes."""
+@breaks("a write from an unregistered initiator is rejected")
+def array_allows_all_writes(patch: Patch) -> None:
+    """The array does not check the reservation for writes."""
     real = Reservations.permits
 
     def permits(self: Reservations, access: Access, nexus: Nexus, key: int | None) -> bool:
@@ -327,9 +324,9 @@ def the_array_lets_everybody_write(patch: Patch) -> None:
     patch.set(Reservations, "permits", permits)
 
 
-@breaks("a new login of a nexus ends what is under way on the old one")
-def an_older_session_lives_on(patch: Patch) -> None:
-    """The array executes commands of a session although its nexus has logged in again."""
+@breaks("a new login on a nexus ends its old session")
+def array_keeps_old_session(patch: Patch) -> None:
+    """The array still executes a session's commands after its nexus has logged in again."""
     real_login, real_logout = Array._login, Array._logout
 
     def login(self: Array, event: Login) -> Sequence[interface.Effect]:
@@ -351,27 +348,27 @@ def an_older_session_lives_on(patch: Patch) -> None:
 
 
 DISKS = (
-    nobody_is_preempted,
-    preempt_does_not_name_the_key,
-    a_newer_generation_is_not_noticed,
-    an_offline_disk_is_released,
-    only_the_holder_is_preempted,
-    an_unknown_preempt_is_taken_for_good,
-    a_unit_attention_is_ignored,
-    registered_before_the_old_vm_is_off,
-    a_restarted_node_runs_what_its_last_life_owned,
-    a_failed_vm_starts_again_by_itself,
-    an_assignment_to_the_same_owner_keeps_the_generation,
-    a_late_report_counts,
-    a_removed_life_is_taken_in_again,
-    the_loss_of_quorum_is_not_noticed,
-    a_leader_always_vouches_for_quorum,
-    an_unknown_write_is_acknowledged,
-    a_refused_write_is_acknowledged,
-    acknowledged_before_it_is_written,
-    a_vm_begins_its_journal_anew,
-    the_array_forgets_reservations,
-    the_array_keeps_who_is_preempted,
-    the_array_lets_everybody_write,
-    an_older_session_lives_on,
+    takeover_skips_preempt,
+    takeover_clears_instead_of_preempting,
+    takeover_ignores_newer_token,
+    offline_releases_reservation,
+    takeover_preempts_only_holder,
+    an_unknown_preempt_is_status,
+    unit_attention_counts_as_good,
+    registers_before_old_vm_is_off,
+    membership_ignores_incarnation,
+    failed_vm_restarts_with_same_token,
+    reassignment_keeps_token,
+    stale_group_report_is_accepted,
+    removed_incarnation_rejoins,
+    quorum_loss_is_ignored,
+    leader_always_confirms_quorum,
+    unanswered_write_is_acknowledged,
+    rejected_write_is_acknowledged,
+    write_is_acknowledged_when_sent,
+    vm_restarts_its_journal,
+    array_forgets_reservations,
+    array_keeps_preempted_registration,
+    array_allows_all_writes,
+    array_keeps_old_session,
 )

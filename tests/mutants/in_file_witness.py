@@ -1,7 +1,4 @@
-"""Mutants of the file share witness and the cloud witness: the lock, the vote and the tag.
-
-Each is one mistake that a person could make, chosen without regard to how it will be found.
-"""
+"""Mutants of the file share witness and the cloud witness: the lock, the vote and the tag."""
 
 from __future__ import annotations
 
@@ -20,9 +17,9 @@ from sim.world import witness_file as sim_share
 from tests.mutants.patching import Patch, breaks
 
 
-@breaks("an entry counts as known to the witness once its tag says so (decision 0014)")
-def committed_without_raising_the_tag(patch: Patch) -> None:
-    """A leader that holds the file counts the witness for whatever is in its log."""
+@breaks("the witness counts for an entry only once its tag covers that entry (decision 0014)")
+def commit_does_not_wait_for_tag(patch: Patch) -> None:
+    """A leader that holds the file counts the witness for every entry in its log."""
     real = FileWitness.replicate
 
     def replicate(self: FileWitness, now: Instant) -> None:
@@ -33,15 +30,15 @@ def committed_without_raising_the_tag(patch: Patch) -> None:
     patch.set(FileWitness, "replicate", replicate)
 
 
-@breaks("a witness with a tag votes for nobody whose log is older")
-def the_tag_is_not_looked_at(patch: Patch) -> None:
-    """The vote of a file share goes to whoever holds the file, whatever its log says."""
+@breaks("the witness does not vote for a node whose log is older than the tag")
+def file_witness_ignores_tag(patch: Patch) -> None:
+    """The file share votes for the node that holds the file, however old its log is."""
     patch.set(FileWitness, "_may_form", lambda self, tag: True)
 
 
-@breaks("an UNKNOWN is never taken for DONE")
-def an_unknown_write_to_the_file_is_taken_for_done(patch: Patch) -> None:
-    """A vote or a tag that had no answer counts as written."""
+@breaks("outcome UNKNOWN is never treated as DONE")
+def unanswered_file_write_counts_as_done(patch: Patch) -> None:
+    """A write of the vote or the tag that got no response counts as successful."""
     real = file_arbitration.change
 
     def change(
@@ -61,8 +58,8 @@ def an_unknown_write_to_the_file_is_taken_for_done(patch: Patch) -> None:
 
 
 @breaks("a challenger gives the owner time to defend")
-def a_challenger_of_the_file_does_not_wait(patch: Patch) -> None:
-    """A challenger takes the file as soon as its name stands in it."""
+def file_challenger_does_not_wait(patch: Patch) -> None:
+    """A challenger takes the file as soon as it has written its name to it."""
     real = file_arbitration.hold
 
     def hold(
@@ -73,9 +70,9 @@ def a_challenger_of_the_file_does_not_wait(patch: Patch) -> None:
     patch.set(file_witness, "hold", hold)
 
 
-@breaks("the file is written only over the version that was read")
-def the_file_is_written_over_any_version(patch: Patch) -> None:
-    """The share carries out every write."""
+@breaks("a write succeeds only if the file still has the version that was read")
+def share_ignores_file_version(patch: Patch) -> None:
+    """The share accepts every write."""
     real = model_share.execute_request
 
     def execute_request(file: StoredFile, request: ShareRequest) -> tuple[StoredFile, ShareReply]:
@@ -88,9 +85,9 @@ def the_file_is_written_over_any_version(patch: Patch) -> None:
     patch.set(sim_share, "execute_request", execute_request)
 
 
-@breaks("the witness gives one vote in a term, and its term never falls")
-def the_file_votes_again(patch: Patch) -> None:
-    """A node that takes the file over forgets which vote stands there."""
+@breaks("the witness votes once per term, and its term never decreases")
+def file_witness_votes_twice(patch: Patch) -> None:
+    """A node that takes over the file ignores the vote stored in it."""
     real = TagRecord.decode
 
     def decode(data: bytes) -> TagRecord | None:
@@ -101,10 +98,10 @@ def the_file_votes_again(patch: Patch) -> None:
 
 
 FILE_WITNESS = (
-    committed_without_raising_the_tag,
-    the_tag_is_not_looked_at,
-    an_unknown_write_to_the_file_is_taken_for_done,
-    a_challenger_of_the_file_does_not_wait,
-    the_file_is_written_over_any_version,
-    the_file_votes_again,
+    commit_does_not_wait_for_tag,
+    file_witness_ignores_tag,
+    unanswered_file_write_counts_as_done,
+    file_challenger_does_not_wait,
+    share_ignores_file_version,
+    file_witness_votes_twice,
 )

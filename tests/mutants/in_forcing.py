@@ -1,7 +1,4 @@
-"""Mutants of forced quorum: force epochs, who yields to them, generations that jump, and prevented quorum.
-
-Each is one mistake that a person could make, chosen without regard to how it will be found.
-"""
+"""Mutants of forced and prevented quorum: force epochs, yielding to a higher epoch, and fencing tokens."""
 
 from __future__ import annotations
 
@@ -23,9 +20,9 @@ from node.core.raft.state import RaftState
 from tests.mutants.patching import Patch, breaks
 
 
-@breaks("a force epoch is on the disk before anybody hears of it")
-def the_epoch_is_not_saved(patch: Patch) -> None:
-    """A forced node begins its epoch in memory alone."""
+@breaks("a force epoch is saved before it is announced")
+def force_epoch_is_not_saved(patch: Patch) -> None:
+    """A forced node keeps its new epoch only in memory."""
     real = RaftState.force
 
     def force(self: RaftState, term: int) -> None:
@@ -37,21 +34,21 @@ def the_epoch_is_not_saved(patch: Patch) -> None:
     patch.set(RaftState, "force", force)
 
 
-@breaks("two nodes that are forced never begin the same epoch")
-def epochs_are_only_counted(patch: Patch) -> None:
-    """The next epoch is the next number, whichever node is forced."""
+@breaks("two forced nodes never start the same epoch")
+def force_epoch_ignores_node_id(patch: Patch) -> None:
+    """The next epoch does not depend on which node is forced."""
     patch.set(force_quorum, "next_epoch", lambda epoch, _: next_epoch(epoch, NodeId(1)))
 
 
 @breaks("a side with a lower force epoch yields")
-def a_lower_epoch_does_not_yield(patch: Patch) -> None:
-    """Whoever has a leader with quorum does not look at others."""
+def lower_epoch_does_not_yield(patch: Patch) -> None:
+    """A node whose leader has quorum ignores higher epochs."""
     patch.set(NodeCore, "_steps_down", lambda *_: False)
 
 
-@breaks("who yields begins a new life: nothing of the old one counts in the other epoch")
-def an_outranked_service_goes_on(patch: Patch) -> None:
-    """A node follows the forced side without starting again, with the database and the VMs that it has."""
+@breaks("a node that yields starts a new incarnation and discards its old state")
+def yielding_node_does_not_restart(patch: Patch) -> None:
+    """A node follows the forced side without restarting, and keeps its database and VMs."""
 
     def stay(self: Leaving) -> None:
         self._state.superseded = ""
@@ -59,9 +56,9 @@ def an_outranked_service_goes_on(patch: Patch) -> None:
     patch.set(Leaving, "_yield", stay)
 
 
-@breaks("generations of a forced side outrank those of every other")
-def generations_do_not_jump(patch: Patch) -> None:
-    """A forced side goes on counting generations where it was."""
+@breaks("the forced side's fencing tokens are higher than those of any other side")
+def forced_side_does_not_raise_tokens(patch: Patch) -> None:
+    """The forced side continues from its old fencing tokens."""
 
     def outranking(self: Group, least: Generation) -> Group:
         return self
@@ -69,9 +66,9 @@ def generations_do_not_jump(patch: Patch) -> None:
     patch.set(Group, "outranking", outranking)
 
 
-@breaks("while quorum is forced, the forced node's vote is all there is")
-def a_forced_node_keeps_the_old_voters(patch: Patch) -> None:
-    """A forced node leads, and waits for the votes that are not there."""
+@breaks("while quorum is forced, only the forced node has a vote")
+def forced_node_keeps_old_voters(patch: Patch) -> None:
+    """A forced node leads but waits for the votes of absent nodes."""
 
     def force(state: RaftState, out: Outbox) -> None:
         epoch = next_epoch(epoch_of(state.term), state.me)
@@ -83,15 +80,15 @@ def a_forced_node_keeps_the_old_voters(patch: Patch) -> None:
     patch.set(node, "force", force)
 
 
-@breaks("what another side committed is thrown away when it joins the forced one")
-def an_older_epochs_log_is_taken_for_a_part(patch: Patch) -> None:
-    """A follower believes that its snapshot is part of the leader's log, whichever epoch it is from."""
+@breaks("a side that joins the forced side discards what it committed")
+def snapshot_of_older_epoch_is_kept(patch: Patch) -> None:
+    """A follower treats its snapshot as a prefix of the leader's log, regardless of its epoch."""
     patch.set(Replication, "_shares_epoch", lambda *_: True)
 
 
-@breaks("nobody stands in an epoch of which its log has nothing")
-def old_votes_elect_in_a_new_epoch(patch: Patch) -> None:
-    """Nodes that yielded hold an election among themselves, by the votes of their old side."""
+@breaks("a node does not campaign in an epoch from which it has no log entry")
+def old_voters_elect_in_new_epoch(patch: Patch) -> None:
+    """Nodes that yielded hold their own election with their old voters."""
 
     def may_campaign(self: RaftState) -> bool:
         return self.votes or self.log.configuration_at(self.commit).has(self.me, self.store)
@@ -99,9 +96,9 @@ def old_votes_elect_in_a_new_epoch(patch: Patch) -> None:
     patch.set(RaftState, "may_campaign", property(may_campaign))
 
 
-@breaks("a start is forced once")
-def every_life_is_forced_again(patch: Patch) -> None:
-    """A process that was started with forced quorum forces it in each life of its service."""
+@breaks("a forced start forces quorum only once")
+def every_incarnation_forces_quorum(patch: Patch) -> None:
+    """A process started with forced quorum forces it again whenever its service restarts."""
 
     def after(self: Start, joined: bool) -> Start:
         return self
@@ -109,28 +106,28 @@ def every_life_is_forced_again(patch: Patch) -> None:
     patch.set(Start, "after", after)
 
 
-@breaks("the cluster leaves the forced state by itself")
-def the_forced_state_never_ends(patch: Patch) -> None:
-    """However many nodes join, the votes stay with the node that was forced."""
+@breaks("the cluster leaves the forced state automatically")
+def forced_state_never_ends(patch: Patch) -> None:
+    """The forced node keeps the only vote, however many nodes join."""
     patch.set(Planner, "_forced_ended", lambda *_: None)
 
 
-@breaks("a node with prevented quorum helps nobody to form a cluster")
-def a_prevented_node_votes(patch: Patch) -> None:
-    """Prevented quorum is forgotten when somebody asks for a vote."""
+@breaks("a node with prevented quorum does not help to form a cluster")
+def prevented_node_votes(patch: Patch) -> None:
+    """A node started with prevented quorum grants votes."""
     patch.set(Parts, "may_vote", lambda *_: True)
 
 
 FORCING = (
-    the_epoch_is_not_saved,
-    epochs_are_only_counted,
-    a_lower_epoch_does_not_yield,
-    an_outranked_service_goes_on,
-    generations_do_not_jump,
-    a_forced_node_keeps_the_old_voters,
-    an_older_epochs_log_is_taken_for_a_part,
-    old_votes_elect_in_a_new_epoch,
-    every_life_is_forced_again,
-    the_forced_state_never_ends,
-    a_prevented_node_votes,
+    force_epoch_is_not_saved,
+    force_epoch_ignores_node_id,
+    lower_epoch_does_not_yield,
+    yielding_node_does_not_restart,
+    forced_side_does_not_raise_tokens,
+    forced_node_keeps_old_voters,
+    snapshot_of_older_epoch_is_kept,
+    old_voters_elect_in_new_epoch,
+    every_incarnation_forces_quorum,
+    forced_state_never_ends,
+    prevented_node_votes,
 )

@@ -1,7 +1,4 @@
-"""Mutants of live migration: who may go on with a paused VM, and from which memory.
-
-Each is one mistake that a person could make, chosen without regard to how it will be found.
-"""
+"""Mutants of live migration: which node may resume a paused VM, and from which memory image."""
 
 from __future__ import annotations
 
@@ -19,9 +16,9 @@ from node.core.owner.groups import Groups, Phase, Run
 from tests.mutants.patching import Mutant, Patch, breaks
 
 
-@breaks("once a VM may be handed over, its source goes on only when the database says that the move is over")
-def the_source_goes_on_by_itself(patch: Patch) -> None:
-    """A source that has reported its VM as ready, and hears nothing for a while, lets it go on."""
+@breaks("once a VM is ready for handover, the source resumes it only after the database has ended the move")
+def source_resumes_on_timeout(patch: Patch) -> None:
+    """A source that has reported its VM as ready resumes it after a timeout."""
     real = Migrations.timer
 
     def timer(self: Migrations, now: Instant) -> None:
@@ -33,9 +30,9 @@ def the_source_goes_on_by_itself(patch: Patch) -> None:
     patch.set(Migrations, "timer", timer)
 
 
-@breaks("a paused VM has nothing under way")
-def a_pause_does_not_wait_for_the_write(patch: Patch) -> None:
-    """A VM that is asked to pause says at once that it has."""
+@breaks("a paused VM has no write in flight")
+def pause_does_not_wait_for_write(patch: Patch) -> None:
+    """A VM reports that it has paused without waiting for its pending write."""
 
     def pause(self: Guest, move: int, out: list[GuestEffect]) -> None:
         if self._state is GuestState.ONLINE:
@@ -45,9 +42,9 @@ def a_pause_does_not_wait_for_the_write(patch: Patch) -> None:
     patch.set(Guest, "_pause", pause)
 
 
-@breaks("a VM that goes on from its memory waits for the reservation of its disk as one that boots does")
-def a_resumed_vm_starts_before_its_reservation(patch: Patch) -> None:
-    """The target starts a VM whose memory it holds without bringing its disk online."""
+@breaks("a resumed VM waits for its disk reservation, like a VM that boots")
+def target_resumes_without_reservation(patch: Patch) -> None:
+    """The target resumes a VM without bringing its disk online."""
     real = Groups._begin
 
     def begin(self: Groups, now: Instant, run: Run) -> None:
@@ -60,9 +57,9 @@ def a_resumed_vm_starts_before_its_reservation(patch: Patch) -> None:
     patch.set(Groups, "_begin", begin)
 
 
-@breaks("memory is resumed by the assignment that names its move, and with the disk it was written for")
-def memory_of_an_older_move_is_resumed(patch: Patch) -> None:
-    """A node keeps the memory of a move that came to nothing, and resumes it when it gets the VM for another reason."""
+@breaks("a memory image is resumed only for its own move, and only if it matches the disk")
+def stale_memory_image_is_resumed(patch: Patch) -> None:
+    """A node keeps the memory of an aborted move and resumes it when it later gets the VM."""
 
     def take(self: Incoming, group: Group) -> tuple[GuestImage, NodeId] | None:
         held = self.held.get(group.name)
@@ -77,8 +74,8 @@ def memory_of_an_older_move_is_resumed(patch: Patch) -> None:
 
 
 MIGRATION: tuple[Mutant, ...] = (
-    the_source_goes_on_by_itself,
-    a_pause_does_not_wait_for_the_write,
-    a_resumed_vm_starts_before_its_reservation,
-    memory_of_an_older_move_is_resumed,
+    source_resumes_on_timeout,
+    pause_does_not_wait_for_write,
+    target_resumes_without_reservation,
+    stale_memory_image_is_resumed,
 )

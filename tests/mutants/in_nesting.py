@@ -1,7 +1,6 @@
-"""Mutants of guest clusters: what binds a guest node to its VM, and the disk on which it saves.
+"""Mutants of guest clusters: how a guest node stores its state on its VM's disk.
 
-Each is one mistake that a person could make, chosen without regard to how it will be found. They are hunted in nested
-labs, drawn from the seed as `hvc sim explore --nested` draws them.
+They run in nested labs, generated from the seed as in `hvc sim explore --nested`.
 """
 
 from __future__ import annotations
@@ -19,9 +18,9 @@ from tests.mutants.patching import Mutant, Patch, breaks, put_on
 MINUTES = 3.0
 
 
-@breaks("a guest node has saved only what is on its VM's disk")
-def said_before_it_is_on_the_disk(patch: Patch) -> None:
-    """A guest node goes on while its save is still on the way to the array."""
+@breaks("a guest node's state is saved only once it is on its VM's disk")
+def guest_node_does_not_wait_for_save(patch: Patch) -> None:
+    """A guest node continues while its save is still in flight to the array."""
     real = NestedLab.write
 
     def write(self: NestedLab, node: GuestNode, saved: SavedState, save: ef.Save) -> None:
@@ -34,9 +33,9 @@ def said_before_it_is_on_the_disk(patch: Patch) -> None:
     patch.set(NestedLab, "write", write)
 
 
-@breaks("a guest node starts with the newest state on its disk")
-def a_guest_node_forgets_its_last_saves(patch: Patch) -> None:
-    """A VM boots with an older state of its node, as from a checkpoint that somebody applied."""
+@breaks("a guest node starts from the newest state on its disk")
+def guest_node_loses_last_saves(patch: Patch) -> None:
+    """A VM boots with an older state of its node, as if a checkpoint had been applied."""
     real = NestedLab._on_disk
 
     def on_disk(self: NestedLab, sim: HostedVm, node: GuestNode) -> SavedState:
@@ -53,13 +52,13 @@ def a_guest_node_forgets_its_last_saves(patch: Patch) -> None:
 
 
 NESTING: tuple[Mutant, ...] = (
-    said_before_it_is_on_the_disk,
-    a_guest_node_forgets_its_last_saves,
+    guest_node_does_not_wait_for_save,
+    guest_node_loses_last_saves,
 )
 
 
 def hunted_in_nests(mutant: Mutant | None, seed: int) -> str | None:
-    """What is wrong under this nested seed; None when nothing was seen."""
+    """Run a nested seed with the mutant applied. Return the violation, or None if there is none."""
     with put_on(mutant):
         verdict = run_nested(random_nested(seed, MINUTES), seed).verdict
     return verdict.broken or None

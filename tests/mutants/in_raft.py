@@ -1,7 +1,4 @@
-"""Mutants of consensus: votes, logs, commits, leases, changes of votes.
-
-Each is one mistake that a person could make, chosen without regard to how it will be found.
-"""
+"""Mutants of consensus: elections, log replication, commits, leases and vote changes."""
 
 from __future__ import annotations
 
@@ -26,12 +23,12 @@ from node.core.raft.replication import Replication
 from node.core.raft.state import RaftState, Role
 from tests.mutants.patching import Patch, breaks
 
-# votes
+# Elections
 
 
-@breaks("a vote is on the disk before it is sent")
-def votes_are_not_saved(patch: Patch) -> None:
-    """A voter saves the term but not whom it voted for."""
+@breaks("a vote is saved before it is sent")
+def vote_is_not_saved(patch: Patch) -> None:
+    """A voter saves the term but not the candidate it voted for."""
     real = Outbox.save_vote
 
     def save_vote(self: Outbox, term: int, voted_for: NodeId) -> None:
@@ -40,9 +37,9 @@ def votes_are_not_saved(patch: Patch) -> None:
     patch.set(Outbox, "save_vote", save_vote)
 
 
-@breaks("what is said rests on what is saved")
-def saved_after_it_is_said(patch: Patch) -> None:
-    """The Save of an event comes last instead of first."""
+@breaks("state is saved before messages that depend on it are sent")
+def sends_before_saving(patch: Patch) -> None:
+    """The Save effect of an event runs last instead of first."""
     real = Outbox.take
 
     def take(self: Outbox) -> list[Effect]:
@@ -54,9 +51,9 @@ def saved_after_it_is_said(patch: Patch) -> None:
     patch.set(Outbox, "take", take)
 
 
-@breaks("one vote in a term")
-def a_vote_can_be_given_twice(patch: Patch) -> None:
-    """A voter forgets in the middle of a term whom it voted for."""
+@breaks("a voter votes once per term")
+def voter_votes_twice(patch: Patch) -> None:
+    """A voter forgets its vote within the same term."""
     real = RaftState.vote_for
 
     def vote_for(self: RaftState, node: NodeId) -> None:
@@ -67,15 +64,15 @@ def a_vote_can_be_given_twice(patch: Patch) -> None:
     patch.set(RaftState, "vote_for", vote_for)
 
 
-@breaks("a leader has everything that was committed")
-def any_log_may_lead(patch: Patch) -> None:
-    """Votes are given without looking at the candidate's log."""
+@breaks("a leader has all committed entries")
+def vote_ignores_candidate_log(patch: Patch) -> None:
+    """Voters do not check that the candidate's log is up to date."""
     patch.set(Log, "candidate_is_up_to_date", lambda *_: True)
 
 
-@breaks("a vote counts in the term it was given in")
-def votes_of_any_term_count(patch: Patch) -> None:
-    """A candidate counts late votes of its earlier candidacies."""
+@breaks("a vote counts only in the term in which it was granted")
+def stale_votes_count(patch: Patch) -> None:
+    """A candidate counts late votes from its earlier campaigns."""
     real = Election.on_vote_reply
 
     def vote_replied(self: Election, now: Instant, sender: NodeId, store: StoreId, reply: VoteReply) -> None:
@@ -84,19 +81,19 @@ def votes_of_any_term_count(patch: Patch) -> None:
     patch.set(Election, "on_vote_reply", vote_replied)
 
 
-@breaks("a pre-vote promises nothing")
-def pre_votes_are_counted_as_votes(patch: Patch) -> None:
-    """A candidate leads as soon as its pre-vote is won."""
+@breaks("a pre-vote is not a vote")
+def pre_votes_count_as_votes(patch: Patch) -> None:
+    """A candidate becomes leader as soon as it wins the pre-vote."""
     real = Election._campaign
 
-    def stand(self: Election, now: Instant) -> None:
-        would = set(self.granted)
+    def campaign(self: Election, now: Instant) -> None:
+        pre_votes = set(self.granted)
         real(self, now)
         if self.state.role is Role.CANDIDATE:
-            self.granted |= would
+            self.granted |= pre_votes
             self._count_votes(now)
 
-    patch.set(Election, "_campaign", stand)
+    patch.set(Election, "_campaign", campaign)
 
 
 @breaks("quorum is more than half of the votes")
@@ -105,19 +102,19 @@ def half_is_a_quorum(patch: Patch) -> None:
     patch.set(Configuration, "quorum", property(lambda self: max(1, (self.votes + 1) // 2)))
 
 
-@breaks("a voter is a node together with its store (decision 0008)")
-def a_wiped_disk_votes(patch: Patch) -> None:
-    """A node that lost its disk votes as if it had not."""
+@breaks("a voter is identified by its node and its store (decision 0008)")
+def wiped_node_votes(patch: Patch) -> None:
+    """A node that has lost its store votes as if it still had it."""
     patch.set(Configuration, "has", lambda self, node, store: any(v.node == node for v in self.voters))
     patch.set(Election, "_has_granted", lambda self, voter: any(v.node == voter.node for v in self.granted))
 
 
-# logs
+# Log replication
 
 
 @breaks("an entry is committed when a quorum has it")
-def one_copy_is_enough(patch: Patch) -> None:
-    """A leader commits what it alone has."""
+def leader_commits_alone(patch: Patch) -> None:
+    """A leader commits entries that no other voter has."""
 
     def advance(self: Replication) -> bool:
         self.state.commit = self.state.log.last_index
@@ -126,9 +123,9 @@ def one_copy_is_enough(patch: Patch) -> None:
     patch.set(Replication, "advance", advance)
 
 
-@breaks("a leader commits only entries of its own term by counting (Raft 5.4.2)")
-def older_terms_are_committed_by_counting(patch: Patch) -> None:
-    """A leader begins its term without an entry of its own, and commits what a quorum has of older terms."""
+@breaks("a leader commits by counting replicas only for entries of its own term (Raft 5.4.2)")
+def leader_commits_older_terms(patch: Patch) -> None:
+    """A new leader appends no entry of its own and commits older entries once a quorum has them."""
     real = Replication.propose
 
     def propose(self: Replication, commands: Sequence[Command]) -> int:
@@ -150,9 +147,9 @@ def older_terms_are_committed_by_counting(patch: Patch) -> None:
     patch.set(Replication, "advance", advance)
 
 
-@breaks("only what is committed is applied")
-def applied_before_it_is_committed(patch: Patch) -> None:
-    """A node applies whatever is in its log."""
+@breaks("only committed entries are applied")
+def uncommitted_entries_are_applied(patch: Patch) -> None:
+    """A node applies every entry in its log."""
     real = NodeCore._follow_database
 
     def follow_database(self: NodeCore, now: Instant) -> None:
@@ -165,9 +162,9 @@ def applied_before_it_is_committed(patch: Patch) -> None:
     patch.set(NodeCore, "_follow_database", follow_database)
 
 
-@breaks("a follower obeys the leader of the newest term alone")
-def a_stale_leader_is_obeyed(patch: Patch) -> None:
-    """A follower takes entries from a leader whose term is over."""
+@breaks("a follower accepts entries only from the leader of the newest term")
+def follower_accepts_stale_leader(patch: Patch) -> None:
+    """A follower accepts entries from the leader of an earlier term."""
     real = Replication.append
 
     def append(self: Replication, now: Instant, sender: NodeId, message: AppendEntries) -> None:
@@ -177,8 +174,8 @@ def a_stale_leader_is_obeyed(patch: Patch) -> None:
 
 
 @breaks("a leader that sees a newer term steps down")
-def a_stale_leader_still_moves_groups(patch: Patch) -> None:
-    """A leader takes over a newer term that it hears of, and goes on leading."""
+def leader_does_not_step_down(patch: Patch) -> None:
+    """A leader that sees a newer term adopts it and keeps leading."""
     real = RaftState.see_term
 
     def see_term(self: RaftState, term: int, reason: str) -> None:
@@ -190,9 +187,9 @@ def a_stale_leader_still_moves_groups(patch: Patch) -> None:
     patch.set(RaftState, "see_term", see_term)
 
 
-@breaks("two logs that agree at an index agree before it (log matching)")
-def the_entry_before_is_not_compared(patch: Patch) -> None:
-    """A follower appends without comparing the term of the entry before."""
+@breaks("two logs that agree at an index agree on all earlier entries (log matching)")
+def previous_term_is_not_checked(patch: Patch) -> None:
+    """A follower appends entries without checking the term of the preceding entry."""
     real = Replication.append
 
     def append(self: Replication, now: Instant, sender: NodeId, message: AppendEntries) -> None:
@@ -202,9 +199,9 @@ def the_entry_before_is_not_compared(patch: Patch) -> None:
     patch.set(Replication, "append", append)
 
 
-@breaks("what differs from the leader's log is replaced")
-def a_conflicting_suffix_is_kept(patch: Patch) -> None:
-    """A follower keeps the entries it has, although the leader has others in their place."""
+@breaks("entries that conflict with the leader's log are replaced")
+def conflicting_suffix_is_kept(patch: Patch) -> None:
+    """A follower keeps entries that conflict with the leader's log."""
     real = Replication.append
 
     def append(self: Replication, now: Instant, sender: NodeId, message: AppendEntries) -> None:
@@ -218,8 +215,8 @@ def a_conflicting_suffix_is_kept(patch: Patch) -> None:
     patch.set(Replication, "append", append)
 
 
-@breaks("a follower commits only what is known to match the leader's log")
-def followers_commit_what_they_have(patch: Patch) -> None:
+@breaks("a follower commits only entries known to match the leader's log")
+def follower_commits_unverified_entries(patch: Patch) -> None:
     """A follower commits its own entries up to the leader's commit index."""
 
     def commit_to(self: Replication, leader_commit: int) -> bool:
@@ -232,9 +229,9 @@ def followers_commit_what_they_have(patch: Patch) -> None:
     patch.set(Replication, "commit_to", commit_to)
 
 
-@breaks("an entry is on the disk before the leader is told so")
-def entries_are_kept_in_memory(patch: Patch) -> None:
-    """Appended entries are not saved."""
+@breaks("an entry is saved before it is acknowledged")
+def entries_are_not_saved(patch: Patch) -> None:
+    """Appended entries are kept only in memory."""
 
     def save_append(self: Outbox, entries: Sequence[Entry]) -> None:
         pass
@@ -242,9 +239,9 @@ def entries_are_kept_in_memory(patch: Patch) -> None:
     patch.set(Outbox, "save_append", save_append)
 
 
-@breaks("a snapshot says who voted when it was taken")
-def a_snapshot_keeps_the_votes_of_the_one_before(patch: Patch) -> None:
-    """A snapshot is written with the votes of the snapshot before it."""
+@breaks("a snapshot records the voters at its index")
+def snapshot_keeps_previous_voters(patch: Patch) -> None:
+    """A snapshot is written with the voters of the previous snapshot."""
     real = Log.compact
 
     def compact(self: Log, snapshot: Snapshot) -> None:
@@ -253,18 +250,18 @@ def a_snapshot_keeps_the_votes_of_the_one_before(patch: Patch) -> None:
     patch.set(Log, "compact", compact)
 
 
-# leases
+# Leases
 
 
-@breaks("a voter that heard the leader refuses everybody else for a while")
-def voters_do_not_keep_their_promise(patch: Patch) -> None:
-    """A voter gives its vote although it hears a leader."""
+@breaks("a voter rejects candidates while it has recent contact with a leader")
+def voter_ignores_leader_lease(patch: Patch) -> None:
+    """A voter grants its vote although it receives a leader's heartbeats."""
     patch.set(Election, "_refusal", lambda *_, **__: None)
 
 
-@breaks("a restarted voter refuses for as long as it may have promised")
-def a_restarted_voter_votes_at_once(patch: Patch) -> None:
-    """A voter that has just started gives its vote away."""
+@breaks("a restarted voter does not vote until any lease it may have granted has expired")
+def restarted_voter_votes_immediately(patch: Patch) -> None:
+    """A voter grants its vote right after it starts."""
     real = Election.start
 
     def start(self: Election, now: Instant) -> None:
@@ -274,9 +271,9 @@ def a_restarted_voter_votes_at_once(patch: Patch) -> None:
     patch.set(Election, "start", start)
 
 
-@breaks("a lease ends before anybody else can be elected")
-def the_lease_is_longer_than_the_election(patch: Patch) -> None:
-    """A leader counts on its followers for three times as long."""
+@breaks("a lease expires before another leader can be elected")
+def lease_is_too_long(patch: Patch) -> None:
+    """A leader's lease lasts three times as long as it should."""
     real = Quorum.has_lease
 
     def has_lease(self: Quorum, now: Instant) -> bool:
@@ -290,9 +287,9 @@ def the_lease_is_longer_than_the_election(patch: Patch) -> None:
     patch.set(Quorum, "has_lease", has_lease)
 
 
-@breaks("a lease counts from when the heartbeat was sent (decision 0007)")
-def the_lease_counts_from_the_answer(patch: Patch) -> None:
-    """A leader's lease counts from when it heard a follower, not from when it sent what the follower echoed."""
+@breaks("a lease starts when the heartbeat was sent (decision 0007)")
+def lease_starts_at_reply(patch: Patch) -> None:
+    """A leader's lease starts when a follower's echo arrives, not when the heartbeat was sent."""
 
     def echoed_at(self: Quorum, voter: Voter) -> int:
         peer = self._beats.peers.get(voter.node)
@@ -303,17 +300,17 @@ def the_lease_counts_from_the_answer(patch: Patch) -> None:
     patch.set(Quorum, "_echoed_at", echoed_at)
 
 
-@breaks("a leader that hands over has no lease any more")
-def the_lease_outlives_the_handover(patch: Patch) -> None:
-    """A leader asks another node to lead, and believes in its own lease."""
+@breaks("a leader gives up its lease when it transfers leadership")
+def lease_outlives_handover(patch: Patch) -> None:
+    """A leader transfers leadership but keeps its lease."""
     patch.set(Quorum, "hand_over", lambda self: None)
 
 
-# changes of votes
+# Vote changes
 
 
 @breaks("votes change one voter at a time")
-def one_voter_goes_and_another_comes(patch: Patch) -> None:
+def two_voters_change_in_one_entry(patch: Patch) -> None:
     """One entry removes a voter and adds another."""
 
     def both(configuration: Configuration, electorate: Electorate) -> VoteChange | None:
@@ -325,9 +322,9 @@ def one_voter_goes_and_another_comes(patch: Patch) -> None:
     patch.set(planner, "next_vote_change", both)
 
 
-@breaks("a change of votes waits for the one before it")
-def votes_change_before_the_last_change_is_committed(patch: Patch) -> None:
-    """The leader plans while its last plan is not committed."""
+@breaks("a vote change waits for the previous one")
+def leader_plans_before_commit(patch: Patch) -> None:
+    """The leader plans again before its previous plan is committed."""
 
     def lead(self: NodeCore, now: Instant) -> None:
         state, replica = self.state, self.replica
@@ -353,15 +350,15 @@ def votes_change_before_the_last_change_is_committed(patch: Patch) -> None:
     patch.set(NodeCore, "_lead", lead)
 
 
-@breaks("votes change only where the evidence for quorum goes on (decision 0011)")
-def votes_count_before_there_is_evidence(patch: Patch) -> None:
-    """A leader lets new votes count that have echoed nothing yet, and loses quorum by its own plan."""
+@breaks("votes change only if the evidence of quorum stays valid (decision 0011)")
+def votes_change_without_evidence(patch: Patch) -> None:
+    """A leader adds voters that have not echoed a heartbeat yet, and so loses quorum."""
     patch.set(Quorum, "would_keep_quorum", lambda *_: True)
 
 
-@breaks("every life of a node's service has an incarnation of its own")
-def the_incarnation_does_not_rise(patch: Patch) -> None:
-    """A service that starts again calls itself what its last life was called."""
+@breaks("every start of the cluster service gets a new incarnation")
+def incarnation_is_reused(patch: Patch) -> None:
+    """A restarted service reuses its previous incarnation."""
     real = Parts.__init__
 
     def init(self: Parts, definition, node, saved, start, hooks) -> None:  # type: ignore[no-untyped-def]
@@ -371,45 +368,45 @@ def the_incarnation_does_not_rise(patch: Patch) -> None:
     patch.set(Parts, "__init__", init)
 
 
-@breaks("only the leader can ask a node to stand while others still hear it")
-def everybody_claims_that_the_leader_asked(patch: Patch) -> None:
-    """Every candidate says that the leader has handed over to it."""
+@breaks("only a leadership transfer lets a node campaign while the leader is reachable")
+def every_candidate_claims_transfer(patch: Patch) -> None:
+    """Every candidate claims that the leader transferred leadership to it."""
     real = Election._campaign
 
-    def stand(self: Election, now: Instant) -> None:
+    def campaign(self: Election, now: Instant) -> None:
         self._transfer_term = self.state.term
         real(self, now)
 
-    patch.set(Election, "_campaign", stand)
+    patch.set(Election, "_campaign", campaign)
 
 
 RAFT = (
-    votes_are_not_saved,
-    saved_after_it_is_said,
-    a_vote_can_be_given_twice,
-    any_log_may_lead,
-    votes_of_any_term_count,
-    pre_votes_are_counted_as_votes,
+    vote_is_not_saved,
+    sends_before_saving,
+    voter_votes_twice,
+    vote_ignores_candidate_log,
+    stale_votes_count,
+    pre_votes_count_as_votes,
     half_is_a_quorum,
-    a_wiped_disk_votes,
-    one_copy_is_enough,
-    older_terms_are_committed_by_counting,
-    applied_before_it_is_committed,
-    a_stale_leader_is_obeyed,
-    a_stale_leader_still_moves_groups,
-    the_entry_before_is_not_compared,
-    a_conflicting_suffix_is_kept,
-    followers_commit_what_they_have,
-    entries_are_kept_in_memory,
-    a_snapshot_keeps_the_votes_of_the_one_before,
-    voters_do_not_keep_their_promise,
-    a_restarted_voter_votes_at_once,
-    the_lease_is_longer_than_the_election,
-    the_lease_counts_from_the_answer,
-    the_lease_outlives_the_handover,
-    one_voter_goes_and_another_comes,
-    votes_change_before_the_last_change_is_committed,
-    votes_count_before_there_is_evidence,
-    the_incarnation_does_not_rise,
-    everybody_claims_that_the_leader_asked,
+    wiped_node_votes,
+    leader_commits_alone,
+    leader_commits_older_terms,
+    uncommitted_entries_are_applied,
+    follower_accepts_stale_leader,
+    leader_does_not_step_down,
+    previous_term_is_not_checked,
+    conflicting_suffix_is_kept,
+    follower_commits_unverified_entries,
+    entries_are_not_saved,
+    snapshot_keeps_previous_voters,
+    voter_ignores_leader_lease,
+    restarted_voter_votes_immediately,
+    lease_is_too_long,
+    lease_starts_at_reply,
+    lease_outlives_handover,
+    two_voters_change_in_one_entry,
+    leader_plans_before_commit,
+    votes_change_without_evidence,
+    incarnation_is_reused,
+    every_candidate_claims_transfer,
 )

@@ -1,7 +1,4 @@
-"""Mutants of compute and storage resiliency: which node is waited for, for how long, and what a frozen VM may answer.
-
-Each is one mistake that a person could make, chosen without regard to how it will be found.
-"""
+"""Mutants of compute and storage resiliency: isolation, quarantine and paused VMs."""
 
 from __future__ import annotations
 
@@ -14,21 +11,21 @@ from node.core.leader.resiliency import Resiliency
 from tests.mutants.patching import Patch, breaks
 
 
-@breaks("without quorum no VM runs once the lease and the resiliency period are over")
-def an_isolated_node_runs_its_vms_for_ever(patch: Patch) -> None:
-    """A node without quorum never looks at the clock: its VMs go on as long as nobody fences them."""
+@breaks("without quorum, VMs stop once the lease and the resiliency period have expired")
+def isolation_never_expires(patch: Patch) -> None:
+    """A node without quorum runs its VMs until they are fenced."""
 
-    def endures(self: Isolation, now: Instant) -> bool:
+    def keep_running(self: Isolation, now: Instant) -> bool:
         if self.since is None and self.longest_us(now) > 0:
             self.since = now
         return self.since is not None
 
-    patch.set(Isolation, "keep_running", endures)
+    patch.set(Isolation, "keep_running", keep_running)
 
 
-@breaks("quarantine ends")
-def quarantine_is_for_life(patch: Patch) -> None:
-    """A leader that has refused a node once refuses it for ever."""
+@breaks("quarantine expires")
+def quarantine_never_expires(patch: Patch) -> None:
+    """A leader that has refused a node once refuses it forever."""
     real = Resiliency.refuses
 
     def refuses(self: Resiliency, member: Member, incarnation: Incarnation) -> bool:
@@ -37,9 +34,9 @@ def quarantine_is_for_life(patch: Patch) -> None:
     patch.set(Resiliency, "refuses", refuses)
 
 
-@breaks("no client hears that its record is on the disk before it is")
-def a_frozen_vm_answers_its_clients(patch: Patch) -> None:
-    """A VM that is frozen acknowledges what it could not write, for it will be able to later."""
+@breaks("a record is acknowledged only after it is on disk")
+def paused_vm_acknowledges_writes(patch: Patch) -> None:
+    """A VM in Paused-Critical acknowledges writes that it has not completed."""
     real = Guest._timer
 
     def timer(self: Guest, now: Instant, name: str, out: list[GuestEffect]) -> None:
@@ -52,7 +49,7 @@ def a_frozen_vm_answers_its_clients(patch: Patch) -> None:
 
 
 RESILIENCY = (
-    an_isolated_node_runs_its_vms_for_ever,
-    quarantine_is_for_life,
-    a_frozen_vm_answers_its_clients,
+    isolation_never_expires,
+    quarantine_never_expires,
+    paused_vm_acknowledges_writes,
 )

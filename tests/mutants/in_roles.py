@@ -1,7 +1,4 @@
-"""Mutants of roles made of resources: their order, the disk that comes first, late answers and reports, and their end.
-
-Each is one mistake that a person could make, chosen without regard to how it will be found.
-"""
+"""Mutants of roles with resources: dependency order, the disk reservation, late replies and reports, termination."""
 
 from __future__ import annotations
 
@@ -21,9 +18,9 @@ from node.core.owner.workloads import Workloads
 from tests.mutants.patching import Mutant, Patch, breaks
 
 
-@breaks("nothing of a role runs before its disk is reserved")
-def resources_start_before_their_disk(patch: Patch) -> None:
-    """A role whose resources need no disk by their dependencies does not wait for the reservation."""
+@breaks("no resource of a role starts before its disk is reserved")
+def resources_start_before_disk(patch: Patch) -> None:
+    """A role starts its resources without waiting for the disk reservation."""
     real = Groups._begin
 
     def begin(self: Groups, now: Instant, run: Run) -> None:
@@ -36,9 +33,9 @@ def resources_start_before_their_disk(patch: Patch) -> None:
     patch.set(Groups, "_begin", begin)
 
 
-@breaks("a resource comes online only on what it depends on")
-def one_provider_is_enough(patch: Patch) -> None:
-    """AND is read as OR."""
+@breaks("a resource comes online only when its dependencies are satisfied")
+def dependency_and_is_or(patch: Patch) -> None:
+    """AND in a dependency expression is evaluated as OR."""
 
     def holds(expression: Expression, online: Collection[str]) -> bool:
         wanted = resource_names(expression)
@@ -47,42 +44,42 @@ def one_provider_is_enough(patch: Patch) -> None:
     patch.set(resource_control, "is_satisfied", holds)
 
 
-@breaks("what depends on a resource goes offline before it")
+@breaks("dependents go offline before their provider")
 def providers_do_not_wait_for_dependents(patch: Patch) -> None:
-    """Everything that is to go offline goes at once."""
+    """All resources go offline at the same time."""
 
-    def leaned_on(self: ResourceControl, held: HostedResource, kept: set[str]) -> bool:
+    def has_dependents(self: ResourceControl, held: HostedResource, kept: set[str]) -> bool:
         return False
 
-    patch.set(ResourceControl, "_has_dependents", leaned_on)
+    patch.set(ResourceControl, "_has_dependents", has_dependents)
 
 
-@breaks("an answer counts for the call that it answers, and for no later one")
-def any_answer_will_do(patch: Patch) -> None:
-    """What a monitor says of a resource is taken for the answer to whatever it was asked last."""
+@breaks("a reply applies only to the call that it belongs to")
+def stale_monitor_reply_is_accepted(patch: Patch) -> None:
+    """Any reply from the resource monitor is treated as the reply to the latest call."""
     real = ResourceControl.handle_reply
 
-    def answered(self: ResourceControl, now: Instant, name: str, token: int, ok: bool, reason: str) -> None:
+    def handle_reply(self: ResourceControl, now: Instant, name: str, token: int, ok: bool, reason: str) -> None:
         real(self, now, name, self._held[name].token, ok, reason)
 
-    patch.set(ResourceControl, "handle_reply", answered)
+    patch.set(ResourceControl, "handle_reply", handle_reply)
 
 
-@breaks("a report that is older than what is known changes nothing")
-def late_reports_count(patch: Patch) -> None:
-    """Whatever an owner says of its resources is taken in, in the order in which it arrives."""
+@breaks("an outdated report changes nothing")
+def stale_resource_report_is_accepted(patch: Patch) -> None:
+    """An owner's resource reports are applied in order of arrival."""
 
-    def news(self: Group, by: ReportGroup) -> bool:
+    def is_new_report(self: Group, by: ReportGroup) -> bool:
         if by.state is GroupState.PENDING and self.state is not GroupState.PENDING:
             return False
         return by.state is not self.state or by.resources != tuple((r.name, r.state) for r in self.resources)
 
-    patch.set(Group, "is_new_report", news)
+    patch.set(Group, "is_new_report", is_new_report)
 
 
-@breaks("a role that its node does not own any more is ended")
-def a_lost_role_goes_on(patch: Patch) -> None:
-    """A role that another node has by now is forgotten instead of ended."""
+@breaks("a node terminates a role that it no longer owns")
+def lost_role_keeps_running(patch: Patch) -> None:
+    """A node forgets a role that has moved elsewhere instead of terminating it."""
     real = Workloads.stop
 
     def stop(self: Workloads, now: Instant, run: Run, how: Ending, reason: str, moved: bool = False) -> None:
@@ -96,10 +93,10 @@ def a_lost_role_goes_on(patch: Patch) -> None:
 
 
 ROLES: tuple[Mutant, ...] = (
-    resources_start_before_their_disk,
-    one_provider_is_enough,
+    resources_start_before_disk,
+    dependency_and_is_or,
     providers_do_not_wait_for_dependents,
-    any_answer_will_do,
-    late_reports_count,
-    a_lost_role_goes_on,
+    stale_monitor_reply_is_accepted,
+    stale_resource_report_is_accepted,
+    lost_role_keeps_running,
 )

@@ -1,7 +1,4 @@
-"""Mutants of quick migration and saved VMs: which saved state counts, how often, and that a VM writes nothing after it.
-
-Each is one mistake that a person could make, chosen without regard to how it will be found.
-"""
+"""Mutants of quick migration and saved VMs: when a saved state is valid, and that a saved VM stops writing."""
 
 from __future__ import annotations
 
@@ -13,9 +10,9 @@ from node.core.guest.interface import GuestEffect
 from tests.mutants.patching import Mutant, Patch, breaks
 
 
-@breaks("a saved state is used up by the VM that goes on from it")
-def a_saved_state_is_resumed_twice(patch: Patch) -> None:
-    """A VM that went on from its saved state, and ended before it wrote anything, is restored from it once more."""
+@breaks("a saved state is restored only once")
+def saved_state_is_restored_twice(patch: Patch) -> None:
+    """A restored VM that stops before its first write is restored from the same state again."""
     ends: dict[Tail, bool] = {}
     real = TailSearch.feed
 
@@ -32,9 +29,9 @@ def a_saved_state_is_resumed_twice(patch: Patch) -> None:
     patch.set(Guest, "_restores", lambda self: self._tail.saved or ends.get(self._tail, False))
 
 
-@breaks("a saved state counts as long as it is the end of the journal")
-def a_stale_saved_state_is_resumed(patch: Patch) -> None:
-    """A host that has saved a VM once goes on from that memory whenever it gets the VM again."""
+@breaks("a saved state is valid only while it is the last record of the journal")
+def stale_saved_state_is_restored(patch: Patch) -> None:
+    """A host that once saved a VM restores that state whenever it gets the VM again."""
     saved: set[bytes] = set()
     real = Guest._seal
 
@@ -46,9 +43,9 @@ def a_stale_saved_state_is_resumed(patch: Patch) -> None:
     patch.set(Guest, "_restores", lambda self: self._tail.vm in saved)
 
 
-@breaks("a VM that is being saved writes nothing more")
-def a_saved_vm_runs_on(patch: Patch) -> None:
-    """The record that makes a saved state count is written, and the VM goes on with what waits for it."""
+@breaks("a VM that is being saved stops writing")
+def saved_vm_keeps_running(patch: Patch) -> None:
+    """A VM continues with its queued requests after writing the record that completes the save."""
     real = Guest._written
 
     def done(self: Guest, now: Instant, payload: Payload, out: list[GuestEffect]) -> None:
@@ -63,7 +60,7 @@ def a_saved_vm_runs_on(patch: Patch) -> None:
 
 
 SAVING: tuple[Mutant, ...] = (
-    a_saved_state_is_resumed_twice,
-    a_stale_saved_state_is_resumed,
-    a_saved_vm_runs_on,
+    saved_state_is_restored_twice,
+    stale_saved_state_is_restored,
+    saved_vm_keeps_running,
 )

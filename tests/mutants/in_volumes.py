@@ -1,7 +1,4 @@
-"""Mutants of Cluster Shared Volumes: whose key is on a volume, and when a VM's older owner can write no more.
-
-Each is one mistake that a person could make, chosen without regard to how it will be found.
-"""
+"""Mutants of Cluster Shared Volumes: which keys are registered, and when a VM's previous owner is fenced."""
 
 from __future__ import annotations
 
@@ -20,21 +17,23 @@ from node.core.owner.volumes import Volumes
 from tests.mutants.patching import Mutant, Patch, breaks
 
 
-@breaks("before a VM starts on a volume, every key of an older life is removed")
-def nobody_is_preempted_on_a_volume(patch: Patch) -> None:
-    """A takeover starts its VM beside the keys that are registered."""
+@breaks("all outdated keys are removed before a VM starts on a volume")
+def volume_takeover_skips_preempt(patch: Patch) -> None:
+    """A takeover starts its VM without removing outdated keys."""
 
     def clear(*_: object) -> Steps[bool]:
         yield from ()
         return True
 
     patch.set(volume_extents, "_clear", clear)
-    patch.set(volume_extents, "_verified", lambda _status, _initiator, at, _judge: at.paths if at is not None else ())
+    patch.set(
+        volume_extents, "_verified", lambda _status, _initiator, at, _classify: at.paths if at is not None else ()
+    )
 
 
-@breaks("a node takes a new number on a volume only once the VMs are off that it has lost")
-def a_new_key_before_the_old_vm_is_off(patch: Patch) -> None:
-    """A node first takes the key that the database gives it, and then turns off the VMs that it has lost."""
+@breaks("a node changes its volume key only after turning off the VMs it has lost")
+def key_changes_before_old_vm_is_off(patch: Patch) -> None:
+    """A node registers its new key first, and then turns off the VMs it has lost."""
     supersede, changed = Groups._supersede, Groups._volumes_changed
 
     def later(self: Groups, now: Instant, run: Run, group: Group | None) -> None:
@@ -51,9 +50,9 @@ def a_new_key_before_the_old_vm_is_off(patch: Patch) -> None:
     patch.set(Groups, "_volumes_changed", first)
 
 
-@breaks("the assignment of a VM on a volume makes the key void under which its last owner wrote")
-def an_assignment_leaves_the_key_as_it_is(patch: Patch) -> None:
-    """A VM is assigned anew, and its owner's key stays good: it has other VMs there."""
+@breaks("reassigning a VM on a volume invalidates the previous owner's key")
+def reassignment_keeps_volume_key(patch: Patch) -> None:
+    """A VM is reassigned, but the previous owner's key stays valid."""
     real = Database._change_group
 
     def change(
@@ -68,9 +67,9 @@ def an_assignment_leaves_the_key_as_it_is(patch: Patch) -> None:
     patch.set(Database, "_change_group", change)
 
 
-@breaks("a node with VMs on a volume changes its key by naming the old one")
-def a_key_is_changed_whatever_it_was(patch: Patch) -> None:
-    """A key that was preempted meanwhile is simply registered again."""
+@breaks("a node with VMs on a volume must present its old key to change it")
+def key_change_ignores_existing_key(patch: Patch) -> None:
+    """A node whose key has been preempted simply registers again."""
 
     def key_on(
         path: PathName, known: KnownPaths, rows: dict[PathName, int], initiator: str, lun: LunId, mine: int
@@ -86,9 +85,9 @@ def a_key_is_changed_whatever_it_was(patch: Patch) -> None:
     patch.set(volume_extents, "_is_unbroken", lambda *_: True)
 
 
-@breaks("an extent is claimed for a generation before its VM starts")
-def an_extent_is_not_claimed(patch: Patch) -> None:
-    """Whoever is registered starts its VM, be its assignment ever so old."""
+@breaks("an extent is claimed with the fencing token before its VM starts")
+def extent_is_not_claimed(patch: Patch) -> None:
+    """Any registered node starts its VM, however old its assignment is."""
 
     def stake(*_: object) -> Steps[str | None]:
         yield from ()
@@ -97,9 +96,9 @@ def an_extent_is_not_claimed(patch: Patch) -> None:
     patch.set(volume_extents, "stake", stake)
 
 
-@breaks("a volume is never without a holder")
-def a_volume_is_used_without_a_reservation(patch: Patch) -> None:
-    """Registrations are looked after, and nobody reserves."""
+@breaks("a volume always has a reservation holder")
+def volume_is_not_reserved(patch: Patch) -> None:
+    """Nodes register on a volume, but none reserves it."""
 
     def reserve(*_: object) -> Steps[Status]:
         yield from ()
@@ -109,21 +108,21 @@ def a_volume_is_used_without_a_reservation(patch: Patch) -> None:
     real = volume_extents._verified
 
     def verified(
-        status: FullStatus | None, initiator: str, at: VolumeKey | None, judge: Callable[[int], KeyKind]
+        status: FullStatus | None, initiator: str, at: VolumeKey | None, classify: Callable[[int], KeyKind]
     ) -> tuple[PathName, ...]:
         if status is None:
             return ()
         held = tuple(replace(row, holder=True) for row in status.registrations)
-        return real(replace(status, registrations=held), initiator, at, judge)
+        return real(replace(status, registrations=held), initiator, at, classify)
 
     patch.set(volume_extents, "_verified", verified)
 
 
 VOLUMES: tuple[Mutant, ...] = (
-    nobody_is_preempted_on_a_volume,
-    a_new_key_before_the_old_vm_is_off,
-    an_assignment_leaves_the_key_as_it_is,
-    a_key_is_changed_whatever_it_was,
-    an_extent_is_not_claimed,
-    a_volume_is_used_without_a_reservation,
+    volume_takeover_skips_preempt,
+    key_changes_before_old_vm_is_off,
+    reassignment_keeps_volume_key,
+    key_change_ignores_existing_key,
+    extent_is_not_claimed,
+    volume_is_not_reserved,
 )

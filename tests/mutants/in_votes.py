@@ -1,7 +1,4 @@
-"""Mutants of changes of votes: what an operator asks for, when a vote is taken, and how long the older votes count.
-
-Each is one mistake that a person could make, chosen without regard to how it will be found.
-"""
+"""Mutants of vote changes: node weights, the witness's vote, and how long the previous voters still count."""
 
 from __future__ import annotations
 
@@ -21,50 +18,50 @@ from node.core.raft.replication import Replication
 from tests.mutants.patching import Patch, breaks
 
 
-@breaks("votes follow what an operator sets one at a time")
-def node_weights_become_votes_at_once(patch: Patch) -> None:
-    """A leader gives the votes to those with NodeWeight 1, and to nobody else, in one entry of the log."""
+@breaks("an operator's settings are applied one vote at a time")
+def node_weights_apply_in_one_entry(patch: Patch) -> None:
+    """A leader removes the votes of all nodes with NodeWeight 0 in one log entry."""
     real: Callable[[Planner, Instant, Database], list[Command]] = Planner._votes
 
     def votes(self: Planner, now: Instant, database: Database) -> list[Command]:
-        configuration = wished = self._state.log.configuration
+        configuration = wanted = self._state.log.configuration
         for voter in configuration.voters:
-            if not database.members[voter.node].weight and len(wished.voters) > 1:
-                wished = wished.without(voter)
+            if not database.members[voter.node].weight and len(wanted.voters) > 1:
+                wanted = wanted.without(voter)
         if not database.has_witness:
-            wished = wished.with_witness(False)
-        changed = len(configuration.voters) - len(wished.voters) + (configuration.witness != wished.witness)
-        return [Configure(wished, "as an operator wishes", True)] if changed > 1 else real(self, now, database)
+            wanted = wanted.with_witness(False)
+        changed = len(configuration.voters) - len(wanted.voters) + (configuration.witness != wanted.witness)
+        return [Configure(wanted, "requested by an operator", True)] if changed > 1 else real(self, now, database)
 
     patch.set(Planner, "_votes", votes)
 
 
-@breaks("a vote is taken from what has been unusable for longer than a failure takes to be detected")
-def a_slow_answer_takes_the_vote(patch: Patch) -> None:
-    """The witness has its vote taken as soon as one answer is late."""
+@breaks("the witness loses its vote only after being unusable for the failure detection time")
+def slow_witness_loses_vote(patch: Patch) -> None:
+    """The witness loses its vote as soon as one reply is late."""
 
-    def look(self: WitnessHealth, now: Instant, usable: bool, coming: bool) -> bool:
-        self.healthy = None if coming and not usable else usable
+    def update(self: WitnessHealth, now: Instant, usable: bool, pending: bool) -> bool:
+        self.healthy = None if pending and not usable else usable
         return False
 
-    patch.set(WitnessHealth, "update", look)
+    patch.set(WitnessHealth, "update", update)
 
 
-@breaks("while a change of votes is provisional, a majority of the votes before is a quorum (decision 0021)")
-def new_votes_count_alone_at_once(patch: Patch) -> None:
-    """A change of votes ends the votes before it the moment it is appended, whoever has it."""
+@breaks("while a vote change is provisional, a majority of the previous voters is a quorum (decision 0021)")
+def vote_change_is_final_on_append(patch: Patch) -> None:
+    """A vote change replaces the previous voters as soon as it is appended."""
 
-    def take_in(self: Log, entries: Iterable[Entry]) -> None:
+    def track(self: Log, entries: Iterable[Entry]) -> None:
         for entry in entries:
             if isinstance(entry.command, Configure):
                 self._configurations.append((entry.index, (entry.command.configuration,)))
 
-    patch.set(Log, "_track_configurations", take_in)
+    patch.set(Log, "_track_configurations", track)
 
 
-@breaks("new votes count alone once a majority of them has the change (decision 0021)")
-def a_change_is_concluded_before_a_majority_has_it(patch: Patch) -> None:
-    """A leader concludes a change of votes that a majority of the votes before has, and too few of the new ones."""
+@breaks("a vote change is final only once a majority of the new voters has it (decision 0021)")
+def vote_change_concludes_early(patch: Patch) -> None:
+    """A leader concludes a vote change that a majority of only the previous voters has."""
 
     def conclude(self: Planner, now: Instant) -> list[Command]:
         return [Configure(self._state.log.configuration, "the change is committed")]
@@ -72,9 +69,9 @@ def a_change_is_concluded_before_a_majority_has_it(patch: Patch) -> None:
     patch.set(Planner, "_conclude", conclude)
 
 
-@breaks("a change of votes begins when the one before it is concluded (decision 0021)")
-def a_change_begins_before_the_last_is_concluded(patch: Patch) -> None:
-    """A leader changes votes again while those before the last change may still be a quorum."""
+@breaks("a vote change starts only after the previous one is concluded (decision 0021)")
+def vote_changes_overlap(patch: Patch) -> None:
+    """A leader changes votes again while the previous voters may still form a quorum."""
     real = Planner._conclude
 
     def conclude(self: Planner, now: Instant) -> list[Command]:
@@ -90,9 +87,9 @@ def a_change_begins_before_the_last_is_concluded(patch: Patch) -> None:
     patch.set(Planner, "_conclude", conclude)
 
 
-@breaks("who restarts in the middle of a change of votes is still in the middle of it (decision 0021)")
-def a_restart_forgets_the_votes_before(patch: Patch) -> None:
-    """A service that starts again knows the newest votes on its disk alone."""
+@breaks("a provisional vote change stays provisional across a restart (decision 0021)")
+def restart_forgets_previous_voters(patch: Patch) -> None:
+    """A restarted service loads only the newest set of voters."""
     real = Log.__init__
 
     def init(self: Log, saved: SavedState, out: Outbox) -> None:
@@ -103,9 +100,9 @@ def a_restart_forgets_the_votes_before(patch: Patch) -> None:
     patch.set(Log, "__init__", init)
 
 
-@breaks("a snapshot names the votes that count at its index, all of them")
-def a_snapshot_ends_a_change_of_votes(patch: Patch) -> None:
-    """A node writes a snapshot in the middle of a change of votes, and has forgotten the votes before."""
+@breaks("a snapshot records every set of voters that counts at its index")
+def snapshot_forgets_previous_voters(patch: Patch) -> None:
+    """A snapshot taken during a vote change omits the previous voters."""
     real = Replication.compact
 
     def compact(self: Replication, database: Callable[[], bytes], limit: int) -> None:
@@ -126,33 +123,33 @@ def every_node_counts_the_witness(patch: Patch) -> None:
 
 
 @breaks("the witness counts only while it has a vote")
-def a_witness_without_a_vote_counts(patch: Patch) -> None:
-    """A copy on the witness counts for commits and for evidence of quorum, although only nodes vote."""
+def witness_counts_without_vote(patch: Patch) -> None:
+    """The witness counts for commits and for evidence of quorum although only nodes vote."""
     patch.edit(Configuration, "quorum_value", "if self.witness:", "if True:")
 
 
 @breaks("the witness's vote counts when it is available")
-def the_witness_never_counts(patch: Patch) -> None:
+def witness_never_counts(patch: Patch) -> None:
     """The quorum test counts only nodes."""
     patch.edit(Configuration, "count", "(self.witness and witness)", "0")
 
 
-@breaks("with a witness, votes never go below three")
-def a_stopped_node_loses_the_third_vote(patch: Patch) -> None:
-    """Of two nodes and a witness, a node that stops gracefully gives up its vote."""
+@breaks("a cluster with a witness keeps at least three votes")
+def stopped_node_loses_third_vote(patch: Patch) -> None:
+    """With two nodes and a witness, a node that stops gracefully gives up its vote."""
     patch.edit(Planner, "_is_kept", " and self.", " and not self._node_status.is_leaving(member.id) and self.")
 
 
 VOTES = (
-    node_weights_become_votes_at_once,
-    a_slow_answer_takes_the_vote,
-    new_votes_count_alone_at_once,
-    a_change_is_concluded_before_a_majority_has_it,
-    a_change_begins_before_the_last_is_concluded,
-    a_restart_forgets_the_votes_before,
-    a_snapshot_ends_a_change_of_votes,
+    node_weights_apply_in_one_entry,
+    slow_witness_loses_vote,
+    vote_change_is_final_on_append,
+    vote_change_concludes_early,
+    vote_changes_overlap,
+    restart_forgets_previous_voters,
+    snapshot_forgets_previous_voters,
     every_node_counts_the_witness,
-    a_witness_without_a_vote_counts,
-    the_witness_never_counts,
-    a_stopped_node_loses_the_third_vote,
+    witness_counts_without_vote,
+    witness_never_counts,
+    stopped_node_loses_third_vote,
 )

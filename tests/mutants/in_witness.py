@@ -1,7 +1,4 @@
-"""Mutants of the disk witness: arbitration, its vote, its copy of the log.
-
-Each is one mistake that a person could make, chosen without regard to how it will be found.
-"""
+"""Mutants of the disk witness: arbitration, its vote, and its copy of the log."""
 
 from __future__ import annotations
 
@@ -25,13 +22,13 @@ from node.core.raft.state import Role
 from tests.mutants.patching import Patch, breaks
 
 
-@breaks("whoever is left with a majority does not stop its VMs while one of them wins the witness")
-def nobody_waits_for_the_arbitration_of_another(patch: Patch) -> None:
-    """A node whose word another one has gives up as if there were no election to come."""
+@breaks("nodes that have a majority with the witness keep their VMs running while one of them arbitrates")
+def voter_does_not_wait_for_arbitration(patch: Patch) -> None:
+    """A voter gives up quorum while the candidate it pre-voted for is arbitrating."""
     patch.set(Election, "backs_a_challenger", lambda *_: False)
 
 
-@breaks("one challenger on a side: who challenges has the pre-vote of every voter it can reach")
+@breaks("each side has one challenger, which needs the pre-vote of every voter it can reach")
 def two_challengers_on_one_side(patch: Patch) -> None:
     """A candidate challenges for the witness without waiting for the voters it can reach."""
 
@@ -49,9 +46,9 @@ def two_challengers_on_one_side(patch: Patch) -> None:
     patch.set(Election, "_count_pre_votes", count)
 
 
-@breaks("who wins the witness takes over its log where that is newer")
-def the_witness_votes_without_the_log_check(patch: Patch) -> None:
-    """The witness's vote goes to whoever holds it, whatever its log says."""
+@breaks("the node that wins the witness adopts the witness's log if that is newer")
+def witness_log_is_not_adopted(patch: Patch) -> None:
+    """The witness votes for the node that holds it, however old that node's log is."""
 
     def adopt(self: DiskWitness, content: Content) -> None:
         self._state.see_term(content.header.term, "the witness is in it")
@@ -59,9 +56,9 @@ def the_witness_votes_without_the_log_check(patch: Patch) -> None:
     patch.set(DiskWitness, "_adopt", adopt)
 
 
-@breaks("the witness gives one vote in a term, and its term never falls")
-def the_witness_votes_without_its_header(patch: Patch) -> None:
-    """The witness's vote is written without looking at the term and the vote that stand there."""
+@breaks("the witness votes once per term, and its term never decreases")
+def witness_vote_ignores_header(patch: Patch) -> None:
+    """The witness's vote is written without checking the stored term and vote."""
     adopt, cast = DiskWitness._adopt, DiskWitness.cast
 
     def blind(content: Content) -> Content:
@@ -79,8 +76,8 @@ def the_witness_votes_without_its_header(patch: Patch) -> None:
     patch.set(DiskWitness, "cast", cast_blindly)
 
 
-@breaks("the witness's vote counts once it is written")
-def the_witness_vote_counts_before_it_is_written(patch: Patch) -> None:
+@breaks("the witness's vote counts only once it is written")
+def witness_vote_is_not_written(patch: Patch) -> None:
     """A candidate that holds the witness counts its vote without writing it."""
 
     def nothing() -> Steps[None]:
@@ -95,8 +92,8 @@ def the_witness_vote_counts_before_it_is_written(patch: Patch) -> None:
 
 
 @breaks("a challenger gives the owner time to defend")
-def a_challenger_does_not_wait(patch: Patch) -> None:
-    """A challenger preempts the owner of the witness at once."""
+def challenger_does_not_wait(patch: Patch) -> None:
+    """A challenger preempts the owner of the witness immediately."""
     real = disk_arbitration.hold
 
     def hold(
@@ -108,24 +105,24 @@ def a_challenger_does_not_wait(patch: Patch) -> None:
 
 
 @breaks("the owner of the witness removes every challenger")
-def the_owner_does_not_defend(patch: Patch) -> None:
-    """The owner of the witness sees that it still holds it, and leaves challengers alone."""
+def owner_does_not_defend(patch: Patch) -> None:
+    """The owner of the witness checks its reservation but does not remove challengers."""
 
     def defend(
         out: Outbox, paths: Paths, _: Paths, lun: LunId, key: ReservationKey
     ) -> Steps[tuple[ArbitrationResult, Instant]]:
-        asked = out.now
+        sent_at = out.now
         what = yield from read_keys(paths, lun)
         if what is None:
-            return ArbitrationResult.NO_PATH, asked
-        return (ArbitrationResult.YES if what.holder == key.encode() else ArbitrationResult.NO), asked
+            return ArbitrationResult.NO_PATH, sent_at
+        return (ArbitrationResult.YES if what.holder == key.encode() else ArbitrationResult.NO), sent_at
 
     patch.set(disk_witness, "defend", defend)
 
 
-@breaks("the witness counts only as long as the array has answered that it is ours")
-def asking_for_the_witness_is_proof(patch: Patch) -> None:
-    """A leader counts on the witness from when it asked whether it holds it, and does not wait for the answer."""
+@breaks("the witness counts only while the array has confirmed the reservation")
+def witness_check_needs_no_reply(patch: Patch) -> None:
+    """A leader counts the witness as soon as it sends the reservation check."""
     real = DiskWitness.timer
 
     def timer(self: DiskWitness, now: Instant) -> None:
@@ -136,9 +133,9 @@ def asking_for_the_witness_is_proof(patch: Patch) -> None:
     patch.set(DiskWitness, "timer", timer)
 
 
-@breaks("after an UNKNOWN the witness is held anew, under a new key (decision 0006)")
-def a_failed_write_to_the_witness_is_repeated(patch: Patch) -> None:
-    """A write to the witness that had no answer is sent again under the same key."""
+@breaks("after status UNKNOWN the witness is reacquired with a new key (decision 0006)")
+def witness_write_is_retried_with_same_key(patch: Patch) -> None:
+    """A witness write that got no response is retried with the same key."""
     real = DiskWitness._write_failed
 
     def write_failed(self: DiskWitness, now: Instant, status: Status) -> None:
@@ -150,9 +147,9 @@ def a_failed_write_to_the_witness_is_repeated(patch: Patch) -> None:
     patch.set(DiskWitness, "_write_failed", write_failed)
 
 
-@breaks("each hold of the witness has a key of its own")
-def one_key_for_every_hold(patch: Patch) -> None:
-    """A node holds the witness under the same key as before."""
+@breaks("each acquisition of the witness uses a new key")
+def witness_key_is_reused(patch: Patch) -> None:
+    """A node reacquires the witness with its previous key."""
     real = DiskWitness._begin
 
     def begin(self: DiskWitness, now: Instant) -> None:
@@ -162,9 +159,9 @@ def one_key_for_every_hold(patch: Patch) -> None:
     patch.set(DiskWitness, "_begin", begin)
 
 
-@breaks("the witness's copy counts once the array has it")
-def the_witness_copy_counts_before_it_is_written(patch: Patch) -> None:
-    """A leader counts the witness's copy while it is being written."""
+@breaks("the witness's copy counts only once it is written")
+def witness_copy_counts_early(patch: Patch) -> None:
+    """A leader counts the witness's copy while the write is still in flight."""
     real = DiskWitness.replicate
 
     def replicate(self: DiskWitness, now: Instant) -> None:
@@ -175,9 +172,9 @@ def the_witness_copy_counts_before_it_is_written(patch: Patch) -> None:
     patch.set(DiskWitness, "replicate", replicate)
 
 
-@breaks("an UNKNOWN is never taken for GOOD")
-def an_unknown_write_to_the_witness_is_taken_for_good(patch: Patch) -> None:
-    """A write to the witness that had no answer counts as written."""
+@breaks("status UNKNOWN is never treated as GOOD")
+def unanswered_witness_write_counts_as_good(patch: Patch) -> None:
+    """A witness write that got no response counts as successful."""
     real = disk_arbitration.write
 
     def write(paths: Paths, lun: LunId, lba: int, data: bytes) -> Steps[Status]:
@@ -187,9 +184,9 @@ def an_unknown_write_to_the_witness_is_taken_for_good(patch: Patch) -> None:
     patch.set(disk_witness, "write", write)
 
 
-@breaks("the header of the witness points to a whole image")
-def the_header_is_written_before_the_image(patch: Patch) -> None:
-    """A new image counts before all of it is there."""
+@breaks("the witness header always points to a complete image")
+def header_is_written_before_image(patch: Patch) -> None:
+    """A new image becomes valid before it is fully written."""
 
     def write_image(self: DiskWitness, now: Instant, content: Content) -> None:
         state = self._state
@@ -219,25 +216,25 @@ def the_header_is_written_before_the_image(patch: Patch) -> None:
     patch.set(DiskWitness, "_write_image", write_image)
 
 
-@breaks("whoever follows a leader gives the witness back")
-def a_follower_keeps_the_witness(patch: Patch) -> None:
-    """A node that won the witness defends it, although somebody else leads."""
+@breaks("a follower releases the witness")
+def follower_keeps_witness(patch: Patch) -> None:
+    """A node keeps defending the witness although another node leads."""
     patch.set(NodeCore, "_give_back_witness", lambda *_: None)
 
 
 WITNESS = (
-    nobody_waits_for_the_arbitration_of_another,
+    voter_does_not_wait_for_arbitration,
     two_challengers_on_one_side,
-    the_witness_votes_without_the_log_check,
-    the_witness_votes_without_its_header,
-    the_witness_vote_counts_before_it_is_written,
-    a_challenger_does_not_wait,
-    the_owner_does_not_defend,
-    asking_for_the_witness_is_proof,
-    a_failed_write_to_the_witness_is_repeated,
-    one_key_for_every_hold,
-    the_witness_copy_counts_before_it_is_written,
-    an_unknown_write_to_the_witness_is_taken_for_good,
-    the_header_is_written_before_the_image,
-    a_follower_keeps_the_witness,
+    witness_log_is_not_adopted,
+    witness_vote_ignores_header,
+    witness_vote_is_not_written,
+    challenger_does_not_wait,
+    owner_does_not_defend,
+    witness_check_needs_no_reply,
+    witness_write_is_retried_with_same_key,
+    witness_key_is_reused,
+    witness_copy_counts_early,
+    unanswered_witness_write_counts_as_good,
+    header_is_written_before_image,
+    follower_keeps_witness,
 )

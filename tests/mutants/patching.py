@@ -1,6 +1,6 @@
-"""Puts a mutant into the code and takes it out again: replaces attributes of classes and modules, then restores them.
+"""Apply a mutant by replacing attributes of classes and modules, and restore them afterwards.
 
-The product code knows nothing of mutants, and nothing that is replaced here outlives the `with` block of `put_on`.
+Product code has no hooks for mutants, and no replacement outlives the `with` block of `applied`.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from inspect import Parameter, getsource, isfunction, signature
 
 
 class Patch:
-    """Replaces attributes, and remembers what was there."""
+    """A set of attribute replacements that can be undone."""
 
     def __init__(self) -> None:
         self._before: list[tuple[object, str, object]] = []
 
     def set(self, owner: object, name: str, value: object) -> None:
-        """Replace an attribute that exists by one that can be called in the same way.
+        """Replace an existing attribute. A replacement function must accept the same arguments.
 
-        Otherwise a mutant of something that was renamed, or takes other arguments now, would be found by its error.
+        Without these checks, a mutant of renamed or changed code would crash and wrongly count as detected.
         """
         real = vars(owner)[name]
         if isfunction(real) and isfunction(value):
@@ -35,7 +35,7 @@ class Patch:
         """Recompile a function, method or property with the one occurrence of `old` in its source replaced by `new`."""
         real = vars(owner)[name]
         function = real.fget if isinstance(real, property) else real
-        assert function is not None, "a property has a getter"
+        assert function is not None, "the property has no getter"
         source = textwrap.dedent(getsource(function))
         if source.count(old) != 1:
             raise LookupError(f"{old!r} must occur exactly once in {function.__qualname__}; update the mutant")
@@ -44,11 +44,11 @@ class Patch:
         self.set(owner, name, defined[name])
 
     def touched(self) -> list[tuple[object, str]]:
-        """What was replaced."""
+        """Return the owner and name of each replaced attribute."""
         return [(owner, name) for owner, name, _ in self._before]
 
     def undo(self) -> None:
-        """Put everything back, newest first."""
+        """Restore all attributes, in reverse order."""
         while self._before:
             owner, name, value = self._before.pop()
             setattr(owner, name, value)
@@ -56,7 +56,7 @@ class Patch:
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """One deliberate fault in the protocol: what it does, and the law it breaks."""
+    """A deliberate protocol bug, with its description and the rule that it breaks."""
 
     name: str
     does: str
@@ -65,18 +65,18 @@ class Mutant:
 
 
 def breaks(law: str) -> Callable[[Callable[[Patch], None]], Mutant]:
-    """Make a mutant of a function: its name, its docstring, and the law that it breaks."""
+    """Turn a function into a mutant that breaks the given rule. Its docstring becomes the description."""
 
-    def made(apply: Callable[[Patch], None]) -> Mutant:
-        assert apply.__doc__, "a mutant says what it does"
+    def decorate(apply: Callable[[Patch], None]) -> Mutant:
+        assert apply.__doc__, "a mutant needs a docstring"
         return Mutant(apply.__name__, apply.__doc__.strip(), law, apply)
 
-    return made
+    return decorate
 
 
 @contextmanager
 def put_on(mutant: Mutant | None) -> Iterator[None]:
-    """The product code with one fault in it, or as it is."""
+    """Apply the mutant, if any, for the duration of the `with` block."""
     patch = Patch()
     try:
         if mutant is not None:

@@ -1,7 +1,4 @@
-"""What tests do with a simulated lab: wait, look at who leads and who has what, and ask as an operator does.
-
-A fixture file: nothing here is a test.
-"""
+"""Helpers for tests that drive a simulated lab: advance time, inspect the cluster, and send operator requests."""
 
 from __future__ import annotations
 
@@ -19,7 +16,7 @@ from sim.world.machine import Machine
 
 
 def running(plan: Plan, *owners: int, seed: int = 1) -> Lab:
-    """A healthy lab; `owners`: where each VM is at first."""
+    """Start a lab and run it until it is healthy. `owners` gives the initial owner of each VM."""
     definition = plan.definition()
     if owners:
         groups = zip(definition.groups, owners, strict=True)
@@ -32,34 +29,34 @@ def running(plan: Plan, *owners: int, seed: int = 1) -> Lab:
 
 
 def wait(world: Lab, seconds: float) -> None:
-    """Let time pass."""
+    """Advance virtual time."""
     world.run_for(int(seconds * US_PER_S))
 
 
 def leader(world: Lab) -> Machine:
-    """The node that leads."""
+    """Return the running leader with the highest term."""
     return max((m for m in world.machines.values() if m.alive and m.core.state.leads), key=lambda m: m.core.state.term)
 
 
 def owners(world: Lab) -> dict[str, int]:
-    """Who has each VM that is Online."""
+    """Return the owner of each online group."""
     groups = leader(world).core.replica.database.groups.values()
     return {group.name: group.owner for group in groups if group.state is GroupState.ONLINE}
 
 
 def since(world: Lab, instant: int, kind: FactKind | None = None) -> list[Fact]:
-    """What was recorded after an instant, of one kind or of all."""
+    """Return the facts recorded after `instant`, optionally of one kind."""
     return [fact for fact in world.facts if fact.at > instant and kind in (None, fact.kind)]
 
 
 def hide(world: Lab, lun: int, *from_nodes: int) -> None:
-    """These nodes do not see the LUN any more."""
+    """Mask a LUN from the given nodes."""
     for node in from_nodes:
         world.array.feed(array_io.Mask(0, LunId(lun), initiator_name(world.definition.node_name(NodeId(node)))))
 
 
 def asked(world: Lab, request: ev.Request, *, node: NodeId | None = None, seconds: float = 60) -> Reply:
-    """What an operator is answered within a while."""
+    """Send a request to `node` (default: the leader), run for `seconds`, and return the reply."""
     machine = leader(world) if node is None else world.machines[node]
     machine.replies.pop(9, None)
     machine.deliver(ev.Requested(9, request))
@@ -69,17 +66,17 @@ def asked(world: Lab, request: ev.Request, *, node: NodeId | None = None, second
 
 
 def votes(world: Lab) -> tuple[set[int], bool]:
-    """Who votes, as the leader has it: ids of nodes, and whether the witness does."""
+    """Return the ids of the voting nodes and whether the witness votes, according to the leader."""
     configuration = leader(world).core.state.log.configuration
     return {int(voter.node) for voter in configuration.voters}, configuration.witness
 
 
 def database(world: Lab) -> bytes:
-    """All that the cluster has agreed on."""
+    """Return the leader's encoded cluster database."""
     return leader(world).core.replica.database.encode()
 
 
 def boots(world: Lab, name: str) -> int:
-    """How often the VM has booted that serves now."""
+    """Return how many times the running VM has booted."""
     (guest,) = (sim.guest for m in world.machines.values() for sim in m.guests.values() if sim.group == name)
     return guest.boots

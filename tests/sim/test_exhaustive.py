@@ -1,4 +1,4 @@
-"""Exhaustive searches of tiny labs: complete within their bounds, and a deliberate fault in the cores is found."""
+"""Exhaustive search of tiny labs: it is complete within its bounds, and it finds deliberate bugs in the cores."""
 
 from __future__ import annotations
 
@@ -35,27 +35,27 @@ def _search(bound: Bound, *, states: int = 0, depth: int = 0) -> SearchReport:
 @pytest.mark.parametrize(
     "name", ["witness-crash", "nodes-loss", *(("nodes-crash", "nodes-frozen", "votes-nodes") if WHOLE else ())]
 )
-def test_every_order_of_events_within_the_bound_keeps_the_invariants(name: str) -> None:
-    """Issue 3, a model: exhaustive breadth-first exploration of the real cores: 2 nodes and a witness, 3 nodes."""
+def test_every_event_order_within_bound_keeps_invariants(name: str) -> None:
+    """Breadth-first search of the real cores, with two nodes and a witness or with three nodes."""
     report = _search(BY_NAME[name])
     assert report.broken == "", "\n".join([report.broken, *report.counterexample])
     assert report.cut_off == ""
     assert report.transitions >= report.states > 400
-    assert report.served > 0, "in no end a new owner served the VM: the search did not get to where it matters"
+    assert report.served > 0, "the search never reached a state in which a new owner serves the VM"
     if BY_NAME[name].frozen:
-        assert 0 < report.refused < report.ends, "the late write comes too late in some histories, in time in others"
+        assert 0 < report.refused < report.ends, "the late write should be rejected in some runs and accepted in others"
 
 
 @pytest.mark.parametrize("name", ["nodes-crash", "witness-frozen", "nodes-frozen", "votes-nodes"])
-def test_larger_bounds_hold_as_far_as_they_are_searched(name: str) -> None:
-    """Issue 3, a model: a frozen owner wakes anywhere in the takeover; votes change. `hvc sim exhaust` goes on."""
+def test_larger_bounds_keep_invariants_up_to_state_limit(name: str) -> None:
+    """Covers vote changes and a frozen owner that wakes mid-takeover. `hvc sim exhaust` searches further."""
     report = _search(BY_NAME[name], states=amount(150, 500))
     assert report.broken == "", "\n".join([report.broken, *report.counterexample])
     assert report.states >= amount(150, 500)
 
 
-def nobody_is_preempted(patch: pytest.MonkeyPatch) -> None:
-    """A takeover starts its VM beside the old owner's registration."""
+def takeover_skips_preempt(patch: pytest.MonkeyPatch) -> None:
+    """Mutant: a takeover starts its VM while the old owner is still registered."""
 
     def take(*_: object) -> Steps[bool]:
         yield from ()
@@ -65,8 +65,8 @@ def nobody_is_preempted(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(disk_online, "_alone", lambda *_: True)
 
 
-def votes_are_not_saved(patch: pytest.MonkeyPatch) -> None:
-    """A vote leaves before it is on the disk."""
+def vote_is_not_saved(patch: pytest.MonkeyPatch) -> None:
+    """Mutant: a vote is sent without being saved."""
     real = Outbox.save_vote
 
     def save_vote(self: Outbox, term: int, voted_for: NodeId) -> None:
@@ -75,8 +75,8 @@ def votes_are_not_saved(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Outbox, "save_vote", save_vote)
 
 
-def one_copy_is_enough(patch: pytest.MonkeyPatch) -> None:
-    """A leader commits what it alone has."""
+def leader_commits_alone(patch: pytest.MonkeyPatch) -> None:
+    """Mutant: a leader commits entries that no other voter has."""
 
     def advance(self: Replication) -> bool:
         self.state.commit = self.state.log.last_index
@@ -85,29 +85,28 @@ def one_copy_is_enough(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Replication, "advance", advance)
 
 
-def votes_change_at_once(patch: pytest.MonkeyPatch) -> None:
-    """A change of votes counts alone from the moment it is appended, as in Raft."""
+def vote_change_is_not_provisional(patch: pytest.MonkeyPatch) -> None:
+    """Mutant: a vote change is final as soon as it is appended, as in standard Raft."""
     patch.setattr(planner, "Configure", lambda configuration, reason, provisional: Configure(configuration, reason))
 
 
 @pytest.mark.parametrize(
     ("mutant", "name", "words"),
     [
-        (votes_change_at_once, "votes-nodes", "they could not form a cluster"),
-        (nobody_is_preempted, "nodes-frozen", "whose key has never held the reservation"),
-        (votes_are_not_saved, "nodes-crash", "but its store has"),
-        (votes_are_not_saved, "witness-crash", "counts a vote of term 3 that node"),
-        (one_copy_is_enough, "witness-crash", "which no quorum of"),
-        (one_copy_is_enough, "nodes-loss", "which no quorum of"),
+        (vote_change_is_not_provisional, "votes-nodes", "they could not form a cluster"),
+        (takeover_skips_preempt, "nodes-frozen", "whose key has never held the reservation"),
+        (vote_is_not_saved, "nodes-crash", "but its store has"),
+        (vote_is_not_saved, "witness-crash", "counts a vote of term 3 that node"),
+        (leader_commits_alone, "witness-crash", "which no quorum of"),
+        (leader_commits_alone, "nodes-loss", "which no quorum of"),
     ],
     ids=lambda value: getattr(value, "__name__", value),
 )
-def test_a_deliberate_fault_is_found_and_told(
+def test_search_finds_mutant_and_prints_counterexample(
     mutant: Callable[[pytest.MonkeyPatch], None], name: str, words: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Invariants: a search that cannot fail proves nothing. What it finds, it tells as the choices that lead there."""
     bound = BY_NAME[name]
-    world, until = start(bound)  # of the cores as they are: only what follows is faulty
+    world, until = start(bound)  # set up with the unmodified cores
     mutant(monkeypatch)
     report = Search(name, world, bound.faults, Limits(until)).run()
     assert words in report.broken
@@ -116,20 +115,20 @@ def test_a_deliberate_fault_is_found_and_told(
 
 
 @pytest.mark.parametrize("bound", BOUNDS, ids=lambda bound: bound.name)
-def test_a_state_is_the_same_however_it_is_reached_again(bound: Bound) -> None:
-    """A search that looks at states again must know them: kept, made again, and written down in parts or as a whole."""
+def test_state_fingerprint_is_reproducible(bound: Bound) -> None:
+    """Incremental digests of a live state must equal full digests of the same state reached by replay."""
     world, until = start(bound)
     world.random = steps.Fixed()
     origin = pickle.dumps(world)
     kept = pickle.loads(origin)
-    chance = random.Random(1)
+    rng = random.Random(1)
     faults, parts = bound.faults, digests(kept, {}, ())
     path: list[steps.Choice] = []
     for _ in range(60):
         possible = list(steps.options(kept, faults, until))
         if not possible:
             break
-        choice = chance.choice(possible)
+        choice = rng.choice(possible)
         path.append(choice)
         faults = steps.left(faults, choice)
         changed = steps.changes(kept, choice)
@@ -139,12 +138,11 @@ def test_a_state_is_the_same_however_it_is_reached_again(bound: Bound) -> None:
         for earlier in path:
             steps.perform(again, earlier)
         whole = digests(again, {}, ())
-        assert parts == whole, f"{choice} changed more than it says"
+        assert parts == whole, f"{choice} changed more than it declared"
         assert fingerprint(kept, parts) == fingerprint(again, whole)
 
 
-def test_deliveries_on_one_wire_are_not_confused_with_each_other() -> None:
-    """Two worlds in which the same two messages come in another order are two states; on two wires they are one."""
+def test_message_order_distinguishes_states_only_within_one_link() -> None:
 
     def after(*sent: tuple[int, int, int]) -> bytes:
         world, _ = start(BY_NAME["nodes-loss"])
@@ -157,8 +155,7 @@ def test_deliveries_on_one_wire_are_not_confused_with_each_other() -> None:
     assert after((2, 3, 8), (3, 2, 9)) == after((3, 2, 9), (2, 3, 8))
 
 
-def test_a_search_says_where_it_was_cut_off(capsys: pytest.CaptureFixture[str]) -> None:
-    """Honest results: a search that did not see everything does not claim to have."""
+def test_truncated_search_is_reported_as_incomplete(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.run(["sim", "exhaust", "nodes-woken", "--states", "50", "--json"]) == 0
     line, total = (json.loads(text) for text in capsys.readouterr().out.splitlines())
     assert line["complete"] is False

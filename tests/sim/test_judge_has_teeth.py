@@ -1,6 +1,6 @@
-"""A sample of the bench of mutants: the judge must see each of these deliberate faults within a few seeds.
+"""The checkers must detect a sample of the mutants within a few seeds.
 
-Without this, a campaign in which nothing breaks would prove nothing. `make mutants` hunts all of them.
+Otherwise a campaign without violations would prove nothing. `make mutants` runs all mutants.
 """
 
 from __future__ import annotations
@@ -21,33 +21,33 @@ from tests.sim.lab import leader, running, wait
 
 SEEDS: Final = 150
 SAMPLE: Final = (
-    "votes_are_not_saved",
-    "saved_after_it_is_said",
-    "a_vote_can_be_given_twice",
-    "any_log_may_lead",
+    "vote_is_not_saved",
+    "sends_before_saving",
+    "voter_votes_twice",
+    "vote_ignores_candidate_log",
     "half_is_a_quorum",
-    "one_copy_is_enough",
-    "applied_before_it_is_committed",
-    "followers_commit_what_they_have",
-    "the_lease_is_longer_than_the_election",
-    "one_voter_goes_and_another_comes",
+    "leader_commits_alone",
+    "uncommitted_entries_are_applied",
+    "follower_commits_unverified_entries",
+    "lease_is_too_long",
+    "two_voters_change_in_one_entry",
     "two_challengers_on_one_side",
-    "the_witness_votes_without_the_log_check",
-    "the_witness_copy_counts_before_it_is_written",
-    "the_header_is_written_before_the_image",
-    "committed_without_raising_the_tag",
-    "the_file_votes_again",
-    "nobody_is_preempted",
-    "an_offline_disk_is_released",
-    "registered_before_the_old_vm_is_off",
-    "an_unknown_write_is_acknowledged",
-    "the_array_lets_everybody_write",
-    "nobody_is_preempted_on_a_volume",
-    "a_new_key_before_the_old_vm_is_off",
-    "an_assignment_leaves_the_key_as_it_is",
-    "an_extent_is_not_claimed",
-    "the_epoch_is_not_saved",
-    "generations_do_not_jump",
+    "witness_log_is_not_adopted",
+    "witness_copy_counts_early",
+    "header_is_written_before_image",
+    "commit_does_not_wait_for_tag",
+    "file_witness_votes_twice",
+    "takeover_skips_preempt",
+    "offline_releases_reservation",
+    "registers_before_old_vm_is_off",
+    "unanswered_write_is_acknowledged",
+    "array_allows_all_writes",
+    "volume_takeover_skips_preempt",
+    "key_changes_before_old_vm_is_off",
+    "reassignment_keeps_volume_key",
+    "extent_is_not_claimed",
+    "force_epoch_is_not_saved",
+    "forced_side_does_not_raise_tokens",
 )
 
 
@@ -55,18 +55,18 @@ KNOWN: Final = known_seeds()
 
 
 @pytest.mark.parametrize("name", SAMPLE)
-def test_the_judge_sees_a_deliberate_fault(name: str) -> None:
-    """Invariants: an implementation that breaks one is found out, and it is not the hunt that is found."""
+def test_mutant_is_detected(name: str) -> None:
+    """The seed must fail with the mutant and pass without it."""
     mutant = named(name)
     found = next((seed for seed in (KNOWN[name], *range(SEEDS)) if hunted(mutant, seed)), None)
-    assert found is not None, f"{SEEDS} seeds, and nobody noticed"
+    assert found is not None, f"not detected in {SEEDS} seeds"
     assert hunted(None, found) is None
 
 
 @pytest.mark.parametrize("after_s", [0.3, 0.95])
-def test_the_judge_sees_who_gives_up_when_a_rack_is_lost(after_s: float) -> None:
-    """It needs a long calm before. `after_s`: since the judge last looked."""
-    with put_on(named("nobody_waits_for_the_arbitration_of_another")):
+def test_checker_detects_needless_quorum_loss_after_rack_failure(after_s: float) -> None:
+    """This needs a long stable period first. `after_s` is the time since the checker's last poll."""
+    with put_on(named("voter_does_not_wait_for_arbitration")):
         world = running(Plan(nodes=4, vms=4))
         MajorityChecker(world)
         injector = FaultInjector(world)
@@ -80,8 +80,8 @@ def test_the_judge_sees_who_gives_up_when_a_rack_is_lost(after_s: float) -> None
             wait(world, 40)
 
 
-def test_every_mutant_can_be_put_on_and_leaves_nothing_behind() -> None:
-    """A mutant of something that was renamed would be found nowhere, or everywhere."""
+def test_every_mutant_applies_and_reverts_cleanly() -> None:
+    """Catches mutants that patch code which has since been renamed."""
     for mutant in MUTANTS:
         patch = Patch()
         mutant.apply(patch)
@@ -93,6 +93,5 @@ def test_every_mutant_can_be_put_on_and_leaves_nothing_behind() -> None:
         assert [vars(owner)[name] for owner, name in touched] == before, mutant.name
 
 
-def test_mutants_have_names_of_their_own() -> None:
-    """The bench speaks of a mutant by its name."""
+def test_mutant_names_are_unique() -> None:
     assert len({mutant.name for mutant in MUTANTS}) == len(MUTANTS)

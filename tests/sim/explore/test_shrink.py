@@ -22,7 +22,7 @@ from sim.scenario.run import run
 PLAN = Plan(nodes=4, vms=2, minutes=3, fault_every_s=8)
 
 
-def any_log_may_lead(patch: pytest.MonkeyPatch) -> None:
+def vote_ignores_candidate_log(patch: pytest.MonkeyPatch) -> None:
     """A deliberate fault: votes are given without looking at the candidate's log."""
     patch.setattr(Log, "candidate_is_up_to_date", lambda *_: True)
 
@@ -32,7 +32,7 @@ def test_a_failing_seed_becomes_a_small_scenario_that_fails_alike(
 ) -> None:
     """Fewer faults, less of a lab, less time; the file replays bit for bit, and holds on the sound protocol."""
     with monkeypatch.context() as broken:
-        any_log_may_lead(broken)
+        vote_ignores_candidate_log(broken)
         verdict = next(v for v in (run_seed(PLAN, seed) for seed in range(40)) if not v.ok)
         shrinker = Shrinker(History(PLAN, verdict.seed, verdict.performed), limit=250)
         small = shrinker.shrink()
