@@ -22,7 +22,7 @@ from sim.faults.run_seed import Plan, run_history, run_seed
 from sim.faults.schedule import ScheduledFault
 from sim.world.array import LINK_HIGH_US
 from tests.mutants.catalogue import named
-from tests.mutants.patching import Mutant, put_on
+from tests.mutants.patching import Mutant, applied
 
 _SHORT_LOG = (("snapshot_entries", 10),)
 _RESILIENT = (
@@ -125,9 +125,9 @@ def known_seeds() -> dict[str, int]:
     return {name: int(seeds) - 1 for name, seeds in rows}
 
 
-def hunted(mutant: Mutant | None, seed: int) -> str | None:
+def find_violation(mutant: Mutant | None, seed: int) -> str | None:
     """Run a seed with the mutant applied. Return the violation, or None if there is none."""
-    with put_on(mutant):
+    with applied(mutant):
         before = signal.signal(signal.SIGVTALRM, _on_cpu_limit)
         signal.setitimer(signal.ITIMER_VIRTUAL, MAX_CPU_S)
         try:
@@ -147,28 +147,28 @@ def hunted(mutant: Mutant | None, seed: int) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class Chunk:
-    """The result for a range of seeds: the first, the last one run, and the violation under the last one ("" if none)."""
+    """A range of seeds that was run, and the violation under the last one ("" if none)."""
 
     first: int
     last: int
-    what: str
+    violation: str
     cpu_s: float
 
 
-def look(name: str | None, first: int, count: int) -> Chunk:
+def search_seeds(name: str | None, first: int, count: int) -> Chunk:
     """Run seeds in order until one fails with the mutant and passes without it."""
     mutant = named(name) if name is not None else None
     began = time.process_time()
-    what, seed = "", first
+    violation, seed = "", first
     for seed in range(first, first + count):
-        what = hunted(mutant, seed) or ""
-        if what and (mutant is None or hunted(None, seed) is None):
+        violation = find_violation(mutant, seed) or ""
+        if violation and (mutant is None or find_violation(None, seed) is None):
             break
-        what = ""
-    return Chunk(first, seed, what, time.process_time() - began)
+        violation = ""
+    return Chunk(first, seed, violation, time.process_time() - began)
 
 
-def limited() -> None:
+def init_worker() -> None:
     """Initialize a worker process: limit its memory and ignore SIGINT."""
     resource.setrlimit(resource.RLIMIT_AS, (MAX_MEMORY_BYTES, MAX_MEMORY_BYTES))
     signal.signal(signal.SIGINT, signal.SIG_IGN)

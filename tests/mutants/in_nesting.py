@@ -13,7 +13,7 @@ from sim.nested.hosts import HostedVm
 from sim.nested.labs import random_nested
 from sim.nested.run_seed import run_nested
 from sim.nested.world import MARK, NestedLab
-from tests.mutants.patching import Mutant, Patch, breaks, put_on
+from tests.mutants.patching import Mutant, Patch, breaks, applied
 
 MINUTES = 3.0
 
@@ -57,8 +57,8 @@ NESTING: tuple[Mutant, ...] = (
 )
 
 
-def hunted_in_nests(mutant: Mutant | None, seed: int) -> str | None:
+def find_nested_violation(mutant: Mutant | None, seed: int) -> str | None:
     """Run a nested seed with the mutant applied. Return the violation, or None if there is none."""
-    with put_on(mutant):
+    with applied(mutant):
         verdict = run_nested(random_nested(seed, MINUTES), seed).verdict
     return verdict.broken or None

@@ -59,23 +59,23 @@ class Mutant:
     """A deliberate protocol bug, with its description and the rule that it breaks."""
 
     name: str
-    does: str
-    law: str
+    description: str
+    rule: str
     apply: Callable[[Patch], None]
 
 
-def breaks(law: str) -> Callable[[Callable[[Patch], None]], Mutant]:
+def breaks(rule: str) -> Callable[[Callable[[Patch], None]], Mutant]:
     """Turn a function into a mutant that breaks the given rule. Its docstring becomes the description."""
 
     def decorate(apply: Callable[[Patch], None]) -> Mutant:
         assert apply.__doc__, "a mutant needs a docstring"
-        return Mutant(apply.__name__, apply.__doc__.strip(), law, apply)
+        return Mutant(apply.__name__, apply.__doc__.strip(), rule, apply)
 
     return decorate
 
 
 @contextmanager
-def put_on(mutant: Mutant | None) -> Iterator[None]:
+def applied(mutant: Mutant | None) -> Iterator[None]:
     """Apply the mutant, if any, for the duration of the `with` block."""
     patch = Patch()
     try:

@@ -1,4 +1,4 @@
-"""Scenarios with a guest cluster: how their files are read, and that what they expect can fail at either level."""
+"""Scenarios with a guest cluster: parsing, validation, and expectations that fail at either level."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ guest_roles = ["Orders"]
 """
 
 
-def test_a_story_with_guests_can_be_written_and_read() -> None:
-    """The file says everything that the story is, the guest cluster included."""
+def test_scenario_with_guests_round_trips() -> None:
     nested = [scenario for scenario in map(read, SCENARIOS) if scenario.guests is not None]
     assert len(nested) >= 4, "four of the demos have a guest cluster"
     assert all(parse(scenario.name, format_scenario(scenario)) == scenario for scenario in nested)
@@ -37,13 +36,13 @@ def test_a_story_with_guests_can_be_written_and_read() -> None:
         ('expect = { within_s = 1, served = ["G1"] }', "invalid value for served: 'G1'"),
     ],
 )
-def test_what_a_guest_cluster_cannot_do_is_refused_with_a_remedy(step: str, problem: str) -> None:
-    """Bad input: a guest node is a VM, and belongs to another cluster than its host."""
+def test_invalid_step_for_guest_cluster_is_refused_with_remedy(step: str, problem: str) -> None:
+    """A guest node is a VM, and does not belong to its host's cluster."""
     with pytest.raises(ScenarioError) as caught:
         parse("x", f"{LAB}[[step]]\n{step}\n")
-    (said,) = caught.value.problems
-    assert problem in said
-    assert "; use " in said
+    (message,) = caught.value.problems
+    assert problem in message
+    assert "; use " in message
 
 
 @pytest.mark.parametrize(
@@ -56,16 +55,15 @@ def test_what_a_guest_cluster_cannot_do_is_refused_with_a_remedy(step: str, prob
         ("guests = 9", "guests: 9; use an integer from 0 to 8"),
     ],
 )
-def test_names_of_both_clusters_differ(lab: str, problem: str) -> None:
-    """Bad input: nested names that clash are refused before anything starts."""
+def test_invalid_guest_settings_are_refused(lab: str, problem: str) -> None:
     with pytest.raises(ScenarioError, match="nothing was started") as caught:
         parse("x", f'why = "a test"\n[lab]\n{lab}\n[[step]]\nwait_s = 1\n')
     assert problem in caught.value.problems[0]
 
 
 @pytest.mark.parametrize("wanted", ['online = ["Orders"]', 'online = "all"', 'served = "all"'])
-def test_a_role_is_not_seen_while_nothing_runs(wanted: str) -> None:
-    """Guest cluster on one host: with the host dead the role is down, and no answer meets no other expectation."""
+def test_guest_role_is_down_when_its_only_host_is_dead(wanted: str) -> None:
+    """`down` is met; `online` and `served` are not."""
     dead = '[[step]]\ndo = "kill"\ntarget = "HyperV-1"\n'
     problem = run(parse("x", f"{LAB}{dead}[[step]]\nexpect = {{ within_s = 30, {wanted} }}\n")).problem
     assert problem.startswith("step 2 was not seen within 30 s")
@@ -73,8 +71,8 @@ def test_a_role_is_not_seen_while_nothing_runs(wanted: str) -> None:
     assert run(parse("x", f"{LAB}{dead}{down}")).problem == ""
 
 
-def test_what_befalls_the_hosts_is_no_fault_of_the_guests() -> None:
-    """A partition of guest nodes names its other side among them, and a lost host is not one of theirs."""
+def test_guest_partition_involves_only_guest_nodes() -> None:
+    """The target "the other side" refers to guest nodes, not to hosts."""
     cut = '[[step]]\ndo = "partition"\nside = ["G2"]\n[[step]]\nwait_s = 40\n'
     seen = 'expect = { within_s = 1, off = ["G2"], node = "G2", state = "DOWN", online = ["Orders", "G2"] }\n'
     assert run(parse("x", f"{LAB}{cut}[[step]]\n{seen}")).problem == ""

@@ -1,4 +1,4 @@
-"""Every story in `examples/scenarios/`, the failure table among them, in the simulator."""
+"""Run every file in `examples/scenarios/` in the simulator."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ SCENARIOS = sorted((Path(__file__).parents[2] / "examples" / "scenarios").glob("
 
 
 def read(path: Path) -> Scenario:
-    """One scenario file."""
+    """Parse a scenario file."""
     return parse(path.stem, path.read_text(encoding="utf-8"))
 
 
 @cache
 def played(path: Path) -> SimulationResult:
-    """A story in the simulator; it is played once for all tests that read its facts."""
+    """Run a scenario in the simulator, once for all tests that read its facts."""
     return run(read(path))
 
 
-def test_every_story_is_listed_and_says_why() -> None:
-    """docs/reference/scenarios.md lists every file once; each has a `why` that a person learns from, not a label."""
+def test_every_scenario_is_documented_and_has_an_explanation() -> None:
+    """docs/reference/scenarios.md lists each file once, and each `why` is more than a label."""
     document = (Path(__file__).parents[2] / "docs" / "reference" / "scenarios.md").read_text(encoding="utf-8")
     listed = re.findall(r"^\| `([a-z-]+)` \|", document.partition("## The stories")[2], re.MULTILINE)
     assert sorted(listed) == sorted(path.stem for path in SCENARIOS)
@@ -39,14 +39,14 @@ def test_every_story_is_listed_and_says_why() -> None:
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
 @pytest.mark.parametrize("seed", range(1, 1 + amount(1, 10)))
-def test_a_scenario_ends_as_it_says(path: Path, seed: int) -> None:
-    """Failure table and oracle: each fault has the result its story expects, whatever the seed of the wires."""
+def test_scenario_meets_its_expectations(path: Path, seed: int) -> None:
+    """The outcome must not depend on the seed."""
     outcome = played(path) if seed == 1 else run(read(path), seed)
     assert outcome.problem == ""
 
 
-def test_a_scenario_that_expects_the_impossible_fails(tmp_path: Path) -> None:
-    """An expectation can fail: a killed node's VM does not stay where it was."""
+def test_scenario_with_impossible_expectation_fails(tmp_path: Path) -> None:
+    """A killed node's VM cannot stay where it was."""
     file = tmp_path / "impossible.toml"
     file.write_text(
         """
@@ -66,8 +66,7 @@ expect = { within_s = 30, hold = true, stayed = ["D1"] }
     assert "D1 was" in run(read(file), 1).problem
 
 
-def test_everything_wrong_with_a_scenario_is_said_at_once(tmp_path: Path) -> None:
-    """Bad input: all problems in one message, none of them an exception of another kind."""
+def test_all_scenario_errors_are_reported_together(tmp_path: Path) -> None:
     file = tmp_path / "bad.toml"
     file.write_text(
         """

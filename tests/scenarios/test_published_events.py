@@ -1,7 +1,6 @@
-"""Which events a cluster records, on which nodes and when, in scenarios whose outcome is published for Windows.
+"""Which events are logged, on which nodes and when, in scenarios with a published Windows Server outcome.
 
-Plays files of `examples/scenarios/` in the simulator, under the versions for which the outcome is published,
-and reads facts.
+Each test runs a file from `examples/scenarios/` in the simulator, for the versions that the publication covers.
 """
 
 from __future__ import annotations
@@ -21,8 +20,8 @@ STATIC, MODERN = "ws2008r2", "ws2016"
 FILES = {path.stem: path for path in SCENARIOS}
 
 
-def told(name: str, profile: str) -> tuple[Fact, ...]:
-    """The facts of a scenario that ends as its file says, in a cluster of this version without a resiliency period."""
+def facts_of(name: str, profile: str) -> tuple[Fact, ...]:
+    """Run a scenario on the given version without a resiliency period, assert that it passes, and return its facts."""
     scenario = parse(name, FILES[name].read_text(encoding="utf-8"))
     definition = replace(scenario.definition, properties=replace(defaults(profile), resiliency_default_period_ms=0))
     outcome = run(replace(scenario, definition=definition))
@@ -31,21 +30,21 @@ def told(name: str, profile: str) -> tuple[Fact, ...]:
 
 
 def nodes(facts: tuple[Fact, ...], kind: FactKind, event: int = 0) -> set[NodeId]:
-    """The nodes that recorded this kind; `event`: its event id in the product."""
+    """Return the nodes that recorded this kind of fact, and assert that its Windows event id is `event`."""
     assert kind.event_id == event
     return {fact.node for fact in facts if fact.kind is kind}
 
 
 def first(facts: tuple[Fact, ...], kind: FactKind, node: NodeId, since: int = 0) -> int:
-    """When a node recorded this kind for the first time after an instant."""
+    """Return when a node first recorded this kind of fact, at or after `since`."""
     return min(fact.at for fact in facts if fact.kind is kind and fact.node == node and fact.at >= since)
 
 
 @pytest.mark.parametrize("profile", [STATIC, MODERN])
 @pytest.mark.conforms("oracle-5", "disk-arbitration")
-def test_a_living_holder_defends_the_witness_and_the_other_side_stops(profile: str) -> None:
-    """Oracle 5: two nodes cut apart; defended within 3 s, the challenger is refused (170), records 1177 and stops."""
-    facts = told("two-nodes-cut-apart", profile)
+def test_live_holder_defends_witness_and_challenger_stops(profile: str) -> None:
+    """Reference case 5: the holder defends within 3 s. The challenger gets status 170, logs 1177 and stops."""
+    facts = facts_of("two-nodes-cut-apart", profile)
     (holder,) = nodes(facts, FactKind.WITNESS_DEFENDED)
     other = NodeId(3 - holder)
     challenged = first(facts, FactKind.WITNESS_CHALLENGED, other)
@@ -56,9 +55,9 @@ def test_a_living_holder_defends_the_witness_and_the_other_side_stops(profile: s
 
 @pytest.mark.parametrize("profile", [STATIC, MODERN])
 @pytest.mark.conforms("oracle-4", "disk-arbitration")
-def test_a_dead_holders_witness_is_won_after_seven_seconds(profile: str) -> None:
-    """Oracle 4: the survivor challenges, waits 2 x DiskArbInterval + 1 s, preempts and goes on; nobody loses quorum."""
-    facts = told("witness-holder-killed", profile)
+def test_dead_holders_witness_is_won_after_seven_seconds(profile: str) -> None:
+    """Reference case 4: the survivor waits 2 x DiskArbInterval + 1 s, preempts, and keeps quorum."""
+    facts = facts_of("witness-holder-killed", profile)
     (survivor,) = nodes(facts, FactKind.WITNESS_CHALLENGED)
     began = first(facts, FactKind.WITNESS_CHALLENGED, survivor)
     took_s = (first(facts, FactKind.WITNESS_HELD, survivor, began) - began) / US_PER_S
@@ -71,18 +70,18 @@ def test_a_dead_holders_witness_is_won_after_seven_seconds(profile: str) -> None
     [("two-nodes-static", STATIC, True), ("tie-breaker-lost", MODERN, True), ("tie-breaker-won", MODERN, False)],
 )
 @pytest.mark.conforms("oracle-3")
-def test_of_two_nodes_without_a_witness_the_survivor_stops_unless_it_had_the_vote(
+def test_survivor_of_two_nodes_without_witness_stops_unless_it_has_the_only_vote(
     name: str, profile: str, lost: bool
 ) -> None:
-    """Oracle 3: 1177 at the survivor of two static votes, and at the one whose vote was taken; not at the voter."""
-    facts = told(name, profile)
+    """Reference case 3: the survivor logs 1177 with two static votes, or if the other node had the only vote."""
+    facts = facts_of(name, profile)
     assert len(nodes(facts, FactKind.QUORUM_LOST, 1177)) == lost
 
 
 @pytest.mark.conforms("event-log")
-def test_a_lost_node_and_its_groups_are_told_under_the_ids_of_the_product() -> None:
-    """Event log: 1135 for the dead node from each survivor, and 1641 once for each group that moved."""
-    facts = told("node-killed", MODERN)
+def test_node_loss_is_logged_with_windows_event_ids() -> None:
+    """Each survivor logs 1135 for the dead node, and 1641 is logged once for each moved group."""
+    facts = facts_of("node-killed", MODERN)
     lost = [(int(fact.node), fact.get("peer")) for fact in facts if fact.kind.event_id == 1135]
     assert sorted(lost) == [(2, 1), (3, 1)]
     died = next(fact.at for fact in facts if fact.kind.event_id == 1135)
@@ -90,9 +89,9 @@ def test_a_lost_node_and_its_groups_are_told_under_the_ids_of_the_product() -> N
 
 
 @pytest.mark.conforms("oracle-15", "force-quorum")
-def test_a_side_with_quorum_stops_and_joins_the_side_that_was_forced() -> None:
-    """Oracle 15 since 2012 R2: both nodes of the quorate side record 5396, and join as new incarnations."""
-    facts = told("quorum-forced-beside-quorum", MODERN)
+def test_side_with_quorum_yields_to_forced_side() -> None:
+    """Reference case 15 since 2012 R2: both nodes of the majority log 5396 and rejoin as new incarnations."""
+    facts = facts_of("quorum-forced-beside-quorum", MODERN)
     assert nodes(facts, FactKind.QUORUM_FORCED) == {NodeId(1)}
     assert nodes(facts, FactKind.QUORUM_YIELDED, 5396) == {NodeId(2), NodeId(3)}
     forced = first(facts, FactKind.QUORUM_FORCED, NodeId(1))
@@ -104,36 +103,36 @@ def test_a_side_with_quorum_stops_and_joins_the_side_that_was_forced() -> None:
 
 
 @pytest.mark.conforms("oracle-15")
-def test_before_2012_r2_two_sides_may_run_until_one_is_started_with_prevented_quorum() -> None:
-    """Oracle 15 in 2008 R2: nobody yields; the other side goes on after the network is mended, until it is stopped."""
-    facts = told("quorum-forced-without-resiliency", STATIC)
+def test_before_2012_r2_both_sides_run_until_one_restarts_with_prevented_quorum() -> None:
+    """Reference case 15 on 2008 R2: neither side yields when the network is restored."""
+    facts = facts_of("quorum-forced-without-resiliency", STATIC)
     assert nodes(facts, FactKind.QUORUM_YIELDED, 5396) == set()
     forced = first(facts, FactKind.QUORUM_FORCED, NodeId(1))
     refused = [fact for fact in facts if fact.kind is FactKind.DISK_SUPERSEDED and fact.at > forced]
     assert {fact.node for fact in refused} <= {NodeId(2), NodeId(3)}
-    assert refused, "the other side tries to have D1 back, and is refused by the reservation"
+    assert refused, "the reservation should reject the other side's attempt to take D1 back"
     ended = first(facts, FactKind.FORCED_ENDED, NodeId(1))
     votes = [fact.get("nodes") for fact in facts if fact.kind is FactKind.VOTES_CHANGED and fact.at >= ended]
-    assert votes[-1] == "1,2,3", "static votes are given back to all"
+    assert votes[-1] == "1,2,3", "all static votes should be restored"
 
 
 @pytest.mark.conforms("force-quorum")
-def test_a_cluster_leaves_the_forced_state_when_enough_votes_are_there() -> None:
-    """Of five nodes the third that is present ends the forced state, and not the second."""
-    facts = told("quorum-forced-on-a-minority", MODERN)
+def test_forced_state_ends_when_majority_is_present() -> None:
+    """With five nodes, that is when the third one joins."""
+    facts = facts_of("quorum-forced-on-a-minority", MODERN)
     ended = first(facts, FactKind.FORCED_ENDED, NodeId(1))
     forced = first(facts, FactKind.QUORUM_FORCED, NodeId(1))
     while_forced = [f for f in facts if f.kind is FactKind.VOTES_CHANGED and forced < f.at < ended]
-    assert [fact.get("nodes") for fact in while_forced] in ([], ["1"]), "while quorum is forced, nobody else votes"
+    assert [fact.get("nodes") for fact in while_forced] in ([], ["1"]), "only the forced node should vote"
     third = min(f.at for f in facts if f.kind is FactKind.NODE_UP and f.get("peer") == 3 and f.at > forced)
     assert third <= ended
 
 
 @pytest.mark.parametrize("profile", [STATIC, MODERN])
 @pytest.mark.conforms("oracle-6", "usb-witness", "file-share-majority")
-def test_of_two_halves_the_one_with_the_lock_of_the_file_share_lives(profile: str) -> None:
-    """Oracle 6: four nodes, two and two; the other side waits 6 s, is refused (1564), records 1177 and stops."""
-    facts = told("even-split-file-share", profile)
+def test_even_split_is_won_by_side_with_file_share_lock(profile: str) -> None:
+    """Reference case 6: the other side waits 6 s, is refused (1564), logs 1177 and stops."""
+    facts = facts_of("even-split-file-share", profile)
     (holder,) = nodes(facts, FactKind.WITNESS_DEFENDED)
     stopped = nodes(facts, FactKind.QUORUM_LOST, 1177)
     assert len(stopped) == 2
@@ -147,11 +146,11 @@ def test_of_two_halves_the_one_with_the_lock_of_the_file_share_lives(profile: st
 
 
 @pytest.mark.conforms("oracle-7")
-def test_a_dead_file_share_counts_only_where_votes_are_static() -> None:
-    """Oracle 7: the witness dies, then one of three nodes; with 2008 R2 two votes of four are not enough."""
-    old = told("file-share-lost-static", STATIC)
+def test_dead_file_share_costs_quorum_only_with_static_votes() -> None:
+    """Reference case 7: the witness dies, then one of three nodes. On 2008 R2, two of four votes are not enough."""
+    old = facts_of("file-share-lost-static", STATIC)
     assert len(nodes(old, FactKind.QUORUM_LOST, 1177)) == 2
-    new = told("file-share-lost-then-a-node", MODERN)
+    new = facts_of("file-share-lost-then-a-node", MODERN)
     assert not nodes(new, FactKind.QUORUM_LOST, 1177)
     for facts in (old, new):
         assert len(nodes(facts, FactKind.WITNESS_CHECK_FAILED, 1562)) == 1
@@ -159,9 +158,9 @@ def test_a_dead_file_share_counts_only_where_votes_are_static() -> None:
 
 @pytest.mark.parametrize("profile", [STATIC, MODERN])
 @pytest.mark.conforms("oracle-9")
-def test_a_stale_node_does_not_form_with_a_file_share(profile: str) -> None:
-    """Oracle 9: the share knows that a newer database exists, so the node that missed it records 1561 and waits."""
-    facts = told("partition-in-time-file-share", profile)
+def test_stale_node_cannot_form_cluster_with_file_share(profile: str) -> None:
+    """Reference case 9: the share records that a newer database exists, so the stale node logs 1561 and waits."""
+    facts = facts_of("partition-in-time-file-share", profile)
     stale = nodes(facts, FactKind.WITNESS_NEWER, 1561)
     assert stale == {NodeId(1)}
     since = first(facts, FactKind.WITNESS_NEWER, NodeId(1))
@@ -170,15 +169,14 @@ def test_a_stale_node_does_not_form_with_a_file_share(profile: str) -> None:
     assert all(fact.at > back for fact in formed)
 
 
-def test_a_node_that_needs_a_file_share_and_cannot_reach_it_says_so() -> None:
-    """wsfc.md 3.6: the witness is unreachable when forming: 1573."""
-    assert nodes(told("file-share-lost-static", STATIC), FactKind.WITNESS_MISSING, 1573)
+def test_unreachable_file_share_while_forming_logs_1573() -> None:
+    assert nodes(facts_of("file-share-lost-static", STATIC), FactKind.WITNESS_MISSING, 1573)
 
 
 @pytest.mark.conforms("cloud-witness")
-def test_of_two_halves_the_one_with_the_lease_on_the_blob_lives() -> None:
-    """The cloud witness arbitrates as a file share does, without its event ids."""
-    facts = told("even-split-cloud", MODERN)
+def test_even_split_is_won_by_side_with_blob_lease() -> None:
+    """The cloud witness arbitrates like a file share, but does not log the file share's event ids."""
+    facts = facts_of("even-split-cloud", MODERN)
     assert len(nodes(facts, FactKind.QUORUM_LOST, 1177)) == 2
     assert not nodes(facts, FactKind.WITNESS_NOT_WON, 1564)
     assert nodes(facts, FactKind.WITNESS_REFUSED)

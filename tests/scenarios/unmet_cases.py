@@ -1,8 +1,8 @@
-"""A failing case for every kind of expectation. The simulator and real processes are given the same cases.
+"""A failing case for every kind of expectation, shared by the simulator and the real-process tests.
 
-All cases look at one lab: D1 runs on HyperV-1, D2 on HyperV-2 and D3 on HyperV-3 when they are remembered. Then D2 is
-moved, D3 is taken offline, and the application in D1 crashes. No node fails, so only the client's request shows that
-the lab is not healthy.
+All cases use one lab. At the `remember` step, D1, D2 and D3 run on HyperV-1, HyperV-2 and HyperV-3. Then D2 is moved,
+D3 is taken offline, and the application in D1 crashes. No node fails, so only a client request shows that the lab is
+unhealthy.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ CASES: Final = {
     "state": UnmetCase('node = "HyperV-1", state = "PAUSED"', "HyperV-1 is UP, not PAUSED"),
     "refused": UnmetCase('refused = ["HyperV-1"]', "the array has not rejected any write from HyperV-1"),
 }
-"""By field of `Expectation`."""
+"""Keyed by the fields of `Expectation`."""
 
 
 def scenario_with(case: UnmetCase, *, hold: bool = False) -> Scenario:

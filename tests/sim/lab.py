@@ -49,13 +49,13 @@ def since(world: Lab, instant: int, kind: FactKind | None = None) -> list[Fact]:
     return [fact for fact in world.facts if fact.at > instant and kind in (None, fact.kind)]
 
 
-def hide(world: Lab, lun: int, *from_nodes: int) -> None:
+def mask_lun(world: Lab, lun: int, *from_nodes: int) -> None:
     """Mask a LUN from the given nodes."""
     for node in from_nodes:
         world.array.feed(array_io.Mask(0, LunId(lun), initiator_name(world.definition.node_name(NodeId(node)))))
 
 
-def asked(world: Lab, request: ev.Request, *, node: NodeId | None = None, seconds: float = 60) -> Reply:
+def send_request(world: Lab, request: ev.Request, *, node: NodeId | None = None, seconds: float = 60) -> Reply:
     """Send a request to `node` (default: the leader), run for `seconds`, and return the reply."""
     machine = leader(world) if node is None else world.machines[node]
     machine.replies.pop(9, None)

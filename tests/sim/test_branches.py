@@ -1,4 +1,4 @@
-"""What if: a branch without a change is the history itself, and each change takes it another way."""
+"""What-if branches: an unchanged branch reproduces the history, and a change makes it diverge."""
 
 from __future__ import annotations
 
@@ -15,42 +15,41 @@ from sim.scenario.branches import BranchPoint, Change, branch_point_after, chang
 from sim.scenario.run import run
 from tests.conftest import amount
 
-STORIES = sorted((Path(__file__).parents[2] / "examples" / "scenarios").glob("*.toml"))
+SCENARIOS = sorted((Path(__file__).parents[2] / "examples" / "scenarios").glob("*.toml"))
 
 
 def start_of(file: Path, at: float) -> tuple[BranchPoint, int]:
-    """A story that has been told, to branch off after this share of its time; and when it ended."""
+    """Run a scenario. Return a branch point at fraction `at` of its duration, and its end time."""
     scenario = parse(str(file), file.read_bytes())
     outcome = run(scenario)
     end = int(outcome.virtual_s * US_PER_S)
     return BranchPoint(scenario, outcome.performed, int(end * at), 1 if scenario.seed is None else scenario.seed), end
 
 
-@pytest.mark.parametrize("file", STORIES[:: amount(8, 1)], ids=lambda file: file.stem)
-def test_a_branch_without_a_change_is_the_history(file: Path) -> None:
-    """What if: a history is played again fact for fact, whatever happened in it."""
+@pytest.mark.parametrize("file", SCENARIOS[:: amount(8, 1)], ids=lambda file: file.stem)
+def test_unchanged_branch_reproduces_history(file: Path) -> None:
     start, end = start_of(file, 0.5)
     branch = play(start, Change(), end - start.at_us)
-    told = run(start.scenario, start.seed).facts
-    assert [fact for fact in branch.facts if fact.at < end] == [fact for fact in told if fact.at < end]
+    original = run(start.scenario, start.seed).facts
+    assert [fact for fact in branch.facts if fact.at < end] == [fact for fact in original if fact.at < end]
     assert branch.problem == ""
 
 
-def test_a_fault_where_it_begins_changes_nothing_before(tmp_path: Path) -> None:
-    """What if: "kill HyperV-2 now", with and without what happened later."""
-    start, end = start_of(next(file for file in STORIES if file.stem == "node-killed"), 0.2)
+def test_fault_at_branch_point_leaves_earlier_history_unchanged(tmp_path: Path) -> None:
+    """Kills HyperV-2 at the branch point, with and without the scenario's later faults."""
+    start, end = start_of(next(file for file in SCENARIOS if file.stem == "node-killed"), 0.2)
     killed = Change((Fault(FaultKind.KILL, "HyperV-2"),))
     both, alone = (play(start, change, end) for change in (killed, replace(killed, later=False)))
-    told = run(start.scenario, start.seed).facts
+    original = run(start.scenario, start.seed).facts
     for branch in (both, alone):
-        assert [f for f in branch.facts if f.at < start.at_us] == [f for f in told if f.at < start.at_us]
+        assert [f for f in branch.facts if f.at < start.at_us] == [f for f in original if f.at < start.at_us]
     assert [each.fault.target for each in alone.performed] == ["HyperV-2"]
     assert len(both.performed) > 1
 
 
-def test_another_witness_or_version_is_so_from_the_beginning() -> None:
-    """What if: "without the witness", "as Windows Server 2012"; what the lab file says of properties stays."""
-    start, _ = start_of(next(file for file in STORIES if file.stem == "node-killed"), 0.2)
+def test_witness_or_version_change_applies_from_start() -> None:
+    """Properties set in the lab file are kept."""
+    start, _ = start_of(next(file for file in SCENARIOS if file.stem == "node-killed"), 0.2)
     definition = start.scenario.definition
     assert definition.witness_lun is not None
     assert not changed(definition, Change(witness="none")).has_witness
@@ -63,12 +62,12 @@ def test_another_witness_or_version_is_so_from_the_beginning() -> None:
     assert (older.profile, older.dynamic_witness, older.same_subnet_delay_ms) == ("ws2012", False, 500)
 
 
-def test_a_lab_is_brought_to_where_a_running_one_is() -> None:
-    """What if: hosts that are dead or paused are so before a branch begins."""
-    start, _ = start_of(next(file for file in STORIES if file.stem == "node-killed"), 0.2)
+def test_branch_point_reproduces_state_of_running_lab() -> None:
+    """Hosts that are dead or paused in the lab are in that state before the branch starts."""
+    start, _ = start_of(next(file for file in SCENARIOS if file.stem == "node-killed"), 0.2)
     faults = [Fault(FaultKind.PAUSE, "HyperV-1"), Fault(FaultKind.KILL, "HyperV-2")]
-    begun = branch_point_after(start.scenario.definition, faults)
-    assert [each.fault for each in begun.faults] == faults
-    branch = play(begun, Change(), 10 * US_PER_S)
-    kinds = {(fact.kind.name, dict(fact.about).get("peer")) for fact in branch.facts if fact.at < begun.at_us}
+    point = branch_point_after(start.scenario.definition, faults)
+    assert [each.fault for each in point.faults] == faults
+    branch = play(point, Change(), 10 * US_PER_S)
+    kinds = {(fact.kind.name, dict(fact.about).get("peer")) for fact in branch.facts if fact.at < point.at_us}
     assert {("NODE_PAUSED", 1), ("NODE_DOWN", 2)} <= kinds

@@ -15,8 +15,8 @@ from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
 from sim.world.interface import InvariantViolation
 from tests.mutants.catalogue import MUTANTS, named
-from tests.mutants.hunt import hunted, known_seeds
-from tests.mutants.patching import Patch, put_on
+from tests.mutants.hunt import find_violation, known_seeds
+from tests.mutants.patching import Patch, applied
 from tests.sim.lab import leader, running, wait
 
 SEEDS: Final = 150
@@ -58,15 +58,15 @@ KNOWN: Final = known_seeds()
 def test_mutant_is_detected(name: str) -> None:
     """The seed must fail with the mutant and pass without it."""
     mutant = named(name)
-    found = next((seed for seed in (KNOWN[name], *range(SEEDS)) if hunted(mutant, seed)), None)
+    found = next((seed for seed in (KNOWN[name], *range(SEEDS)) if find_violation(mutant, seed)), None)
     assert found is not None, f"not detected in {SEEDS} seeds"
-    assert hunted(None, found) is None
+    assert find_violation(None, found) is None
 
 
 @pytest.mark.parametrize("after_s", [0.3, 0.95])
 def test_checker_detects_needless_quorum_loss_after_rack_failure(after_s: float) -> None:
     """This needs a long stable period first. `after_s` is the time since the checker's last poll."""
-    with put_on(named("voter_does_not_wait_for_arbitration")):
+    with applied(named("voter_does_not_wait_for_arbitration")):
         world = running(Plan(nodes=4, vms=4))
         MajorityChecker(world)
         injector = FaultInjector(world)
@@ -88,7 +88,7 @@ def test_every_mutant_applies_and_reverts_cleanly() -> None:
         touched = patch.touched()
         patch.undo()
         before = [vars(owner)[name] for owner, name in touched]
-        with put_on(mutant):
+        with applied(mutant):
             assert [vars(owner)[name] for owner, name in touched] != before, mutant.name
         assert [vars(owner)[name] for owner, name in touched] == before, mutant.name
 

@@ -1,4 +1,4 @@
-"""Clusters of more than eight nodes, in which the leader tells who is there (decision 0026)."""
+"""Clusters of more than eight nodes, in which the leader relays which nodes are alive (decision 0026)."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ def large(threshold: int, buses: bool = True) -> Lab:
 
 
 @pytest.mark.parametrize("nodes", [NODES, 2 * NODES])
-def test_heartbeats_at_rest_grow_with_the_nodes_and_not_with_their_square(nodes: int) -> None:
-    """On each bus one from the leader, one for it, and half a one of those who take turns; and nobody is missed."""
+def test_idle_heartbeat_traffic_is_linear_in_node_count(nodes: int) -> None:
+    """Per bus and interval a node receives one from the leader, sends it one, and gets half a one from its peers."""
     world = running(Plan(nodes, 0))
     counts, began, seconds = tapped(world), world.now, 2 * (nodes - 1)
     wait(world, seconds)
@@ -39,8 +39,8 @@ def test_heartbeats_at_rest_grow_with_the_nodes_and_not_with_their_square(nodes:
     assert since(world, began) == []
 
 
-def test_nodes_that_start_do_not_call_all_others() -> None:
-    """On real processes each call to another node is a connection."""
+def test_starting_nodes_do_not_contact_all_peers() -> None:
+    """With real processes, each contacted peer costs a connection."""
     nodes = 2 * NODES
     world = Lab(Plan(nodes, 0).definition(), 1)
     counts = tapped(world)
@@ -52,8 +52,8 @@ def test_nodes_that_start_do_not_call_all_others() -> None:
 
 @THRESHOLDS
 @BUSES
-def test_followers_outlive_the_leader_that_told_them_of_each_other(threshold: int, buses: bool) -> None:
-    """Nobody else is missed, and no other VM moves."""
+def test_followers_do_not_lose_each_other_when_leader_dies(threshold: int, buses: bool) -> None:
+    """Only the leader becomes unreachable, and only its VMs move."""
     world = large(threshold, buses)
     dead, before, began = leader(world), owners(world), world.now
     dead.kill()
@@ -65,8 +65,8 @@ def test_followers_outlive_the_leader_that_told_them_of_each_other(threshold: in
 
 @THRESHOLDS
 @BUSES
-def test_everybody_misses_a_follower_and_knows_it_again(threshold: int, buses: bool) -> None:
-    """Whoever leads next, the newcomer included, has to know who is there."""
+def test_every_node_detects_follower_failure_and_return(threshold: int, buses: bool) -> None:
+    """Any node, including the one that returns, may be the next leader and must know which nodes are alive."""
     world = large(threshold, buses)
     dead, began = next(m for m in world.machines.values() if m is not leader(world)), world.now
     dead.kill()
@@ -77,17 +77,17 @@ def test_everybody_misses_a_follower_and_knows_it_again(threshold: int, buses: b
     assert all(m.core.reachable(node) for m in world.machines.values() for node in world.machines)
 
 
-def test_half_of_the_hosts_die_and_a_rack_flaps() -> None:
-    """The stories of `make bench-limit`, in a smaller lab."""
+def test_cluster_survives_half_of_hosts_dying_and_flapping_rack() -> None:
+    """Runs the scenarios of `make bench-limit` in a smaller lab."""
     lab = LargeLab(NODES, 2 * NODES)
-    for story in (lab.up, lab.storm, lambda: lab.flap(3)):
-        figures = lab.measured(story)
+    for scenario in (lab.up, lab.storm, lambda: lab.flap(3)):
+        figures = lab.measured(scenario)
         assert figures["vms_started"] > 0
         assert (figures["problems"], figures["quorum_lost"]) == (0, 0)
 
 
-def test_many_voters_hold_back_for_the_first() -> None:
-    """They start over many seconds, as processes on few cores do; only one of them asks the others."""
+def test_only_first_voter_starts_pre_vote_in_staggered_start() -> None:
+    """The nodes start over many seconds, as real processes do on few cores."""
     world = Lab(Plan(20, 0).definition(), 1)
     world.array.start()
     for machine in world.machines.values():
@@ -98,8 +98,8 @@ def test_many_voters_hold_back_for_the_first() -> None:
     assert {fact.node for fact in since(world, 0, FactKind.PRE_VOTE_STARTED)} == {1}
 
 
-def test_a_report_that_is_repeated_is_proposed_once() -> None:
-    """A leader that commits slowly would get the more to commit, the slower it is."""
+def test_repeated_report_is_proposed_once() -> None:
+    """Otherwise a slow leader would get more entries to commit the slower it is."""
     world = running(Plan(3, 1), 2)
     first = leader(world).core.state.log.last_index + 1
     world.network.slowness = 1000
@@ -109,8 +109,8 @@ def test_a_report_that_is_repeated_is_proposed_once() -> None:
     assert [e.command.state.name for e in entries if isinstance(e.command, ReportGroup)] == ["FAILED", "ONLINE"]
 
 
-def test_a_follower_that_loses_buses_and_leader_keeps_the_other_followers() -> None:
-    """Nobody tells it of them any more, so they do themselves. With a threshold of five some would be too late."""
+def test_follower_cut_off_from_buses_and_leader_still_reaches_other_followers() -> None:
+    """They switch to direct heartbeats. With a threshold of five, some of those would arrive too late."""
     threshold = 10
     world = large(threshold)
     head, began = leader(world).node, world.now
@@ -121,8 +121,8 @@ def test_a_follower_that_loses_buses_and_leader_keeps_the_other_followers() -> N
     assert missed == {(alone, head), (head, alone)}
 
 
-def test_nobody_holds_back_for_long_for_a_voter_that_gets_no_answers() -> None:
-    """Its questions arrive, and it can never win."""
+def test_voters_stop_deferring_to_candidate_that_receives_no_replies() -> None:
+    """Its pre-vote requests arrive, but it can never win."""
     world = running(Plan(17, 0))
     leader(world).kill()
     first, *others = (node for node, machine in world.machines.items() if machine.alive)

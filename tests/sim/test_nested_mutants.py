@@ -6,7 +6,7 @@ from typing import Final
 
 import pytest
 
-from tests.mutants.in_nesting import NESTING, hunted_in_nests
+from tests.mutants.in_nesting import NESTING, find_nested_violation
 from tests.mutants.patching import Mutant
 
 SEEDS: Final = 80
@@ -14,6 +14,6 @@ SEEDS: Final = 80
 
 @pytest.mark.parametrize("mutant", NESTING, ids=lambda mutant: mutant.name)
 def test_nested_mutant_is_detected(mutant: Mutant) -> None:
-    seen = next((seed for seed in range(SEEDS) if hunted_in_nests(mutant, seed)), None)
+    seen = next((seed for seed in range(SEEDS) if find_nested_violation(mutant, seed)), None)
     assert seen is not None, f"not detected in {SEEDS} seeds"
-    assert hunted_in_nests(None, seed=seen) is None, "the seed also fails without the mutant"
+    assert find_nested_violation(None, seed=seen) is None, "the seed also fails without the mutant"

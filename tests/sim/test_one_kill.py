@@ -1,4 +1,4 @@
-"""ARCHITECTURE.md opens with one kill, file by file; a real failover in the simulator passes there in that order."""
+"""The failover walkthrough in ARCHITECTURE.md must match the order of calls in a simulated failover."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from sim.checkers.lab import Lab
 from sim.faults.run_seed import Plan
 from tests.repo import tree
 
-MOST_FILES: Final = 21
+MAX_FILES: Final = 21
 ROW: Final = re.compile(r"\| \d+ \| `([\w/]+\.py)` \| (?:`([\w.]+)`)? *\|")
-"""A step: the file, and the function that is called there; none where the simulator has something else in its place."""
+"""A step's file and function. The function is omitted where the simulator replaces that file."""
 
 
 def _steps() -> list[tuple[str, str]]:
@@ -25,7 +25,7 @@ def _steps() -> list[tuple[str, str]]:
 
 
 def _calls_after_a_kill() -> list[tuple[str, str]]:
-    """Every function that is called from the death of a leader with a VM until that VM runs elsewhere, in order."""
+    """Return all calls, in order, from the death of a leader with a VM until that VM runs elsewhere."""
     world = Lab(Plan(nodes=3, vms=3).definition(), seed=1)
     world.start()
     world.run_for(60 * US_PER_S)
@@ -49,10 +49,9 @@ def _calls_after_a_kill() -> list[tuple[str, str]]:
     return calls
 
 
-def test_one_kill_passes_the_files_of_the_architecture_in_their_order() -> None:
-    """Each step is found after the one before it."""
+def test_failover_follows_architecture_walkthrough() -> None:
     steps = _steps()
-    assert len({file for file, _ in steps}) == len(steps) <= MOST_FILES
+    assert len({file for file, _ in steps}) == len(steps) <= MAX_FILES
     assert all((tree.ROOT / file).exists() for file, _ in steps)
     calls = _calls_after_a_kill()
     found = [-1]

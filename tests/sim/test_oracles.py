@@ -1,8 +1,7 @@
-"""Scenarios of Windows clusters whose outcome is published (oracles), where no file in `examples/scenarios/`
-describes them.
+"""Reference cases: Windows cluster scenarios with a published outcome that no file in `examples/scenarios/` covers.
 
-Published figures are written out here, not read from a property. docs/reference/conformance.md says
-which scenario is which.
+Published figures appear as literals instead of being read from properties. docs/reference/conformance.md lists the
+cases.
 """
 
 from __future__ import annotations
@@ -21,22 +20,22 @@ from san.core import interface as array_io
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import asked, hide, leader, owners, running, since, wait
+from tests.sim.lab import send_request, mask_lun, leader, owners, running, since, wait
 
 TICKET = 7
 BOTH = pytest.mark.parametrize("profile", ["ws2008r2", "ws2016"])
-"""The two versions whose outcomes are published, for scenarios in which both end alike."""
+"""The two versions with published outcomes, for cases in which they behave the same."""
 
 
-def witnesses(world: Lab, instant: int) -> list[int]:
-    """The nodes that have recorded 1135 for node 1 after an instant, each as often as it did."""
-    told = [fact for fact in world.facts if fact.kind.event_id == 1135 and fact.at > instant]
-    assert {fact.get("peer") for fact in told} <= {1}
-    return sorted(int(fact.node) for fact in told)
+def nodes_logging_1135(world: Lab, instant: int) -> list[int]:
+    """Return the nodes that logged event 1135 for node 1 after `instant`, once per event."""
+    events = [fact for fact in world.facts if fact.kind.event_id == 1135 and fact.at > instant]
+    assert {fact.get("peer") for fact in events} <= {1}
+    return sorted(int(fact.node) for fact in events)
 
 
 def stop(world: Lab, node: int) -> str:
-    """Ask a node to leave politely; what it answers, "" for yes."""
+    """Stop a node gracefully. Return the reason for a refusal, or "" on success."""
     machine = world.machines[NodeId(node)]
     machine.replies.pop(TICKET, None)
     machine.deliver(ev.Requested(TICKET, ev.StopNode(machine.node)))
@@ -53,24 +52,26 @@ def stop(world: Lab, node: int) -> str:
         pytest.param("ws2016", 10, marks=pytest.mark.conforms("oracle-2")),
     ],
 )
-def test_four_vms_of_a_dead_host_are_shared_out_after_detection_and_regroup(profile: str, detection_s: int) -> None:
-    """Oracles 1 and 2: heartbeats missed, 4.3 s of regroup, 1135 on both survivors, then two VMs on each of them."""
-    at_once = (("resiliency_default_period_ms", 0),) if profile == "ws2016" else ()
-    plan = Plan(nodes=3, vms=4, witness=False, profile=profile, properties=(("regroup_delay_ms", 4_300), *at_once))
+def test_dead_hosts_vms_are_spread_evenly_after_detection_and_regroup(profile: str, detection_s: int) -> None:
+    """Reference cases 1 and 2: missed heartbeats, a 4.3 s regroup, event 1135 on both survivors, two VMs on each."""
+    no_resiliency = (("resiliency_default_period_ms", 0),) if profile == "ws2016" else ()
+    plan = Plan(
+        nodes=3, vms=4, witness=False, profile=profile, properties=(("regroup_delay_ms", 4_300), *no_resiliency)
+    )
     world = running(plan, 1, 1, 1, 1)
     died = world.now
     world.machines[NodeId(1)].kill()
     wait(world, detection_s + 4.3 - 1)
     assert since(world, died, FactKind.NODE_DOWN) == []
     wait(world, 3)
-    assert witnesses(world, died) == [2, 3]
+    assert nodes_logging_1135(world, died) == [2, 3]
     wait(world, 5)
     assert Counter(owners(world).values()) == {2: 2, 3: 2}
 
 
 @pytest.mark.conforms("oracle-1", "isolated")
-def test_a_dead_host_is_isolated_and_its_vms_fail_over_four_minutes_later() -> None:
-    """Oracle 1, ws2016: 1673 and 1681 after 10 s, the VMs stay assigned for 240 s, then 1135, 1682, two VMs each."""
+def test_dead_host_is_isolated_and_its_vms_fail_over_after_four_minutes() -> None:
+    """Reference case 1 on 2016: events 1673 and 1681 after 10 s; 240 s later 1135, 1682 and the failover."""
     world = running(Plan(nodes=3, vms=4, witness=False, profile="ws2016"), 1, 1, 1, 1)
     died = world.now
     world.machines[NodeId(1)].kill()
@@ -81,12 +82,14 @@ def test_a_dead_host_is_isolated_and_its_vms_fail_over_four_minutes_later() -> N
     (unmonitored,) = since(world, died, FactKind.VMS_UNMONITORED)
     assert (isolated.kind.event_id, isolated.get("peer")) == (1673, 1)
     assert (unmonitored.kind.event_id, unmonitored.get("groups")) == (1681, "D1,D2,D3,D4")
-    assert [v.node for v in leader(world).core.state.log.configuration.voters] in ([2], [3]), "its vote is gone"
+    assert [v.node for v in leader(world).core.state.log.configuration.voters] in ([2], [3]), (
+        "the isolated node should have lost its vote"
+    )
     world.run_until(isolated.at + 239 * US_PER_S)
     assert since(world, died, FactKind.NODE_DOWN) == since(world, died, FactKind.GROUP_ASSIGNED) == []
     assert Counter(owners(world).values()) == {1: 4}
     wait(world, 6)
-    assert witnesses(world, died) == [2, 3]
+    assert nodes_logging_1135(world, died) == [2, 3]
     assert [fact.kind.event_id for fact in since(world, died, FactKind.VMS_MONITORED)] == [1682]
     wait(world, 5)
     assert Counter(owners(world).values()) == {2: 2, 3: 2}
@@ -94,8 +97,8 @@ def test_a_dead_host_is_isolated_and_its_vms_fail_over_four_minutes_later() -> N
 
 @pytest.mark.parametrize("victim", [1, 3])
 @pytest.mark.conforms("unmonitored", "isolated")
-def test_vms_of_a_node_that_is_back_in_time_have_never_stopped(victim: int) -> None:
-    """A node without network is isolated and its VMs go on; heard again after 2 min it is a member as before, 1680."""
+def test_vms_keep_running_if_isolated_node_returns_in_time(victim: int) -> None:
+    """The node reconnects after two minutes and is a member again (event 1680)."""
     world = running(Plan(nodes=3, vms=3, profile="ws2016"), 1, 2, 3)
     began = world.now
     injector = FaultInjector(world)
@@ -111,12 +114,12 @@ def test_vms_of_a_node_that_is_back_in_time_have_never_stopped(victim: int) -> N
     for kind in (FactKind.VM_STOPPED, FactKind.SERVICE_STARTED, FactKind.NODE_DOWN, FactKind.GROUP_ASSIGNED):
         assert since(world, began, kind) == []
     assert world.checker.problems() == []
-    assert len(leader(world).core.state.log.configuration.voters) == 3, "its vote is back"
+    assert len(leader(world).core.state.log.configuration.voters) == 3, "the node should have its vote back"
 
 
 @pytest.mark.conforms("unmonitored")
-def test_an_isolated_node_turns_its_vms_off_when_the_period_is_over() -> None:
-    """Nobody else may own the VM, so nobody fences it: the node's own clock ends it, and it boots when it is back."""
+def test_isolated_node_turns_off_vms_after_resiliency_period() -> None:
+    """No other node may own the VM, so it is never fenced. The node's own timer stops it."""
     definition = Plan(nodes=3, vms=3, profile="ws2016").definition()
     bound = replace(definition.groups[2], possible=(NodeId(3),))
     world = Lab(replace(definition, groups=(*definition.groups[:2], bound)), 1)
@@ -136,11 +139,11 @@ def test_an_isolated_node_turns_its_vms_off_when_the_period_is_over() -> None:
 
 
 @pytest.mark.conforms("unmonitored")
-def test_an_isolated_node_starts_nothing() -> None:
-    """What runs goes on; a VM that waited for its disk when quorum was lost waits on."""
+def test_isolated_node_starts_no_vm() -> None:
+    """Running VMs continue. A VM that was waiting for its disk when quorum was lost keeps waiting."""
     world = running(Plan(nodes=3, vms=2, profile="ws2016"), 3, 3)
     alone, injector = world.machines[NodeId(3)], FaultInjector(world)
-    assert asked(world, ev.SetGroupOnline("D1", False)).ok
+    assert send_request(world, ev.SetGroupOnline("D1", False)).ok
     links = list(alone.links.values())
     for link in links:
         link.cut_out = True
@@ -160,8 +163,8 @@ def test_an_isolated_node_starts_nothing() -> None:
 
 
 @pytest.mark.conforms("isolated")
-def test_a_vm_with_a_period_of_its_own_fails_over_by_that() -> None:
-    """ResiliencyPeriod 0 of one VM: it fails over at once, while its host is waited for because of the other one."""
+def test_vm_resiliency_period_overrides_cluster_default() -> None:
+    """The VM with ResiliencyPeriod 0 fails over immediately, while the other VM waits for the host."""
     definition = Plan(nodes=3, vms=2, witness=False, profile="ws2016").definition()
     first, second = (replace(group, owner=NodeId(1)) for group in definition.groups)
     world = Lab(replace(definition, groups=(replace(first, resiliency_period_ms=0), second)), 1)
@@ -176,8 +179,8 @@ def test_a_vm_with_a_period_of_its_own_fails_over_by_that() -> None:
 
 
 @pytest.mark.conforms("isolated")
-def test_a_service_that_starts_again_is_not_waited_for() -> None:
-    """The VMs died with the old life of the service: 1682 at once, and they boot again."""
+def test_service_restart_ends_isolation_immediately() -> None:
+    """The VMs died with the previous incarnation, so event 1682 is logged and they boot again."""
     world = running(Plan(nodes=3, vms=3, profile="ws2016"), 1, 2, 3)
     victim = world.machines[NodeId(3)]
     victim.kill()
@@ -191,8 +194,8 @@ def test_a_service_that_starts_again_is_not_waited_for() -> None:
 
 
 @pytest.mark.conforms("unmonitored")
-def test_a_cluster_without_quorum_runs_its_vms_for_the_period_and_goes_on_when_it_is_back() -> None:
-    """Every node is alone: VMs go on unmonitored, and none of them has stopped when the network is mended in time."""
+def test_vms_keep_running_if_quorum_returns_within_resiliency_period() -> None:
+    """Every node is cut off from the others, and the VMs run unmonitored."""
     world = running(Plan(nodes=3, vms=3, witness=False, profile="ws2016"), 1, 2, 3)
     began = world.now
     injector = FaultInjector(world)
@@ -208,12 +211,12 @@ def test_a_cluster_without_quorum_runs_its_vms_for_the_period_and_goes_on_when_i
 
 @pytest.mark.parametrize("profile", ["ws2008r2", "ws2012r2"])
 @pytest.mark.conforms("oracle-7", "dynamic-witness")
-def test_a_dead_witness_counts_only_where_votes_are_static(profile: str) -> None:
-    """Oracle 7: of four static votes two are left; a dynamic witness had no vote, and then the tie is broken."""
+def test_dead_witness_costs_quorum_only_with_static_votes(profile: str) -> None:
+    """Reference case 7: two of four static votes remain. With dynamic quorum the tie is broken instead."""
     world = running(Plan(nodes=3, vms=3, profile=profile), 1, 2, 3)
-    hide(world, 1, 1, 2, 3)
+    mask_lun(world, 1, 1, 2, 3)
     wait(world, 60)
-    assert world.checker.problems() == [], "the loss of the witness alone costs nothing"
+    assert world.checker.problems() == [], "losing only the witness should have no effect"
     world.machines[NodeId(3)].kill()
     wait(world, 60)
     if profile == "ws2008r2":
@@ -226,11 +229,11 @@ def test_a_dead_witness_counts_only_where_votes_are_static(profile: str) -> None
 
 
 @pytest.mark.conforms("oracle-8")
-def test_of_five_nodes_with_static_votes_the_third_polite_stop_is_refused() -> None:
-    """Oracle 8: two of five votes would be left, so the node stays (5925); with its VM, as do the others."""
+def test_static_quorum_refuses_third_graceful_stop_of_five_nodes() -> None:
+    """Reference case 8: only two of five votes would remain, so the stop fails with status 5925."""
     world = running(Plan(nodes=5, vms=5, witness=False, profile="ws2008r2"), 1, 2, 3, 4, 5)
     assert [stop(world, node) for node in (1, 2)] == ["", ""]
-    assert since(world, 0, FactKind.NODE_LOSS_SEEN) == [], "a polite stop is no loss"
+    assert since(world, 0, FactKind.NODE_LOSS_SEEN) == [], "a graceful stop should not count as a node loss"
     before = owners(world)
     assert "5925" in stop(world, 3)
     assert owners(world) == before
@@ -238,8 +241,8 @@ def test_of_five_nodes_with_static_votes_the_third_polite_stop_is_refused() -> N
 
 
 @pytest.mark.conforms("oracle-8", "dynamic-quorum")
-def test_of_five_nodes_with_dynamic_votes_four_are_stopped_and_the_last_one_serves_all() -> None:
-    """Oracle 8: each that leaves hands its vote back, down to the last one; that one is not stopped (5925)."""
+def test_dynamic_quorum_allows_stopping_four_of_five_nodes() -> None:
+    """Reference case 8: each stopped node gives up its vote. Stopping the last one fails with status 5925."""
     world = running(Plan(nodes=5, vms=5, witness=False, profile="ws2016"), 1, 2, 3, 4, 5)
     assert [stop(world, node) for node in (1, 2, 3, 4)] == ["", "", "", ""]
     assert owners(world) == {f"D{n}": 5 for n in range(1, 6)}
@@ -248,32 +251,32 @@ def test_of_five_nodes_with_dynamic_votes_four_are_stopped_and_the_last_one_serv
 
 @BOTH
 @pytest.mark.conforms("oracle-13", "failover-budget")
-def test_a_group_that_fails_everywhere_is_left_alone_for_an_hour(profile: str) -> None:
-    """Oracle 13: a restart, nodes - 1 failovers; then 1254 and Failed, and an hour later there is another try."""
+def test_group_that_fails_on_every_node_is_retried_after_an_hour(profile: str) -> None:
+    """Reference case 13: one restart, N - 1 failovers, event 1254 and state Failed, then a retry after an hour."""
     plan = Plan(nodes=3, vms=2, profile=profile, properties=(("retry_period_on_failure_ms", 3_600_000),))
     world = running(plan, 1, 2)
     began = world.now
     medium, footer = world.array.media[LunId(2)], slice(-BLOCK_BYTES, None)
     whole = medium[footer]
-    medium[footer] = b"?" * BLOCK_BYTES  # no VM boots from it any more
-    hide(world, 2, 1)
+    medium[footer] = b"?" * BLOCK_BYTES  # makes the disk unbootable
+    mask_lun(world, 2, 1)
     wait(world, 60)
     given_up = since(world, began, FactKind.GROUP_FAILED)
     assert [(fact.kind.event_id, fact.get("group")) for fact in given_up] == [(1254, "D1")]
     assigned = [fact for fact in since(world, began, FactKind.GROUP_ASSIGNED) if fact.get("group") == "D1"]
-    assert [fact.get("owner") for fact in assigned] == [1, 2, 3], "a restart where it was, then nodes - 1 failovers"
+    assert [fact.get("owner") for fact in assigned] == [1, 2, 3], "expected a local restart, then N - 1 failovers"
     assert leader(world).core.replica.database.groups["D1"].state is GroupState.FAILED
     medium[footer] = whole
     world.array.feed(array_io.Unmask(0, LunId(2), initiator_name("HyperV-1")))
     world.run_until(given_up[0].at + 3_590 * US_PER_S)
-    assert owners(world) == {"D2": 2}, "nothing is tried before the hour is over"
+    assert owners(world) == {"D2": 2}, "no retry should happen within the hour"
     wait(world, 20)
     assert set(owners(world)) == {"D1", "D2"}
 
 
 @pytest.mark.conforms("oracle-16")
-def test_a_node_that_dies_three_times_within_an_hour_rejoins_each_time() -> None:
-    """Oracle 16, before quarantine existed: as often as a node comes back, it is a member again."""
+def test_node_rejoins_after_three_failures_in_an_hour_without_quarantine() -> None:
+    """Reference case 16, on a version without quarantine."""
     world = running(Plan(nodes=3, vms=3, profile="ws2008r2"))
     victim = world.machines[NodeId(3)]
     for _ in range(3):
@@ -287,8 +290,8 @@ def test_a_node_that_dies_three_times_within_an_hour_rejoins_each_time() -> None
 
 
 @pytest.mark.conforms("oracle-16", "quarantine")
-def test_a_node_that_dies_three_times_within_an_hour_is_kept_out_for_two() -> None:
-    """Oracle 16, ws2016: the third time it is quarantined (1672) and refused (1675, 1676); after two hours it joins."""
+def test_node_is_quarantined_for_two_hours_after_three_failures_in_an_hour() -> None:
+    """Reference case 16 on 2016: event 1672, then events 1675 and 1676 when its join is refused."""
     world = running(Plan(nodes=3, vms=3, profile="ws2016"), 1, 2, 3)
     victim = world.machines[NodeId(3)]
     for _ in range(3):
@@ -310,8 +313,8 @@ def test_a_node_that_dies_three_times_within_an_hour_is_kept_out_for_two() -> No
 
 
 @pytest.mark.conforms("quarantine")
-def test_losses_are_counted_by_a_new_leader_as_well_and_forgotten_after_an_hour() -> None:
-    """Two losses, the leader dies, an hour later there is another one: nobody is quarantined."""
+def test_node_loss_count_survives_leader_change_and_expires_after_an_hour() -> None:
+    """A third loss after the hour does not quarantine the node."""
     world = running(Plan(nodes=3, vms=3, profile="ws2016"), 1, 2, 3)
     victim = world.machines[NodeId(3)]
     for _ in range(2):
@@ -336,8 +339,8 @@ def test_losses_are_counted_by_a_new_leader_as_well_and_forgotten_after_an_hour(
 
 @BOTH
 @pytest.mark.conforms("oracle-19")
-def test_after_a_restart_of_all_a_vm_waits_two_minutes_for_its_last_node(profile: str) -> None:
-    """Oracle 19, ClusterGroupWaitDelay: VMs return to where they were; one whose node stays away moves after 120 s."""
+def test_vm_waits_two_minutes_for_its_last_owner_after_cluster_restart(profile: str) -> None:
+    """Reference case 19, ClusterGroupWaitDelay: a VM whose node stays down moves after 120 s."""
     world = running(Plan(nodes=3, vms=3, profile=profile), 1, 2, 3)
     for machine in world.machines.values():
         machine.kill()
@@ -354,9 +357,9 @@ def test_after_a_restart_of_all_a_vm_waits_two_minutes_for_its_last_node(profile
 
 
 @pytest.mark.conforms("node-weight")
-def test_a_node_without_weight_is_a_member_and_never_votes() -> None:
-    """NodeWeight 0: it gets the database and runs VMs; its death and its return change no vote."""
-    definition = Plan(nodes=5, vms=5, witness=False).definition()  # were all five to vote, no tie would hide it
+def test_node_with_weight_zero_is_a_member_without_vote() -> None:
+    """It receives the database and runs VMs. Its failure and return change no votes."""
+    definition = Plan(nodes=5, vms=5, witness=False).definition()  # an odd count, so no tie-breaker removes a vote
     nodes = tuple(replace(node, weight=0 if node.id >= 4 else 1) for node in definition.nodes)
     group: GroupDefinition = replace(definition.groups[0], owner=NodeId(4))
     world = Lab(replace(definition, nodes=nodes, groups=(group, *definition.groups[1:])), 1)
@@ -364,24 +367,24 @@ def test_a_node_without_weight_is_a_member_and_never_votes() -> None:
     wait(world, 60)
     assert world.checker.problems() == []
     assert owners(world)["D1"] == 4
-    silent = world.machines[NodeId(4)]
-    assert silent.core.replica.database.encode() == leader(world).core.replica.database.encode()
+    non_voter = world.machines[NodeId(4)]
+    assert non_voter.core.replica.database.encode() == leader(world).core.replica.database.encode()
     for _ in range(2):
         assert [voter.node for voter in leader(world).core.state.log.configuration.voters] == [1, 2, 3]
-        if silent.alive:
-            silent.kill()
+        if non_voter.alive:
+            non_voter.kill()
         else:
-            silent.start()
+            non_voter.start()
         wait(world, 60)
     assert world.checker.problems() == []
     assert world.checker.counts.get("VOTES_CHANGED", 0) == 0
 
 
 @pytest.mark.conforms("preferred-owners", "possible-owners")
-def test_a_group_goes_down_its_list_and_never_to_a_node_that_may_not_own_it() -> None:
-    """Preferred owners are asked in their order, whatever else they have; the last possible owner is waited for."""
-    at_once = (("resiliency_default_period_ms", 0),)
-    definition = Plan(nodes=4, vms=4, profile="ws2016", properties=at_once).definition()
+def test_group_follows_preferred_owners_and_respects_possible_owners() -> None:
+    """Preferred owners are tried in order, regardless of load. With no possible owner up, the group waits."""
+    no_resiliency = (("resiliency_default_period_ms", 0),)
+    definition = Plan(nodes=4, vms=4, profile="ws2016", properties=no_resiliency).definition()
     d1, *others = definition.groups
     d1 = replace(d1, preferred=(NodeId(3), NodeId(2)), possible=(NodeId(2), NodeId(3), NodeId(4)))
     others = [replace(group, owner=NodeId(2)) for group in others]
@@ -392,7 +395,7 @@ def test_a_group_goes_down_its_list_and_never_to_a_node_that_may_not_own_it() ->
     for victim, successor in (
         (3, 2),
         (2, 4),
-    ):  # node 4 is not on the list; node 1 has nothing to do, and may not own it
+    ):  # node 4 is not preferred; node 1 is idle but not a possible owner
         world.machines[NodeId(victim)].kill()
         wait(world, 40)
         assert owners(world)["D1"] == successor
@@ -406,8 +409,8 @@ def test_a_group_goes_down_its_list_and_never_to_a_node_that_may_not_own_it() ->
 
 @pytest.mark.parametrize("profile", ["ws2012r2", "ws2016"])
 @pytest.mark.conforms("storage-resiliency")
-def test_a_vm_whose_disk_is_away_for_five_minutes_is_frozen_from_2016_on(profile: str) -> None:
-    """Paused-Critical: no VM has stopped when the array is back. Before, each was turned off after a minute."""
+def test_storage_outage_pauses_vms_since_2016(profile: str) -> None:
+    """VMs survive a five-minute outage in Paused-Critical. Earlier versions turn them off after a minute."""
     world = running(Plan(nodes=2, vms=2, profile=profile), 1, 2)
     began = world.now
     injector = FaultInjector(world)
@@ -417,7 +420,7 @@ def test_a_vm_whose_disk_is_away_for_five_minutes_is_frozen_from_2016_on(profile
     stopped = {str(fact.get("group")) for fact in since(world, began, FactKind.VM_STOPPED)}
     assert (frozen, stopped) == ((set(), {"D1", "D2"}) if profile == "ws2012r2" else ({"D1", "D2"}, set()))
     if profile == "ws2016":
-        assert set(owners(world)) == {"D1", "D2"}, "a paused VM is an Online resource"
+        assert set(owners(world)) == {"D1", "D2"}, "a paused VM should still be Online"
         phases = {run.phase for machine in world.machines.values() for run in machine.core.view(machine.clock()).runs}
         assert phases == {"PAUSED"}
     injector.inject(Fault(FaultKind.SAN_START))

@@ -1,7 +1,4 @@
-"""An operator changes properties of the cluster while it runs.
-
-A change that is refused leaves the database as it was.
-"""
+"""Changing cluster properties while the cluster runs. A refused change leaves the database unchanged."""
 
 from __future__ import annotations
 
@@ -13,28 +10,27 @@ from model.history.facts import FactKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from tests.sim.lab import asked, database, leader, since, votes, wait
+from tests.sim.lab import send_request, database, leader, since, votes, wait
 from tests.sim.votes.test_votes_by_operators import lab
 
 
 @pytest.mark.conforms("tie-breaker")
-def test_who_goes_without_a_vote_in_a_tie_is_chosen_while_the_cluster_runs() -> None:
-    """LowerQuorumPriorityNodeID: the vote moves at once, and again; the leader's own never goes."""
+def test_lower_quorum_priority_node_can_change_at_run_time() -> None:
+    """The vote moves immediately each time. The leader always keeps its own vote."""
     world = lab(4, witness=False)
     first, began = int(leader(world).node), world.now
     for named in [node for node in (1, 2, 3, 4) if node != first]:
-        reply = asked(world, ev.SetClusterProperty("lower_quorum_priority_node_id", named))
+        reply = send_request(world, ev.SetClusterProperty("lower_quorum_priority_node_id", named))
         assert (reply.ok, reply.text) == (True, f"lower_quorum_priority_node_id is {named}")
         assert votes(world)[0] == {1, 2, 3, 4} - {named}
     facts = since(world, began, FactKind.PROPERTY_CHANGED)
     assert [fact.get("property") for fact in facts] == ["lower_quorum_priority_node_id"] * 3
 
 
-def test_every_node_has_a_change_and_keeps_it() -> None:
-    """It is part of the database: followers, nodes that start again and a node with an empty disk all have it."""
+def test_property_change_reaches_restarted_and_wiped_nodes() -> None:
     world = lab(3, witness=True)
-    assert asked(world, ev.SetClusterProperty("cluster_enforced_anti_affinity", 1)).ok
-    assert asked(world, ev.SetClusterProperty("maximum_parallel_migrations", 4)).ok
+    assert send_request(world, ev.SetClusterProperty("cluster_enforced_anti_affinity", 1)).ok
+    assert send_request(world, ev.SetClusterProperty("maximum_parallel_migrations", 4)).ok
     wait(world, 5)
     one, two = world.machines[NodeId(1)], world.machines[NodeId(2)]
     one.kill()
@@ -51,7 +47,7 @@ def test_every_node_has_a_change_and_keeps_it() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "value", "word"),
+    ("name", "value", "expected"),
     [
         ("same_subnet_delay_ms", 500, "cannot be changed while the cluster is running"),
         ("no_such_thing", 1, "cannot be changed while the cluster is running"),
@@ -61,19 +57,18 @@ def test_every_node_has_a_change_and_keeps_it() -> None:
         ("lower_quorum_priority_node_id", 9, "no node 9"),
     ],
 )
-def test_what_cannot_be_is_refused(name: str, value: int, word: str) -> None:
-    """Whichever node is asked, nothing has changed."""
+def test_invalid_property_change_is_refused_by_every_node(name: str, value: int, expected: str) -> None:
     world = lab(3, witness=True)
     before = database(world)
     for node in world.machines:
-        reply = asked(world, ev.SetClusterProperty(name, value), node=node, seconds=5)
+        reply = send_request(world, ev.SetClusterProperty(name, value), node=node, seconds=5)
         assert not reply.ok
-        assert word in reply.text
+        assert expected in reply.text
     assert database(world) == before
 
 
-def test_what_a_version_does_not_have_is_refused() -> None:
-    """Windows Server 2012 has no drain on shutdown, and 2008 R2 compresses no memory."""
+def test_property_unsupported_by_version_is_refused() -> None:
+    """Windows Server 2012 has no drain on shutdown, and 2008 R2 has no memory compression."""
     for profile, name in (
         ("ws2012", "drain_on_shutdown"),
         ("ws2008r2", "virtual_machine_migration_performance_option"),
@@ -81,13 +76,13 @@ def test_what_a_version_does_not_have_is_refused() -> None:
         world = Lab(Plan(nodes=2, vms=2, profile=profile).definition(), 1)
         world.start()
         wait(world, 60)
-        reply = asked(world, ev.SetClusterProperty(name, 1), seconds=5)
+        reply = send_request(world, ev.SetClusterProperty(name, 1), seconds=5)
         assert (reply.ok, reply.code) == (False, "refused")
         assert profile in reply.text
 
 
-def test_what_may_change_are_properties_with_limits_or_truths() -> None:
-    """Each is a number with limits or a truth value, and leases depend on none of them."""
+def test_changeable_properties_are_bounded_numbers_or_booleans() -> None:
+    """No lease depends on any of them."""
     plain = Properties()
     for name in CHANGEABLE:
         value = getattr(plain, name)
@@ -95,8 +90,7 @@ def test_what_may_change_are_properties_with_limits_or_truths() -> None:
     assert not [name for name in CHANGEABLE if name.endswith("_ms") or "subnet" in name]
 
 
-def test_quarantine_that_is_switched_off_ends_when_it_would_have_ended() -> None:
-    """QuarantineThreshold 0: no other node is quarantined, and one that already is may join when its time is over."""
+def test_existing_quarantine_expires_normally_after_quarantine_is_disabled() -> None:
     short = (("quarantine_threshold", 1), ("quarantine_duration_ms", 120_000), ("resiliency_level", 0))
     world = Lab(Plan(nodes=3, vms=3, profile="ws2016", properties=short).definition(), 1)
     world.start()
@@ -107,7 +101,7 @@ def test_quarantine_that_is_switched_off_ends_when_it_would_have_ended() -> None
     lost.start()
     wait(world, 30)
     assert leader(world).core.replica.database.members[lost.node].quarantined
-    assert asked(world, ev.SetClusterProperty("quarantine_threshold", 0), seconds=5).ok
+    assert send_request(world, ev.SetClusterProperty("quarantine_threshold", 0), seconds=5).ok
     wait(world, 150)
     assert lost.core.replica.member
     assert world.checker.problems() == []

@@ -51,7 +51,7 @@ from tests.model.test_votes import electorate, voter
 from tests.mutants.patching import Patch
 from tests.node.core.harness import NodeHarness, cluster
 from tests.sim.groups import test_host_shutdown as host_shutdown
-from tests.sim.lab import asked, leader, owners, running, since, wait
+from tests.sim.lab import send_request, leader, owners, running, since, wait
 from tests.sim.storage import test_array_without_aptpl as without_aptpl
 from tests.sim.storage import test_late_registrations as late_registrations
 from tests.sim.votes import test_slow_elections as slow_elections
@@ -104,14 +104,14 @@ def compact_past(world: Lab, machine: Machine, index: int) -> None:
     """Commit entries until the machine's snapshot covers `index`."""
     for threshold in range(3, 20):
         if machine.core.state.log.snapshot_index < index:
-            assert asked(world, ev.SetClusterProperty("quarantine_threshold", threshold), seconds=2).ok
+            assert send_request(world, ev.SetClusterProperty("quarantine_threshold", threshold), seconds=2).ok
 
 
 def only_non_voter_has_last_entry(remove_vote: Callable[[NodeId], ev.Request]) -> Lab:
     """Return a lab whose running voter lacks the last entry; a dead voter and a node without a vote have it."""
     world = running(Plan(nodes=3, vms=0, file_witness=SHARE, properties=SHORT_LOG))
     first, (stale, non_voter) = leader(world), followers(world)
-    assert asked(world, remove_vote(non_voter.node), seconds=20).ok
+    assert send_request(world, remove_vote(non_voter.node), seconds=20).ok
     compact_past(world, non_voter, non_voter.core.state.commit)
     inject(world, FaultKind.KILL, stale)
     wait(world, 20)
@@ -124,8 +124,8 @@ def disk_only_with_evicted_node(*properties: tuple[str, int]) -> tuple[Lab, Mach
     """Return a two-node lab in which only the disk votes, and its evicted node."""
     world = running(Plan(nodes=2, vms=0, properties=properties))
     (evicted,) = followers(world)
-    assert asked(world, ev.SetQuorum(witness=True, only=True), seconds=10).ok
-    assert asked(world, ev.EvictNode(evicted.node), seconds=10).ok
+    assert send_request(world, ev.SetQuorum(witness=True, only=True), seconds=10).ok
+    assert send_request(world, ev.EvictNode(evicted.node), seconds=10).ok
     return world, evicted
 
 
@@ -134,8 +134,8 @@ def disk_only_with_evicted_node(*properties: tuple[str, int]) -> tuple[Lab, Mach
 
 @fails_with(Parts, "may_campaign", "self.leaving.successors()", "(self.leaving.host or self.leaving.successors())")
 def test_voters_that_all_shut_down_still_campaign() -> None:
-    """Each left it to the other, and both lost quorum."""
-    host_shutdown.test_hosts_that_shut_down_elect_a_leader_where_no_other_voter_stays()
+    """Each deferred to the other, and both lost quorum."""
+    host_shutdown.test_voters_that_all_shut_down_elect_a_leader()
 
 
 @fails_with(Election, "_refusal", " and not campaigning", "")
@@ -195,7 +195,7 @@ def test_node_that_was_added_again_campaigns_although_its_snapshot_has_it_evicte
     """After a restart only the snapshot is applied; the entry that added the node is later in the log."""
     world, node = disk_only_with_evicted_node(*SHORT_LOG)
     compact_past(world, node, node.core.state.commit)
-    assert asked(world, ev.AddNode(node.node), seconds=5).ok
+    assert send_request(world, ev.AddNode(node.node), seconds=5).ok
     kill_all(world)
     inject(world, FaultKind.START, node)
     wait(world, 60)
@@ -205,7 +205,7 @@ def test_node_that_was_added_again_campaigns_although_its_snapshot_has_it_evicte
 @fails_with(NodeCore, "_tick", "self._campaign_again(now)", "pass")
 def test_leader_campaigns_again_after_a_failed_hand_over() -> None:
     """It had given up its lease and the witness for a successor that then failed."""
-    slow_elections.test_a_leader_that_stays_because_its_successor_died_has_lease_and_witness_again()
+    slow_elections.test_leader_regains_lease_and_witness_when_successor_dies()
 
 
 # Quorum and votes
@@ -267,7 +267,7 @@ def test_leader_does_not_commit_with_the_vote_of_its_lost_store() -> None:
 
 @fails_with(Quorum, "_echoed_at", "voter.store == state.store", "True")
 def test_leader_has_no_evidence_of_quorum_from_its_lost_store() -> None:
-    """The same for the lease."""
+    """The old store's vote does not count for the lease either."""
     harness = NodeHarness(cluster(3))
     configuration = lost_store_of(harness)
     assert not harness.core.quorum.would_keep_quorum(harness.now, configuration)
@@ -344,7 +344,7 @@ def test_candidate_arbitrates_again_when_a_witness_write_times_out() -> None:
 
 @fails_with(Planner, "_votes", "steady.mark_healthy()", "pass")
 def test_witness_that_returns_with_its_vote_starts_with_a_clean_record() -> None:
-    """Its earlier failure still counted, so one slow answer cost it its vote."""
+    """Its earlier failure still counted, so one slow reply cost it its vote."""
     world = running(Plan(nodes=2, vms=0, properties=STATIC))
     planner, witness = leader(world).core.planner, leader(world).core.witness
     assert witness is not None
@@ -390,7 +390,7 @@ def test_isolated_node_ends_a_role_that_was_going_offline() -> None:
 @fails_with(Volumes, "keep", "self._left_behind(key, run.lun, keys)", "False")
 def test_late_key_of_a_member_without_vms_is_removed() -> None:
     """A frozen node passed a redirected registration on after its sender had rejoined under a newer key."""
-    late_registrations.test_a_late_key_of_a_node_that_is_a_member_again_is_removed(has_vm=False)
+    late_registrations.test_late_key_of_rejoined_node_is_removed(has_vm=False)
 
 
 @fails_with(Volumes, "_adopted", "how is Adopted.PARTLY", "False")
@@ -515,7 +515,7 @@ def test_checker_expects_no_join_under_a_leader_that_lost_the_witness() -> None:
 
 @fails_with(DiskChecker, "_written", "(unwritten and ", "(False and ")
 def test_checker_allows_a_write_when_the_forced_owner_never_wrote() -> None:
-    """The array has forgotten the forced side's reservation, and that side left nothing on the disk."""
+    """The array has lost the forced side's reservation, and that side wrote nothing to the disk."""
     world = without_aptpl.forget_forced_owner(FactKind.DISK_ONLINE)
     wait(world, 30)
     assert "D1" in owners(world)
@@ -556,5 +556,5 @@ def test_checker_does_not_count_a_voter_that_has_just_started() -> None:
 
 @fails_with(Disturbances, "quorum_lost", " and m.core.may_vote()", "")
 def test_checker_does_not_count_a_voter_with_prevented_quorum() -> None:
-    """It helps no node to form a cluster."""
+    """Such a voter does not help to form a cluster."""
     assert objection_to_quorum_loss(Start.PREVENTED, after_s=60) == ""

@@ -1,4 +1,4 @@
-"""Random disasters: a short sample of what `hvc sim explore` runs for hours."""
+"""Random fault schedules: a short sample of what `hvc sim explore` runs for hours."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from sim.faults.run_seed import Plan, run_seed
 from tests.conftest import SEED_BASE, amount
 
 FRESH = amount(2, 50)
-"""Labs that each part of the test below draws."""
+"""Number of random labs in each part of the test below."""
 
 PLANS = {
     "five nodes, witness": Plan(),
@@ -24,17 +24,16 @@ PLANS = {
 
 
 @pytest.mark.parametrize("name", PLANS)
-def test_no_invariant_breaks_under_random_disasters(name: str) -> None:
-    """Invariants: one writer, one chain, Raft's five, no quorum no VMs, liveness, reasons; after every event."""
+def test_invariants_hold_under_random_faults(name: str) -> None:
     for seed in range(amount(1, 20)):
         verdict = run_seed(PLANS[name], seed)
         assert verdict.ok, verdict.broken
-        assert verdict.counts["acknowledged"] > 20, "clients were served, between the disasters"
+        assert verdict.counts["acknowledged"] > 20, "too few client requests were served between faults"
 
 
 @pytest.mark.parametrize("part", range(6))
-def test_no_invariant_breaks_in_labs_that_nobody_has_seen_before(part: int) -> None:
-    """Every run draws labs and disasters of its own; its first line tells how to draw them again."""
+def test_invariants_hold_in_new_random_labs(part: int) -> None:
+    """Each test run uses new seeds. The first line of pytest's output shows how to repeat them."""
     base = int(os.environ[SEED_BASE])
     for seed in range(base + part * FRESH, base + (part + 1) * FRESH):
         plan = random_plan(seed, Plan(minutes=3))
@@ -43,8 +42,7 @@ def test_no_invariant_breaks_in_labs_that_nobody_has_seen_before(part: int) -> N
         assert verdict.ok, f"{verdict.broken}\n{plan.describe()}\n{again}"
 
 
-def test_a_seed_is_one_history() -> None:
-    """Determinism: the same seed gives the same facts, to the microsecond."""
+def test_same_seed_gives_same_history() -> None:
     first = run_seed(Plan(nodes=3, vms=4, minutes=5), 11, keep_facts=True)
     second = run_seed(Plan(nodes=3, vms=4, minutes=5), 11, keep_facts=True)
     assert first.facts == second.facts

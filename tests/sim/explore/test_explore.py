@@ -1,4 +1,4 @@
-"""`hvc sim explore`: the same report whoever did the work, nothing lost when a worker or the whole campaign dies."""
+"""`hvc sim explore`: results do not depend on the workers, and survive the death of a worker or of the campaign."""
 
 from __future__ import annotations
 
@@ -23,136 +23,131 @@ from sim.faults.labs import Plan, random_plan
 from sim.faults.schedule import draw
 
 SMALL = Plan(nodes=2, vms=1, minutes=0.5, fault_every_s=8)
-ASSIGNMENT = Campaign(SMALL, random_lab=False, first=1, count=6)
+CAMPAIGN = Campaign(SMALL, random_lab=False, first=1, count=6)
 EVERY_PAIR = {f"{first} then {then}" for first in PAIRED for then in PAIRED}
 
 
-def quietly(_: CampaignReport, __: str) -> None:
-    """Nobody looks on."""
+def ignore_progress(_: CampaignReport, __: str) -> None:
+    """Discard progress reports."""
 
 
 def without_time(report: CampaignReport) -> list[SeedResult]:
-    """What came of every seed, but for how long it took."""
+    """Return the result of every seed with its CPU time zeroed."""
     return [replace(report.done[seed], cpu_s=0.0) for seed in sorted(report.done)]
 
 
-def die_of_seed_3(seed: int) -> None:
-    """End this worker, the first time that it has the seed or always."""
+def exit_on_seed_3(seed: int) -> None:
+    """Exit the process on seed 3: the first time only, or always if HVC_TEST_ALWAYS is set."""
     mark = Path(os.environ["HVC_TEST_MARK"])
     if seed == 3 and (not mark.exists() or os.environ.get("HVC_TEST_ALWAYS")):
         mark.touch()
         os._exit(9)
 
 
-def dies(assignment: Campaign, seed: int) -> SeedResult:
-    """A worker that dies of one seed."""
-    die_of_seed_3(seed)
-    return run_one(assignment, seed)
+def crashing_worker(campaign: Campaign, seed: int) -> SeedResult:
+    exit_on_seed_3(seed)
+    return run_one(campaign, seed)
 
 
-def dies_among_many(_: Campaign, seed: int) -> SeedResult:
-    """The same without histories, for campaigns of so many seeds that they go in batches."""
-    die_of_seed_3(seed)
+def crashing_stub_worker(_: Campaign, seed: int) -> SeedResult:
+    """Crash on seed 3 and simulate nothing, for campaigns large enough to run in batches."""
+    exit_on_seed_3(seed)
     return SeedResult(seed, "", 1.0, 0.0, 1, 0.0, {})
 
 
-def test_the_report_does_not_depend_on_the_number_of_workers() -> None:
-    """Explorer: seeds are independent of who runs them."""
-    one = explore(ASSIGNMENT, Pool(1), None, quietly)
-    two = explore(ASSIGNMENT, Pool(2), None, quietly)
+def test_report_does_not_depend_on_worker_count() -> None:
+    one = explore(CAMPAIGN, Pool(1), None, ignore_progress)
+    two = explore(CAMPAIGN, Pool(2), None, ignore_progress)
     assert without_time(one) == without_time(two)
     assert one.coverage.as_json() == two.coverage.as_json()
-    assert len(one.done) == ASSIGNMENT.count
+    assert len(one.done) == CAMPAIGN.count
     assert not one.broken
 
 
 @pytest.mark.parametrize("always", [False, True])
-def test_a_worker_that_dies_is_reported_with_its_seeds_and_they_are_run_again(
+def test_dead_worker_is_reported_and_its_seeds_rerun(
     always: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A death by accident costs nothing; a seed that kills every worker is a finding with its name."""
+    """A single crash loses nothing. A seed that crashes every worker is reported as a finding."""
     monkeypatch.setenv("HVC_TEST_MARK", str(tmp_path / "mark"))
     if always:
         monkeypatch.setenv("HVC_TEST_ALWAYS", "1")
-    report = explore(ASSIGNMENT, Pool(2, dies), None, quietly)
-    assert sorted(report.done) == list(ASSIGNMENT.seeds())
-    assert any("3" in sentence and "run again" in sentence for sentence in report.deaths)
+    report = explore(CAMPAIGN, Pool(2, crashing_worker), None, ignore_progress)
+    assert sorted(report.done) == list(CAMPAIGN.seeds())
+    assert any("3" in message and "run again" in message for message in report.deaths)
     assert [done.seed for done in report.broken] == ([3] if always else [])
-    whole = explore(ASSIGNMENT, Pool(1), None, quietly)
+    whole = explore(CAMPAIGN, Pool(1), None, ignore_progress)
     others = [done for done in without_time(report) if done.seed != 3 or not always]
     assert others == [done for done in without_time(whole) if done.seed != 3 or not always]
 
 
-def test_a_seed_that_kills_its_worker_costs_no_other_seed_of_its_batch(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Batches of two seeds, and a last one that is short: each seed is handed in once, and only one is guilty."""
+def test_crashing_seed_does_not_affect_rest_of_its_batch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Batches have two seeds, except the last. Each seed is reported once, and only seed 3 fails."""
     monkeypatch.setenv("HVC_TEST_MARK", str(tmp_path / "mark"))
     monkeypatch.setenv("HVC_TEST_ALWAYS", "1")
     seeds = range(1, 2 * MIN_BATCHES + 2)
-    news = list(Pool(1, dies_among_many).run(ASSIGNMENT, seeds))
-    done = [each for each in news if isinstance(each, SeedResult)]
-    assert any("3, 4" in each for each in news if isinstance(each, str))
+    results = list(Pool(1, crashing_stub_worker).run(CAMPAIGN, seeds))
+    done = [each for each in results if isinstance(each, SeedResult)]
+    assert any("3, 4" in each for each in results if isinstance(each, str))
     assert sorted(each.seed for each in done) == list(seeds)
     assert [each.seed for each in done if each.broken] == [3]
 
 
-def test_an_interrupted_campaign_goes_on_where_it_stopped(tmp_path: Path) -> None:
-    """Seeds that are in the journal are not run again; a line that was half written is."""
+def test_interrupted_campaign_resumes_from_journal(tmp_path: Path) -> None:
+    """Seeds in the journal are skipped. A seed whose line is incomplete runs again."""
     file = tmp_path / "campaign.jsonl"
 
     class Interrupted(Exception):
-        """Ctrl-C, as far as the campaign can tell."""
+        """Stands in for Ctrl-C."""
 
     def stop_after_two(report: CampaignReport, _: str) -> None:
         if len(report.done) == 2:
             raise Interrupted
 
     with pytest.raises(Interrupted):
-        explore(ASSIGNMENT, Pool(1), Journal(file), stop_after_two)
+        explore(CAMPAIGN, Pool(1), Journal(file), stop_after_two)
     with file.open("a") as journal:
         journal.write('{"seed": 5, "bro')
     ran: list[int] = []
 
     class Counting(Pool):
-        """Notes what it is asked for."""
+        """Records the seeds that it is given."""
 
-        def run(self, assignment, seeds):  # type: ignore[no-untyped-def]
+        def run(self, campaign, seeds):  # type: ignore[no-untyped-def]
             ran.extend(seeds)
-            return super().run(assignment, seeds)
+            return super().run(campaign, seeds)
 
-    report = explore(ASSIGNMENT, Counting(2), Journal(file), quietly)
-    assert len(ran) == ASSIGNMENT.count - 2
-    assert without_time(report) == without_time(explore(ASSIGNMENT, Pool(1), None, quietly))
-    assert len(file.read_text().splitlines()) == ASSIGNMENT.count + 1
+    report = explore(CAMPAIGN, Counting(2), Journal(file), ignore_progress)
+    assert len(ran) == CAMPAIGN.count - 2
+    assert without_time(report) == without_time(explore(CAMPAIGN, Pool(1), None, ignore_progress))
+    assert len(file.read_text().splitlines()) == CAMPAIGN.count + 1
 
 
-def test_a_journal_of_another_campaign_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Bad input: results of two labs are never mixed; the old ones are left alone."""
+def test_journal_of_another_campaign_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "campaign.jsonl"
-    explore(replace(ASSIGNMENT, count=1), Pool(1), Journal(file), quietly)
+    explore(replace(CAMPAIGN, count=1), Pool(1), Journal(file), ignore_progress)
     before = file.read_text()
     assert cli.run(["sim", "explore", "--nodes", "3", "--seeds", "1", "--journal", str(file)]) == 2
     assert "belongs to another campaign" in capsys.readouterr().err
     assert file.read_text() == before
 
 
-def test_seeds_of_two_versions_are_not_one_campaign(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What an older core has held says nothing about a newer one."""
+def test_journal_of_another_code_version_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Results for older cores do not apply to newer ones."""
     file = tmp_path / "campaign.jsonl"
-    explore(replace(ASSIGNMENT, count=1), Pool(1), Journal(file), quietly)
-    explore(replace(ASSIGNMENT, count=1), Pool(1), Journal(file), quietly)
+    explore(replace(CAMPAIGN, count=1), Pool(1), Journal(file), ignore_progress)
+    explore(replace(CAMPAIGN, count=1), Pool(1), Journal(file), ignore_progress)
     before = file.read_text()
     monkeypatch.setattr("sim.explore.campaign.source_hash", lambda: "another")
     with pytest.raises(ValueError, match="another version of the cluster code"):
-        explore(replace(ASSIGNMENT, count=1), Pool(1), Journal(file), quietly)
+        explore(replace(CAMPAIGN, count=1), Pool(1), Journal(file), ignore_progress)
     assert file.read_text() == before
 
 
-def test_a_file_that_is_no_journal_is_left_as_it_is(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Bad input: notes, noise, a directory, a line that is no seed: each is named, and nothing is written."""
+def test_invalid_journal_is_reported_and_left_unchanged(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """An empty journal, or one whose last line is incomplete, is still usable."""
     good = tmp_path / "good.jsonl"
-    explore(replace(ASSIGNMENT, count=2), Pool(1), Journal(good), quietly)
+    explore(replace(CAMPAIGN, count=2), Pool(1), Journal(good), ignore_progress)
     head, seed, other = good.read_bytes().splitlines(keepends=True)
     cases = {
         "notes.txt": (b"my important notes\n", "is not a campaign journal"),
@@ -160,21 +155,21 @@ def test_a_file_that_is_no_journal_is_left_as_it_is(tmp_path: Path, capsys: pyte
         "odd.jsonl": (head + seed + b"[1]\n", "has no seed on line 3"),
         "torn.jsonl": (head + seed[:40] + b"\n" + other, "has no seed on line 2"),
     }
-    for name, (content, words) in cases.items():
+    for name, (content, expected) in cases.items():
         (tmp_path / name).write_bytes(content)
-        assert words in refused(tmp_path / name, capsys)
+        assert expected in journal_error(tmp_path / name, capsys)
         assert (tmp_path / name).read_bytes() == content
-    assert "is a directory; name a file in it" in refused(tmp_path, capsys)
-    assert "there is no directory" in refused(tmp_path / "none" / "x.jsonl", capsys)
-    for begun in (b"", head[:30], head + seed + other[:40]):
-        good.write_bytes(begun)
+    assert "is a directory; name a file in it" in journal_error(tmp_path, capsys)
+    assert "there is no directory" in journal_error(tmp_path / "none" / "x.jsonl", capsys)
+    for content in (b"", head[:30], head + seed + other[:40]):
+        good.write_bytes(content)
         arguments = ["--nodes", "2", "--vms", "1", "--minutes", "0.5", "--fault-every", "8", "--seeds", "2"]
         assert cli.run(["sim", "explore", *arguments, "--workers", "1", "--journal", str(good)]) == 0
         assert len(good.read_bytes().splitlines()) == 3
 
 
-def refused(journal: Path, capsys: pytest.CaptureFixture[str]) -> str:
-    """What is said of a journal that cannot be used."""
+def journal_error(journal: Path, capsys: pytest.CaptureFixture[str]) -> str:
+    """Run a campaign with an unusable journal and return its stderr."""
     assert (
         cli.run(
             [
@@ -197,26 +192,26 @@ def refused(journal: Path, capsys: pytest.CaptureFixture[str]) -> str:
     return capsys.readouterr().err
 
 
-def test_ctrl_c_ends_a_campaign_of_large_labs_at_once(tmp_path: Path) -> None:
-    """A worker does not finish its seed first, which takes a minute here; what to do next is said."""
+def test_ctrl_c_stops_campaign_without_finishing_current_seed(tmp_path: Path) -> None:
+    """A seed takes about a minute here. The message explains how to resume."""
     journal = tmp_path / "campaign.jsonl"
     program = "from frontends.cli import main; main()"
     arguments = ["sim", "explore", "--nodes", "40", "--vms", "100", "--workers", "1", "--journal", str(journal)]
     command = [sys.executable, "-c", program, *arguments]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True, start_new_session=True) as campaign:
         until = time.monotonic() + 60
-        while time.monotonic() < until and len(children(campaign.pid)) < 2:  # the worker, and who counts its semaphores
+        while time.monotonic() < until and len(children(campaign.pid)) < 2:  # worker and resource tracker
             time.sleep(0.1)
         time.sleep(1)
         began = time.monotonic()
         os.kill(campaign.pid, signal.SIGINT)
         try:
-            _, said = campaign.communicate(timeout=60)
+            _, stderr = campaign.communicate(timeout=60)
         finally:
             campaign.kill()
         assert time.monotonic() - began < 10
     assert campaign.returncode == 130
-    assert f"--journal {journal} to resume" in said
+    assert f"--journal {journal} to resume" in stderr
 
 
 @pytest.mark.parametrize(
@@ -230,8 +225,7 @@ def test_invalid_option_is_a_usage_error(
     assert expected in capsys.readouterr().err
 
 
-def test_json_has_a_line_for_each_seed_and_one_for_the_campaign(capsys: pytest.CaptureFixture[str]) -> None:
-    """What a script reads."""
+def test_json_output_has_one_line_per_seed_and_a_summary(capsys: pytest.CaptureFixture[str]) -> None:
     assert (
         cli.run(
             [
@@ -260,8 +254,8 @@ def test_json_has_a_line_for_each_seed_and_one_for_the_campaign(capsys: pytest.C
     assert never == EVERY_PAIR - set(lines[-1]["coverage"]["pairs"])
 
 
-def test_labs_and_schedules_are_drawn_from_the_seed_alone() -> None:
-    """The same seed draws the same; over some hundred seeds every kind of lab and every word is drawn."""
+def test_random_labs_are_reproducible_and_cover_all_variants() -> None:
+    """A few hundred seeds generate every kind of lab and fault."""
     plans = [random_plan(seed, Plan()) for seed in range(400)]
     assert plans == [random_plan(seed, Plan()) for seed in range(400)]
     assert {plan.nodes for plan in plans} == set(range(1, 10))
@@ -273,21 +267,20 @@ def test_labs_and_schedules_are_drawn_from_the_seed_alone() -> None:
     assert {plan.roles for plan in plans if plan.paths} == {0, 1, 2, 3}
     shared, roles = Plan(file_witness=FileWitnessKind.FILE_SHARE), Plan(roles=2, role_draw=1)
     plans = [Plan(), shared, roles, Plan(policies=1)]
-    words = {scheduled.fault.kind for plan in plans for seed in range(60) for scheduled in draw(plan, seed)}
+    kinds = {scheduled.fault.kind for plan in plans for seed in range(60) for scheduled in draw(plan, seed)}
     never = {FaultKind.ORCHESTRATOR_KILL, FaultKind.KILL_ALL, FaultKind.START_ALL, FaultKind.REPAIR}
-    mending = {
+    repairs = {
         FaultKind.START, FaultKind.THAW, FaultKind.HEAL, FaultKind.RESUME, FaultKind.BUS_START, FaultKind.SAN_START,
         FaultKind.ONLINE, FaultKind.WITNESS_START, FaultKind.ONLINE_RESOURCE,
     }  # fmt: skip
-    for_good = {  # no cluster mends that, so a healthy end would never come
+    permanent = {  # the cluster cannot recover from these, so the lab would never be healthy again
         FaultKind.CORRUPT_OS, FaultKind.CORRUPT_APP, FaultKind.INFECT, FaultKind.FILL_DISK, FaultKind.CHECKPOINT_VM,
         FaultKind.RESTORE_VM,
     }  # fmt: skip
-    assert words == set(FaultKind) - never - mending - for_good
+    assert kinds == set(FaultKind) - never - repairs - permanent
 
 
-def test_every_disk_of_a_drawn_lab_has_a_lun_of_its_own() -> None:
-    """VMs, volumes, roles and the witness: whatever is drawn together, nobody is given another one's LUN."""
+def test_random_lab_gives_each_disk_its_own_lun() -> None:
     for seed in range(300):
         definition = random_plan(seed, Plan()).definition()
         luns = [group.lun for group in definition.groups if group.extent is None]
@@ -296,9 +289,8 @@ def test_every_disk_of_a_drawn_lab_has_a_lun_of_its_own() -> None:
         assert len(luns) == len(set(luns)), seed
 
 
-def test_coverage_adds_up_in_any_order_and_names_what_was_never_seen() -> None:
-    """A blind spot is visible: the table names faults and facts without a count."""
-    done = [run_one(ASSIGNMENT, seed) for seed in (1, 2, 3)]
+def test_coverage_merges_in_any_order_and_lists_gaps() -> None:
+    done = [run_one(CAMPAIGN, seed) for seed in (1, 2, 3)]
     parts = [Coverage.from_json(one.coverage) for one in done]
     forward, backward = Coverage(), Coverage()
     for part in parts:
@@ -308,7 +300,7 @@ def test_coverage_adds_up_in_any_order_and_names_what_was_never_seen() -> None:
     assert forward.as_json() == backward.as_json()
     lines = list(table(coverage_of((), ())))
     assert any(line.startswith("faults") and "KILL" in line for line in lines)
-    assert asdict(done[0]) == asdict(replace(run_one(ASSIGNMENT, 1), cpu_s=done[0].cpu_s))
+    assert asdict(done[0]) == asdict(replace(run_one(CAMPAIGN, 1), cpu_s=done[0].cpu_s))
 
 
 @pytest.mark.parametrize(
@@ -329,15 +321,14 @@ def test_coverage_adds_up_in_any_order_and_names_what_was_never_seen() -> None:
         ),
     ],
 )
-def test_the_table_names_the_pairs_never_met_in_a_few_lines(never: set[str], named: list[str]) -> None:
-    """A blind spot is visible: a fault that is in no pair is named once, and hides no other pair."""
+def test_coverage_table_summarizes_missing_fault_pairs(never: set[str], named: list[str]) -> None:
+    """A fault that occurs in no pair is listed once, so that it does not crowd out other pairs."""
     lines = list(table(Coverage(pairs=Counter(EVERY_PAIR - never))))[3:-2]
     assert lines[0].split()[:4] == ["fault", "pairs", str(len(EVERY_PAIR - never)), str(len(EVERY_PAIR))]
     assert [line[35:] for line in lines] == named
 
 
-def test_workers_end_with_the_campaign_that_was_killed(tmp_path: Path) -> None:
-    """Clean-up: nothing is left behind, not even after SIGKILL."""
+def test_workers_exit_when_campaign_is_killed(tmp_path: Path) -> None:
     journal = tmp_path / "campaign.jsonl"
     command = "from frontends.cli import run; run(['sim', 'explore', '--seeds', '500', '--workers', '2', '--journal', "
     killed = subprocess.Popen([sys.executable, "-c", f"{command}{str(journal)!r}])"], stdout=subprocess.DEVNULL)
@@ -357,6 +348,6 @@ def test_workers_end_with_the_campaign_that_was_killed(tmp_path: Path) -> None:
 
 
 def children(parent: int) -> list[int]:
-    """The processes that a process has started."""
+    """Return the pids of a process's children."""
     found = Path(f"/proc/{parent}/task/{parent}/children").read_text().split()
     return [int(pid) for pid in found]

@@ -1,4 +1,4 @@
-"""The shrinker: a small story that fails like the long one, as a file that anybody can play."""
+"""The shrinker reduces a failing seed to a small scenario file that fails in the same way."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ PLAN = Plan(nodes=4, vms=2, minutes=3, fault_every_s=8)
 
 
 def vote_ignores_candidate_log(patch: pytest.MonkeyPatch) -> None:
-    """A deliberate fault: votes are given without looking at the candidate's log."""
+    """Mutant: voters do not check the candidate's log."""
     patch.setattr(Log, "candidate_is_up_to_date", lambda *_: True)
 
 
-def test_a_failing_seed_becomes_a_small_scenario_that_fails_alike(
+def test_failing_seed_shrinks_to_small_scenario_with_same_failure(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Fewer faults, less of a lab, less time; the file replays bit for bit, and holds on the sound protocol."""
+    """The scenario has fewer faults and is shorter. It replays exactly, and passes without the mutant."""
     with monkeypatch.context() as broken:
         vote_ignores_candidate_log(broken)
         verdict = next(v for v in (run_seed(PLAN, seed) for seed in range(40)) if not v.ok)
@@ -41,32 +41,32 @@ def test_a_failing_seed_becomes_a_small_scenario_that_fails_alike(
         assert kind_of(shrinker.verdict.broken) == kind_of(verdict.broken)
         for at in range(len(small.schedule)):
             rest = History(small.plan, small.seed, small.schedule[:at] + small.schedule[at + 1 :]).run()
-            assert rest.ok or kind_of(rest.broken) != shrinker.kind or shrinker.runs >= 250, "one fault too many"
+            assert rest.ok or kind_of(rest.broken) != shrinker.kind or shrinker.runs >= 250, (
+                "a fault could still be removed"
+            )
         scenario = as_scenario(small, "finding", "A deliberate fault.")
         file = tmp_path / "finding.toml"
         file.write_text(format_scenario(scenario))
         assert parse(str(file), file.read_bytes()) == scenario
-        assert run(scenario).problem == shrinker.verdict.broken, "the same history, from a file"
-        told = "\n".join(timeline(small.schedule, run(scenario).facts, "the end"))
-        assert told.count(" s * ") == len(small.schedule)
+        assert run(scenario).problem == shrinker.verdict.broken, "the scenario should reproduce the same violation"
+        text = "\n".join(timeline(small.schedule, run(scenario).facts, "the end"))
+        assert text.count(" s * ") == len(small.schedule)
         assert cli.run(["sim", "replay", str(file), "--write"]) == 0
         assert cli.run(["sim", "replay", str(file)]) == 0
     capsys.readouterr()
-    assert cli.run(["sim", "replay", str(file)]) == 1, "the sound protocol makes another history"
+    assert cli.run(["sim", "replay", str(file)]) == 1, "the history should differ without the mutant"
     assert "was\n" in capsys.readouterr().err
     assert run(scenario).problem == ""
 
 
-def test_what_does_not_fail_is_not_shrunk() -> None:
-    """There is nothing to look for."""
+def test_shrinker_rejects_passing_history() -> None:
     with pytest.raises(ValueError, match="does not fail"):
         Shrinker(History(Plan(nodes=1, vms=1, minutes=0.2), 1, ()))
 
 
 @settings(max_examples=40, deadline=None)
 @given(st.integers(0, 10_000))
-def test_any_drawn_history_can_be_written_and_read(seed: int) -> None:
-    """A scenario file says everything that a history is."""
+def test_random_history_round_trips_through_scenario_file(seed: int) -> None:
     plan = random_plan(seed, Plan(minutes=1))
     schedule = tuple(scheduled for scheduled in draw(plan, seed) if scheduled.at_us < 60_000_000)[:150]
     scenario = as_scenario(History(plan, seed, schedule), "drawn", 'Why? "Because" \\ of that.')

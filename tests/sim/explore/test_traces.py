@@ -1,4 +1,4 @@
-"""Traces: the same history bit for bit, under any hash seed and any Python that can run it."""
+"""Traces are identical under every hash seed and every supported Python version."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.conftest import amount
 
 ROOT = Path(__file__).parents[3]
 SOURCES = os.pathsep.join(str(ROOT / part) for part in ("model", "node", "san", "sim"))
-STORIES = sorted(str(path) for path in (ROOT / "examples" / "scenarios").glob("*.toml"))[: amount(2, 6)]
+SCENARIOS = sorted(str(path) for path in (ROOT / "examples" / "scenarios").glob("*.toml"))[: amount(2, 6)]
 SEEDS = """
 import pathlib, sys
 from model.scenario.read_file import parse
@@ -34,31 +34,31 @@ for seed in (3, 5, 8):
 
 @functools.cache
 def traces(python: str, hash_seed: str) -> list[str]:
-    """Digests of some stories and of some random histories, as one interpreter makes them."""
+    """Return the trace digests of some scenarios and random seeds, as computed by one interpreter."""
     env = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": SOURCES}
-    command = [python, "-c", SEEDS, *STORIES]
+    command = [python, "-c", SEEDS, *SCENARIOS]
     return subprocess.run(command, env=env, capture_output=True, text=True, check=True, timeout=240).stdout.splitlines()
 
 
-def test_a_trace_is_the_same_under_any_hash_seed() -> None:
-    """Determinism: no order of a set or of a dict of objects decides anything."""
+def test_trace_does_not_depend_on_hash_seed() -> None:
+    """No decision may depend on the iteration order of a set."""
     first = traces(sys.executable, "0")
-    assert len(set(first)) == len(first) == len(STORIES) + 3
+    assert len(set(first)) == len(first) == len(SCENARIOS) + 3
     for hash_seed in ("31337", "1")[: amount(1, 2)]:
         assert traces(sys.executable, hash_seed) == first
 
 
 def other_pythons() -> list[str]:
-    """Interpreters of another version than ours that can run the simulator."""
+    """Return the installed interpreters of other Python versions that can run the simulator."""
     found: dict[tuple[int, int], str] = {}
     candidates = [shutil.which(f"python3.{minor}") for minor in range(11, 16)]
     candidates += [str(path) for path in sorted(Path.home().glob(".pyenv/versions/3.*/bin/python3"))]
     for candidate in candidates:
         if candidate is None:
             continue
-        ask = "import sys, sim.faults.run_seed; print(*sys.version_info[:2])"
+        probe = "import sys, sim.faults.run_seed; print(*sys.version_info[:2])"
         env = {**os.environ, "PYTHONPATH": SOURCES}
-        ran = subprocess.run([candidate, "-c", ask], env=env, capture_output=True, text=True, check=False)
+        ran = subprocess.run([candidate, "-c", probe], env=env, capture_output=True, text=True, check=False)
         if ran.returncode == 0:
             major, minor = map(int, ran.stdout.split())
             if (3, 11) <= (major, minor) != sys.version_info[:2]:
@@ -66,11 +66,10 @@ def other_pythons() -> list[str]:
     return [found[version] for version in sorted(found)]
 
 
-def test_a_trace_is_the_same_under_another_python() -> None:
-    """Determinism: the standard library's random numbers and orders are the same from version to version."""
+def test_trace_does_not_depend_on_python_version() -> None:
     others = other_pythons()
     if not others:
-        pytest.skip("no other Python from 3.11 on is installed here")
+        pytest.skip("no other Python version (3.11 or later) is installed")
     first = traces(sys.executable, "0")
     for python in others[-amount(1, 2) :]:
         assert traces(python, "7") == first, python

@@ -15,7 +15,7 @@ from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import asked, leader, owners, since, wait
+from tests.sim.lab import send_request, leader, owners, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 PROMPT_S = 0.5
@@ -36,7 +36,7 @@ def lab(*first_owners: int, memory_mb: tuple[int, ...] = (1500, 1500), **policie
     return world
 
 
-def shown(world: Lab, name: str) -> tuple[GroupState, int]:
+def status(world: Lab, name: str) -> tuple[GroupState, int]:
     """Return the state and the owner of a group, as status commands show them."""
     machine = leader(world)
     (group,) = (each for each in machine.core.view(machine.core.out.now).groups if each.name == name)
@@ -49,15 +49,15 @@ def events(world: Lab, began: int, name: str) -> list[int]:
 
 
 def fill(world: Lab) -> None:
-    assert asked(world, ev.SetGroupOnline("D2", True), seconds=20).ok
+    assert send_request(world, ev.SetGroupOnline("D2", True), seconds=20).ok
 
 
 def forbid_owner(world: Lab) -> None:
-    assert asked(world, ev.SetGroup("D1", Policy(), (), (ONE,)), seconds=1).ok
+    assert send_request(world, ev.SetGroup("D1", Policy(), (), (ONE,)), seconds=1).ok
 
 
 def pause(world: Lab) -> None:
-    assert asked(world, ev.SetNodePaused(TWO, True), seconds=1).ok
+    assert send_request(world, ev.SetNodePaused(TWO, True), seconds=1).ok
 
 
 def kill(world: Lab) -> None:
@@ -87,7 +87,7 @@ def test_moves_and_drains_are_refused_for_the_same_reason(block: Callable[[Lab],
     requests: list[ev.Request] = [ev.MoveGroup("D1", node, kind) for node in (TWO, NO_NODE) for kind in kinds]
     requests += [ev.SetNodePaused(ONE, True, drain=True, target=node) for node in (TWO, NO_NODE)]
     for request in requests:
-        reply = asked(world, request, seconds=PROMPT_S)
+        reply = send_request(world, request, seconds=PROMPT_S)
         assert not reply.ok
         assert reason in reply.text, request
     assert owners(world)["D1"] == ONE
@@ -96,7 +96,7 @@ def test_moves_and_drains_are_refused_for_the_same_reason(block: Callable[[Lab],
 def test_move_to_full_host_logs_event_21502() -> None:
     world = lab(1, 2)
     began = world.now - 1
-    assert asked(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).code == "no-memory"
+    assert send_request(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).code == "no-memory"
     assert events(world, began, "D1") == [21502]
 
 
@@ -113,9 +113,9 @@ def test_simultaneous_moves_do_not_share_the_free_memory(kind: MoveKind) -> None
 
 def test_immediate_failback_respects_possible_owners() -> None:
     world = lab(1, 1, memory_mb=(2500, 2500))
-    assert asked(world, ev.SetNodePaused(ONE, True, drain=True)).ok
-    assert asked(world, ev.SetGroup("D1", Policy(), (), (TWO,)), seconds=1).ok
-    assert asked(world, ev.SetNodePaused(ONE, False, failback=Failback.IMMEDIATE)).ok
+    assert send_request(world, ev.SetNodePaused(ONE, True, drain=True)).ok
+    assert send_request(world, ev.SetGroup("D1", Policy(), (), (TWO,)), seconds=1).ok
+    assert send_request(world, ev.SetNodePaused(ONE, False, failback=Failback.IMMEDIATE)).ok
     assert owners(world) == {"D1": TWO, "D2": ONE}
 
 
@@ -131,27 +131,27 @@ def test_failover_prefers_a_node_with_the_network_but_starts_without_it() -> Non
     assert owners(world) == {"D1": TWO}
 
 
-def test_vm_without_memory_after_failover_is_failed_until_there_is_room() -> None:
+def test_vm_without_memory_after_failover_is_failed_until_memory_is_free() -> None:
     world = lab(1, 2)
     began = world.now
     world.machines[ONE].kill()
     wait(world, 120)
-    assert shown(world, "D1") == (GroupState.FAILED, ONE)
+    assert status(world, "D1") == (GroupState.FAILED, ONE)
     assert events(world, began, "D1") == [21502, 1069, 1205]
     assert "1024 MB" in since(world, began, FactKind.VM_START_FAILED)[0].reason
-    reply = asked(world, ev.SetGroupOnline("D1", True), seconds=PROMPT_S)
+    reply = send_request(world, ev.SetGroupOnline("D1", True), seconds=PROMPT_S)
     assert (reply.ok, "476 MB" in reply.text) == (False, True)
-    assert asked(world, ev.SetGroupOnline("D2", False)).ok
+    assert send_request(world, ev.SetGroupOnline("D2", False)).ok
     assert owners(world) == {"D1": TWO}
 
 
 def test_starting_a_vm_without_memory_fails_promptly() -> None:
     world = lab(1, 2, 1, D3=Policy(Priority.NO_AUTO_START))
-    reply = asked(world, ev.SetGroupOnline("D3", True), seconds=PROMPT_S)
+    reply = send_request(world, ev.SetGroupOnline("D3", True), seconds=PROMPT_S)
     assert (reply.ok, "insufficient resources" in reply.text) == (False, True)
-    assert shown(world, "D3") == (GroupState.FAILED, ONE)
-    assert asked(world, ev.SetGroupOnline("D3", False), seconds=PROMPT_S).ok
-    assert shown(world, "D3") == (GroupState.OFFLINE, ONE)
+    assert status(world, "D3") == (GroupState.FAILED, ONE)
+    assert send_request(world, ev.SetGroupOnline("D3", False), seconds=PROMPT_S).ok
+    assert status(world, "D3") == (GroupState.OFFLINE, ONE)
 
 
 def test_group_without_an_available_owner_logs_event_1205() -> None:
@@ -161,43 +161,43 @@ def test_group_without_an_available_owner_logs_event_1205() -> None:
     world.machines[ONE].kill()
     wait(world, 60)
     assert events(world, began, "D1") == [1205]
-    assert "HyperV-2 is paused" in asked(world, ev.SetGroupOnline("D1", True), seconds=PROMPT_S).text
+    assert "HyperV-2 is paused" in send_request(world, ev.SetGroupOnline("D1", True), seconds=PROMPT_S).text
 
 
 @pytest.mark.parametrize("target", [TWO, NO_NODE])
 def test_offline_vm_moves_to_a_full_host_and_stays_offline(target: NodeId) -> None:
     world = lab(1, 2)
-    assert asked(world, ev.SetGroupOnline("D1", False), seconds=20).ok
-    assert asked(world, ev.MoveGroup("D1", target), seconds=20).text == "D1 is offline on HyperV-2"
-    assert shown(world, "D1") == (GroupState.OFFLINE, TWO)
-    assert asked(world, ev.SetGroupOnline("D2", False), seconds=20).ok
-    assert asked(world, ev.SetGroupOnline("D1", True), seconds=30).ok
+    assert send_request(world, ev.SetGroupOnline("D1", False), seconds=20).ok
+    assert send_request(world, ev.MoveGroup("D1", target), seconds=20).text == "D1 is offline on HyperV-2"
+    assert status(world, "D1") == (GroupState.OFFLINE, TWO)
+    assert send_request(world, ev.SetGroupOnline("D2", False), seconds=20).ok
+    assert send_request(world, ev.SetGroupOnline("D1", True), seconds=30).ok
     assert owners(world) == {"D1": TWO}
 
 
 def test_failed_vm_moves_and_stays_failed() -> None:
     world = lab(1, 2)
     kill(world)
-    assert asked(world, ev.MoveGroup("D2", ONE), seconds=10).text == "D2 is failed on HyperV-1"
-    assert shown(world, "D2") == (GroupState.FAILED, ONE)
+    assert send_request(world, ev.MoveGroup("D2", ONE), seconds=10).text == "D2 is failed on HyperV-1"
+    assert status(world, "D2") == (GroupState.FAILED, ONE)
 
 
 def test_drain_failback_and_eviction_move_offline_groups() -> None:
     world = lab(1, memory_mb=(0, 0, 0), D1=Policy(Priority.NO_AUTO_START))
-    assert asked(world, ev.SetNodePaused(ONE, True, drain=True), seconds=2).ok
-    assert shown(world, "D1") == (GroupState.OFFLINE, TWO)
-    assert asked(world, ev.SetNodePaused(ONE, False, failback=Failback.IMMEDIATE), seconds=2).ok
-    assert shown(world, "D1") == (GroupState.OFFLINE, ONE)
-    assert asked(world, ev.EvictNode(ONE), seconds=20).ok
-    assert shown(world, "D1") == (GroupState.OFFLINE, TWO)
+    assert send_request(world, ev.SetNodePaused(ONE, True, drain=True), seconds=2).ok
+    assert status(world, "D1") == (GroupState.OFFLINE, TWO)
+    assert send_request(world, ev.SetNodePaused(ONE, False, failback=Failback.IMMEDIATE), seconds=2).ok
+    assert status(world, "D1") == (GroupState.OFFLINE, ONE)
+    assert send_request(world, ev.EvictNode(ONE), seconds=20).ok
+    assert status(world, "D1") == (GroupState.OFFLINE, TWO)
 
 
 def test_enforced_anti_affinity_binds_running_groups_only() -> None:
     world = lab(1, 2, memory_mb=(0, 0))
     apart = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
-    assert asked(world, ev.SetAffinityRule(apart), seconds=1).ok
-    assert "'apart' forbids D1" in asked(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).text
-    assert asked(world, ev.SetGroupOnline("D1", False), seconds=20).ok
-    assert asked(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).ok
-    assert asked(world, ev.SetGroupOnline("D1", True), seconds=30).ok
+    assert send_request(world, ev.SetAffinityRule(apart), seconds=1).ok
+    assert "'apart' forbids D1" in send_request(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).text
+    assert send_request(world, ev.SetGroupOnline("D1", False), seconds=20).ok
+    assert send_request(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).ok
+    assert send_request(world, ev.SetGroupOnline("D1", True), seconds=30).ok
     assert owners(world) == {"D1": ONE, "D2": TWO}

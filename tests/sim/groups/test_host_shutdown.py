@@ -1,4 +1,4 @@
-"""A host whose operating system shuts down: what becomes of its VMs, and that the host ends in any case."""
+"""Host shutdown: what happens to the host's VMs, and that the shutdown always completes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 
 
 def lab(nodes: int = 3, *, drain: bool = True, possible: tuple[NodeId, ...] = ()) -> Lab:
-    """A healthy lab whose one VM is on the first node."""
+    """Start a healthy lab with one VM on node 1."""
     definition = Plan(nodes=nodes, vms=1).definition()
     groups = tuple(replace(group, owner=ONE, possible=possible) for group in definition.groups)
     properties = replace(definition.properties, drain_on_shutdown=drain)
@@ -33,29 +33,29 @@ def shut_down(world: Lab, node: NodeId) -> None:
     world.machines[node].deliver(ev.Requested(TICKET, ev.StopNode(node, shutdown=True)))
 
 
-def ways(world: Lab, begun: int) -> list[str]:
-    return [str(fact.get("type")) for fact in since(world, begun) if fact.kind is FactKind.GROUP_MOVING]
+def move_types(world: Lab, began: int) -> list[str]:
+    return [str(fact.get("type")) for fact in since(world, began) if fact.kind is FactKind.GROUP_MOVING]
 
 
 @pytest.mark.conforms("drain-on-shutdown")
-@pytest.mark.parametrize(("profile", "way"), [("ws2012", "quick"), ("ws2012r2", "live")])
-def test_a_host_that_shuts_down_is_drained_from_2012_r2_on(profile: str, way: str) -> None:
-    """7.1 DrainOnShutdown = 1 from 2012 R2 on: live migration; before, VMs were saved, moved and restored."""
+@pytest.mark.parametrize(("profile", "move_type"), [("ws2012", "quick"), ("ws2012r2", "live")])
+def test_shutdown_drains_host_by_live_migration_since_2012_r2(profile: str, move_type: str) -> None:
+    """DrainOnShutdown is 1 since 2012 R2. Earlier versions save, move and restore the VMs."""
     world = lab(drain=defaults(profile).drain_on_shutdown)
-    before, begun = boots(world, "D1"), world.now
+    before, began = boots(world, "D1"), world.now
     shut_down(world, ONE)
     wait(world, 60)
     assert world.machines[ONE].exited
     assert owners(world)["D1"] in (TWO, THREE)
-    assert ways(world, begun) == [way]
+    assert move_types(world, began) == [move_type]
     assert boots(world, "D1") == before
     world.machines[ONE].start()
     wait(world, 60)
     assert world.checker.problems() == []
 
 
-def test_the_last_host_shuts_down_and_its_vm_goes_on_when_it_is_back() -> None:
-    """A shutdown is not refused (5925 is for the cluster service): what nobody takes over is saved where it is."""
+def test_last_host_saves_its_vm_on_shutdown_and_restores_it() -> None:
+    """Unlike stopping the cluster service (status 5925), a host shutdown is never refused."""
     world = lab(1)
     before = boots(world, "D1")
     shut_down(world, ONE)
@@ -67,8 +67,8 @@ def test_the_last_host_shuts_down_and_its_vm_goes_on_when_it_is_back() -> None:
     assert boots(world, "D1") == before
 
 
-def test_a_vm_that_nobody_else_may_run_is_saved() -> None:
-    """A drain that cannot empty the host does not keep it from its shutdown."""
+def test_shutdown_saves_vm_without_other_possible_owner() -> None:
+    """An incomplete drain does not block the shutdown."""
     world = lab(possible=(ONE,))
     before = boots(world, "D1")
     shut_down(world, ONE)
@@ -81,8 +81,8 @@ def test_a_vm_that_nobody_else_may_run_is_saved() -> None:
     assert world.checker.problems() == []
 
 
-def test_a_host_that_shuts_down_saves_no_vm_that_it_may_have_handed_over() -> None:
-    """Once the target holds the memory of a paused VM, the source must not write to its disk, whoever gets the VM."""
+def test_shutdown_does_not_save_vm_that_may_have_been_handed_over() -> None:
+    """Once the target has the paused VM's memory, the source must not write to the VM's disk."""
     definition = Plan(nodes=2, vms=1, witness=False).definition()
     properties = replace(definition.properties, dynamic_quorum=False, dynamic_witness=False)
     groups = tuple(replace(group, owner=ONE) for group in definition.groups)
@@ -90,21 +90,21 @@ def test_a_host_that_shuts_down_saves_no_vm_that_it_may_have_handed_over() -> No
     world.start()
     wait(world, 60)
     leader(world).deliver(ev.Requested(TICKET, ev.MoveGroup("D1", TWO)))
-    source, begun = world.machines[ONE], world.now
+    source, began = world.machines[ONE], world.now
     while "D1" not in source.core.migrations.moves or not source.core.migrations.moves["D1"].handed():
         world.run_for(100)
-        assert world.now < begun + 10_000_000
-    shut_down(world, ONE)  # static votes: the others could not go on, so it only takes its VMs offline
+        assert world.now < began + 10_000_000
+    shut_down(world, ONE)  # with static votes the other node would lose quorum, so this only stops the VMs
     wait(world, 0.001)
-    assert [fact.get("cause") for fact in since(world, begun) if fact.kind is FactKind.VM_STOPPED] == ["terminated"]
+    assert [fact.get("cause") for fact in since(world, began) if fact.kind is FactKind.VM_STOPPED] == ["terminated"]
     world.machines[ONE].start()
     wait(world, 120)
     assert list(owners(world)) == ["D1"]
     assert world.checker.problems() == []
 
 
-def test_a_host_without_quorum_shuts_down_all_the_same() -> None:
-    """It has nobody to ask: its VMs get their OfflineAction within ShutdownTimeoutInMinutes, and its process ends."""
+def test_host_without_quorum_still_shuts_down() -> None:
+    """Its VMs get their OfflineAction within ShutdownTimeoutInMinutes, and its process exits."""
     world = lab()
     for bus in world.network.buses:
         world.network.cut_bus(ONE, bus, "both")
@@ -120,15 +120,15 @@ def test_a_host_without_quorum_shuts_down_all_the_same() -> None:
     assert world.checker.problems() == []
 
 
-def test_hosts_that_shut_down_elect_a_leader_where_no_other_voter_stays() -> None:
-    """Neither leaves it to the other: without a leader they would lose quorum, though they have a majority."""
+def test_voters_that_all_shut_down_elect_a_leader() -> None:
+    """If each deferred to the other, they would lose quorum despite having a majority."""
     world = lab()
     leader(world).kill()
     wait(world, 1)
-    begun, left = world.now, [machine for machine in world.machines.values() if machine.alive]
+    began, left = world.now, [machine for machine in world.machines.values() if machine.alive]
     for machine in left:
         shut_down(world, machine.node)
     wait(world, 120)
-    assert since(world, begun, FactKind.LEADER_ELECTED)
-    assert not since(world, begun, FactKind.QUORUM_LOST)
+    assert since(world, began, FactKind.LEADER_ELECTED)
+    assert not since(world, began, FactKind.QUORUM_LOST)
     assert all(machine.exited for machine in left)

@@ -1,6 +1,6 @@
-"""Live migration in a whole cluster: what an operator, a client and an administrator who reads the log see of it.
+"""Live migration in a whole cluster, as seen by operators, clients and the event log.
 
-What a scenario file can describe is in `examples/scenarios/`.
+Cases that a scenario file can express are in `examples/scenarios/`.
 """
 
 from __future__ import annotations
@@ -22,110 +22,106 @@ TICKET = 9
 
 
 def lab(*first: int, profile: str = "ws2012r2") -> Lab:
-    """A healthy lab of three nodes, whose clients write twenty times a second."""
+    """Start a healthy three-node lab whose clients write 20 times per second."""
     definition = Plan(nodes=3, vms=len(first)).definition()
     both = zip(definition.groups, first, strict=True)
     groups = tuple(replace(g, owner=NodeId(n), active_mb=128) for g, n in both)
-    most = defaults(profile).maximum_parallel_migrations
-    properties = replace(definition.properties, profile=profile, maximum_parallel_migrations=most)
+    maximum = defaults(profile).maximum_parallel_migrations
+    properties = replace(definition.properties, profile=profile, maximum_parallel_migrations=maximum)
     world = Lab(replace(definition, groups=groups, properties=properties), 1, append_every_us=50_000)
     world.start()
     wait(world, 60)
     return world
 
 
-def ask(world: Lab, *requests: ev.Request) -> None:
+def submit(world: Lab, *requests: ev.Request) -> None:
     for number, request in enumerate(requests):
         leader(world).deliver(ev.Requested(TICKET + number, request))
 
 
-def kinds(world: Lab, kind: FactKind, begun: int) -> list[str]:
-    return [str(fact.get("group")) for fact in since(world, begun) if fact.kind is kind]
+def kinds(world: Lab, kind: FactKind, began: int) -> list[str]:
+    return [str(fact.get("group")) for fact in since(world, began) if fact.kind is kind]
 
 
 @pytest.mark.conforms("live-migration")
-def test_a_live_migrated_vm_goes_on_and_its_clients_are_all_answered() -> None:
-    """8 Live migration: setup, copy, a brief pause, and on elsewhere: no boot, no failed request, no quorum trouble."""
+def test_live_migration_causes_no_reboot_and_no_failed_request() -> None:
     world = lab(1)
     boots = world.machines[ONE].guests["D1"].guest.boots
-    begun, asked, acknowledged = world.now, world.clients.request_count, world.clients.acknowledged_count
-    ask(world, ev.MoveGroup("D1", TWO))
+    began, requested, acknowledged = world.now, world.clients.request_count, world.clients.acknowledged_count
+    submit(world, ev.MoveGroup("D1", TWO))
     wait(world, 10)
     assert leader(world).replies[TICKET].ok
     assert owners(world) == {"D1": TWO}
     assert world.machines[TWO].guests["D1"].guest.boots == boots
-    served, answered = world.clients.request_count - asked, world.clients.acknowledged_count - acknowledged
-    assert served > 100
-    assert served - answered <= 1  # one may be under way
-    paused = next(f.at for f in since(world, begun) if f.kind is FactKind.MIGRATION_PAUSED)
-    online = next(f.at for f in since(world, begun) if f.kind is FactKind.VM_ONLINE)
+    sent, completed = world.clients.request_count - requested, world.clients.acknowledged_count - acknowledged
+    assert sent > 100
+    assert sent - completed <= 1  # one may still be in flight
+    paused = next(f.at for f in since(world, began) if f.kind is FactKind.MIGRATION_PAUSED)
+    online = next(f.at for f in since(world, began) if f.kind is FactKind.VM_ONLINE)
     assert online - paused < 200_000
 
 
-def test_a_vm_that_is_moved_by_shutdown_boots() -> None:
-    """2 VM migration type: Shutdown is not Live."""
+def test_move_by_shutdown_reboots_vm() -> None:
     world = lab(1)
     boots = world.machines[ONE].guests["D1"].guest.boots
-    ask(world, ev.MoveGroup("D1", TWO, MoveKind.SHUTDOWN))
+    submit(world, ev.MoveGroup("D1", TWO, MoveKind.SHUTDOWN))
     wait(world, 20)
     assert owners(world) == {"D1": TWO}
     assert world.machines[TWO].guests["D1"].guest.boots == boots + 1
 
 
 @pytest.mark.conforms("live-migration")
-def test_a_failed_live_migration_leaves_the_vm_where_it_runs() -> None:
-    """8 Failed live migration: the VM keeps running on the source, owner unchanged, MigrationState 5."""
+def test_failed_live_migration_leaves_vm_running_on_source() -> None:
+    """The owner is unchanged and MigrationState is 5."""
     world = lab(1)
-    begun = world.now
-    ask(world, ev.MoveGroup("D1", TWO))
+    began = world.now
+    submit(world, ev.MoveGroup("D1", TWO))
     wait(world, 0.3)
     world.network.cut_peers(ONE, (TWO,), "both")
     wait(world, 5)
     group = leader(world).core.replica.database.groups["D1"]
     assert (group.owner, group.generation, group.migration) == (ONE, 1, MigrationState.FAILURE)
-    assert kinds(world, FactKind.MIGRATION_ENDED, begun) == ["D1"]
+    assert kinds(world, FactKind.MIGRATION_ENDED, began) == ["D1"]
     assert not leader(world).replies[TICKET].ok
     world.network.heal()
     wait(world, 10)
-    ask(world, ev.MoveGroup("D1", TWO))
+    submit(world, ev.MoveGroup("D1", TWO))
     wait(world, 10)
     assert owners(world) == {"D1": TWO}
 
 
-def test_memory_on_a_slow_network_arrives_all_the_same() -> None:
-    """8 Live migration: on a network that is five times as slow, memory arrives late, and does arrive."""
+def test_live_migration_completes_on_slow_network() -> None:
     world = lab(1)
     world.network.slowness = 5.0
     events = world.events
-    ask(world, ev.MoveGroup("D1", TWO))
+    submit(world, ev.MoveGroup("D1", TWO))
     wait(world, 60)
     assert owners(world) == {"D1": TWO}
     assert world.events - events < 60 * 1000
 
 
 @pytest.mark.conforms("concurrent-migration", "parallel-migrations")
-@pytest.mark.parametrize(("profile", "at_once"), [("ws2012r2", 2), ("ws2022", 1)])
-def test_excess_migrations_wait_for_their_turn(profile: str, at_once: int) -> None:
-    """8 LM concurrency: two per host, excess queued; from 2022 on one in the whole cluster, which outranks that."""
+@pytest.mark.parametrize(("profile", "limit"), [("ws2012r2", 2), ("ws2022", 1)])
+def test_excess_migrations_are_queued(profile: str, limit: int) -> None:
+    """The limit is two per host. Since 2022 a cluster-wide limit of one takes precedence."""
     world = lab(1, 1, 1, profile=profile)
-    begun = world.now
-    ask(world, *(ev.MoveGroup(f"D{n}", TWO) for n in (1, 2, 3)))
+    began = world.now
+    submit(world, *(ev.MoveGroup(f"D{n}", TWO) for n in (1, 2, 3)))
     wait(world, 0.3)
-    assert len(kinds(world, FactKind.MIGRATION_STARTED, begun)) == at_once
+    assert len(kinds(world, FactKind.MIGRATION_STARTED, began)) == limit
     wait(world, 20)
     assert owners(world) == {"D1": TWO, "D2": TWO, "D3": TWO}
-    running = most = 0
-    for fact in since(world, begun):
+    running = maximum = 0
+    for fact in since(world, began):
         running += (fact.kind is FactKind.MIGRATION_STARTED) - (fact.kind is FactKind.GROUP_ASSIGNED)
-        most = max(most, running)
-    assert most == at_once
+        maximum = max(maximum, running)
+    assert maximum == limit
 
 
-def test_a_drained_node_has_its_vms_live_migrated() -> None:
-    """7.1 Drain: pause, and move everything off; no VM boots for it."""
+def test_drain_live_migrates_vms() -> None:
     world = lab(1, 1)
     boots = {name: sim.guest.boots for name, sim in world.machines[ONE].guests.items()}
-    ask(world, ev.SetNodePaused(ONE, True, drain=True))
+    submit(world, ev.SetNodePaused(ONE, True, drain=True))
     wait(world, 20)
     where = owners(world)
     assert ONE not in where.values()
@@ -134,17 +130,17 @@ def test_a_drained_node_has_its_vms_live_migrated() -> None:
 
 @pytest.mark.conforms("compressed-migration")
 @pytest.mark.parametrize(("option", "mib"), [(0, 128), (1, 64)])
-def test_compressed_memory_is_half_as_many_bytes(option: int, mib: int) -> None:
-    """2012 R2: a choice of transport; compressed memory is copied in half the time."""
+def test_compression_halves_memory_copy_time(option: int, mib: int) -> None:
+    """Compression is a transport option since 2012 R2."""
     world = lab(1)
     properties = replace(world.definition.properties, virtual_machine_migration_performance_option=option)
     world = Lab(replace(world.definition, properties=properties), 1)
     world.start()
     wait(world, 60)
-    begun = world.now
-    ask(world, ev.MoveGroup("D1", TWO))
+    began = world.now
+    submit(world, ev.MoveGroup("D1", TWO))
     wait(world, 10)
     assert owners(world) == {"D1": TWO}
-    started = next(f.at for f in since(world, begun) if f.kind is FactKind.MIGRATION_STARTED)
-    paused = next(f.at for f in since(world, begun) if f.kind is FactKind.MIGRATION_PAUSED)
+    started = next(f.at for f in since(world, began) if f.kind is FactKind.MIGRATION_STARTED)
+    paused = next(f.at for f in since(world, began) if f.kind is FactKind.MIGRATION_PAUSED)
     assert mib / 100 <= (paused - started) / 1_000_000 < 1.25 * mib / 100

@@ -1,4 +1,4 @@
-"""Services in a VM that its host watches, and those that it does not (Add-ClusterVMMonitoredItem)."""
+"""VM monitoring (Add-ClusterVMMonitoredItem): failures of monitored and unmonitored services in a VM."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from model.history.facts import FactKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from tests.sim.lab import asked, leader, since, wait
+from tests.sim.lab import send_request, leader, since, wait
 
 SPOOLER = "spooler"
 
 
 def running(*services: str, profile: str = "ws2012r2") -> Lab:
-    """Two nodes and D1, of which these services are watched."""
+    """Start two nodes and VM D1, with the given services monitored."""
     definition = Plan(nodes=2, vms=1, profile=profile).definition()
     group = replace(definition.groups[0], policy=Policy(monitored_services=services))
     properties = replace(defaults(profile), retry_period_on_failure_ms=120_000)
@@ -29,7 +29,7 @@ def running(*services: str, profile: str = "ws2012r2") -> Lab:
 
 
 def fail(world: Lab, service: str) -> list[str]:
-    """A service in D1 fails; why the host took the VM for critical, if it did."""
+    """Fail a service in D1. Return the reasons for which the host marked the VM as critical."""
     began = world.now
     for machine in world.machines.values():
         machine.break_vm("D1", f"service:{service}")
@@ -38,13 +38,13 @@ def fail(world: Lab, service: str) -> list[str]:
 
 
 def generation(world: Lab) -> int:
-    """How often D1 has been assigned."""
+    """Return D1's fencing token, which counts its assignments."""
     return leader(world).core.replica.database.groups["D1"].generation
 
 
 @pytest.mark.conforms("vm-monitoring")
-def test_a_service_that_is_watched_fails_its_vm_and_is_named() -> None:
-    """1250 names it; the VM is restarted where it was."""
+def test_monitored_service_failure_restarts_vm() -> None:
+    """Event 1250 names the service."""
     world = running("journal", SPOOLER)
     (reason,) = fail(world, SPOOLER)
     assert reason.endswith(": spooler")
@@ -53,13 +53,15 @@ def test_a_service_that_is_watched_fails_its_vm_and_is_named() -> None:
 
 
 @pytest.mark.conforms("vm-monitoring")
-def test_a_service_that_nobody_watches_is_the_affair_of_its_vm() -> None:
-    """Nothing happens, until an operator has it watched; before 2012 nothing happens in any case."""
+def test_unmonitored_service_failure_is_ignored() -> None:
+    """The VM restarts once an operator monitors the failed service. VM monitoring requires 2012 or later."""
     world = running("journal")
     assert fail(world, SPOOLER) == []
     group = leader(world).core.replica.database.groups["D1"]
-    watched = replace(group.definition.policy, monitored_services=(SPOOLER,))
-    assert asked(world, ev.SetGroup("D1", watched, group.definition.preferred, group.definition.possible)).ok
+    monitored = replace(group.definition.policy, monitored_services=(SPOOLER,))
+    assert send_request(
+        world, ev.SetGroup("D1", monitored, group.definition.preferred, group.definition.possible)
+    ).ok
     wait(world, 30)
     assert generation(world) == 2
     assert fail(world, "journal") == []

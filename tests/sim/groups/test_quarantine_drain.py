@@ -1,4 +1,4 @@
-"""A quarantined node is heard again while its VMs still run: the VMs are live-migrated away before it is removed."""
+"""A quarantined node reconnects while its VMs still run: they are live-migrated away before it is removed."""
 
 from __future__ import annotations
 
@@ -16,15 +16,14 @@ THREE = NodeId(3)
 
 
 @pytest.mark.conforms("quarantine")
-def test_vms_of_a_quarantined_node_are_live_migrated_off() -> None:
-    """7.3 Quarantine: a quarantined node may not join, its VMs are drained (live-migrated) off."""
+def test_quarantined_node_is_drained_by_live_migration() -> None:
     properties = (("resiliency_default_period_ms", 120_000), ("quarantine_threshold", 1))
     definition = Plan(nodes=4, vms=1, profile="ws2016", properties=properties).definition()
     groups = tuple(replace(group, owner=THREE) for group in definition.groups)
     world = Lab(replace(definition, groups=groups), 1, append_every_us=50_000)
     world.start()
     wait(world, 60)
-    before, begun = boots(world, "D1"), world.now
+    before, began = boots(world, "D1"), world.now
     for bus in world.network.buses:
         world.network.cut_bus(THREE, bus, "both")
     world.network.cut_peers(THREE, tuple(node for node in world.machines if node != THREE), "both")
@@ -32,7 +31,7 @@ def test_vms_of_a_quarantined_node_are_live_migrated_off() -> None:
     assert leader(world).core.replica.database.members[THREE].quarantined
     world.network.heal()
     wait(world, 60)
-    (moving,) = [fact for fact in since(world, begun) if fact.kind is FactKind.GROUP_MOVING]
+    (moving,) = [fact for fact in since(world, began) if fact.kind is FactKind.GROUP_MOVING]
     assert (moving.get("type"), moving.reason) == ("live", "HyperV-3 is quarantined")
     assert owners(world)["D1"] != THREE
     assert boots(world, "D1") == before

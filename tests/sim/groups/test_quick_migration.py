@@ -1,6 +1,6 @@
-"""Quick migration and offline actions in a whole cluster: what becomes of a VM that is saved on its disk.
+"""Quick migration and offline actions in a whole cluster.
 
-No acknowledged write may be lost; the simulator's judge looks for that.
+The invariant checkers verify that no acknowledged write is lost.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from model.history.facts import FactKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from tests.sim.groups.test_live_migration import TICKET, ask
+from tests.sim.groups.test_live_migration import TICKET, submit
 from tests.sim.lab import boots, leader, owners, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 
 
 def lab(*policies: Policy, threshold: int = 1000, possible: tuple[NodeId, ...] = ()) -> Lab:
-    """Three healthy nodes; all VMs are on the first one, or the last possible one, with 1 GiB of memory each."""
+    """Start three nodes. Every VM has 1 GiB of memory and starts on its last possible owner, or else on node 1."""
     definition = Plan(nodes=3, vms=len(policies)).definition()
     owner = possible[-1] if possible else ONE
     both = zip(definition.groups, policies, strict=True)
@@ -35,33 +35,33 @@ def lab(*policies: Policy, threshold: int = 1000, possible: tuple[NodeId, ...] =
     return world
 
 
-def gap_s(world: Lab, begun: int) -> float:
-    """Seconds from the beginning of a VM's move until it was online again."""
-    moving = next(fact.at for fact in since(world, begun) if fact.kind is FactKind.GROUP_MOVING)
-    online = next(fact.at for fact in since(world, begun) if fact.kind is FactKind.VM_ONLINE)
+def gap_s(world: Lab, began: int) -> float:
+    """Return the seconds from the start of a VM's move until it was online again."""
+    moving = next(fact.at for fact in since(world, began) if fact.kind is FactKind.GROUP_MOVING)
+    online = next(fact.at for fact in since(world, began) if fact.kind is FactKind.VM_ONLINE)
     return (online - moving) / 1_000_000
 
 
 @pytest.mark.conforms("quick-migration")
-def test_a_quick_migrated_vm_is_saved_and_goes_on_elsewhere() -> None:
-    """8 Quick migration: its downtime is proportional to its memory; 1 GiB at 100 MB/s, saved and read again."""
+def test_quick_migration_saves_and_restores_vm() -> None:
+    """Downtime is proportional to memory: 1 GiB is written and read back at 100 MB/s."""
     world = lab(Policy())
-    before, begun = boots(world, "D1"), world.now
-    ask(world, ev.MoveGroup("D1", TWO, MoveKind.QUICK))
+    before, began = boots(world, "D1"), world.now
+    submit(world, ev.MoveGroup("D1", TWO, MoveKind.QUICK))
     wait(world, 40)
     assert leader(world).replies[TICKET].ok
     assert owners(world) == {"D1": TWO}
     assert boots(world, "D1") == before
-    assert 20.48 <= gap_s(world, begun) < 21.5
+    assert 20.48 <= gap_s(world, began) < 21.5
     assert world.checker.problems() == []
 
 
 @pytest.mark.parametrize("kind", [MoveKind.SHUTDOWN, MoveKind.SHUTDOWN_FORCE, MoveKind.TURN_OFF])
-def test_a_vm_that_is_not_saved_for_its_move_boots_on_the_other_node(kind: MoveKind) -> None:
-    """-MigrationType Shutdown, ShutdownForce and TurnOff: its memory stays behind, its records do not."""
+def test_move_without_save_reboots_vm_on_target(kind: MoveKind) -> None:
+    """-MigrationType Shutdown, ShutdownForce and TurnOff discard the memory but keep the data on disk."""
     world = lab(Policy())
     before = boots(world, "D1")
-    ask(world, ev.MoveGroup("D1", TWO, kind))
+    submit(world, ev.MoveGroup("D1", TWO, kind))
     wait(world, 40)
     assert leader(world).replies[TICKET].ok
     assert owners(world) == {"D1": TWO}
@@ -71,10 +71,10 @@ def test_a_vm_that_is_not_saved_for_its_move_boots_on_the_other_node(kind: MoveK
 
 @pytest.mark.parametrize("seconds", [1.0, 9.0, 11.0, 19.0])
 @pytest.mark.parametrize("victim", [ONE, TWO])
-def test_a_node_that_dies_during_a_quick_migration_loses_nothing(victim: NodeId, seconds: float) -> None:
-    """A saved state is there whole or not at all, and used once: whoever dies when, the VM comes back."""
+def test_node_failure_during_quick_migration_loses_no_data(victim: NodeId, seconds: float) -> None:
+    """A saved state is written atomically and restored at most once, so the VM always comes back."""
     world = lab(Policy())
-    ask(world, ev.MoveGroup("D1", TWO, MoveKind.QUICK))
+    submit(world, ev.MoveGroup("D1", TWO, MoveKind.QUICK))
     wait(world, seconds)
     world.machines[victim].kill()
     wait(world, 120)
@@ -84,57 +84,56 @@ def test_a_node_that_dies_during_a_quick_migration_loses_nothing(victim: NodeId,
     assert world.checker.problems() == []
 
 
-def test_a_vm_that_was_saved_offline_goes_on_when_it_is_wanted_again() -> None:
-    """8 OfflineAction: Save is the default; what an operator takes offline continues, and has not booted."""
+def test_offline_vm_is_saved_and_restored_by_default() -> None:
+    """The default OfflineAction is Save."""
     world = lab(Policy())
     before = boots(world, "D1")
-    ask(world, ev.SetGroupOnline("D1", False))
+    submit(world, ev.SetGroupOnline("D1", False))
     wait(world, 30)
     assert leader(world).core.replica.database.groups["D1"].state is GroupState.OFFLINE
-    ask(world, ev.SetGroupOnline("D1", True))
+    submit(world, ev.SetGroupOnline("D1", True))
     wait(world, 30)
     assert boots(world, "D1") == before
 
 
 @pytest.mark.conforms("offline-action")
 @pytest.mark.parametrize("action", [action for action in OfflineAction if action is not OfflineAction.SAVE])
-def test_a_vm_that_was_not_saved_boots_when_it_is_wanted_again(action: OfflineAction) -> None:
-    """8 OfflineAction: Turn Off, Shut Down and Shut Down (Forced) leave no memory behind."""
+def test_other_offline_actions_reboot_vm(action: OfflineAction) -> None:
+    """Turn Off, Shut Down and Shut Down (Forced) discard the memory."""
     world = lab(Policy(offline_action=action))
     before = boots(world, "D1")
-    ask(world, ev.SetGroupOnline("D1", False))
+    submit(world, ev.SetGroupOnline("D1", False))
     wait(world, 30)
-    ask(world, ev.SetGroupOnline("D1", True))
+    submit(world, ev.SetGroupOnline("D1", True))
     wait(world, 30)
     assert boots(world, "D1") == before + 1
 
 
 @pytest.mark.conforms("oracle-17", "drain")
 @pytest.mark.parametrize(
-    ("threshold", "ways"),
+    ("threshold", "move_types"),
     [(defaults("ws2012").move_type_threshold, "llq"), (defaults("ws2012r2").move_type_threshold, "lll"), (3001, "qqq")],
 )
-def test_a_drain_saves_vms_below_the_threshold(threshold: int, ways: str) -> None:
-    """Oracle 17: live, live, quick with MoveTypeThreshold 2000; all live with 1000; and none of them boots."""
+def test_drain_uses_quick_migration_below_move_type_threshold(threshold: int, move_types: str) -> None:
+    """Reference case 17: live, live and quick with MoveTypeThreshold 2000; all live with 1000. No VM reboots."""
     world = lab(*(Policy(priority=p) for p in (Priority.HIGH, Priority.MEDIUM, Priority.LOW)), threshold=threshold)
-    before, begun = {name: boots(world, name) for name in owners(world)}, world.now
-    ask(world, ev.SetNodePaused(ONE, True, drain=True))
+    before, began = {name: boots(world, name) for name in owners(world)}, world.now
+    submit(world, ev.SetNodePaused(ONE, True, drain=True))
     wait(world, 60)
     assert ONE not in owners(world).values()
     assert {name: boots(world, name) for name in owners(world)} == before
-    moves = {str(f.get("group")): str(f.get("type")) for f in since(world, begun) if f.kind is FactKind.GROUP_MOVING}
-    assert "".join(moves[name][0] for name in ("D1", "D2", "D3")) == ways
+    moves = {str(f.get("group")): str(f.get("type")) for f in since(world, began) if f.kind is FactKind.GROUP_MOVING}
+    assert "".join(moves[name][0] for name in ("D1", "D2", "D3")) == move_types
 
 
-def test_a_drain_goes_on_where_a_live_migration_fails() -> None:
-    """A VM whose memory cannot travel leaves all the same: it is saved, and does not boot."""
+def test_drain_falls_back_to_quick_migration() -> None:
     world = lab(Policy(), possible=(TWO, THREE))
-    before, begun = boots(world, "D1"), world.now
+    before, began = boots(world, "D1"), world.now
     world.network.cut_peers(THREE, (TWO,), "both")
-    ask(world, ev.SetNodePaused(THREE, True, drain=True))
+    submit(world, ev.SetNodePaused(THREE, True, drain=True))
     wait(world, 15)
     world.network.heal()
     wait(world, 60)
-    kinds = [str(f.get("type")) for f in since(world, begun) if f.kind is FactKind.GROUP_MOVING]
+    kinds = [str(f.get("type")) for f in since(world, began) if f.kind is FactKind.GROUP_MOVING]
     assert kinds == ["live", "quick"]
     assert boots(world, "D1") == before

@@ -1,6 +1,6 @@
-"""Roles of resources in the simulator: order, restarts, failover, a resource monitor that dies or hangs.
+"""Roles with resources: dependency order, restarts, failover, and a resource monitor that crashes or hangs.
 
-The judge checks every call of the monitor; each test checks one more requirement.
+The invariant checkers also verify every call to the monitor.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import asked, leader, wait
+from tests.sim.lab import send_request, leader, wait
 
 SCRIPT = "Generic Script"
 WEB = (
@@ -30,11 +30,11 @@ WEB = (
     ResourceDefinition("Name", SCRIPT, depends="[Address 1] OR [Address 2]"),
     ResourceDefinition("Web", SCRIPT, depends="[Name] AND [Cluster Disk 2]"),
 )
-"""As a file server has it: a name with an address in either of two networks, and a service on both name and disk."""
+"""Like a file server: a name with an address on either of two networks, and a service that needs name and disk."""
 
 
 def lab(*resources: ResourceDefinition, nodes: int = 3, profile: str = "ws2012r2") -> Lab:
-    """A lab with one role of these resources, first on node 1, once it runs."""
+    """Start a lab with one role, made of these resources, on node 1."""
     role = GroupDefinition(
         "Shop", LunId(2), owner=NodeId(1), policy=Policy(restart_threshold=0), memory_mb=0, resiliency_period_ms=0,
         resources=resources or WEB,
@@ -48,32 +48,31 @@ def lab(*resources: ResourceDefinition, nodes: int = 3, profile: str = "ws2012r2
 
 
 def shop(world: Lab) -> Group:
-    """The role, as the database has it."""
+    """Return the role from the leader's database."""
     return leader(world).core.replica.database.groups["Shop"]
 
 
 def states(world: Lab) -> dict[str, str]:
-    """The state of each resource, as the database has it."""
+    """Return the state of each resource in the leader's database."""
     return {each.name: each.state.name for each in shop(world).resources}
 
 
-def inject(world: Lab, word: FaultKind, target: str) -> None:
-    """One fault."""
-    FaultInjector(world).inject(Fault(word, target))
+def inject(world: Lab, kind: FaultKind, target: str) -> None:
+    FaultInjector(world).inject(Fault(kind, target))
 
 
 def policy(**values: int | RestartAction) -> ResourcePolicy:
-    """A resource's policy that differs from the usual one."""
+    """Return the default resource policy with the given overrides."""
     return replace(ResourcePolicy(), **values)  # type: ignore[arg-type]
 
 
 def since(world: Lab, instant: int, kind: FactKind) -> list[Fact]:
-    """What was recorded of a kind after an instant."""
+    """Return the facts of one kind recorded after `instant`."""
     return [fact for fact in world.facts if fact.kind is kind and fact.at > instant]
 
 
 def changes(world: Lab, instant: int) -> list[tuple[str, str]]:
-    """Which resource took which step, in order."""
+    """Return the resource state transitions after `instant`, in order."""
     found = since(world, instant, FactKind.RESOURCE_CHANGED)
     return [(str(fact.get("resource")), fact.reason.split(":")[0]) for fact in found]
 
@@ -82,8 +81,7 @@ ALL_ONLINE = {"Address 1": "ONLINE", "Address 2": "ONLINE", "Name": "ONLINE", "W
 
 
 @pytest.mark.conforms("dependencies")
-def test_resources_come_online_after_what_they_depend_on_and_leave_before_it() -> None:
-    """Online goes from providers to dependents, offline the other way round; the disk first, and last."""
+def test_resources_start_in_dependency_order_and_stop_in_reverse() -> None:
     world = lab()
     assert states(world) == ALL_ONLINE
     came = [name for name, step in changes(world, 0) if step.endswith("to ONLINE")]
@@ -100,8 +98,8 @@ def test_resources_come_online_after_what_they_depend_on_and_leave_before_it() -
 
 
 @pytest.mark.conforms("dependencies")
-def test_a_dependent_stays_online_while_an_alternative_of_what_failed_is() -> None:
-    """OR: losing one of two addresses takes nothing offline; the one that failed is restarted."""
+def test_or_dependency_survives_failure_of_one_provider() -> None:
+    """Only the failed address is restarted."""
     world = lab()
     at = world.now
     inject(world, FaultKind.CRASH_RESOURCE, "Address 1")
@@ -112,8 +110,7 @@ def test_a_dependent_stays_online_while_an_alternative_of_what_failed_is() -> No
 
 
 @pytest.mark.conforms("dependencies")
-def test_what_depends_on_a_failed_resource_is_offline_before_it_is_restarted() -> None:
-    """AND: dependents leave first, then the provider is restarted, then they return; nothing moves."""
+def test_dependents_go_offline_before_failed_provider_restarts() -> None:
     world = lab()
     at = world.now
     inject(world, FaultKind.FAIL_RESOURCE, "Name")
@@ -125,8 +122,8 @@ def test_what_depends_on_a_failed_resource_is_offline_before_it_is_restarted() -
 
 
 @pytest.mark.conforms("restart-policy", "failover-budget")
-def test_a_role_fails_over_once_the_restarts_of_a_resource_are_spent() -> None:
-    """RestartThreshold 1 within RestartPeriod: the second failure takes the whole group to another node."""
+def test_role_fails_over_when_restart_threshold_is_exceeded() -> None:
+    """With RestartThreshold 1, the second failure within RestartPeriod moves the whole group."""
     world = lab()
     at = world.now
     for _ in range(2):
@@ -138,8 +135,8 @@ def test_a_role_fails_over_once_the_restarts_of_a_resource_are_spent() -> None:
     assert world.checker.problems() == []
 
 
-def test_a_resource_that_must_not_be_restarted_stays_failed_and_the_rest_stays_online() -> None:
-    """RestartAction 0: only what depends on it goes offline; an administrator may try again."""
+def test_dont_restart_leaves_resource_failed_and_others_online() -> None:
+    """With RestartAction 0 only its dependents go offline. An administrator can bring it online again."""
     once = replace(WEB[2], policy=policy(restart_action=RestartAction.DONT_RESTART))
     world = lab(*WEB[:2], once, WEB[3])
     inject(world, FaultKind.CRASH_RESOURCE, "Name")
@@ -151,8 +148,8 @@ def test_a_resource_that_must_not_be_restarted_stays_failed_and_the_rest_stays_o
     assert states(world) == ALL_ONLINE
 
 
-def test_a_resource_that_may_not_take_its_group_along_is_tried_again_after_a_while() -> None:
-    """RestartAction 1: restarts spent, it stays Failed until RetryPeriodOnFailure is over."""
+def test_restart_no_notify_retries_after_retry_period() -> None:
+    """With RestartAction 1 and no restarts left, the resource stays Failed for RetryPeriodOnFailure."""
     alone = replace(
         WEB[3],
         policy=policy(restart_action=RestartAction.RESTART_NO_NOTIFY, retry_period_on_failure_ms=900_000),
@@ -169,8 +166,8 @@ def test_a_resource_that_may_not_take_its_group_along_is_tried_again_after_a_whi
     assert shop(world).generation == 1
 
 
-def test_a_resource_that_does_not_come_online_in_time_has_failed() -> None:
-    """PendingTimeout: it is terminated, restarted by its policy, and then its group goes elsewhere."""
+def test_resource_fails_after_pending_timeout() -> None:
+    """It is terminated and restarted according to its policy, and then its group fails over."""
     world = lab(*(replace(each, policy=policy(pending_timeout_ms=10_000)) for each in WEB))
     machine = world.machines[NodeId(1)]
     real = machine.monitor.call
@@ -189,8 +186,8 @@ def test_a_resource_that_does_not_come_online_in_time_has_failed() -> None:
     assert states(world) == ALL_ONLINE
 
 
-def test_a_monitor_that_dies_takes_its_resources_along_and_not_the_node() -> None:
-    """Event 1146: resources fail, are restarted by policy on the same node; no membership changes."""
+def test_monitor_crash_restarts_resources_on_same_node() -> None:
+    """Event 1146 is logged, and membership does not change."""
     world = lab()
     at = world.now
     inject(world, FaultKind.CRASH_MONITOR, "HyperV-1")
@@ -201,8 +198,8 @@ def test_a_monitor_that_dies_takes_its_resources_along_and_not_the_node() -> Non
     assert states(world) == ALL_ONLINE
 
 
-def test_a_call_that_does_not_return_costs_the_monitor_its_life() -> None:
-    """DeadlockTimeout: events 1230 and 1146 after 300 s, then everything is restarted."""
+def test_deadlocked_call_restarts_monitor() -> None:
+    """After DeadlockTimeout (300 s), events 1230 and 1146 are logged and all resources restart."""
     world = lab()
     at = world.now
     inject(world, FaultKind.HANG_MONITOR, "HyperV-1")
@@ -215,8 +212,8 @@ def test_a_call_that_does_not_return_costs_the_monitor_its_life() -> None:
     assert not since(world, at, FactKind.NODE_DOWN)
 
 
-def test_a_role_of_a_dead_node_comes_online_elsewhere_once_its_disk_is_reserved() -> None:
-    """Failover: the reservation procedure first, then the resources in their order (the judge looks at each call)."""
+def test_role_fails_over_when_its_node_dies() -> None:
+    """The checkers verify that the disk is reserved first and that the resources then start in order."""
     world = lab()
     world.machines[NodeId(1)].kill()
     wait(world, 60)
@@ -225,41 +222,43 @@ def test_a_role_of_a_dead_node_comes_online_elsewhere_once_its_disk_is_reserved(
 
 
 @pytest.mark.conforms("dependencies")
-def test_an_operator_takes_one_resource_offline_and_back() -> None:
-    """Stop-ClusterResource takes along what depends on it; Start-ClusterResource brings what it depends on."""
+def test_operator_stops_and_starts_single_resource() -> None:
+    """Stop-ClusterResource also stops its dependents. Start-ClusterResource also starts its providers."""
     world = lab()
     inject(world, FaultKind.OFFLINE_RESOURCE, "Name")
     wait(world, 20)
     assert states(world) == ALL_ONLINE | {"Name": "OFFLINE", "Web": "OFFLINE"}
     world.machines[NodeId(1)].kill()
     wait(world, 60)
-    assert states(world) == ALL_ONLINE | {"Name": "OFFLINE", "Web": "OFFLINE"}, "what was wished outlives a failover"
+    assert states(world) == ALL_ONLINE | {"Name": "OFFLINE", "Web": "OFFLINE"}, (
+        "the requested state should survive a failover"
+    )
     inject(world, FaultKind.ONLINE_RESOURCE, "Web")
     wait(world, 20)
     assert states(world) == ALL_ONLINE
 
 
-def test_who_brings_a_role_online_hears_what_did_not_come_online() -> None:
-    """Each time it is asked for, what has failed is tried again; what an operator took offline stays so."""
+def test_starting_role_reports_resources_that_stay_offline() -> None:
+    """Each request retries failed resources. Resources that an operator stopped stay offline."""
     once = replace(WEB[3], policy=policy(restart_action=RestartAction.DONT_RESTART))
     world = lab(*WEB[:3], once)
     for machine in world.machines.values():
         machine.monitor.refuses.add("Web")
-    assert asked(world, ev.SetGroupOnline("Shop", False)).ok
+    assert send_request(world, ev.SetGroupOnline("Shop", False)).ok
     for _ in range(2):
-        answer = asked(world, ev.SetGroupOnline("Shop", True))
-        assert not answer.ok
-        assert "Web failed" in answer.text
-    assert not asked(world, ev.SetResourceOnline("Web", True)).ok
+        reply = send_request(world, ev.SetGroupOnline("Shop", True))
+        assert not reply.ok
+        assert "Web failed" in reply.text
+    assert not send_request(world, ev.SetResourceOnline("Web", True)).ok
     for machine in world.machines.values():
         machine.monitor.refuses.clear()
-    assert asked(world, ev.SetGroupOnline("Shop", True)).text == "Shop is online"
-    assert asked(world, ev.SetResourceOnline("Web", False)).ok
-    assert asked(world, ev.SetGroupOnline("Shop", True)).text == "except for Web, Shop is online already"
+    assert send_request(world, ev.SetGroupOnline("Shop", True)).text == "Shop is online"
+    assert send_request(world, ev.SetResourceOnline("Web", False)).ok
+    assert send_request(world, ev.SetGroupOnline("Shop", True)).text == "except for Web, Shop is online already"
 
 
-def test_a_planned_move_takes_a_role_offline_before_it_comes_online_elsewhere() -> None:
-    """Resources have no memory that could travel: a move is offline, move, online."""
+def test_planned_move_takes_role_offline_first() -> None:
+    """Resources have no memory to migrate."""
     world = lab()
     at = world.now
     inject(world, FaultKind.MOVE, "Shop")
@@ -274,8 +273,8 @@ def test_a_planned_move_takes_a_role_offline_before_it_comes_online_elsewhere() 
 
 
 @pytest.mark.conforms("unmonitored")
-def test_resources_end_with_quorum_although_their_monitor_hangs_and_vms_go_on() -> None:
-    """A node that is cut off ends its roles at once, whether calls return or not; its VM has four minutes."""
+def test_quorum_loss_ends_role_despite_hung_monitor_and_keeps_vm() -> None:
+    """An isolated node terminates its roles immediately. Its VM has a resiliency period of four minutes."""
     plan = Plan(nodes=3, vms=1, profile="ws2016").definition()
     role = GroupDefinition(
         "Shop", LunId(3), owner=NodeId(1), policy=Policy(restart_threshold=0), memory_mb=0, resiliency_period_ms=0,
@@ -296,8 +295,8 @@ def test_resources_end_with_quorum_although_their_monitor_hangs_and_vms_go_on() 
     assert world.checker.problems() == []
 
 
-def test_a_monitor_that_is_ended_twice_dies_once() -> None:
-    """Two calls are stuck: what the next monitor hosts is not taken for dead with the first one."""
+def test_monitor_terminated_twice_restarts_once() -> None:
+    """With two stuck calls, the second termination must not fail the resources of the new monitor."""
     world = lab()
     monitor = world.machines[NodeId(1)].monitor
     at = world.now

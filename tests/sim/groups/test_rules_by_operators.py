@@ -1,7 +1,4 @@
-"""An operator makes, changes and removes affinity rules while the cluster runs.
-
-Rules that do not fit together are refused, and the database stays as it was.
-"""
+"""Creating, changing and removing affinity rules while the cluster runs."""
 
 from __future__ import annotations
 
@@ -12,33 +9,31 @@ from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from node.core.interface import events as ev
 from tests.sim.groups.test_operator_requests import lab
-from tests.sim.lab import asked, leader, owners, since, wait
+from tests.sim.lab import send_request, leader, owners, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 APART = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
 
 
 @pytest.mark.conforms("affinity-rules")
-def test_a_new_rule_binds_from_the_next_placement_on_until_it_is_removed() -> None:
-    """6.6: nothing moves because of it; a move against it is refused; without it the same move is made."""
+def test_new_rule_applies_to_later_moves_until_removed() -> None:
     world = lab(1, 2, 3)
     began = world.now
-    assert asked(world, ev.SetAffinityRule(APART), node=TWO).text == "rule apart is set: different-node for D1, D2"
+    assert send_request(world, ev.SetAffinityRule(APART), node=TWO).text == "rule apart is set: different-node for D1, D2"
     assert owners(world) == {"D1": ONE, "D2": TWO, "D3": THREE}
-    refused = asked(world, ev.MoveGroup("D1", TWO))
+    refused = send_request(world, ev.MoveGroup("D1", TWO))
     assert (refused.ok, refused.code) == (False, "refused")
     assert owners(world)["D1"] == ONE
-    assert asked(world, ev.RemoveAffinityRule("apart")).ok
-    assert asked(world, ev.MoveGroup("D1", TWO)).ok
+    assert send_request(world, ev.RemoveAffinityRule("apart")).ok
+    assert send_request(world, ev.MoveGroup("D1", TWO)).ok
     assert owners(world)["D1"] == TWO
     assert [fact.get("rule") for fact in since(world, began, FactKind.RULE_CHANGED)] == ["apart", "apart"]
 
 
 @pytest.mark.conforms("affinity-rules")
-def test_a_rule_of_the_running_cluster_outlives_leaders_and_restarts() -> None:
-    """It is in the replicated database: who leads next, and a cluster that has formed anew, keep to it."""
+def test_rule_survives_cluster_restart() -> None:
     world = lab(1, 2, 3)
-    assert asked(world, ev.SetAffinityRule(APART)).ok
+    assert send_request(world, ev.SetAffinityRule(APART)).ok
     for machine in world.machines.values():
         machine.kill()
     for machine in world.machines.values():
@@ -47,28 +42,28 @@ def test_a_rule_of_the_running_cluster_outlives_leaders_and_restarts() -> None:
     assert leader(world).core.replica.database.rules == (APART,)
     world.machines[ONE].kill()
     wait(world, 60)
-    assert owners(world)["D1"] == THREE, "node 2 has what it must not share a node with"
+    assert owners(world)["D1"] == THREE, "D1 must avoid node 2, which runs D2"
 
 
 @pytest.mark.conforms("affinity-rules")
-def test_two_vms_that_share_a_node_are_parted_when_one_is_placed_again() -> None:
-    """A rule that is broken when it is made: both stay; replaced by its opposite, it asks for the opposite."""
+def test_vms_that_violate_new_rule_separate_at_next_placement() -> None:
+    """Creating the rule moves nothing. A rule with the same name replaces it."""
     world = lab(1, 1, 2)
-    assert asked(world, ev.SetAffinityRule(APART)).ok
+    assert send_request(world, ev.SetAffinityRule(APART)).ok
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": TWO}
     world.machines[ONE].kill()
     wait(world, 60)
     assert owners(world)["D1"] != owners(world)["D2"]
     together = AffinityRule("apart", RuleKind.SAME_NODE, ("D1", "D2"))
-    assert asked(world, ev.SetAffinityRule(together)).ok
+    assert send_request(world, ev.SetAffinityRule(together)).ok
     assert leader(world).core.replica.database.rules == (together,)
 
 
 @pytest.mark.conforms("affinity-rules")
-def test_rules_that_do_not_fit_are_refused_and_nothing_has_changed() -> None:
-    """Groups that do not exist or stand twice, no name, a contradiction, a rule that is not there."""
+def test_invalid_rule_is_refused_and_changes_nothing() -> None:
+    """Cases: unknown group, duplicate group, blank name, contradiction, and removal of an unknown rule."""
     world = lab(1, 2, 3)
-    assert asked(world, ev.SetAffinityRule(APART)).ok
+    assert send_request(world, ev.SetAffinityRule(APART)).ok
     before = leader(world).core.replica.database.encode()
     different = RuleKind.DIFFERENT_NODE
     for rule, code in (
@@ -77,6 +72,6 @@ def test_rules_that_do_not_fit_are_refused_and_nothing_has_changed() -> None:
         (AffinityRule(" ", different, ("D1", "D3")), "refused"),
         (AffinityRule("x", RuleKind.SAME_NODE, ("D1", "D2")), "refused"),
     ):
-        assert asked(world, ev.SetAffinityRule(rule), seconds=2).code == code, rule
-    assert asked(world, ev.RemoveAffinityRule("x"), seconds=2).code == "unknown-rule"
+        assert send_request(world, ev.SetAffinityRule(rule), seconds=2).code == code, rule
+    assert send_request(world, ev.RemoveAffinityRule("x"), seconds=2).code == "unknown-rule"
     assert leader(world).core.replica.database.encode() == before

@@ -1,7 +1,4 @@
-"""Protected networks: a VM leaves a host whose cable to the VM's network is out, for a host that has a link.
-
-Clients who are cut off get no answer.
-"""
+"""Protected networks: a VM moves off a host that has lost its link to the VM's network."""
 
 from __future__ import annotations
 
@@ -17,14 +14,14 @@ from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import asked, leader, owners, since, wait
+from tests.sim.lab import send_request, leader, owners, since, wait
 
 NETWORK = "Production"
-PULL, HEAL = FaultKind.CUT_NETWORK, FaultKind.HEAL
+UNPLUG, HEAL = FaultKind.CUT_NETWORK, FaultKind.HEAL
 
 
 def running(profile: str = "ws2012r2", policy: Policy | None = None, possible: tuple[int, ...] = ()) -> Lab:
-    """Three nodes, all VMs on the first; D1 has a card on the network, D2 has none."""
+    """Start three nodes with both VMs on node 1. Only D1 is connected to the network."""
     definition = Plan(nodes=3, vms=2, profile=profile).definition()
     first, second = (replace(group, owner=NodeId(1)) for group in definition.groups)
     first = replace(
@@ -37,25 +34,25 @@ def running(profile: str = "ws2012r2", policy: Policy | None = None, possible: t
     return world
 
 
-def inject(world: Lab, word: FaultKind, *nodes: int) -> int:
-    """Pull the cables of nodes, or plug them in again; when that was."""
+def inject(world: Lab, kind: FaultKind, *nodes: int) -> int:
+    """Unplug or reconnect the network cable of each node. Return the current time."""
     for node in nodes:
-        FaultInjector(world).inject(Fault(word, f"HyperV-{node}"))
+        FaultInjector(world).inject(Fault(kind, f"HyperV-{node}"))
     return world.now
 
 
 @pytest.mark.conforms("vm-network-health")
-def test_a_vm_whose_network_has_no_link_is_live_migrated_to_a_host_that_has_it() -> None:
-    """Event 1255 says why. The VM goes on from its memory on node 3, for node 2 lacks the link as well; D2 stays."""
+def test_vm_is_live_migrated_to_host_with_link() -> None:
+    """Event 1255 gives the reason. D1 goes to node 3 because node 2 has no link either; D2 stays."""
     world = running()
     machines = world.machines
     boots = machines[NodeId(1)].guests["D1"].guest.boots
-    began = inject(world, PULL, 1, 2)
+    began = inject(world, UNPLUG, 1, 2)
     wait(world, 4)
-    assert owners(world) == {"D1": 1, "D2": 1}, "a link has one LooksAlive interval to return"
+    assert owners(world) == {"D1": 1, "D2": 1}, "the link has one LooksAlive interval to recover"
     wait(world, 20)
     assert owners(world) == {"D1": 3, "D2": 1}
-    assert machines[NodeId(3)].guests["D1"].guest.boots == boots, "it has not booted"
+    assert machines[NodeId(3)].guests["D1"].guest.boots == boots, "the VM should not reboot"
     (critical,) = since(world, began, FactKind.NETWORK_CRITICAL)
     assert critical.kind.event_id == 1255
     assert "'Production' has no link on HyperV-1; live-migrating the VM to HyperV-3" in critical.reason
@@ -63,10 +60,10 @@ def test_a_vm_whose_network_has_no_link_is_live_migrated_to_a_host_that_has_it()
 
 
 @pytest.mark.conforms("vm-network-health")
-def test_a_vm_stays_where_no_host_has_its_link_until_one_has() -> None:
-    """One event says that no host has the link; clients get no answer meanwhile."""
+def test_vm_stays_until_some_host_has_link() -> None:
+    """One event reports that no host has the link. The VM's clients get no reply in the meantime."""
     world = running()
-    began = inject(world, PULL, 1, 2, 3)
+    began = inject(world, UNPLUG, 1, 2, 3)
     wait(world, 60)
     served = world.clients.acknowledged_count
     wait(world, 30)
@@ -82,10 +79,9 @@ def test_a_vm_stays_where_no_host_has_its_link_until_one_has() -> None:
 
 
 @pytest.mark.conforms("vm-network-health")
-def test_a_cable_that_is_back_in_time_moves_nothing() -> None:
-    """A link that returns within one LooksAlive interval moves no VM."""
+def test_link_loss_shorter_than_looks_alive_interval_moves_nothing() -> None:
     world = running()
-    began = inject(world, PULL, 1)
+    began = inject(world, UNPLUG, 1)
     wait(world, 3)
     inject(world, HEAL, 1)
     wait(world, 30)
@@ -94,41 +90,40 @@ def test_a_cable_that_is_back_in_time_moves_nothing() -> None:
 
 
 @pytest.mark.conforms("vm-network-health")
-def test_a_network_that_is_not_protected_holds_nobody_to_it() -> None:
-    """Switched off, or before 2012 R2, the VM stays; switched on while the cluster runs, it leaves."""
+def test_unprotected_network_does_not_move_vm() -> None:
+    """Protection is off or, before 2012 R2, unavailable. Enabling it at run time moves the VM."""
     old = running("ws2012")
-    inject(old, PULL, 1)
+    inject(old, UNPLUG, 1)
     wait(old, 30)
     assert owners(old)["D1"] == 1
     world = running(policy=Policy(protected_network=False))
-    inject(world, PULL, 1)
+    inject(world, UNPLUG, 1)
     wait(world, 30)
     assert owners(world)["D1"] == 1
     group = leader(world).core.replica.database.groups["D1"].definition
-    assert asked(world, ev.SetGroup("D1", Policy(), group.preferred, group.possible)).ok
+    assert send_request(world, ev.SetGroup("D1", Policy(), group.preferred, group.possible)).ok
     wait(world, 30)
     assert owners(world)["D1"] != 1
 
 
 @pytest.mark.conforms("vm-network-health")
-def test_what_may_not_leave_stays_and_says_so() -> None:
-    """A VM that is locked from moving, and one that no other node may own."""
-    for world, words in (
+def test_vm_that_cannot_move_stays_and_logs_reason() -> None:
+    for world, expected in (
         (running(policy=Policy(locked_from_moving=True)), "locked from moving"),
         (running(possible=(1, 2)), "no other eligible node"),
     ):
-        began = inject(world, PULL, 1, 2)
+        began = inject(world, UNPLUG, 1, 2)
         wait(world, 30)
         assert owners(world)["D1"] == 1
         (critical,) = since(world, began, FactKind.NETWORK_CRITICAL)
-        assert words in critical.reason
+        assert expected in critical.reason
 
 
 @pytest.mark.conforms("vm-network-health")
-def test_a_new_leader_and_a_service_that_starts_again_know_the_link() -> None:
-    """Whoever leads hears it in heartbeats, and a host tells its next cluster service."""
+def test_link_state_survives_leader_change_and_service_restart() -> None:
+    """The leader learns it from heartbeats, and the host reports it to a restarted cluster service."""
     world = running()
-    inject(world, PULL, 2)
+    inject(world, UNPLUG, 2)
     world.machines[NodeId(2)].kill()
     wait(world, 30)
     world.machines[NodeId(2)].start()
@@ -138,22 +133,21 @@ def test_a_new_leader_and_a_service_that_starts_again_know_the_link() -> None:
     wait(world, 60)
     first.start()
     wait(world, 60)
-    inject(world, PULL, *(node for node in (1, 3) if owners(world)["D1"] == node))
+    inject(world, UNPLUG, *(node for node in (1, 3) if owners(world)["D1"] == node))
     wait(world, 30)
     assert owners(world)["D1"] != 2
     assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("vm-network-health")
-def test_failback_leads_no_vm_to_a_host_without_its_link() -> None:
-    """The VM goes back to its preferred owner once the link is back there, and not before."""
+def test_failback_waits_for_link_on_preferred_owner() -> None:
     definition = Plan(nodes=2, vms=1).definition()
     policy = Policy(auto_failback=True)
     group = replace(definition.groups[0], owner=NodeId(1), preferred=(NodeId(1),), network=NETWORK, policy=policy)
     world = Lab(replace(definition, groups=(group,)), 1)
     world.start()
     wait(world, 60)
-    inject(world, PULL, 1)
+    inject(world, UNPLUG, 1)
     wait(world, 30)
     assert owners(world) == {"D1": 2}
     world.machines[NodeId(1)].kill()

@@ -1,4 +1,4 @@
-"""A cluster whose hosts are in no domain (a workgroup): how VMs leave a node there."""
+"""Workgroup clusters (hosts without a domain): which migration type they use."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from model.history.facts import FactKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from tests.sim.lab import asked, owners, since, wait
+from tests.sim.lab import send_request, owners, since, wait
 
 TWO = NodeId(2)
 
 
 def moved(profile: str, *, workgroup: bool, drain: bool) -> tuple[bool, list[str]]:
-    """D1 leaves node 1, by a move or a drain: whether it was saved on its way, and the reasons of the move."""
+    """Move or drain D1 off node 1. Return whether it was saved, and the reasons logged for the move."""
     definition = Plan(nodes=2, vms=1, profile=profile).definition()
     group = replace(definition.groups[0], owner=NodeId(1))
     properties = replace(defaults(profile), workgroup=workgroup)
@@ -27,7 +27,7 @@ def moved(profile: str, *, workgroup: bool, drain: bool) -> tuple[bool, list[str
     wait(world, 60)
     began = world.now
     request = ev.SetNodePaused(NodeId(1), True, drain=True) if drain else ev.MoveGroup("D1", TWO)
-    assert asked(world, request).ok
+    assert send_request(world, request).ok
     assert owners(world) == {"D1": TWO}
     assert world.checker.problems() == []
     saved = [fact for fact in since(world, began, FactKind.VM_STOPPED) if dict(fact.about).get("cause") == "saved"]
@@ -36,8 +36,8 @@ def moved(profile: str, *, workgroup: bool, drain: bool) -> tuple[bool, list[str
 
 @pytest.mark.conforms("workgroup")
 @pytest.mark.parametrize("drain", [False, True])
-def test_a_workgroup_saves_and_moves_vms_before_2025(drain: bool) -> None:
-    """Live migration there needs the certificates of 2025; the reason is told with the move."""
+def test_workgroup_uses_quick_migration_before_2025(drain: bool) -> None:
+    """Live migration in a workgroup needs the certificate authentication of 2025."""
     saved, (reason,) = moved("ws2016", workgroup=True, drain=drain)
     assert saved
     assert reason.endswith("; using quick migration because ws2016 does not support live migration in a workgroup")
@@ -48,8 +48,8 @@ def test_a_workgroup_saves_and_moves_vms_before_2025(drain: bool) -> None:
 
 
 @pytest.mark.conforms("workgroup")
-def test_a_cluster_needs_a_domain_before_2016() -> None:
-    """Such a lab is refused, and the message names a version that allows it."""
+def test_workgroup_is_refused_before_2016() -> None:
+    """The message names a version that supports it."""
     assert problems(replace(defaults("ws2016"), workgroup=True)) == []
     ((key, text),) = problems(replace(defaults("ws2012r2"), workgroup=True))
     assert key == "workgroup"

@@ -1,6 +1,6 @@
-"""The loss of the whole array, and of one LUN on an array that works: what counts as a failure, and what status says.
+"""Loss of the whole array or of one LUN: which counts as a group failure, and what the status shows.
 
-The story of three outages is `examples/scenarios/array-killed-three-times.toml`.
+See also `examples/scenarios/array-killed-three-times.toml`.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ from node.core.status import view_of
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import hide, leader, owners, running, since, wait
+from tests.sim.lab import mask_lun, leader, owners, running, since, wait
 
 
 def problem(world: Lab, name: str) -> ProblemView | None:
-    """What the leader says is wrong with a group now."""
+    """Return the problem that the leader currently reports for a group."""
     machine = leader(world)
     return next(group.problem for group in view_of(machine.core, machine.clock()).groups if group.name == name)
 
 
-def test_while_the_array_is_away_its_vms_wait_for_it_and_say_so() -> None:
-    """`hvc status` says what is wrong, and that a VM is tried again as soon as that changes; later it says nothing."""
+def test_vms_wait_for_array_and_status_shows_why() -> None:
+    """The outage uses up no restarts or failovers, and the problem clears when the array returns."""
     world = running(Plan(nodes=3, vms=3), 1, 2, 3)
     injector, began = FaultInjector(world), world.now
     injector.inject(Fault(FaultKind.SAN_KILL))
@@ -38,8 +38,7 @@ def test_while_the_array_is_away_its_vms_wait_for_it_and_say_so() -> None:
     assert {(group.restarts, group.failovers) for group in groups} == {(0, 0)}
 
 
-def test_the_array_returns_under_another_leader() -> None:
-    """The leader dies while the array is away: for the next one the failures do not count either."""
+def test_array_outage_counts_no_failures_across_leader_change() -> None:
     world = running(Plan(nodes=5, vms=5), 1, 2, 3, 4, 5)
     injector = FaultInjector(world)
     injector.inject(Fault(FaultKind.SAN_KILL))
@@ -57,11 +56,11 @@ def test_the_array_returns_under_another_leader() -> None:
     assert sum(group.restarts + group.failovers for group in groups) == 0
 
 
-def test_a_disk_that_fails_on_a_well_array_counts_and_says_when_it_is_tried_again() -> None:
-    """A LUN that is masked from every node fails one VM alone: a restart, failovers, and then an hour's wait."""
+def test_single_lun_failure_counts_and_status_shows_retry_time() -> None:
+    """The LUN is masked from every node, so its VM restarts, fails over, and then waits for an hour."""
     hour = (("retry_period_on_failure_ms", 3_600_000),)
     world = running(Plan(nodes=3, vms=3, properties=hour), 1, 2, 3)
-    hide(world, 2, 1, 2, 3)
+    mask_lun(world, 2, 1, 2, 3)
     wait(world, 120)
     group = leader(world).core.replica.database.groups["D1"]
     assert group.state is GroupState.FAILED

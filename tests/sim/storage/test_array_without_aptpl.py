@@ -1,6 +1,6 @@
-"""An array without APTPL forgets reservations with its power. A superseded owner must still not take the disk.
+"""An array without APTPL loses its reservations on power loss. A superseded owner must still not take the disk.
 
-What the owners of running VMs do is `examples/scenarios/array-forgets-reservations.toml`.
+For owners of running VMs, see `examples/scenarios/array-forgets-reservations.toml`.
 """
 
 from __future__ import annotations

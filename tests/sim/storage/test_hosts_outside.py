@@ -1,4 +1,4 @@
-"""Hosts outside the cluster take disks of VMs, and operators clear them, while nodes die, freeze and lose the array."""
+"""A foreign initiator reserves VM disks and operators clear them, while nodes die, freeze and lose the array."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from sim.faults.injector import FaultInjector, NoSuchTarget
 from sim.faults.labs import Plan
 
 SEEDS = 8
-ITS_KEY = 0xBACC
+FOREIGN_KEY = 0xBACC
 
 
-class Stranger:
-    """A session that no node has."""
+class ForeignInitiator:
+    """An initiator that is not a cluster node."""
 
     def __init__(self, world: Lab) -> None:
         self.nexus = Nexus("iqn.2026-01.lab:backup", PathName("A"))
@@ -29,15 +29,15 @@ class Stranger:
         self._session: int | None = None
 
     def broken(self) -> None:
-        """The array is gone."""
+        """Drop the session after the array has failed."""
         self._session = None
 
     def send_result(self, _: int, result: Result) -> None:
-        """The array answers."""
+        """Record a result from the array."""
         self.results.append(result)
 
-    def ask(self, lun: LunId, *commands: Command) -> None:
-        """Send commands, each twice: the first may only be told a unit attention."""
+    def send(self, lun: LunId, *commands: Command) -> None:
+        """Send each command twice, because the first may only return a unit attention."""
         array = self._world.array
         if self._session is None:
             array.feed(array_io.Unmask(0, lun, self.nexus.initiator))
@@ -46,23 +46,23 @@ class Stranger:
             array.receive(self._session, [(0, lun, command) for command in commands for _ in range(2)])
 
     def take(self, lun: LunId, type: ReservationType) -> None:
-        """Register, and take the disk from whoever has it."""
+        """Register and preempt the current reservation holder, if there is one."""
         if not self._world.array.alive:
             return
-        self.ask(
-            lun, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=ITS_KEY, aptpl=True)
+        self.send(
+            lun, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=FOREIGN_KEY, aptpl=True)
         )
         image = self._world.array.core.image_of(lun)
         held = dict(image.registrations).get(image.holder) if image.holder is not None else 0 if image.type else None
-        if held not in (None, ITS_KEY):
-            self.ask(lun, PersistentReserveOut(ReserveOut.PREEMPT, ITS_KEY, held, type))
+        if held not in (None, FOREIGN_KEY):
+            self.send(lun, PersistentReserveOut(ReserveOut.PREEMPT, FOREIGN_KEY, held, type))
 
 
-def struck(seed: int, *, volumes: int = 0) -> Lab:
-    """Two minutes of everything at once, then a clear-up; the judge looks on."""
+def run_random_faults(seed: int, *, volumes: int = 0) -> Lab:
+    """Inject random faults for about two minutes, then repair the lab and clear the foreign reservations."""
     draw = random.Random(seed)
     world = Lab(Plan(nodes=3, vms=3, paths=1 + seed % 2, volumes=volumes, on_volumes=3).definition(), seed)
-    injector, stranger = FaultInjector(world), Stranger(world)
+    injector, foreign = FaultInjector(world), ForeignInitiator(world)
     luns = sorted({group.lun for group in world.definition.groups})
     names = [node.name for node in world.definition.nodes]
     world.start()
@@ -72,16 +72,16 @@ def struck(seed: int, *, volumes: int = 0) -> Lab:
         try:
             match draw.randrange(8):
                 case 0:
-                    stranger.take(lun, draw.choice(tuple(ReservationType)))
+                    foreign.take(lun, draw.choice(tuple(ReservationType)))
                 case 1 | 2 | 3:
                     injector.send_request(injector.machine(node), ev.ClearDiskReservation(lun))
                 case 4:
                     injector.inject(Fault(FaultKind.ONLINE, draw.choice(("D1", "D2", "D3"))))
                 case 5:
-                    word = (FaultKind.FREEZE, FaultKind.KILL, FaultKind.CUT_ARRAY, FaultKind.HOLD_PATH)[
+                    kind = (FaultKind.FREEZE, FaultKind.KILL, FaultKind.CUT_ARRAY, FaultKind.HOLD_PATH)[
                         draw.randrange(4)
                     ]
-                    injector.inject(Fault(word, node, amount=5 if word is FaultKind.HOLD_PATH else 0))
+                    injector.inject(Fault(kind, node, amount=5 if kind is FaultKind.HOLD_PATH else 0))
                 case 6:
                     injector.inject(Fault(draw.choice((FaultKind.THAW, FaultKind.START)), node))
                 case _:
@@ -101,13 +101,13 @@ def struck(seed: int, *, volumes: int = 0) -> Lab:
 
 
 @pytest.mark.parametrize("volumes", [0, 1], ids=["disks", "a volume"])
-def test_nobody_writes_beside_anybody_and_what_is_cleared_comes_online(volumes: int) -> None:
-    """One writer, one chain, no disk without a holder; in the end every VM serves, and no stranger is registered."""
+def test_invariants_hold_with_foreign_initiator_and_cleared_disks_come_online(volumes: int) -> None:
+    """In the end every VM serves clients and the foreign key is gone."""
     cleared = 0
     for seed in range(SEEDS):
-        world = struck(seed, volumes=volumes)
+        world = run_random_faults(seed, volumes=volumes)
         cleared += sum("cleared LUN" in fact.reason for fact in world.facts)
         assert world.checker.problems() == [], f"seed {seed}"
         for group in world.definition.groups:
-            assert ITS_KEY not in [key for _, key in world.array.core.image_of(group.lun).registrations]
-    assert cleared >= SEEDS, "there was something to clear"
+            assert FOREIGN_KEY not in [key for _, key in world.array.core.image_of(group.lun).registrations]
+    assert cleared >= SEEDS, "too few foreign reservations were cleared"

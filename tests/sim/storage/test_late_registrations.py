@@ -1,6 +1,6 @@
-"""A node stands still just before it registers on a disk, and registers when the disk has long been another node's.
+"""A node stalls just before registering on a disk, and its registration arrives after another node has taken over.
 
-What counts is who is registered at the array in the end.
+The tests check which keys remain registered at the array.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from sim.faults.labs import Plan
 from sim.scenario.run import run
 from tests.sim.lab import leader, since, wait
 
-STORY = """
+SCENARIO = """
 why = "A host stalls while it registers on a disk; the command arrives after the takeover, and then the host is reset."
 
 [lab]
@@ -72,13 +72,13 @@ do = "start_all"
 [[step]]
 expect = { within_s = 60, healthy = true }
 """
-"""A scenario with faults that only the simulator can make. In the end only a look at the disk shows the late key."""
+"""Uses faults that only the simulator can inject. The late key is visible only in the disk's registrations."""
 SESSION = 900_000
-"""The session number of a login that the test makes itself, past the simulated wires."""
+"""Session number for logins that the test makes directly, bypassing the simulated links."""
 
 
 def lab(*, volumes: int = 0) -> Lab:
-    """Five nodes with a VM each."""
+    """Start five nodes with one VM each."""
     definition = Plan(nodes=5, vms=5, volumes=volumes, on_volumes=5 * bool(volumes)).definition()
     groups = tuple(replace(g, owner=NodeId(n)) for n, g in enumerate(definition.groups, 1))
     world = Lab(replace(definition, groups=groups), 1)
@@ -89,51 +89,50 @@ def lab(*, volumes: int = 0) -> Lab:
 
 
 def registered(world: Lab, lun: LunId) -> set[int]:
-    """The keys on a LUN."""
+    """Return the keys registered on a LUN."""
     return {key for _, key in world.array.core.image_of(lun).registrations}
 
 
 def register_late(world: Lab, nexus: Nexus, lun: LunId, key: int) -> None:
-    """A registration that was stuck on its way arrives."""
+    """Deliver a delayed registration to the array."""
     command = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=key)
     world.array.feed(array_io.Login(nexus, SESSION))
-    for tag in range(4):  # each tells a unit attention: of the login, and of what happened since the last one
+    for tag in range(4):  # clear the unit attentions for the login and for earlier events
         world.array.feed(array_io.CommandReceived(SESSION, tag, lun, TestUnitReady()))
     world.array.feed(array_io.CommandReceived(SESSION, 4, lun, command))
 
 
 def owner_key(world: Lab) -> ReservationKey:
-    """The key of whoever has D1."""
+    """Return the reservation key of D1's owner."""
     group = leader(world).core.replica.database.groups["D1"]
     return ReservationKey(group.generation, group.owner)
 
 
-def test_a_node_that_is_frozen_anywhere_in_a_takeover_leaves_no_key_behind() -> None:
-    """Whatever the node still does when it wakes up, in the end only the new owner is registered."""
+def test_node_frozen_at_any_point_of_takeover_leaves_no_key() -> None:
     known = lab()
     FaultInjector(known).inject(Fault(FaultKind.KILL, "HyperV-1"))
     wait(known, 20)
-    (begun,) = (f for f in known.facts if f.kind is FactKind.DISK_ARBITRATING and f.get("generation") == 2)
-    successor, late = known.definition.node_name(begun.node), 0
+    (arbitrating,) = (f for f in known.facts if f.kind is FactKind.DISK_ARBITRATING and f.get("generation") == 2)
+    successor, late = known.definition.node_name(arbitrating.node), 0
     for effects in range(1, 13):
         world = lab()
         injector = FaultInjector(world)
         injector.inject(Fault(FaultKind.KILL, "HyperV-1"))
-        world.run_until(begun.at - 1)
+        world.run_until(arbitrating.at - 1)
         injector.inject(Fault(FaultKind.FREEZE, successor, amount=effects))
         wait(world, 30)
         owner = owner_key(world)
-        assert owner.node != begun.node
+        assert owner.node != arbitrating.node
         injector.inject(Fault(FaultKind.THAW, successor))
         wait(world, 0.002)
         late += len(registered(world, LunId(2))) > 1
         wait(world, 30)
         assert registered(world, LunId(2)) == {owner.encode()}, f"frozen before effect {effects}"
-    assert late, "it was frozen in front of its registration"
+    assert late, "the node was never frozen just before its registration"
 
 
-def test_a_late_key_on_a_shared_volume_is_removed_by_whoever_has_vms_there() -> None:
-    """A dead node's command, stuck on the way, registers it anew; the keys of members stay."""
+def test_late_key_of_dead_node_is_removed_from_shared_volume() -> None:
+    """Nodes with VMs on the volume remove it, and the members' keys stay."""
     world = lab(volumes=1)
     lun = world.definition.volumes[0].lun
     (stuck,) = (
@@ -151,17 +150,17 @@ def test_a_late_key_on_a_shared_volume_is_removed_by_whoever_has_vms_there() -> 
     assert registered(world, lun) == members
     removals = since(world, began, FactKind.DISK_PREEMPTED)
     assert {fact.get("victim") for fact in removals} == {2}
-    assert since(world, began, FactKind.DISK_LOST) == [], "nobody else's key was touched"
+    assert since(world, began, FactKind.DISK_LOST) == [], "no other key should be removed"
 
 
 @pytest.mark.parametrize("has_vm", [False, True])
-def test_a_late_key_of_a_node_that_is_a_member_again_is_removed(has_vm: bool) -> None:
-    """Its carrier was frozen, and passes the command on after the node is back under a newer key. No VM notices."""
+def test_late_key_of_rejoined_node_is_removed(has_vm: bool) -> None:
+    """A frozen relay node forwards the old registration after its sender has rejoined with a newer key."""
     world = lab(volumes=1)
     lun, injector = world.definition.volumes[0].lun, FaultInjector(world)
     before = registered(world, lun)
-    for word in (FaultKind.KILL, FaultKind.START):
-        injector.inject(Fault(word, "HyperV-2"))
+    for kind in (FaultKind.KILL, FaultKind.START):
+        injector.inject(Fault(kind, "HyperV-2"))
         wait(world, 40)
     if has_vm:
         injector.inject(Fault(FaultKind.MOVE, "D2"))  # to the node with the fewest groups
@@ -177,19 +176,17 @@ def test_a_late_key_of_a_node_that_is_a_member_again_is_removed(has_vm: bool) ->
     assert since(world, began, FactKind.VM_STOPPED) == []
 
 
-def only_looks(
+def keep_without_cleanup(
     _out: Outbox, paths: Paths, _usable: Paths, _group: str, lun: LunId, _key: ReservationKey
 ) -> Steps[KeyState | None]:
-    """In place of `disk_online.keep`: an owner that looks at the disk, and leaves other registrations alone."""
+    """Replace `disk_online.keep` with an owner that reads the keys but removes none."""
     return (yield from read_keys(paths, lun))
 
 
 @pytest.mark.parametrize("seed", range(1, 6))
-def test_a_registration_of_a_host_that_was_reset_is_removed_by_the_owner(
-    seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The judge also sees an owner that removes nothing. No VM notices such a key; random faults seldom leave one."""
-    story = parse("registered-too-late", STORY)
-    assert run(story, seed).problem == ""
-    monkeypatch.setattr(groups, "keep", only_looks)
-    assert "is still registered on LUN 2 of D1" in run(story, seed).problem
+def test_owner_removes_late_registration_of_reset_host(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The checker must detect an owner that does not. Such a key affects no VM, and random faults rarely leave one."""
+    scenario = parse("registered-too-late", SCENARIO)
+    assert run(scenario, seed).problem == ""
+    monkeypatch.setattr(groups, "keep", keep_without_cleanup)
+    assert "is still registered on LUN 2 of D1" in run(scenario, seed).problem

@@ -1,6 +1,6 @@
-"""The simulated path to the array: what was sent on it arrives in order, also when a fault holds it back.
+"""The simulated path to the array delivers commands in order, even when a fault delays them.
 
-Only the simulator's wires are tested here; other tests show what the cores make of a path that is held.
+This covers only the simulator's links. Other tests cover how the cores handle a delayed path.
 """
 
 from __future__ import annotations
@@ -14,15 +14,13 @@ from sim.faults.labs import Plan
 from tests.sim.lab import running, wait
 
 ABSENT = 900
-"""The first of a few LUNs that do not exist: commands to them change nothing, but do arrive at the array."""
+"""First of several nonexistent LUNs. Commands to them reach the array but change nothing."""
 
 
 @pytest.mark.parametrize("logins", [True, False])
 @pytest.mark.parametrize("second_s", [1, 5, 9])
-def test_what_was_sent_on_a_path_arrives_in_order_however_it_is_held(
-    second_s: int, logins: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A second hold that would end before the first lets nothing overtake what the first one keeps back."""
+def test_held_path_delivers_commands_in_order(second_s: int, logins: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A second, shorter hold must not let commands overtake those delayed by the first."""
     world = running(Plan(nodes=2, vms=1))
     link = world.machines[NodeId(2)].links[PathName("A")]
     arrived: list[int] = []

@@ -1,6 +1,6 @@
-"""Cluster Shared Volumes in a whole cluster: who writes, who is fenced, and what the other VMs on a volume notice.
+"""Cluster Shared Volumes in a whole cluster: concurrent writers, fencing, and the effect on other VMs.
 
-What a scenario file can describe is in `examples/scenarios/`.
+Cases that a scenario file can express are in `examples/scenarios/`.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from node.core.interface import events as ev
 from node.core.status import view_of
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from tests.sim.lab import asked, leader, owners, wait
+from tests.sim.lab import send_request, leader, owners, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 TICKET = 9
 
 
 def lab(*first: int, paths: int = 1, every_us: int = 50_000) -> Lab:
-    """Three nodes and one volume with all VMs, whose clients write twenty times a second, or that often."""
+    """Start three nodes with all VMs on one volume. Clients write every `every_us` microseconds."""
     definition = Plan(nodes=3, vms=len(first), volumes=1, on_volumes=len(first), paths=paths).definition()
     groups = tuple(replace(g, owner=NodeId(n)) for g, n in zip(definition.groups, first, strict=True))
     world = Lab(replace(definition, groups=groups), 1, append_every_us=every_us)
@@ -39,8 +39,8 @@ def nodes_registered(world: Lab) -> set[str]:
     return {nexus.initiator[-1] for nexus, _ in world.array.images[volume(world)].registrations}
 
 
-def since(world: Lab, begun: int, kind: FactKind) -> list[Fact]:
-    return [fact for fact in world.facts if fact.at > begun and fact.kind is kind]
+def since(world: Lab, began: int, kind: FactKind) -> list[Fact]:
+    return [fact for fact in world.facts if fact.at > began and fact.kind is kind]
 
 
 def states(world: Lab) -> dict[int, VolumeState]:
@@ -50,8 +50,8 @@ def states(world: Lab) -> dict[int, VolumeState]:
 
 
 @pytest.mark.conforms("csv", "csv-state")
-def test_all_nodes_write_to_one_volume_at_once() -> None:
-    """5.4 CSV: all nodes are registrants and do direct I/O; each says how it reaches the volume."""
+def test_all_nodes_write_to_one_volume_concurrently() -> None:
+    """Every node is registered and uses direct I/O."""
     world = lab(1, 2, 3)
     assert owners(world) == {"D1": ONE, "D2": TWO, "D3": THREE}
     assert nodes_registered(world) == {"1", "2", "3"}
@@ -63,44 +63,45 @@ def test_all_nodes_write_to_one_volume_at_once() -> None:
 
 
 @pytest.mark.conforms("csv-coordinator")
-def test_the_coordinator_fails_over_and_no_vm_notices() -> None:
-    """5.4: another node coordinates the volume when its coordinator dies; with direct I/O nobody has to wait for it."""
+def test_coordinator_failover_does_not_affect_vms() -> None:
+    """With direct I/O, no VM has to wait for the new coordinator."""
     world = lab(2, 3)
     assert leader(world).core.replica.get().volumes["Volume1"].coordinator == ONE
-    begun = world.now
+    began = world.now
     world.machines[ONE].kill()
     wait(world, 40)
     assert leader(world).core.replica.get().volumes["Volume1"].coordinator == TWO
     assert owners(world) == {"D1": TWO, "D2": THREE}
-    assert not since(world, begun, FactKind.GROUP_ASSIGNED)
-    assert [fact.get("owner") for fact in since(world, begun, FactKind.VOLUME_ASSIGNED)] == [TWO]
+    assert not since(world, began, FactKind.GROUP_ASSIGNED)
+    assert [fact.get("owner") for fact in since(world, began, FactKind.VOLUME_ASSIGNED)] == [TWO]
 
 
 @pytest.mark.conforms("csv")
 @pytest.mark.parametrize("kind", [MoveKind.LIVE, MoveKind.SHUTDOWN])
-def test_a_vm_moves_without_its_volume_and_without_the_others(kind: MoveKind) -> None:
-    """5.4: VMs do not contain the disk, so moving one moves no LUN; its old owner's other VM writes on."""
+def test_moving_vm_does_not_affect_volume_or_other_vms(kind: MoveKind) -> None:
+    """The disk is not part of the VM's group, so the old owner's other VM keeps writing."""
     world = lab(1, 1, 2)
-    begun = world.now
+    began = world.now
     leader(world).deliver(ev.Requested(TICKET, ev.MoveGroup("D1", THREE, kind)))
     wait(world, 20)
     assert owners(world) == {"D1": THREE, "D2": ONE, "D3": TWO}
-    assert not since(world, begun, FactKind.DISK_PREEMPTED)
-    assert not since(world, begun, FactKind.RESOURCE_FAILED)
-    assert [fact.node for fact in since(world, begun, FactKind.VOLUME_JOINED)] == [ONE], "who lost it has another key"
+    assert not since(world, began, FactKind.DISK_PREEMPTED)
+    assert not since(world, began, FactKind.RESOURCE_FAILED)
+    assert [fact.node for fact in since(world, began, FactKind.VOLUME_JOINED)] == [ONE], (
+        "the old owner should change its key"
+    )
     assert world.checker.counts.get("refused writes", 0) == 0
 
 
 @pytest.mark.conforms("csv")
-def test_a_dead_node_is_removed_from_the_volume_and_nobody_else_is() -> None:
-    """4.3: PR preempt of the dead node's key; the nodes that live stay registrants."""
+def test_only_dead_node_is_preempted_from_volume() -> None:
     world = lab(1, 2, 3)
-    begun = world.now
+    began = world.now
     world.machines[ONE].kill()
     wait(world, 40)
     assert owners(world)["D1"] in (TWO, THREE)
     assert nodes_registered(world) == {"2", "3"}
-    assert [(fact.get("victim"), fact.get("group")) for fact in since(world, begun, FactKind.DISK_PREEMPTED)] == [
+    assert [(fact.get("victim"), fact.get("group")) for fact in since(world, began, FactKind.DISK_PREEMPTED)] == [
         (ONE, "D1")
     ]
     assert world.array.images[volume(world)].holder is not None
@@ -109,8 +110,7 @@ def test_a_dead_node_is_removed_from_the_volume_and_nobody_else_is() -> None:
     assert nodes_registered(world) == {"1", "2", "3"}
 
 
-def test_a_node_that_reaches_neither_array_nor_carrier_loses_its_vms() -> None:
-    """No other node can carry its I/O: the volume is unavailable to it, and its VMs fail over."""
+def test_vms_fail_over_from_node_without_direct_or_redirected_path() -> None:
     world = lab(1, 1, 2)
     link = world.machines[ONE].links[world.definition.paths[0]]
     link.cut_out = link.cut_in = True
@@ -118,7 +118,7 @@ def test_a_node_that_reaches_neither_array_nor_carrier_loses_its_vms() -> None:
     wait(world, 120)
     assert ONE not in owners(world).values()
     assert states(world)[1] is VolumeState.UNAVAILABLE
-    assert nodes_registered(world) == {"2", "3"}, "it could not change its key in time"
+    assert nodes_registered(world) == {"2", "3"}, "node 1 could not change its key in time, so it should be preempted"
     link.cut_out = link.cut_in = False
     world.network.heal()
     wait(world, 60)
@@ -126,8 +126,8 @@ def test_a_node_that_reaches_neither_array_nor_carrier_loses_its_vms() -> None:
     assert nodes_registered(world) == {"1", "2", "3"}
 
 
-def test_a_second_path_is_used_once_the_key_stands_on_both() -> None:
-    """Decision 0016: a path is added beside one that never lost the key, and the VMs go on."""
+def test_second_path_is_used_once_key_is_registered_on_both() -> None:
+    """A path is added only alongside one that never lost the key (decision 0016). The VMs keep running."""
     world = lab(1, 2, 3, paths=2)
     link = world.machines[ONE].links[world.definition.paths[1]]
     link.cut_out = link.cut_in = True
@@ -140,16 +140,16 @@ def test_a_second_path_is_used_once_the_key_stands_on_both() -> None:
 
 
 @pytest.mark.conforms("csv-coordinator")
-def test_an_operator_lets_another_node_coordinate_a_volume() -> None:
-    """Move-ClusterSharedVolume: the VMs notice nothing, and where it was put it stays until that node fails."""
+def test_operator_moves_volume_coordinator() -> None:
+    """Move-ClusterSharedVolume does not affect VMs, and the new coordinator stays until it fails."""
     definition = Plan(nodes=3, vms=3, volumes=2, on_volumes=3).definition()
     groups = tuple(replace(g, owner=NodeId(n)) for n, g in enumerate(definition.groups, 1))
     world = Lab(replace(definition, groups=groups), 1, append_every_us=50_000)
     world.start()
     wait(world, 60)
     for name in ("Volume1", "Volume2"):
-        assert asked(world, ev.MoveVolume(name, THREE)).ok
-    assert "already" in asked(world, ev.MoveVolume("Volume1", THREE)).text
+        assert send_request(world, ev.MoveVolume(name, THREE)).ok
+    assert "already" in send_request(world, ev.MoveVolume("Volume1", THREE)).text
     wait(world, 60)
     assert {v.coordinator for v in leader(world).core.replica.get().volumes.values()} == {THREE}
     assert owners(world) == {"D1": ONE, "D2": TWO, "D3": THREE}
@@ -158,10 +158,10 @@ def test_an_operator_lets_another_node_coordinate_a_volume() -> None:
     wait(world, 60)
     volumes = leader(world).core.replica.get().volumes
     assert {v.coordinator for v in volumes.values()} == {ONE, TWO}
-    refused = asked(world, ev.MoveVolume("Volume1", THREE))
+    refused = send_request(world, ev.MoveVolume("Volume1", THREE))
     assert (refused.ok, refused.code) == (False, "no-candidate")
-    assert asked(world, ev.MoveVolume("Volume9", ONE)).code == "unknown-volume"
-    assert asked(world, ev.MoveVolume("Volume1", NodeId(9))).code == "unknown-node"
+    assert send_request(world, ev.MoveVolume("Volume9", ONE)).code == "unknown-volume"
+    assert send_request(world, ev.MoveVolume("Volume1", NodeId(9))).code == "unknown-node"
     here = volumes["Volume1"].coordinator
-    assert asked(world, ev.MoveVolume("Volume1", NO_NODE)).ok
+    assert send_request(world, ev.MoveVolume("Volume1", NO_NODE)).ok
     assert leader(world).core.replica.get().volumes["Volume1"].coordinator not in (here, THREE)

@@ -1,7 +1,4 @@
-"""Nodes are evicted and added while the cluster runs.
-
-A request that is refused changes nothing.
-"""
+"""Evicting and adding nodes while the cluster runs. A refused request changes nothing."""
 
 from __future__ import annotations
 
@@ -18,18 +15,18 @@ from node.core.quorum.force_quorum import refusal
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import asked, database, leader, owners, since, votes, wait
+from tests.sim.lab import send_request, database, leader, owners, since, votes, wait
 from tests.sim.votes.test_votes_by_operators import STATIC, lab
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 
 
-def test_an_evicted_node_has_no_vote_and_no_vm() -> None:
-    """Remove-ClusterNode: its VMs start elsewhere, its vote is gone, and it does not come back by itself."""
+def test_evicted_node_loses_vote_and_vms() -> None:
+    """After Remove-ClusterNode, the node rejoins only when it is added again."""
     world = lab(3, witness=True)
     gone = next(node for node in (ONE, TWO, THREE) if node != leader(world).node)
     began = world.now
-    assert asked(world, ev.EvictNode(gone, force=True)).ok
+    assert send_request(world, ev.EvictNode(gone, force=True)).ok
     wait(world, 60)
     nodes, witness = votes(world)
     assert (nodes, witness) == ({1, 2, 3} - {int(gone)}, True)
@@ -37,7 +34,7 @@ def test_an_evicted_node_has_no_vote_and_no_vm() -> None:
     assert len(owners(world)) == 3
     (fact,) = since(world, began, FactKind.NODE_EVICTED)
     assert fact.get("peer") == gone
-    assert "not in the cluster" in asked(world, ev.MoveGroup("D1", gone), seconds=5).text
+    assert "not in the cluster" in send_request(world, ev.MoveGroup("D1", gone), seconds=5).text
     assert world.checker.problems() == []
     for machine in (world.machines[gone], leader(world)):
         machine.kill()
@@ -46,18 +43,17 @@ def test_an_evicted_node_has_no_vote_and_no_vm() -> None:
     assert gone not in votes(world)[0]
     assert gone not in owners(world).values()
     assert since(world, began, FactKind.QUORUM_LOST) == []
-    assert asked(world, ev.AddNode(gone)).ok
+    assert send_request(world, ev.AddNode(gone)).ok
     wait(world, 60)
     assert votes(world) == ({1, 2, 3}, False)
     assert world.checker.problems() == []
 
 
 @pytest.mark.parametrize("static", [False, True])
-def test_a_leader_that_is_evicted_hands_over(static: bool) -> None:
-    """The next leader takes its vote away, and quorum is never lost."""
+def test_evicted_leader_hands_over_without_quorum_loss(static: bool) -> None:
     world = lab(3, witness=True, static=static)
     first, began = leader(world).node, world.now
-    assert asked(world, ev.EvictNode(first, force=True)).ok
+    assert send_request(world, ev.EvictNode(first, force=True)).ok
     wait(world, 60)
     assert leader(world).node != first
     assert first not in votes(world)[0]
@@ -66,51 +62,49 @@ def test_a_leader_that_is_evicted_hands_over(static: bool) -> None:
     assert world.checker.problems() == []
 
 
-def test_a_node_with_vms_is_not_evicted_without_force() -> None:
-    """An eviction turns no VMs off unless it is forced: the node may go once it is drained."""
+def test_evicting_node_with_vms_requires_drain_or_force() -> None:
     world = lab(3, witness=True)
     before = database(world)
-    reply = asked(world, ev.EvictNode(TWO), seconds=5)
+    reply = send_request(world, ev.EvictNode(TWO), seconds=5)
     assert (reply.ok, reply.code) == (False, "refused")
     assert "drain it first" in reply.text
     assert database(world) == before
-    assert asked(world, ev.SetNodePaused(TWO, True, drain=True)).ok
+    assert send_request(world, ev.SetNodePaused(TWO, True, drain=True)).ok
     wait(world, 60)
-    assert asked(world, ev.EvictNode(TWO)).ok
+    assert send_request(world, ev.EvictNode(TWO)).ok
     assert TWO not in votes(world)[0]
 
 
-def test_what_would_lose_quorum_is_not_evicted() -> None:
-    """Static votes, one of three is dead: the second of the two that are left is needed; the dead one may go."""
+def test_eviction_that_would_lose_quorum_is_refused() -> None:
+    """With static votes and one of three nodes dead, only the dead node can be evicted."""
     world = lab(3, witness=False, static=True)
     world.machines[THREE].kill()
     wait(world, 60)
     before = database(world), votes(world)
-    reply = asked(world, ev.EvictNode(TWO, force=True), seconds=5)
+    reply = send_request(world, ev.EvictNode(TWO, force=True), seconds=5)
     assert (reply.ok, reply.code) == (False, "quorum")
     assert (database(world), votes(world)) == before
-    assert asked(world, ev.EvictNode(THREE)).ok
+    assert send_request(world, ev.EvictNode(THREE)).ok
     assert votes(world) == ({1, 2}, False)
 
 
-def test_the_last_node_is_not_evicted_nor_an_unknown_one() -> None:
-    """One node must be left, and a node that does not exist can be neither evicted nor added."""
+def test_last_node_and_unknown_node_cannot_be_evicted() -> None:
     world = lab(2, witness=True)
     world.machines[TWO].kill()
     wait(world, 60)
     before = database(world)
-    assert asked(world, ev.EvictNode(ONE, force=True), seconds=5).code == "quorum"
-    assert asked(world, ev.EvictNode(NodeId(9)), seconds=5).code == "unknown-node"
-    assert asked(world, ev.AddNode(NodeId(9)), seconds=5).code == "unknown-node"
+    assert send_request(world, ev.EvictNode(ONE, force=True), seconds=5).code == "quorum"
+    assert send_request(world, ev.EvictNode(NodeId(9)), seconds=5).code == "unknown-node"
+    assert send_request(world, ev.AddNode(NodeId(9)), seconds=5).code == "unknown-node"
     assert database(world) == before
 
 
 @pytest.mark.parametrize("only", [False, True], ids=["votes", "disk only"])
-def test_two_evictions_at_once_leave_one_node(only: bool) -> None:
-    """Both are asked for before either is committed: the second finds that it would take the last node."""
+def test_concurrent_evictions_leave_one_node(only: bool) -> None:
+    """Both are requested before either is committed. The second would remove the last node."""
     world = lab(2, witness=True)
     if only:
-        assert asked(world, ev.SetQuorum(True, only=True)).ok
+        assert send_request(world, ev.SetQuorum(True, only=True)).ok
     first = leader(world)
     for ticket, node in ((8, TWO), (9, ONE)):
         first.deliver(ev.Requested(ticket, ev.EvictNode(node, force=True)))
@@ -122,12 +116,12 @@ def test_two_evictions_at_once_leave_one_node(only: bool) -> None:
     assert world.checker.problems() == []
 
 
-def test_an_evicted_node_that_is_away_waits_when_it_returns() -> None:
-    """A node that was evicted while it was dead learns it from the others, however old its own log is."""
+def test_node_evicted_while_down_does_not_rejoin() -> None:
+    """It learns of the eviction from the other nodes, however old its own log is."""
     world = lab(3, witness=False)
     world.machines[THREE].kill()
     wait(world, 60)
-    assert asked(world, ev.EvictNode(THREE)).ok
+    assert send_request(world, ev.EvictNode(THREE)).ok
     wait(world, 10)
     world.machines[THREE].start()
     wait(world, 60)
@@ -137,8 +131,8 @@ def test_an_evicted_node_that_is_away_waits_when_it_returns() -> None:
     assert THREE not in owners(world).values()
 
 
-def test_a_cluster_grows_from_one_node() -> None:
-    """`outside`: a machine that runs and was never added has no vote; added, it has one."""
+def test_cluster_grows_from_one_node() -> None:
+    """A machine marked `outside` runs but has no vote until it is added."""
     definition = Plan(nodes=3, vms=3, witness=True).definition()
     nodes = tuple(replace(node, outside=node.id != ONE) for node in definition.nodes)
     world = Lab(replace(definition, nodes=nodes), 1)
@@ -147,23 +141,23 @@ def test_a_cluster_grows_from_one_node() -> None:
     assert votes(world) == ({1}, False)
     assert set(owners(world).values()) == {ONE}
     for node, expected in ((TWO, ({1, 2}, True)), (THREE, ({1, 2, 3}, False))):
-        assert asked(world, ev.AddNode(node), node=node).ok, "any node may be asked, the new one as well"
+        assert send_request(world, ev.AddNode(node), node=node).ok, "any node should accept the request, including the new one"
         wait(world, 20)
         assert votes(world) == expected
     assert world.checker.problems() == []
 
 
-def test_quorum_is_not_forced_on_a_node_that_was_evicted() -> None:
-    """The node does not belong to the cluster of its own database. The refusal says what to do instead."""
+def test_forcing_quorum_on_evicted_node_is_refused() -> None:
+    """Its own database says that it is not a member. The refusal names the remedy."""
     world = lab(3, witness=True)
-    assert asked(world, ev.EvictNode(THREE, force=True)).ok
+    assert send_request(world, ev.EvictNode(THREE, force=True)).ok
     wait(world, 10)
     assert "then add this node" in (refusal(THREE, world.machines[THREE].saved) or "")
     assert refusal(ONE, world.machines[ONE].saved) is None
 
 
-def test_who_is_evicted_while_nobody_else_has_the_log_helps_to_elect_another() -> None:
-    """It still has its vote and the newest log. Nobody can lead without it, so it leads and hands over."""
+def test_evicted_node_with_newest_log_helps_elect_successor() -> None:
+    """It still has its vote, and no other node can be elected, so it leads and then hands over."""
     world = lab(3, witness=False)
     first = leader(world).node
     gone, other = (node for node in (ONE, TWO, THREE) if node != first)
@@ -184,8 +178,8 @@ def test_who_is_evicted_while_nobody_else_has_the_log_helps_to_elect_another() -
 
 
 @pytest.mark.parametrize("kind", [None, *FileWitnessKind])
-def test_an_evicted_leader_keeps_the_witness_while_nobody_can_follow_it(kind: FileWitnessKind | None) -> None:
-    """The other node dies at that moment: quorum needs the witness's vote, so the leader does not give it away."""
+def test_evicted_leader_keeps_witness_until_it_has_a_successor(kind: FileWitnessKind | None) -> None:
+    """The other node dies during the eviction, so quorum needs the witness's vote."""
     plan = Plan(nodes=2, vms=1, witness=True, file_witness=kind, properties=STATIC)
     world = Lab(plan.definition(), 1)
     world.start()

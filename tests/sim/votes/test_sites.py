@@ -1,4 +1,4 @@
-"""A cluster in two sites, one of them preferred: who votes, and which site goes on when they are cut apart."""
+"""A two-site cluster with a preferred site: which nodes vote, and which site survives a partition."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ PARIS, ROME = {1, 2}, {3, 4}
 
 
 def two_sites(preferred: str, *, first_in_rome: bool = False) -> Lab:
-    """Four nodes in two sites, no witness, a VM on each."""
+    """Start four nodes in two sites, with one VM each and no witness."""
     definition = Plan(nodes=4, vms=4, witness=False, profile="ws2016").definition()
     rome = {1, 2} if first_in_rome else ROME
     nodes = tuple(replace(node, site="Rome" if node.id in rome else "Paris") for node in definition.nodes)
     groups = tuple(replace(g, owner=NodeId(n)) for n, g in enumerate(definition.groups, 1))
-    # Nobody is waited for, so that what moves does so at once.
+    # Disable compute resiliency so that VMs fail over immediately.
     properties = replace(definition.properties, resiliency_level=0)
     world = Lab(replace(definition, nodes=nodes, groups=groups, properties=properties, preferred_site=preferred), 1)
     world.start()
@@ -31,8 +31,8 @@ def two_sites(preferred: str, *, first_in_rome: bool = False) -> Lab:
 
 
 @pytest.mark.conforms("preferred-site")
-def test_the_preferred_site_keeps_its_votes_in_a_tie_and_outlives_the_other() -> None:
-    """One node of the other site goes without a vote; cut in two, the preferred site runs everything."""
+def test_preferred_site_wins_tie_and_survives_partition() -> None:
+    """A node in the other site gives up its vote."""
     world = two_sites("Paris")
     voting = {int(voter.node) for voter in leader(world).core.state.log.configuration.voters}
     assert voting >= PARIS
@@ -47,8 +47,8 @@ def test_the_preferred_site_keeps_its_votes_in_a_tie_and_outlives_the_other() ->
 
 
 @pytest.mark.conforms("preferred-site")
-def test_the_site_that_is_preferred_decides_and_not_the_ids() -> None:
-    """The same with the sites exchanged: a node of Rome goes without a vote again, although its ids are lower now."""
+def test_preferred_site_takes_precedence_over_node_ids() -> None:
+    """With the sites swapped, a node in Rome still gives up its vote, although Rome now has the lower ids."""
     world = two_sites("Paris", first_in_rome=True)
     voting = {int(voter.node) for voter in leader(world).core.state.log.configuration.voters}
     assert voting >= {3, 4}

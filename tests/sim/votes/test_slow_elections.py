@@ -1,4 +1,4 @@
-"""Elections that take long: where messages are slow, and where the witness has to be won first."""
+"""Elections that take a long time because the network is slow or the witness must be won first."""
 
 from __future__ import annotations
 
@@ -23,10 +23,11 @@ SCENARIOS = Path(__file__).parents[3] / "examples" / "scenarios"
 
 @pytest.mark.parametrize("slowness", [200, 1_000])
 @pytest.mark.parametrize("nodes", [3, 5])
-def test_no_survivor_loses_quorum_where_messages_take_up_to_2_s(nodes: int, slowness: int) -> None:
-    """A cluster that still has its majority is never down: an election of several rounds costs time, and no VM.
+def test_survivors_keep_quorum_with_message_delays_up_to_2_s(nodes: int, slowness: int) -> None:
+    """An election with several rounds takes time but must not stop any VM.
 
-    Two seconds are two heartbeats, and less than detection; a busy machine makes them of 50 ms in a lab.
+    Two seconds is two heartbeat intervals and less than the detection time. In a fast lab, a 50 ms delay on a busy
+    machine has the same effect.
     """
     for seed in range(12):
         world = Lab(Plan(nodes=nodes, vms=1).definition(), seed)
@@ -44,8 +45,8 @@ def test_no_survivor_loses_quorum_where_messages_take_up_to_2_s(nodes: int, slow
 
 
 @pytest.mark.parametrize("slowness", [1_500, 2_500])
-def test_somebody_is_elected_where_an_answer_takes_longer_than_a_candidacy(slowness: int) -> None:
-    """Each candidacy lasts longer than the one before, so answers of three to five seconds are in time for one."""
+def test_leader_is_elected_when_replies_outlast_election_timeout(slowness: int) -> None:
+    """Each campaign lasts longer than the previous one, so replies that take 3 to 5 s eventually arrive in time."""
     for seed in range(4):
         world = Lab(Plan(nodes=3, vms=1).definition(), seed)
         world.start()
@@ -59,8 +60,8 @@ def test_somebody_is_elected_where_an_answer_takes_longer_than_a_candidacy(slown
 
 
 @pytest.mark.parametrize(("nodes", "kind"), [(4, None), (4, FileWitnessKind.FILE_SHARE), (6, None)])
-def test_half_of_the_nodes_go_on_without_the_others(nodes: int, kind: FileWitnessKind | None) -> None:
-    """A rack is lost, and the leader with it: the others have a majority with the witness, and wait until it is won."""
+def test_half_of_nodes_keep_quorum_with_witness(nodes: int, kind: FileWitnessKind | None) -> None:
+    """The leader's rack fails. The other nodes wait until one of them has won the witness."""
     for seed in range(5):
         world = running(Plan(nodes=nodes, vms=nodes, file_witness=kind), seed=seed)
         leader = next(machine for machine in world.machines.values() if machine.core.state.leads)
@@ -77,8 +78,8 @@ def test_half_of_the_nodes_go_on_without_the_others(nodes: int, kind: FileWitnes
 
 @pytest.mark.parametrize("nodes", [2, 4])
 @pytest.mark.parametrize("returns_s", [3, 6, 9, 12, 15])
-def test_a_dead_node_that_returns_meanwhile_costs_the_others_nothing(nodes: int, returns_s: int) -> None:
-    """It votes for nobody yet. Whoever has to win the witness neither waits for it nor gives up because of it."""
+def test_node_returning_during_arbitration_does_not_cost_quorum(nodes: int, returns_s: int) -> None:
+    """It cannot vote yet, so the challenger must neither wait for it nor give up because of it."""
     world = running(Plan(nodes=nodes, vms=nodes), seed=1)
     leader = next(machine for machine in world.machines.values() if machine.core.state.leads)
     others = [machine for machine in world.machines.values() if machine is not leader]
@@ -93,9 +94,10 @@ def test_a_dead_node_that_returns_meanwhile_costs_the_others_nothing(nodes: int,
 
 
 @pytest.mark.parametrize("profile", ["ws2008r2", "ws2012r2"])
-def test_a_leader_that_needs_the_witness_again_waits_until_it_has_won_it(profile: str) -> None:
-    """It was away when the leader changed, so the dead leader still holds it; then it is needed, and takes its time,
-    which may be longer than entries wait for nodes.
+def test_leader_waits_for_arbitration_when_it_needs_witness_again(profile: str) -> None:
+    """The witness was down during the leader change, so the dead leader still holds it.
+
+    Winning it may take longer than the leader normally waits for an entry to commit.
     """
     static = (("dynamic_quorum", False), ("dynamic_witness", False))
     plan = Plan(nodes=4, vms=4, file_witness=FileWitnessKind.FILE_SHARE, properties=static, profile=profile)
@@ -118,8 +120,8 @@ def test_a_leader_that_needs_the_witness_again_waits_until_it_has_won_it(profile
     assert world.checker.problems() == []
 
 
-def test_a_node_that_is_being_stopped_stays_when_the_others_die() -> None:
-    """Its VMs never lose quorum, it takes over what the others had, and the operator hears that it is the last one."""
+def test_stopping_node_stays_when_other_node_dies() -> None:
+    """It keeps quorum and takes over the other VMs. The stop fails because it is now the last node."""
     for seed in range(3):
         world = running(Plan(nodes=2, vms=2), seed=seed)
         before = world.now
@@ -135,9 +137,10 @@ def test_a_node_that_is_being_stopped_stays_when_the_others_die() -> None:
         assert owners(world) == {"D1": last.node, "D2": last.node}
 
 
-def test_a_leader_that_is_being_stopped_leads_on_when_its_successor_cannot() -> None:
-    """It takes in one request more while it hands over. Nobody else has that, so nobody else can win, whatever the
-    order in which the two hear of the new term.
+def test_stopping_leader_leads_again_when_successor_cannot_win() -> None:
+    """It accepts one more request during the handover. Only it has that entry, so no other node can win.
+
+    The seeds vary the order in which the two nodes learn of the new term.
     """
     for seed in range(12):
         world = running(Plan(nodes=2, vms=2, witness=False), seed=seed)
@@ -154,8 +157,8 @@ def test_a_leader_that_is_being_stopped_leads_on_when_its_successor_cannot() -> 
         assert first.replies[9].ok
 
 
-def test_a_leader_that_stays_because_its_successor_died_has_lease_and_witness_again() -> None:
-    """Whoever asks another node to lead has no lease any more in that term, and gives up the witness that it needs."""
+def test_leader_regains_lease_and_witness_when_successor_dies() -> None:
+    """A leader gives up its lease for the term, and the witness, when it starts a handover."""
     for seed in range(6):
         world = running(Plan(nodes=2, vms=0), seed=seed)
         before = world.now
@@ -170,8 +173,8 @@ def test_a_leader_that_stays_because_its_successor_died_has_lease_and_witness_ag
         assert first.core.quorum.has_lease(first.clock()), f"seed {seed}"
 
 
-def test_heartbeats_that_waited_for_a_frozen_node_tell_it_nothing_of_now() -> None:
-    """It was cut off while it was frozen. What its leader said before that is no quorum, and its VMs stop at once."""
+def test_heartbeats_queued_during_freeze_do_not_prove_quorum() -> None:
+    """The node was cut off while frozen, so it must lose quorum as soon as it thaws."""
     world = running(Plan(nodes=3, vms=3), 1, 2, 3)
     frozen = next(machine for machine in world.machines.values() if machine is not leader(world))
     others = tuple(machine.node for machine in world.machines.values() if machine is not frozen)
@@ -185,8 +188,8 @@ def test_heartbeats_that_waited_for_a_frozen_node_tell_it_nothing_of_now() -> No
     assert [fact.node for fact in since(world, before, FactKind.QUORUM_LOST)] == [frozen.node]
 
 
-def test_a_witness_on_an_array_that_stays_slow_keeps_its_vote() -> None:
-    """Each proof takes seconds to arrive, so the next one is asked for before this one runs out."""
+def test_witness_on_slow_array_keeps_its_vote() -> None:
+    """Each proof of ownership takes seconds, so the next one must be requested before the current one expires."""
     world = running(Plan(nodes=2, vms=2))
     first = leader(world)
     (other,) = [machine for machine in world.machines.values() if machine is not first]
@@ -203,17 +206,18 @@ def test_a_witness_on_an_array_that_stays_slow_keeps_its_vote() -> None:
 
 
 @pytest.mark.parametrize("later_s", [0.0, 1.0])
-@pytest.mark.parametrize("answers_s", [1.2, 1.8, 2.2, 2.5, 2.9])
-def test_a_witness_that_was_won_slowly_keeps_its_vote(answers_s: float, later_s: float) -> None:
-    """The proof that it is ours is old once it has arrived: it is given anew, and no vote changes for that. The array
-    is fast again then, or still slow.
+@pytest.mark.parametrize("latency_s", [1.2, 1.8, 2.2, 2.5, 2.9])
+def test_witness_that_was_won_slowly_keeps_its_vote(latency_s: float, later_s: float) -> None:
+    """The proof of ownership is already old when it arrives, so it is renewed without a vote change.
+
+    By then the array is either fast again or still slow.
     """
     world = running(Plan(nodes=2, vms=2))
     for machine in world.machines.values():
         machine.kill()
     wait(world, 1)
     before = world.now
-    world.array.slow_us = int(answers_s * US_PER_S)
+    world.array.slow_us = int(latency_s * US_PER_S)
     for machine in world.machines.values():
         machine.start()
     while not since(world, before, FactKind.WITNESS_HELD):
@@ -225,8 +229,8 @@ def test_a_witness_that_was_won_slowly_keeps_its_vote(answers_s: float, later_s:
 
 
 @pytest.mark.parametrize(("seed", "amount"), [(2, 18), (2, 19), (2, 20)])
-def test_a_candidate_that_dies_with_the_votes_costs_no_quorum(seed: int, amount: int) -> None:
-    """The leader is dead, and whoever was elected next dies before it says so: three of five go on without a break."""
+def test_quorum_survives_death_of_newly_elected_candidate(seed: int, amount: int) -> None:
+    """The leader dies, and its successor dies before announcing its win. Three of five nodes keep quorum."""
     text = (SCENARIOS / "successor-crashes-in-takeover.toml").read_text(encoding="utf-8")
     text = text.replace("amount = 12", f"amount = {amount}").replace("wait_s = 9.8", "wait_s = 9.0")
     outcome = run(parse("found", text), seed)
@@ -234,8 +238,8 @@ def test_a_candidate_that_dies_with_the_votes_costs_no_quorum(seed: int, amount:
     assert all(fact.kind is not FactKind.QUORUM_LOST for fact in outcome.facts)
 
 
-def test_a_leader_whose_followers_answer_late_stays() -> None:
-    """Answers that take longer than the pause before a question is repeated still count: entries are taken over."""
+def test_leader_does_not_resign_when_followers_reply_late() -> None:
+    """Replies that arrive after the request was retransmitted still count."""
     for seed in range(6):
         world = Lab(Plan(nodes=3, vms=1).definition(), seed)
         world.start()

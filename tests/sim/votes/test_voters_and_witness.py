@@ -13,7 +13,7 @@ from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.world.machine import Machine
-from tests.sim.lab import asked, leader, running, since, votes, wait
+from tests.sim.lab import send_request, leader, running, since, votes, wait
 
 SHARE = FileWitnessKind.FILE_SHARE
 STATIC = (("dynamic_quorum", False), ("dynamic_witness", False))
@@ -36,7 +36,7 @@ def test_stopped_node_keeps_the_third_vote(witness: FileWitnessKind | None, stop
     """One of two nodes stops gracefully; both nodes and the witness still have a vote."""
     world = running(Plan(nodes=2, vms=2, file_witness=witness))
     stopped = leader(world) if stop_leader else followers(world)[0]
-    assert asked(world, ev.StopNode(stopped.node), node=stopped.node, seconds=30).ok
+    assert send_request(world, ev.StopNode(stopped.node), node=stopped.node, seconds=30).ok
     assert stopped.exited
     assert votes(world) == ({1, 2}, True)
 
@@ -70,7 +70,7 @@ def test_stop_with_dynamic_quorum_succeeds_without_the_witness(dead_for_s: int) 
     began, stopped = world.now, followers(world)[0]
     FaultInjector(world).inject(Fault(FaultKind.WITNESS_KILL))
     wait(world, dead_for_s)
-    reply = asked(world, ev.StopNode(stopped.node), node=stopped.node, seconds=130)
+    reply = send_request(world, ev.StopNode(stopped.node), node=stopped.node, seconds=130)
     assert reply.ok
     assert since(world, began, FactKind.QUORUM_LOST) == []
     assert votes(world) == ({leader(world).node}, False)
@@ -83,7 +83,7 @@ def test_stop_with_static_quorum_is_refused_when_the_witness_is_dead(stop_leader
     FaultInjector(world).inject(Fault(FaultKind.WITNESS_KILL))
     wait(world, 60)
     began, node = world.now, (leader(world) if stop_leader else followers(world)[0]).node
-    reply = asked(world, ev.StopNode(node), node=node, seconds=1)
+    reply = send_request(world, ev.StopNode(node), node=node, seconds=1)
     assert (reply.ok, reply.code) == (False, "quorum")
     assert "restore the witness first (status 5925)" in reply.text
     assert since(world, began, FactKind.NODE_LEAVING) == []
@@ -104,5 +104,5 @@ def test_request_is_refused_when_quorum_would_rest_on_a_wiped_voter(kind: str) -
         "weight": ev.SetNodeWeight(node, 0),
         "evict": ev.EvictNode(node),
     }
-    reply = asked(world, requests[kind], node=node, seconds=1)
+    reply = send_request(world, requests[kind], node=node, seconds=1)
     assert (reply.ok, reply.code) == (False, "quorum")

@@ -1,4 +1,4 @@
-"""Votes while the witness is slow, and nodes that die in the middle of a change of votes."""
+"""Votes while the witness is slow, and node failures in the middle of a vote change."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
 from sim.world.machine import Machine
 
-MOMENT = 6
-"""So many events after a change of votes began, the next one has been concluded."""
+WINDOW_EVENTS = 6
+"""Number of events from the start of a vote change until the following change has concluded."""
 
 
 def _changes(world: Lab) -> int:
@@ -29,8 +29,8 @@ def _leader(world: Lab) -> Machine | None:
 
 
 @pytest.mark.parametrize("slow_ms", [300, 1500, 4000])
-def test_a_slow_array_takes_no_votes(slow_ms: int) -> None:
-    """Votes: a slow answer is no answer yet, not a failure; an idle cluster of two nodes keeps the votes it has."""
+def test_slow_array_changes_no_votes(slow_ms: int) -> None:
+    """A slow reply is not a failure."""
     world = Lab(Plan(nodes=2, vms=1).definition(), seed=1)
     world.start()
     world.run_for(60 * US_PER_S)
@@ -43,8 +43,8 @@ def test_a_slow_array_takes_no_votes(slow_ms: int) -> None:
     assert _leader(world) is not None
 
 
-def test_a_witness_that_stays_away_loses_its_vote_once() -> None:
-    """Votes: what cannot be used for as long as a silent node is waited for has no vote, until it can be used again."""
+def test_unusable_witness_loses_its_vote_until_it_returns() -> None:
+    """It gets the same timeout as a silent node."""
     world = Lab(Plan(nodes=2, vms=1).definition(), seed=1)
     world.start()
     world.run_for(60 * US_PER_S)
@@ -61,7 +61,7 @@ def test_a_witness_that_stays_away_loses_its_vote_once() -> None:
 
 
 def _arbitrating_slowly() -> Lab:
-    """Three nodes with four votes, the leader cut off from the others, and one of these arbitrates on a slow array."""
+    """Return a three-node, four-vote lab whose leader is cut off while a follower arbitrates on a slow array."""
     world = Lab(Plan(nodes=3, vms=1, profile="ws2008r2").definition(), seed=1)
     world.start()
     world.run_for(60 * US_PER_S)
@@ -79,15 +79,14 @@ def _arbitrates(world: Lab) -> bool:
     return any(m.core.witness is not None and m.core.witness.arbitrating for m in world.machines.values())
 
 
-def test_a_vote_on_a_slow_witness_is_a_vote() -> None:
-    """Elections: a candidate waits for what it has written to the witness, however long the array takes."""
+def test_candidate_waits_for_its_vote_on_slow_witness() -> None:
     world = _arbitrating_slowly()
     world.run_for(30 * US_PER_S)
     assert _leader(world) is not None
 
 
-def test_voters_that_have_met_again_do_not_wait_for_the_witness() -> None:
-    """Elections: arbitration on a slow array takes most of a minute; three nodes of four votes need none of it."""
+def test_reconnected_voters_do_not_wait_for_arbitration() -> None:
+    """Arbitration on a slow array takes most of a minute, but three of four votes are a quorum without it."""
     world = _arbitrating_slowly()
     FaultInjector(world).inject(Fault(FaultKind.HEAL))
     world.run_for(3 * US_PER_S)
@@ -98,8 +97,8 @@ def test_voters_that_have_met_again_do_not_wait_for_the_witness() -> None:
     assert not world.checker.problems()
 
 
-def test_a_node_that_votes_for_nobody_holds_up_no_election() -> None:
-    """Elections: a node started with prevented quorum waits for a cluster; the other one forms it with the witness."""
+def test_node_with_prevented_quorum_does_not_block_election() -> None:
+    """The other node forms the cluster with the witness."""
     world = Lab(Plan(nodes=2, vms=1).definition(), seed=1)
     world.start()
     world.run_for(60 * US_PER_S)
@@ -114,8 +113,8 @@ def test_a_node_that_votes_for_nobody_holds_up_no_election() -> None:
     assert not world.checker.problems()
 
 
-def test_a_wiped_node_counts_as_no_voter_within_reach() -> None:
-    """Votes: its vote went with its disk, so what two nodes of five votes decide needs the file share's at once."""
+def test_wiped_node_does_not_count_as_reachable_voter() -> None:
+    """Its vote was lost with its store, so two nodes with five configured votes need the file share immediately."""
     plan = Plan(nodes=4, vms=1, profile="ws2008r2", file_witness=FileWitnessKind.FILE_SHARE)
     world = Lab(plan.definition(), seed=1)
     world.start()
@@ -136,7 +135,7 @@ def test_a_wiped_node_counts_as_no_voter_within_reach() -> None:
 
 
 def _in_a_change_of_votes(events: int) -> tuple[Lab, Machine, Machine]:
-    """Three nodes and a witness, one node dead, the witness's vote being taken; then so many events more."""
+    """Kill one of three nodes, then the array. Run `events` events past the start of the resulting vote change."""
     world = Lab(Plan(nodes=3, vms=1).definition(), seed=1)
     world.start()
     world.run_for(60 * US_PER_S)
@@ -148,7 +147,7 @@ def _in_a_change_of_votes(events: int) -> tuple[Lab, Machine, Machine]:
     assert {v.node for v in leader.core.state.log.configuration.voters} == {leader.node, other.node}
     world.array.kill()
     while len(leader.core.state.log.quorums) == 1:
-        world.run_for(50)  # microseconds: a message takes four times that at least
+        world.run_for(50)  # microseconds; a message takes at least 200
     until = world.events + events
     while world.events < until:
         world.run_for(10)
@@ -156,10 +155,10 @@ def _in_a_change_of_votes(events: int) -> tuple[Lab, Machine, Machine]:
 
 
 @pytest.mark.parametrize("events", range(0, 18, 2))
-def test_a_voter_that_dies_in_a_change_of_votes_strands_nobody(events: int) -> None:
-    """Votes: the leader, the witness and a node that returns go on if they have a majority of the votes last committed.
+def test_cluster_recovers_when_voter_dies_during_vote_change(events: int) -> None:
+    """The leader, the witness and a returning node recover if they have a majority of the last committed votes.
 
-    They have none for the moment in which two nodes vote without a witness: before one of them goes without its vote.
+    They lack one only briefly: while two nodes vote without the witness, before one of the two gives up its vote.
     """
     world, other, dead = _in_a_change_of_votes(events)
     survivors = {machine.node for machine in world.machines.values()} - {other.node}
@@ -169,11 +168,11 @@ def test_a_voter_that_dies_in_a_change_of_votes_strands_nobody(events: int) -> N
     dead.start()
     world.run_for(90 * US_PER_S)
     assert (_leader(world) is not None) is (enough is not None), enough
-    assert enough is not None or 0 < events < MOMENT
+    assert enough is not None or 0 < events < WINDOW_EVENTS
 
 
-def test_a_change_whose_new_voter_dies_is_turned_back() -> None:
-    """Votes: a node that dies while it is being given its vote does not take the last one's quorum with it."""
+def test_vote_change_is_reverted_when_new_voter_dies() -> None:
+    """The only other voter must keep quorum."""
     world = Lab(Plan(nodes=2, vms=1, witness=False).definition(), seed=1)
     world.start()
     world.run_for(60 * US_PER_S)
@@ -187,7 +186,7 @@ def test_a_change_whose_new_voter_dies_is_turned_back() -> None:
     alone = log.configuration
     assert [voter.node for voter in alone.voters] == [leader.node]
     world.run_for(30 * US_PER_S)
-    # An operator wants the vote to be the other node's, which so gets one before this one loses its own.
+    # Move the vote to the other node, which gets its vote before the leader's is removed.
     leader.deliver(ev.Requested(1, SetNodeWeight(leader.node, 0)))
     while len(log.quorums) == 1:
         world.run_for(50)

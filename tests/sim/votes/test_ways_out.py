@@ -1,4 +1,4 @@
-"""Situations a cluster must find a way out of by itself, each built by hand in the simulator."""
+"""Hand-built situations from which the cluster must recover without help."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ TICKET = 7
 
 
 def running(plan: Plan) -> Lab:
-    """A healthy lab."""
+    """Start a lab and run it until it is healthy."""
     world = Lab(plan.definition(), seed=1)
     world.start()
     world.run_for(60 * US_PER_S)
@@ -26,16 +26,15 @@ def running(plan: Plan) -> Lab:
 
 
 def leader(world: Lab) -> Machine:
-    """The node that leads."""
+    """Return the running leader with the highest term."""
     return max((m for m in world.machines.values() if m.alive and m.core.state.leads), key=lambda m: m.core.state.term)
 
 
 @pytest.mark.conforms("dynamic-quorum")
-def test_the_only_voter_hands_its_vote_over_and_leaves() -> None:
-    """Graceful stop of the only voter: the vote moves to the other node first, so the cluster survives."""
+def test_only_voter_transfers_its_vote_before_stopping() -> None:
     world = running(Plan(nodes=2, vms=2, witness=False))
     first = leader(world)
-    assert len(first.core.state.log.configuration.voters) == 1, "the tie is broken: one node votes"
+    assert len(first.core.state.log.configuration.voters) == 1, "the tie-breaker should leave one voter"
     first.deliver(ev.Requested(TICKET, ev.StopNode(first.node)))
     world.run_for(60 * US_PER_S)
     assert first.exited
@@ -44,8 +43,8 @@ def test_the_only_voter_hands_its_vote_over_and_leaves() -> None:
     assert world.checker.problems() == []
 
 
-def test_a_host_shuts_down_at_once_when_nobody_can_take_its_vms() -> None:
-    """Nothing is left to wait for: ShutdownTimeoutInMinutes is for VMs that are on their way."""
+def test_shutdown_does_not_wait_when_no_node_can_take_vms() -> None:
+    """ShutdownTimeoutInMinutes applies only to VMs that are moving."""
     definition = Plan(nodes=3, vms=1).definition()
     only = replace(definition.groups[0], possible=(NodeId(1),))
     world = Lab(replace(definition, groups=(only,)), seed=1)
@@ -61,8 +60,8 @@ def test_a_host_shuts_down_at_once_when_nobody_can_take_its_vms() -> None:
 
 @pytest.mark.parametrize("nodes", [2, 3, 4])
 @pytest.mark.parametrize("witness", [True, False])
-def test_a_node_that_returns_costs_the_last_one_nothing(nodes: int, witness: bool) -> None:
-    """New votes count only once their voters have echoed the leader, or it would lose quorum by adding them."""
+def test_returning_nodes_do_not_cost_last_node_its_quorum(nodes: int, witness: bool) -> None:
+    """New votes count only after their voters have echoed the leader's heartbeat."""
     for seed in range(6):
         world = Lab(Plan(nodes=nodes, vms=2, witness=witness).definition(), seed)
         world.start()
@@ -78,11 +77,11 @@ def test_a_node_that_returns_costs_the_last_one_nothing(nodes: int, witness: boo
             world.run_for(60 * US_PER_S)
         assert world.checker.problems() == []
         assert world.checker.counts.get("QUORUM_LOST", 0) == 0
-        assert world.clients.serving == generations, "every VM ran on, where it was"
+        assert world.clients.serving == generations, "no VM should have moved or restarted"
 
 
-def test_a_path_that_returns_costs_the_last_node_neither_the_witness_nor_its_quorum() -> None:
-    """The witness is written only on paths that its holder registered on; when none of them is left it is held anew."""
+def test_path_changes_cost_last_node_neither_witness_nor_quorum() -> None:
+    """The witness is written only on registered paths, and is reacquired when none of them remains."""
     world = Lab(Plan(nodes=1, vms=1, paths=2).definition(), seed=1)
     world.start()
     world.run_for(2 * US_PER_S)
@@ -98,19 +97,19 @@ def test_a_path_that_returns_costs_the_last_node_neither_the_witness_nor_its_quo
         if lost is not None:
             lost.cut_out = lost.cut_in = True
         world.run_for(30 * US_PER_S)
-        for paused in (True, False):  # entries, which the witness has to take
+        for paused in (True, False):  # create entries that must be written to the witness
             node.deliver(ev.Requested(TICKET, ev.SetNodePaused(node.node, paused)))
             world.run_for(10 * US_PER_S)
             assert node.replies.pop(TICKET).ok
     assert world.checker.counts.get("QUORUM_LOST", 0) == 0
     assert world.checker.counts.get("WITNESS_LOST", 0) == 0
-    assert world.clients.serving == generations, "the VM ran on"
+    assert world.clients.serving == generations, "the VM should not have restarted"
     assert world.checker.problems() == []
 
 
 @pytest.mark.conforms("oracle-8")
-def test_a_polite_stop_ends_although_votes_never_change() -> None:
-    """Static quorum: the VMs move, the node leaves, its vote stays; a stop that would cost quorum is refused."""
+def test_graceful_stop_completes_with_static_quorum() -> None:
+    """The stopped node keeps its vote. A second stop would lose quorum and is refused."""
     world = running(Plan(nodes=3, vms=3, witness=False, profile="ws2008r2"))
     first, second, third = world.machines.values()
     for machine in (second, first if leader(world) is first else third):
@@ -123,13 +122,13 @@ def test_a_polite_stop_ends_although_votes_never_change() -> None:
     assert world.checker.problems() == []
 
 
-def test_a_node_that_leaves_does_not_count_for_the_next_stop() -> None:
-    """Static quorum: one of three nodes still moves its VMs when a second is to stop; one vote would be left."""
+def test_stopping_node_does_not_count_toward_next_stop() -> None:
+    """With static quorum, a second stop is requested while the first node is still moving its VMs."""
     world = running(Plan(nodes=3, vms=3, witness=False, profile="ws2008r2"))
     first, second = (machine for machine in world.machines.values() if machine is not leader(world))
     first.deliver(ev.Requested(TICKET, ev.StopNode(first.node)))
     world.run_for(US_PER_S + 200_000)
-    assert first.alive, "it has not left yet"
+    assert first.alive, "the first stop should still be in progress"
     second.deliver(ev.Requested(TICKET, ev.StopNode(second.node)))
     world.run_for(60 * US_PER_S)
     assert first.replies[TICKET].ok
@@ -137,8 +136,7 @@ def test_a_node_that_leaves_does_not_count_for_the_next_stop() -> None:
 
 
 @pytest.mark.parametrize("profile", ["ws2008r2", "ws2022"])
-def test_two_nodes_that_leave_do_not_leave_the_lead_to_each_other(profile: str) -> None:
-    """Both were asked in one instant, and the leader dies: one of them leads, and nobody loses quorum."""
+def test_one_of_two_stopping_nodes_leads_when_leader_dies(profile: str) -> None:
     world = running(Plan(nodes=3, vms=9, witness=False, profile=profile))
     first = leader(world)
     others = [machine for machine in world.machines.values() if machine is not first]
@@ -153,8 +151,8 @@ def test_two_nodes_that_leave_do_not_leave_the_lead_to_each_other(profile: str) 
     assert world.checker.problems() == []
 
 
-def test_a_polite_stop_right_after_an_unnoticed_death_costs_no_quorum() -> None:
-    """New votes are confirmed before they count: a vote must not come to rest on a node that has just died."""
+def test_graceful_stop_after_undetected_failure_keeps_quorum() -> None:
+    """New votes are confirmed before they count, so quorum never depends on a node that has just died."""
     world = running(Plan(nodes=5, vms=5, witness=False))
     first = leader(world)
     others = [m for m in world.machines.values() if m is not first]
@@ -171,24 +169,23 @@ def test_a_polite_stop_right_after_an_unnoticed_death_costs_no_quorum() -> None:
     assert leaving.replies[TICKET].ok
 
 
-def test_a_leader_whose_calls_do_not_get_through_makes_way() -> None:
-    """A leader that is heard on the buses but cannot replicate must not keep the others from going on."""
+def test_leader_that_cannot_replicate_steps_down() -> None:
+    """Its heartbeats still arrive on the buses, but it must not block the other nodes."""
     world = running(Plan(nodes=5, vms=5, witness=False))
-    deaf = leader(world)
-    others = tuple(node for node in world.machines if node != deaf.node)
-    world.network.cut_peers(deaf.node, others, "both")
+    cut_off = leader(world)
+    others = tuple(node for node in world.machines if node != cut_off.node)
+    world.network.cut_peers(cut_off.node, others, "both")
     world.run_for(20 * US_PER_S)
     world.machines[others[0]].kill()
     world.run_for(180 * US_PER_S)
-    assert leader(world) is not deaf
+    assert leader(world) is not cut_off
     groups = leader(world).core.replica.database.groups.values()
-    assert all(group.owner != others[0] for group in groups), "the dead node's VM runs elsewhere"
-    assert not deaf.core.state.leads
+    assert all(group.owner != others[0] for group in groups), "the dead node's VM should have moved"
+    assert not cut_off.core.state.leads
 
 
 @pytest.mark.conforms("oracle-1")
-def test_regroup_delay_puts_the_products_delay_back() -> None:
-    """`regroup_delay_ms`: a failover begins that much later."""
+def test_regroup_delay_postpones_failover() -> None:
     from dataclasses import replace
 
     taken: list[float] = []
@@ -213,58 +210,58 @@ def test_regroup_delay_puts_the_products_delay_back() -> None:
 
 
 @pytest.mark.conforms("oracle-20")
-def test_a_late_write_in_the_middle_of_a_planned_move_meets_the_reservation() -> None:
-    """A LUN is never without a reservation, or an owner that was frozen long ago could write between two others."""
+def test_late_write_during_planned_move_is_rejected() -> None:
+    """A LUN is always reserved. Otherwise an owner frozen long ago could write between two later owners."""
     world = running(Plan(nodes=3, vms=1))
     group = world.definition.groups[0].name
     generation, node = world.clients.serving[group]
     frozen = world.machines[node]
     frozen.freeze()
-    assert frozen.cables.append(group, generation, TICKET, b"late"), "a client's request waits in its sockets"
+    assert frozen.cables.append(group, generation, TICKET, b"late"), "the request should be queued at the frozen node"
     world.run_for(60 * US_PER_S)
     successor = leader(world)
     assert successor.core.replica.database.groups[group].owner != node
-    world.array.slow_us = 2 * US_PER_S  # holds the move where nobody has reserved anew yet
+    world.array.slow_us = 2 * US_PER_S  # stalls the move before the new owner reserves the disk
     successor.deliver(ev.Requested(TICKET, ev.MoveGroup(group, NO_NODE)))
     while successor.core.replica.database.groups[group].generation == generation + 1:
         world.run_for(US_PER_S // 100)
     frozen.thaw()
     world.run_for(120 * US_PER_S)
-    assert world.checker.counts.get("refused writes", 0) > 0, "it was tried, and refused"
+    assert world.checker.counts.get("refused writes", 0) > 0, "the array should have rejected the late write"
     world.array.slow_us = 0
     world.run_for(60 * US_PER_S)
     assert world.checker.problems() == []
 
 
-def test_the_nodes_do_not_talk_themselves_to_a_standstill_over_a_changed_disk() -> None:
-    """Seed 3100: votes of a node whose disk was just replaced were asked of both disks in turn, twice as often a round.
+def test_replaced_store_causes_no_message_storm() -> None:
+    """Seed 3100: vote requests alternated between a node's old and new store, doubling in each round.
 
-    The judge calls more events in a second than any lab needs a storm.
+    The checker reports a storm when one second has more events than any lab needs.
     """
     verdict = run_seed(Plan(), 3100)
     assert verdict.ok, verdict.broken
 
 
-def test_a_leader_that_resigns_has_not_lost_quorum() -> None:
-    """What it knew of its followers is as good as before; it waits for the next leader as long as any other node."""
+def test_resigning_leader_keeps_quorum() -> None:
+    """Its evidence from the followers stays valid, so it waits for the next leader as long as any other node."""
     world = running(Plan(nodes=3, vms=3, witness=False))
     first, began = leader(world), world.now
-    first.core.state.see_term(first.core.state.term + 1, "a test says so")
+    first.core.state.see_term(first.core.state.term + 1, "forced by the test")
     world.run_for(30 * US_PER_S)
     assert not [fact for fact in world.facts if fact.at > began and fact.kind is FactKind.QUORUM_LOST]
     assert world.checker.problems() == []
 
 
-def test_a_node_that_is_frozen_between_two_deeds_is_judged_when_it_has_done_both() -> None:
-    """SIGSTOP hits in the middle of an event within another as well: nothing was said that is not on the disk."""
-    for deeds in range(1, 12):
+def test_node_frozen_between_effects_is_checked_after_it_completes_them() -> None:
+    """SIGSTOP can also hit inside a nested event. The checker must not report that as a send before a save."""
+    for effects in range(1, 12):
         world = running(Plan(nodes=1, vms=2, witness=False))
         machine = world.machines[NodeId(1)]
         for online, wait_us in ((False, 20 * US_PER_S), (True, US_PER_S // 5)):
             machine.deliver(ev.Requested(TICKET, ev.SetGroupOnline("D1", online)))
             world.run_for(wait_us)
-        assert sorted(machine.guests) == ["D1", "D2"], "one that boots has nothing to end first: it is off at once"
-        machine.freeze(deeds)
+        assert sorted(machine.guests) == ["D1", "D2"], "D1 should be booting, so that it turns off immediately"
+        machine.freeze(effects)
         machine.deliver(ev.Requested(TICKET, ev.SetGroupOnline("D1", False)))
         world.run_for(5 * US_PER_S)
         assert machine.frozen
