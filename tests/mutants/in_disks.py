@@ -353,7 +353,7 @@ DISKS = (
     takeover_ignores_newer_token,
     offline_releases_reservation,
     takeover_preempts_only_holder,
-    an_unknown_preempt_is_status,
+    unanswered_preempt_counts_as_good,
     unit_attention_counts_as_good,
     registers_before_old_vm_is_off,
     membership_ignores_incarnation,

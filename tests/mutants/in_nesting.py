@@ -13,7 +13,7 @@ from sim.nested.hosts import HostedVm
 from sim.nested.labs import random_nested
 from sim.nested.run_seed import run_nested
 from sim.nested.world import MARK, NestedLab
-from tests.mutants.patching import Mutant, Patch, breaks, applied
+from tests.mutants.patching import Mutant, Patch, applied, breaks
 
 MINUTES = 3.0
 

@@ -51,7 +51,7 @@ from tests.model.test_votes import electorate, voter
 from tests.mutants.patching import Patch
 from tests.node.core.harness import NodeHarness, cluster
 from tests.sim.groups import test_host_shutdown as host_shutdown
-from tests.sim.lab import send_request, leader, owners, running, since, wait
+from tests.sim.lab import leader, owners, running, send_request, since, wait
 from tests.sim.storage import test_array_without_aptpl as without_aptpl
 from tests.sim.storage import test_late_registrations as late_registrations
 from tests.sim.votes import test_slow_elections as slow_elections

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.mutants.catalogue import MUTANTS, named
-from tests.mutants.hunt import LABS, Chunk, known_seeds, limited, look
+from tests.mutants.hunt import LABS, Chunk, init_worker, known_seeds, search_seeds
 from tests.mutants.patching import Mutant
 
 CHUNK = 20
@@ -55,7 +55,7 @@ class Hunt:
     @property
     def catch(self) -> Chunk | None:
         """The chunk with the lowest seed that shows something wrong."""
-        return min((chunk for chunk in self.chunks if chunk.what), key=lambda chunk: chunk.last, default=None)
+        return min((chunk for chunk in self.chunks if chunk.violation), key=lambda chunk: chunk.last, default=None)
 
     @property
     def wants(self) -> bool:
@@ -81,7 +81,7 @@ class Hunt:
     def line(self) -> str:
         """The outcome in a line."""
         catch = self.catch
-        what = self.unfit or (catch.what if catch else "SURVIVED" if self.mutant is not None else "nothing is wrong")
+        what = self.unfit or (catch.violation if catch else "SURVIVED" if self.mutant else "nothing is wrong")
         return f"{self.name}: {self.seeds} seeds, {self.cpu_s:.1f} s: {what}"
 
 
@@ -112,7 +112,7 @@ def main() -> int:
     if problems:
         parser.error("; ".join(problems))
     if asked.list:
-        print("\n".join(f"{mutant.name}: {mutant.does}" for mutant in MUTANTS))
+        print("\n".join(f"{mutant.name}: {mutant.description}" for mutant in MUTANTS))
         return 0
     mutants = [named(name) for name in asked.only] if asked.only else list(MUTANTS)
     first = known_seeds() if asked.again else {}
@@ -129,7 +129,7 @@ def main() -> int:
 
 def hunt_all(hunts: list[Hunt], workers: int) -> None:
     """Give the workers chunks of seeds until every hunt is over; a worker without a hunt of its own helps another."""
-    with ProcessPoolExecutor(workers, initializer=limited) as pool:
+    with ProcessPoolExecutor(workers, initializer=init_worker) as pool:
         running: dict[Future[Chunk], Hunt] = {}
         said = time.monotonic()
         while running or any(hunt.wants for hunt in hunts):
@@ -137,7 +137,7 @@ def hunt_all(hunts: list[Hunt], workers: int) -> None:
                 hunt = min(wanting, key=lambda each: (each.under_way, each.next))  # what hides well waits for the rest
                 count = min(CHUNK, hunt.limit - hunt.next)
                 name = hunt.mutant.name if hunt.mutant is not None else None
-                running[pool.submit(look, name, hunt.next, count)] = hunt
+                running[pool.submit(search_seeds, name, hunt.next, count)] = hunt
                 hunt.next += count
                 hunt.under_way += 1
             for done in wait(running, timeout=SAY_EVERY_S, return_when=FIRST_COMPLETED).done:
@@ -162,11 +162,11 @@ def write_table(document: Path, hunts: list[Hunt]) -> None:
     rows = {name: row for row, name in re.findall(r"^(\| `(\w+)`.*)$", table, re.MULTILINE)}
     for hunt in hunts:
         assert hunt.mutant is not None
-        seen = hunt.unfit or (hunt.catch.what if hunt.catch else "SURVIVED")
+        seen = hunt.unfit or (hunt.catch.violation if hunt.catch else "SURVIVED")
         plain = re.sub(r"^seed \d+(, [\d.]+ s)?: ", "", seen).replace("|", "\\|")
         short = plain if len(plain) <= 160 else plain[:157] + "..."
-        about = f"`{hunt.mutant.name}`<br>{hunt.mutant.does}"
-        rows[hunt.name] = f"| {about} | {hunt.mutant.law} | {hunt.seeds} | {hunt.cpu_s:.1f} | {short} |"
+        about = f"`{hunt.mutant.name}`<br>{hunt.mutant.description}"
+        rows[hunt.name] = f"| {about} | {hunt.mutant.rule} | {hunt.seeds} | {hunt.cpu_s:.1f} | {short} |"
     head = ["| mutant | the law it breaks | seeds | s | how it was seen |", "|---|---|---:|---:|---|"]
     lines = [*head, *(rows[mutant.name] for mutant in MUTANTS if mutant.name in rows)]
     document.write_text(before + BEGIN + "\n\n" + "\n".join(lines) + "\n\n" + END + after, encoding="utf-8")
@@ -179,7 +179,7 @@ def report(hunts: list[Hunt], clean: Hunt, wall_s: float) -> int:
     for hunt in hunts:
         if hunt.catch is None:
             print(f"SURVIVED: {hunt.unfit or hunt.name}")
-    wrong = clean.unfit or (clean.catch.what if clean.catch else "")
+    wrong = clean.unfit or (clean.catch.violation if clean.catch else "")
     if wrong:
         print(f"the code as it is does not survive the hunt: {wrong}")
     seeds = [hunt.seeds for hunt in found] or [0]

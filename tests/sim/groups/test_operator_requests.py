@@ -15,7 +15,7 @@ from model.history.facts import FactKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from tests.sim.lab import send_request, leader, owners, since, wait
+from tests.sim.lab import leader, owners, send_request, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 HOUR_S = 3600

@@ -21,7 +21,7 @@ from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import send_request, leader, wait
+from tests.sim.lab import leader, send_request, wait
 
 SCRIPT = "Generic Script"
 WEB = (

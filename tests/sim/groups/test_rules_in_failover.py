@@ -25,7 +25,7 @@ from sim.faults.labs import Plan
 from tests.conftest import amount
 from tests.node.core.placement.test_search import NODES, PLACES, every_placement
 from tests.sim.groups.test_operator_requests import lab
-from tests.sim.lab import send_request, leader, owners, since, wait
+from tests.sim.lab import leader, owners, send_request, since, wait
 
 ONE, TWO, THREE, FOUR, FIVE = (NodeId(n) for n in range(1, 6))
 PAIR = AffinityRule("pair", RuleKind.SAME_NODE, ("D1", "D2"))

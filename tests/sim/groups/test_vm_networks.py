@@ -14,7 +14,7 @@ from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import send_request, leader, owners, since, wait
+from tests.sim.lab import leader, owners, send_request, since, wait
 
 NETWORK = "Production"
 UNPLUG, HEAL = FaultKind.CUT_NETWORK, FaultKind.HEAL

@@ -12,7 +12,7 @@ from model.history.facts import FactKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from tests.sim.lab import send_request, owners, since, wait
+from tests.sim.lab import owners, send_request, since, wait
 
 TWO = NodeId(2)
 

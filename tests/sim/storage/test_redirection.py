@@ -11,7 +11,7 @@ from model.cluster.vocabulary import NodeId, VolumeState
 from model.history.facts import FactKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
-from tests.sim.lab import send_request, leader, owners, wait
+from tests.sim.lab import leader, owners, send_request, wait
 from tests.sim.storage.test_volumes import lab, nodes_registered, since, states, volume
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)

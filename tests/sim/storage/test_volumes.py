@@ -15,7 +15,7 @@ from node.core.interface import events as ev
 from node.core.status import view_of
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from tests.sim.lab import send_request, leader, owners, wait
+from tests.sim.lab import leader, owners, send_request, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 TICKET = 9

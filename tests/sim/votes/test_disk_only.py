@@ -12,8 +12,8 @@ from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import send_request, database, leader, owners, since, votes, wait
-from tests.sim.votes.test_votes_by_operators import lab
+from tests.sim.lab import database, leader, owners, send_request, since, votes, wait
+from tests.sim.votes.test_quorum_settings import lab
 
 ONLY = ev.SetQuorum(True, only=True)
 DISK_VOTE_ONLY: tuple[set[int], bool] = (set(), True)

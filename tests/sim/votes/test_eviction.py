@@ -15,8 +15,8 @@ from node.core.quorum.force_quorum import refusal
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import send_request, database, leader, owners, since, votes, wait
-from tests.sim.votes.test_votes_by_operators import STATIC, lab
+from tests.sim.lab import database, leader, owners, send_request, since, votes, wait
+from tests.sim.votes.test_quorum_settings import STATIC, lab
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 
@@ -141,7 +141,7 @@ def test_cluster_grows_from_one_node() -> None:
     assert votes(world) == ({1}, False)
     assert set(owners(world).values()) == {ONE}
     for node, expected in ((TWO, ({1, 2}, True)), (THREE, ({1, 2, 3}, False))):
-        assert send_request(world, ev.AddNode(node), node=node).ok, "any node should accept the request, including the new one"
+        assert send_request(world, ev.AddNode(node), node=node).ok, "the new node should accept the request"
         wait(world, 20)
         assert votes(world) == expected
     assert world.checker.problems() == []

@@ -13,7 +13,7 @@ from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.world.machine import Machine
-from tests.sim.lab import send_request, leader, running, since, votes, wait
+from tests.sim.lab import leader, running, send_request, since, votes, wait
 
 SHARE = FileWitnessKind.FILE_SHARE
 STATIC = (("dynamic_quorum", False), ("dynamic_witness", False))

@@ -9,7 +9,7 @@ from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from node.core.interface import events as ev
 from tests.sim.groups.test_operator_requests import lab
-from tests.sim.lab import send_request, leader, owners, since, wait
+from tests.sim.lab import leader, owners, send_request, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 APART = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
@@ -19,7 +19,9 @@ APART = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
 def test_new_rule_applies_to_later_moves_until_removed() -> None:
     world = lab(1, 2, 3)
     began = world.now
-    assert send_request(world, ev.SetAffinityRule(APART), node=TWO).text == "rule apart is set: different-node for D1, D2"
+    assert (
+        send_request(world, ev.SetAffinityRule(APART), node=TWO).text == "rule apart is set: different-node for D1, D2"
+    )
     assert owners(world) == {"D1": ONE, "D2": TWO, "D3": THREE}
     refused = send_request(world, ev.MoveGroup("D1", TWO))
     assert (refused.ok, refused.code) == (False, "refused")

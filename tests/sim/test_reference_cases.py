@@ -20,7 +20,7 @@ from san.core import interface as array_io
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import send_request, mask_lun, leader, owners, running, since, wait
+from tests.sim.lab import leader, mask_lun, owners, running, send_request, since, wait
 
 TICKET = 7
 BOTH = pytest.mark.parametrize("profile", ["ws2008r2", "ws2016"])

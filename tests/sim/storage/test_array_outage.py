@@ -13,7 +13,7 @@ from node.core.status import view_of
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import mask_lun, leader, owners, running, since, wait
+from tests.sim.lab import leader, mask_lun, owners, running, since, wait
 
 
 def problem(world: Lab, name: str) -> ProblemView | None:

@@ -13,7 +13,7 @@ from sim.checkers.lab import Lab
 from sim.checkers.liveness import MajorityChecker
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import send_request, database, leader, owners, since, votes, wait
+from tests.sim.lab import database, leader, owners, send_request, since, votes, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 STATIC = (("dynamic_quorum", False), ("dynamic_witness", False))

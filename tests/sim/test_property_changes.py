@@ -10,8 +10,8 @@ from model.history.facts import FactKind
 from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from tests.sim.lab import send_request, database, leader, since, votes, wait
-from tests.sim.votes.test_votes_by_operators import lab
+from tests.sim.lab import database, leader, send_request, since, votes, wait
+from tests.sim.votes.test_quorum_settings import lab
 
 
 @pytest.mark.conforms("tie-breaker")
