@@ -134,7 +134,8 @@ async def test_guest_node_warns_before_its_disk_is_full(tmp_path: Path) -> None:
 
         with capture_logs() as output, pytest.raises(CannotSave, match=r"disk is full\. To recover, restore or wipe"):
             await asyncio.to_thread(fill)
-        assert [(line["event"], line["records"]) for line in output] == [("the VM's disk is nearly full", 161)]
+        # Clients may fill 175 of the 200 records (`client_capacity`); 141 is the first above 80% of that.
+        assert [(line["event"], line["records"]) for line in output] == [("the VM's disk is nearly full", 141)]
         disk.close()
 
 
