@@ -1,7 +1,7 @@
-"""Runs libiscsi's conformance suite against an array of its own, and says what passed, what was skipped and why.
+"""Run libiscsi's conformance suite against a temporary array and list the failed and skipped tests.
 
-The tool counts a skipped test as passed; here its text is read, test by test. Last line: JSON. Exit status: 0 no test
-failed; 1 some did; 2 iscsi-test-cu (Debian: libiscsi-bin) is not installed.
+iscsi-test-cu counts skipped tests as passed, so its output is parsed per test. The last line of output is JSON.
+Exit status: 0 no failures; 1 failures; 2 iscsi-test-cu (Debian: libiscsi-bin) is not installed.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ DEADLINE_S = 300
 
 @dataclass
 class Run:
-    """What one run of the suite came to, by test: SUITE.TEST."""
+    """The results of one run, keyed by SUITE.TEST."""
 
     passed: list[str] = field(default_factory=list)
     skipped: dict[str, str] = field(default_factory=dict)
     failed: dict[str, str] = field(default_factory=dict)
 
 
-def judged(text: str) -> Run:
-    """Read what the tool printed. A test is skipped where it says so, whatever its last word is."""
+def parse_output(text: str) -> Run:
+    """Parse the output of iscsi-test-cu. A test that prints [SKIPPED] does not count as passed."""
     run = Run()
     suite = test = ""
     lines: list[str] = []
@@ -46,10 +46,10 @@ def judged(text: str) -> Run:
     def end() -> None:
         if not test:
             return
-        said = "\n".join(lines)
-        skip = re.search(r"\[SKIPPED\] *(.*)", said)
-        if re.search(r"(?<!\[)FAILED\s*$", said, re.MULTILINE):
-            run.failed[f"{suite}.{test}"] = " ".join(said.split())[:300]
+        output = "\n".join(lines)
+        skip = re.search(r"\[SKIPPED\] *(.*)", output)
+        if re.search(r"(?<!\[)FAILED\s*$", output, re.MULTILINE):
+            run.failed[f"{suite}.{test}"] = " ".join(output.split())[:300]
         elif skip:
             run.skipped[f"{suite}.{test}"] = skip.group(1).strip()
         else:
@@ -69,18 +69,18 @@ def judged(text: str) -> Run:
 
 @asynccontextmanager
 async def array(home: Path, *options: str) -> AsyncIterator[tuple[int, int]]:
-    """An array with a thin removable and a thick fixed LUN; the ports of its two portals."""
+    """Start an array with a thin removable and a thick fixed LUN, and yield the ports of its two portals."""
     units = [f"--lun={unit}:{BLOCKS}" for unit in UNITS] + [f"--unmask={unit}:*" for unit in UNITS]
-    with ready.Announcement() as said:
+    with ready.Announcement() as announcement:
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", "san", f"--data={home / 'array'}", "--port=0"),
             *("--iscsi-port=0", "--iscsi-port=0", "--removable=1", "--thick=2", "--no-power-loss-safe"),
-            *(*options, *units, f"--log={home / 'array.log'}", *said.arguments(), *parent.arguments()),
-            pass_fds=(said.fd,),
+            *(*options, *units, f"--log={home / 'array.log'}", *announcement.arguments(), *parent.arguments()),
+            pass_fds=(announcement.fd,),
         )
-        said.started()
+        announcement.started()
         try:
-            found = await said.wait(process, "array", 30, home / "array.log")
+            found = await announcement.wait(process, "array", 30, home / "array.log")
             yield found.ports["iscsi"], found.ports["iscsi2"]
         finally:
             process.send_signal(signal.SIGTERM)
@@ -88,13 +88,13 @@ async def array(home: Path, *options: str) -> AsyncIterator[tuple[int, int]]:
 
 
 def suite(port: int, unit: int, second: int | None, tests: str) -> Run:
-    """One run of the tool."""
+    """Run iscsi-test-cu once."""
     urls = [f"iscsi://127.0.0.1:{at}/{TARGET}/{unit}" for at in (port, second) if at is not None]
     done = subprocess.run(
-        parent.tied(["iscsi-test-cu", "-d", "-t", tests, *urls]),  # without an array it would try for ever
+        parent.tied(["iscsi-test-cu", "-d", "-t", tests, *urls]),  # it would retry forever if the array died
         stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace", timeout=DEADLINE_S, check=False,
     )  # fmt: skip
-    return judged(done.stdout)
+    return parse_output(done.stdout)
 
 
 async def _all(tests: str, *, quick: bool) -> list[Run]:
@@ -106,20 +106,19 @@ async def _all(tests: str, *, quick: bool) -> list[Run]:
                     portals = {None: "one path", one: "one portal twice", two: "two portals"}[second]
                     run = await asyncio.to_thread(suite, one, unit, second, tests)
                     results.append(run)
-                    _tell(f"{what}; {portals}", run)
+                    _print_run(f"{what}; {portals}", run)
     return results
 
 
-def _tell(what: str, run: Run) -> None:
+def _print_run(what: str, run: Run) -> None:
     print(f"{what}: {len(run.passed)} pass, {len(run.skipped)} skip, {len(run.failed)} fail", flush=True)
     for name, why in (*run.failed.items(), *run.skipped.items()):
         print(f"  {'FAIL' if name in run.failed else 'skip'} {name}: {why}")
 
 
 def main() -> int:
-    """Run every combination of unit and number of portals that was asked for."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
-    parser.add_argument("--quick", action="store_true", help="the thin unit with two portals alone")
+    parser.add_argument("--quick", action="store_true", help="only the thin LUN with two portals")
     parser.add_argument("--tests", default="ALL", help="FAMILY[.SUITE[.TEST]] (%(default)s)")
     options = parser.parse_args()
     if shutil.which("iscsi-test-cu") is None:

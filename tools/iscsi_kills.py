@@ -1,9 +1,8 @@
-"""Kills the array at random instants while initiators write to it; what it acknowledged must be there afterwards.
+"""Kill the array at random times under write load, and check that no acknowledged write is lost.
 
-Runs real processes, with libiscsi as the initiator. A write counts as acknowledged when it had FUA, or when a flush
-after it was answered. A seed chooses what is written and when the array dies, but does not repeat a run exactly: the
-machine's timing differs. Last line: JSON. Exit status: 0 nothing was lost; 1 something was; 2 libiscsi is not
-installed.
+Uses real processes and libiscsi. A write is acknowledged if it had FUA or a later flush completed. The seed chooses the
+writes and kill times, but timing still varies between runs. The last line of output is JSON.
+Exit status: 0 nothing lost; 1 data lost; 2 libiscsi is not installed.
 """
 
 from __future__ import annotations
@@ -46,21 +45,21 @@ from tests.san.san_process import BLOCKS, LUN, SanProcess
 
 WRITERS: Final = 4
 SHARE: Final = BLOCKS // WRITERS
-"""Blocks that one writer has for itself."""
+"""The number of blocks per writer."""
 LONGEST: Final = 64
 OTHER_LUN: Final = 3
-"""Where registrations and reservations change all the time."""
-MOST_S: Final = 0.5
-"""How long an array lives under load, at most."""
+"""The LUN whose registrations and reservation change continuously."""
+MAX_UPTIME_S: Final = 0.5
+"""The longest time between starting the load and killing the array."""
 
 
 class Lost(Exception):
-    """The array forgot what it had acknowledged."""
+    """The array lost an acknowledged change."""
 
 
 @dataclass
 class Tally:
-    """What a campaign came to."""
+    """The counters of a campaign."""
 
     seed: int
     kills: int = 0
@@ -70,20 +69,20 @@ class Tally:
 
 
 class Writer:
-    """Writes to blocks of its own, and knows what each of them may hold."""
+    """Writes to its own range of blocks and tracks the values that each block may have."""
 
-    def __init__(self, number: int, dice: random.Random, tally: Tally) -> None:
+    def __init__(self, number: int, rng: random.Random, tally: Tally) -> None:
         self.name = f"iqn.2026-01.lab:writer{number}"
         self.key = 0xA0 + number
         self._first = number * SHARE
-        self._dice = dice
+        self._rng = rng
         self._tally = tally
         self._stamp = 0
         self._may = [{0} for _ in range(SHARE)]
         self._cached: dict[int, int] = {}
 
     def load(self, port: int) -> None:
-        """Write until the array is gone."""
+        """Write until the array dies."""
         try:
             with initiator(port, self.name, lun=LUN) as array:
                 while True:
@@ -92,15 +91,15 @@ class Writer:
             self._tally.sessions_cut_off += 1
 
     def _one(self, array: Initiator) -> None:
-        if self._dice.random() < 0.1:
+        if self._rng.random() < 0.1:
             assert array.run(LUN, SYNCHRONIZE).status == GOOD
             self._tally.writes_acknowledged += 1
             for at, stamp in self._cached.items():
                 self._may[at] = {stamp}
             self._cached.clear()
             return
-        fua, blocks = self._dice.random() < 0.5, self._dice.randint(1, LONGEST)
-        first = self._dice.randrange(SHARE - blocks + 1)
+        fua, blocks = self._rng.random() < 0.5, self._rng.randint(1, LONGEST)
+        first = self._rng.randrange(SHARE - blocks + 1)
         self._stamp += 1
         for at in range(first, first + blocks):
             self._may[at].add(self._stamp)
@@ -116,28 +115,28 @@ class Writer:
         self._tally.writes_acknowledged += fua
 
     def check(self, array: Initiator) -> None:
-        """Every block holds what it must, or what was under way. Raises Lost."""
+        """Raise Lost unless each block has its last acknowledged write or a later one."""
         data = array.run(LUN, read(self._first, SHARE), reads=SHARE * 512).data
         for at in range(SHARE):
             block = data[at * 512 : at * 512 + 512]
             (stamp,) = struct.unpack_from(">Q", block)
             if stamp not in self._may[at] or block != block[:8] * 64:
-                raise Lost(f"block {self._first + at} holds write {stamp}, and may hold {sorted(self._may[at])}")
+                raise Lost(f"block {self._first + at} has write {stamp}; expected one of {sorted(self._may[at])}")
             self._may[at] = {stamp}
         self._cached.clear()
 
 
 class Registrar:
-    """Registers, reserves and releases, and knows how the unit stands: its key, and the type it reserved (0: none)."""
+    """Registers, reserves and releases, tracking the LUN's state: key, reservation type (0: none) and APTPL."""
 
-    def __init__(self, dice: random.Random, tally: Tally) -> None:
-        self._dice = dice
+    def __init__(self, rng: random.Random, tally: Tally) -> None:
+        self._rng = rng
         self._tally = tally
-        self._is_unbroken = (0, 0, True)
-        self._under_way = (0, 0, True)
+        self._acknowledged = (0, 0, True)
+        self._pending = (0, 0, True)
 
     def load(self, port: int) -> None:
-        """Change registrations and reservations until the array is gone."""
+        """Change registrations and reservations until the array dies."""
         try:
             with initiator(port, "iqn.2026-01.lab:registrar", lun=OTHER_LUN) as array:
                 while True:
@@ -146,40 +145,37 @@ class Registrar:
             self._tally.sessions_cut_off += 1
 
     def _one(self, array: Initiator) -> None:
-        key, type, aptpl = self._is_unbroken
-        new = self._dice.randrange(1 << 64) if self._dice.random() < 0.9 else 0
-        kind = self._dice.choice((WE, WE_RO))
-        if key == 0 or self._dice.random() < 0.5:
-            aptpl = self._dice.random() < 0.8
+        key, type, aptpl = self._acknowledged
+        new = self._rng.randrange(1 << 64) if self._rng.random() < 0.9 else 0
+        kind = self._rng.choice((WE, WE_RO))
+        if key == 0 or self._rng.random() < 0.5:
+            aptpl = self._rng.random() < 0.8
             change, after = (IGNORE, 0, new, 0), (new, type if new else 0, aptpl)
         elif type:
             change, after = (RELEASE, key, 0, type), (key, 0, aptpl)
         else:
             change, after = (RESERVE, key, 0, kind), (key, kind, aptpl)
-        self._under_way = after
+        self._pending = after
         action, old, service, type = change
         flags = int(aptpl and action == IGNORE)
         assert out(array, OTHER_LUN, action, old, service, type=type, flags=flags).status == GOOD
-        self._is_unbroken = after
+        self._acknowledged = after
         self._tally.reservation_changes += 1
 
     def check(self, array: Initiator) -> None:
-        """The unit stands as after the last answer, or after the change that had none. Raises Lost.
-
-        Without APTPL nothing may be left of either.
-        """
+        """Raise Lost unless the LUN has the last acknowledged or the pending state. Without APTPL it must be empty."""
         keys, held = reserve_in(array, OTHER_LUN, KEYS)[8:], reserve_in(array, OTHER_LUN, RESERVATION)[8:]
         found = (int.from_bytes(keys, "big"), held[13] if held else 0)
-        if found not in [(key, type) if aptpl else (0, 0) for key, type, aptpl in (self._is_unbroken, self._under_way)]:
-            raise Lost(f"the unit stands at {found}, and should at {self._is_unbroken} or {self._under_way}")
-        self._is_unbroken = self._under_way = (*found, True)
+        if found not in [(key, type) if aptpl else (0, 0) for key, type, aptpl in (self._acknowledged, self._pending)]:
+            raise Lost(f"the LUN's state is {found}; expected {self._acknowledged} or {self._pending}")
+        self._acknowledged = self._pending = (*found, True)
 
 
-async def campaign(folder: Path, kills: int, seed: int, tell: Callable[[str], None] = lambda _: None) -> Tally:
-    """Kill an array of its own that many times. Raises Lost."""
-    tally, dice = Tally(seed), random.Random(seed)
-    writers = [Writer(number, random.Random(dice.random()), tally) for number in range(WRITERS)]
-    registrar = Registrar(random.Random(dice.random()), tally)
+async def campaign(folder: Path, kills: int, seed: int, progress: Callable[[str], None] = lambda _: None) -> Tally:
+    """Start an array and kill it `kills` times. Raises Lost."""
+    tally, rng = Tally(seed), random.Random(seed)
+    writers = [Writer(number, random.Random(rng.random()), tally) for number in range(WRITERS)]
+    registrar = Registrar(random.Random(rng.random()), tally)
     at_work = [*(writer.load for writer in writers), registrar.load]
     port, grpc_port = ports.free(2)
     fixed = (f"--iscsi-port={port}", f"--unmask={LUN}:*", f"--lun={OTHER_LUN}:64", f"--unmask={OTHER_LUN}:*")
@@ -189,22 +185,22 @@ async def campaign(folder: Path, kills: int, seed: int, tell: Callable[[str], No
         before = await asyncio.to_thread(_reserve, port, writers)
         for kill in range(1, kills + 1):
             loads = [asyncio.create_task(asyncio.to_thread(load, port)) for load in at_work]
-            await asyncio.sleep(dice.uniform(0.0, MOST_S))
+            await asyncio.sleep(rng.uniform(0.0, MAX_UPTIME_S))
             await san.end(SIGKILL)
             await asyncio.gather(*loads)
-            cache, safe = dice.choice(("on", "off")), dice.choice(("--power-loss-safe", "--no-power-loss-safe"))
+            cache, safe = rng.choice(("on", "off")), rng.choice(("--power-loss-safe", "--no-power-loss-safe"))
             san.options = (*fixed, f"--write-cache={cache}", safe)
             await san.start()
             await asyncio.to_thread(_check, port, writers, registrar, before)
             tally.kills = kill
-            tell(f"kill {kill}: {tally.writes_acknowledged} writes acknowledged so far, all there")
+            progress(f"kill {kill}: {tally.writes_acknowledged} writes acknowledged so far, all there")
     finally:
         await san.close()
     return tally
 
 
 def _reserve(port: int, writers: list[Writer]) -> bytes:
-    """Let all writers hold the unit together, so that nobody else may write; returns its READ FULL STATUS."""
+    """Reserve the LUN for all writers together, and return its READ FULL STATUS data."""
     status = b""
     for writer in writers:
         with initiator(port, writer.name, lun=LUN) as array:
@@ -215,26 +211,25 @@ def _reserve(port: int, writers: list[Writer]) -> bytes:
 
 
 def _check(port: int, writers: list[Writer], registrar: Registrar, before: bytes) -> None:
-    with initiator(port, "iqn.2026-01.lab:stranger", lun=LUN) as array:
+    with initiator(port, "iqn.2026-01.lab:foreign", lun=LUN) as array:
         array.attentions(OTHER_LUN)
         if reserve_in(array, LUN, FULL_STATUS)[4:] != before:
-            raise Lost("registrations or the reservation of the writers' unit are not as they were")
+            raise Lost("the registrations or the reservation of the writers' LUN changed")
         if array.run(LUN, write(0, 1), data=bytes(512)).status != CONFLICT:
-            raise Lost("a stranger may write")
+            raise Lost("an unregistered initiator was able to write")
         for writer in writers:
             writer.check(array)
         registrar.check(array)
 
 
-def _tell(text: str) -> None:
+def _print_progress(text: str) -> None:
     print(text, flush=True)
 
 
 def main() -> int:
-    """Run a campaign and say what came of it."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--kills", type=int, default=50, help="%(default)s")
-    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32), help="default: a new one")
+    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32), help="default: random")
     options = parser.parse_args()
     if not libiscsi.installed():
         print("libiscsi.so.7 is not installed; on Debian: apt-get install libiscsi7", file=sys.stderr)
@@ -242,7 +237,7 @@ def main() -> int:
     print(f"seed {options.seed}", flush=True)
     with tempfile.TemporaryDirectory(prefix="hvcluster-kills-") as folder:
         try:
-            tally = asyncio.run(campaign(Path(folder), options.kills, options.seed, _tell))
+            tally = asyncio.run(campaign(Path(folder), options.kills, options.seed, _print_progress))
         except Lost as error:
             print(json.dumps({"seed": options.seed, "lost": str(error)}))
             return 1

@@ -15,7 +15,7 @@ from orchestrator.observe.records import RecordedFact
 from tests.docker import engine
 from tools.docker_chaos.__main__ import chaos, figures, plan
 from tools.docker_chaos.liveness import History, Span, Votes, longest
-from tools.docker_chaos.schedule import WELL, Act, Standing
+from tools.docker_chaos.schedule import HEALTHY, Act, ProjectState
 from tools.docker_chaos.verdict import Report, down, outside, votes_of
 
 NODES = frozenset({"hyperv-1", "hyperv-2", "hyperv-3"})
@@ -27,20 +27,20 @@ Broken = tuple[float, Act, str, str]
 
 def history(*steps: Broken, votes: list[tuple[float, Votes]] | None = None) -> History:
     """Build a history from steps of the form (time in seconds, action, service, network)."""
-    made, standing = History(NODES, 0.0, votes=votes or []), WELL
+    made, state = History(NODES, 0.0, votes=votes or []), HEALTHY
     for at, act, service, network in steps:
-        standing = standing.after(act, service, network)
-        made.standings.append((at, standing))
+        state = state.after(act, service, network)
+        made.states.append((at, state))
     return made
 
 
 def test_schedule_is_deterministic_and_executable() -> None:
     assert plan(7, 30) == plan(7, 30)
     assert plan(7, 30) != plan(8, 30)
-    standing = WELL
+    state = HEALTHY
     for step in plan(7, 30):
-        assert standing.allows(step.act, step.service, step.network)
-        standing = standing.after(step.act, step.service, step.network)
+        assert state.allows(step.act, step.service, step.network)
+        state = state.after(step.act, step.service, step.network)
     acts = {step.act for step in plan(7, 30)}
     assert acts == set(Act)
 
@@ -125,17 +125,17 @@ def test_slow_join_is_reported_unless_node_is_cut_off() -> None:
     report = Report(0)
     report.joined("hyperv-2", longest([Span(21, 47)], made.should_have("hyperv-2", 60)), 0.0)
     assert report.longest_join_s == 22
-    assert "hyperv-2 was no member for 22.0 s" in report.broken[0]
+    assert "hyperv-2 was not a member for 22.0 s" in report.broken[0]
     apart = history(*((20, Act.DISCONNECT, "hyperv-2", each) for each in ("cluster", "heartbeat-a", "heartbeat-b")))
     assert longest([Span(21, 47)], apart.should_have("hyperv-2", 60)) is None
 
 
 def test_repairs_restore_every_fault_in_valid_order() -> None:
-    standing = Standing(frozenset({"array"}), frozenset({"bus-a"}), frozenset({("hyperv-1", "cluster")}))
-    for act, service, network in standing.mends():
-        assert standing.allows(act, service, network)
-        standing = standing.after(act, service, network)
-    assert standing == WELL
+    state = ProjectState(frozenset({"array"}), frozenset({"bus-a"}), frozenset({("hyperv-1", "cluster")}))
+    for act, service, network in state.repairs():
+        assert state.allows(act, service, network)
+        state = state.after(act, service, network)
+    assert state == HEALTHY
 
 
 @pytest.mark.timeout(1200)

@@ -1,4 +1,4 @@
-"""The glossary knows the words the product shows: what is on the screen can be looked up."""
+"""The glossary explains every state that hvcluster displays."""
 
 from __future__ import annotations
 
@@ -19,7 +19,6 @@ STATES = [
 
 @pytest.mark.parametrize("kind", STATES, ids=lambda kind: kind.__name__)
 def test_the_glossary_names_every_state(kind: type[Enum]) -> None:
-    """Words: use the field's words, one meaning each; docs/reference/glossary.md grows with the code."""
     glossary = (tree.ROOT / "docs" / "reference" / "glossary.md").read_text(encoding="utf-8").lower()
     words = [member.name.replace("_", " ").lower() for member in kind]
     missing = [word for word in words if not re.search(rf"\b{re.escape(word)}\b", glossary)]

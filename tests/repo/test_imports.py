@@ -1,4 +1,4 @@
-"""The import contracts hold, dependencies are the ones in use, and a core touches nothing outside it."""
+"""Import contracts, declared dependencies, and the purity of the cores."""
 
 from __future__ import annotations
 
@@ -19,36 +19,33 @@ from packaging.utils import canonicalize_name
 from tests.repo import tree
 from tests.repo.tree import imports
 
-#: Top names that this tree itself gives.
+# Top-level names that this repository provides.
 PRODUCT: Final = frozenset({*tree.IMPORT_ROOTS, "hvcluster"})
 OURS: Final = PRODUCT | {"tests", "tools", "generate", "clients", "hvcluster_client", "chaoshvcluster"}
 
-#: Roots that decide and never do: standard library only, and of it nothing that reaches the world or a clock.
+# Packages that may import only the standard library, excluding I/O, clocks and randomness.
 PURE: Final = ("model", "node.core", "san.core")
 CORES: Final = PURE[1:]
 # fmt: off
-WORLD: Final = frozenset({
+IMPURE_MODULES: Final = frozenset({
     "asyncio", "atexit", "concurrent", "contextvars", "ctypes", "datetime", "fcntl", "glob", "http", "importlib",
     "logging", "mmap", "multiprocessing", "os", "pathlib", "platform", "queue", "random", "resource", "sched",
     "secrets", "select", "selectors", "shutil", "signal", "socket", "socketserver", "sqlite3", "ssl", "subprocess",
     "sys", "tempfile", "threading", "time", "urllib", "uuid", "warnings",
 })
 # fmt: on
-#: Built-ins that reach the world, or differ from one process to the next (hash of text, id).
-WORLD_CALLS: Final = frozenset({"breakpoint", "eval", "exec", "hash", "id", "input", "open", "print"})
+# Built-ins that do I/O or whose result differs between processes.
+IMPURE_BUILTINS: Final = frozenset({"breakpoint", "eval", "exec", "hash", "id", "input", "open", "print"})
 
 
 def test_the_import_contracts_hold() -> None:
-    """Cores and shells: an import contract, run by the tests, keeps cores apart from shells and processes from each
-    other.
-    """
     command = [str(Path(sys.executable).parent / "lint-imports"), "--no-logo", "--no-cache"]
     done = subprocess.run(command, cwd=tree.ROOT, capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_nobody_imports_what_is_not_asked_for() -> None:
-    """A package that is there only because another one needs it is gone when that one is: pyproject.toml names all."""
+def test_every_imported_package_is_declared() -> None:
+    """A transitive dependency can disappear when its parent is upgraded."""
     project = tomllib.loads((tree.ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     extras = project["project"]["optional-dependencies"]
     run = project["project"]["dependencies"] + [line for extra in extras.values() for line in extra]
@@ -57,17 +54,16 @@ def test_nobody_imports_what_is_not_asked_for() -> None:
     broken = []
     for path in tree.python_files():
         tool = tree.module_name(path) is None
-        asked = {canonicalize_name(Requirement(line).name) for line in (run + dev if tool else run)}
+        declared = {canonicalize_name(Requirement(line).name) for line in (run + dev if tool else run)}
         for line, imported in imports(".".join(path.relative_to(tree.ROOT).with_suffix("").parts), path):
             top = imported.partition(".")[0]
             givers = {canonicalize_name(name) for name in provided_by.get(top, [])}
-            if top not in OURS and top not in sys.stdlib_module_names and not givers & asked:
-                broken.append(f"{tree.shown(path)}:{line} imports {imported}")
+            if top not in OURS and top not in sys.stdlib_module_names and not givers & declared:
+                broken.append(f"{tree.relative(path)}:{line} imports {imported}")
     assert not broken, "\n".join(broken)
 
 
-def test_what_is_asked_for_is_imported() -> None:
-    """A dependency that nothing imports any more is installed by everybody and helps nobody."""
+def test_every_dependency_is_imported() -> None:
     project = tomllib.loads((tree.ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     lines = project["dependencies"] + [line for extra in project["optional-dependencies"].values() for line in extra]
     provided_by = metadata.packages_distributions()
@@ -80,37 +76,35 @@ def test_what_is_asked_for_is_imported() -> None:
     assert not unused, f"nothing imports {', '.join(sorted(unused))}: remove it from pyproject.toml and run make lock"
 
 
-def test_what_decides_needs_nothing_but_the_standard_library_and_no_part_that_reaches_the_world() -> None:
-    """Cores and shells: cores and the nouns they share have no I/O, no clock, no randomness of their own."""
+def test_cores_and_model_import_only_pure_standard_modules() -> None:
     broken = []
     for path, module in _modules():
         if not _within(module, PURE):
             continue
         for line, imported in imports(module, path):
             top = imported.partition(".")[0]
-            if top in WORLD or (top not in PRODUCT and top not in sys.stdlib_module_names):
-                broken.append(f"{tree.shown(path)}:{line} imports {imported}")
+            if top in IMPURE_MODULES or (top not in PRODUCT and top not in sys.stdlib_module_names):
+                broken.append(f"{tree.relative(path)}:{line} imports {imported}")
     assert not broken, "\n".join(broken)
 
 
-def test_cores_call_nothing_that_reaches_the_world_and_wait_for_nothing() -> None:
-    """Cores and shells: cores are synchronous; a result may not depend on the process that computes it."""
+def test_cores_are_synchronous_and_call_no_impure_builtins() -> None:
     broken = []
     for path, module in _modules():
         if not _within(module, CORES):
             continue
         for node in ast.walk(tree.parsed(path)):
-            if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in WORLD_CALLS:
-                broken.append(f"{tree.shown(path)}:{node.lineno} calls {node.func.id}()")
+            if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in IMPURE_BUILTINS:
+                broken.append(f"{tree.relative(path)}:{node.lineno} calls {node.func.id}()")
             if isinstance(node, ast.AsyncFunctionDef | ast.Await | ast.AsyncFor | ast.AsyncWith):
-                broken.append(f"{tree.shown(path)}:{node.lineno} is asynchronous")
+                broken.append(f"{tree.relative(path)}:{node.lineno} is asynchronous")
     assert not broken, "\n".join(broken)
 
 
 def test_cores_never_iterate_over_a_set() -> None:
-    """Cores and shells, contract 4: sorted tuples, never sets (seen where the set is written in the loop itself)."""
+    """Detects only sets that are written in the loop itself."""
     broken = [
-        f"{tree.shown(path)}:{loop.lineno if isinstance(loop, ast.For) else loop.iter.lineno}"
+        f"{tree.relative(path)}:{loop.lineno if isinstance(loop, ast.For) else loop.iter.lineno}"
         for path, module in _modules()
         if _within(module, CORES)
         for loop in ast.walk(tree.parsed(path))
@@ -120,10 +114,10 @@ def test_cores_never_iterate_over_a_set() -> None:
 
 
 @pytest.mark.parametrize("package", ["node", "san"])
-def test_the_package_around_a_core_loads_nothing(package: str) -> None:
-    """Importing `node.core` runs `node/__init__.py` first: that file must stay without imports."""
+def test_parent_package_of_a_core_has_no_imports(package: str) -> None:
+    """Importing `node.core` runs `node/__init__.py` first."""
     init = tree.ROOT / package / "__init__.py"
-    assert not list(imports(package, init)), f"{tree.shown(init)} imports something"
+    assert not list(imports(package, init)), f"{tree.relative(init)} imports something"
 
 
 def _modules() -> Iterator[tuple[Path, str]]:

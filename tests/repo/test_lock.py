@@ -1,4 +1,4 @@
-"""The lock: it answers pyproject.toml, says what and not where from, and its files agree."""
+"""The lock files satisfy pyproject.toml, name no package index, and agree with each other."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from packaging.utils import canonicalize_name
 from tests.repo import tree
 
 LOCKS: Final = ("requirements.lock", "requirements-console.lock", "requirements-dev.lock")
-"""Each holds what the one before it holds, and more."""
+"""Each is a superset of the previous one."""
 _PIN: Final = re.compile(r"^(?P<name>[A-Za-z0-9._-]+)==(?P<version>[^\s;]+)")
 
 
@@ -23,7 +23,7 @@ def _pins(lock: str) -> dict[str, str]:
     return {canonicalize_name(found["name"]): found["version"] for line in lines if (found := _PIN.match(line))}
 
 
-def _asked_for(lock: str) -> list[Requirement]:
+def _requirements(lock: str) -> list[Requirement]:
     project = tomllib.loads((tree.ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     groups = project["dependency-groups"]
     extras = project["project"]["optional-dependencies"]
@@ -34,20 +34,19 @@ def _asked_for(lock: str) -> list[Requirement]:
 
 
 @pytest.mark.parametrize("lock", LOCKS)
-def test_the_lock_answers_pyproject(lock: str) -> None:
-    """Repository: what pyproject.toml asks for is pinned within its bounds (remedy: make lock)."""
+def test_lock_satisfies_pyproject(lock: str) -> None:
     pins = _pins(lock)
-    unanswered = [
-        f"{asked} (pinned: {pins.get(canonicalize_name(asked.name), 'not at all')})"
-        for asked in _asked_for(lock)
-        if not asked.specifier.contains(pins.get(canonicalize_name(asked.name), "0.dev0"))
+    unsatisfied = [
+        f"{declared} (pinned: {pins.get(canonicalize_name(declared.name), 'not at all')})"
+        for declared in _requirements(lock)
+        if not declared.specifier.contains(pins.get(canonicalize_name(declared.name), "0.dev0"))
     ]
-    assert not unanswered, f"make lock; not answered: {unanswered}"
+    assert not unsatisfied, f"run `make lock`; not satisfied: {unsatisfied}"
 
 
 @pytest.mark.parametrize("lock", LOCKS)
-def test_the_lock_names_no_place(lock: str) -> None:
-    """docs/decisions/0001: the same lock installs from any index; it holds no address, option or path."""
+def test_lock_names_no_index_or_path(lock: str) -> None:
+    """The same lock file must install from any index."""
     lines = (tree.ROOT / "tools" / "locks" / lock).read_text(encoding="utf-8").splitlines()
     places = [
         f"{lock}:{number}: {line}"
@@ -59,14 +58,13 @@ def test_the_lock_names_no_place(lock: str) -> None:
 
 @pytest.mark.parametrize("lock", LOCKS)
 def test_every_pin_has_its_hashes(lock: str) -> None:
-    """docs/decisions/0001: nothing is installed that is not the file that was locked."""
     text = (tree.ROOT / "tools" / "locks" / lock).read_text(encoding="utf-8").replace("\\\n", " ")
     bare = [line for line in text.splitlines() if _PIN.match(line) and "--hash=sha256:" not in line]
     assert not bare, f"pins without a hash: {bare}"
 
 
 def test_the_locks_agree() -> None:
-    """docs/decisions/0001: what the tests run with is what the product runs with."""
+    """Tests must run with the same versions as an installation."""
     for smaller, larger in itertools.pairwise(_pins(lock) for lock in LOCKS):
         apart = {name: (version, larger.get(name)) for name, version in smaller.items() if larger.get(name) != version}
         assert not apart, f"make lock; these differ: {apart}"

@@ -1,4 +1,4 @@
-"""Style and types, as `make lint` checks them: one command, `make test`, says everything there is to say."""
+"""Runs ruff and mypy, so that `make test` covers them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ from tests.repo import tree
     ids=["style", "format", "types"],
 )
 def test_the_tree_is_clean(tool: str, arguments: list[str]) -> None:
-    """Repository: ruff and mypy strict over all import roots and the tests."""
     command = [sys.executable, "-m", tool, *arguments]
     done = subprocess.run(command, cwd=tree.ROOT, capture_output=True, text=True, timeout=280, check=False)
     assert done.returncode == 0, f"{' '.join(command[2:])}\n{done.stdout}{done.stderr}"

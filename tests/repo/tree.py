@@ -1,4 +1,4 @@
-"""What the house tests look at: the files of this tree that people write. No checks live here."""
+"""Lists and parses the hand-written files of the repository."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 
-#: The folders of the product, in the order of the design: packages all, but for protos, which has one in it.
+# The source folders. All are packages, except `protos`, which contains one.
 IMPORT_ROOTS: Final = ("protos", "model", "node", "san", "orchestrator", "sim", "runtime", "analysis", "frontends")
 
 _WRITTEN: Final = (*IMPORT_ROOTS, "hvcluster", "clients", "tests", "tools", "docs", ".ci")
@@ -24,13 +24,12 @@ _TEXT: Final = frozenset(
 
 
 def is_generated(path: Path) -> bool:
-    """Whether a program wrote the file."""
     return "_pb2" in path.name or path.relative_to(ROOT).as_posix() in _BY_MAKE_CLIENT
 
 
 @cache
 def text_files() -> tuple[Path, ...]:
-    """Every hand-written text file, tests and documents included."""
+    """Return every hand-written text file, including tests and documentation."""
     top = [path for path in ROOT.iterdir() if path.is_file()]
     below = [path for folder in _WRITTEN for path in (ROOT / folder).rglob("*") if path.is_file()]
     return tuple(
@@ -46,24 +45,23 @@ def text_files() -> tuple[Path, ...]:
 
 @cache
 def python_files() -> tuple[Path, ...]:
-    """Every hand-written Python file, tests included."""
+    """Return every hand-written Python file, including tests."""
     return tuple(path for path in text_files() if path.suffix == ".py")
 
 
 @cache
 def product_files() -> tuple[Path, ...]:
-    """Every hand-written Python file that is not a test."""
+    """Return every hand-written Python file except tests."""
     return tuple(path for path in python_files() if not path.is_relative_to(ROOT / "tests"))
 
 
 @cache
 def parsed(path: Path) -> ast.Module:
-    """The syntax tree of one file."""
     return ast.parse(path.read_text(encoding="utf-8"), filename=str(path))
 
 
 def module_name(path: Path) -> str | None:
-    """`node.core.routes` for a file of the product; None for a tool or a test."""
+    """Return a file's module name, such as `node.core.node`, or None for a tool or test."""
     parts = path.relative_to(ROOT).with_suffix("").parts
     parts = parts[1:] if parts[:2] == ("protos", "hvcluster") else parts
     if parts[0] not in ("hvcluster", *IMPORT_ROOTS[1:]):
@@ -71,8 +69,8 @@ def module_name(path: Path) -> str | None:
     return ".".join(part for part in parts if part != "__init__")
 
 
-def shown(path: Path) -> str:
-    """The path as a person of this tree writes it."""
+def relative(path: Path) -> str:
+    """Return the path relative to the repository root."""
     return path.relative_to(ROOT).as_posix()
 
 

@@ -1,8 +1,7 @@
-"""Measures the console's live page with 64 hosts and 1,000 VMs: first paint, how late events are, memory and CPU.
+"""Measure the console's live page with 64 hosts and 1,000 VMs: first paint, update latency, memory and CPU.
 
-A headless Chromium looks at the page. The facts are made up: so many hosts do not fit on a laptop. What is measured is
-the console from where facts have arrived in its process; asking the nodes is not part of it. An event is one VM that
-moves. It is on the page when the page's content changes, by the clock that both processes share. The last line is JSON.
+The page is open in headless Chromium. The facts are synthetic, so polling the nodes is not measured. Latency is the
+time from applying one VM move to the next change of the page. The last line of output is JSON.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ PAINT: Final = "performance.getEntriesByName('first-contentful-paint')[0].startT
 
 
 class Moving:
-    """A lab that is only told of: every VM online, then one after the other moves to the next host."""
+    """A synthetic lab in which the VMs move to the next host, one at a time."""
 
     def __init__(self, hosts: int, vms: int) -> None:
         nodes = tuple(NodeDefinition(NodeId(number), f"HyperV-{number}") for number in range(1, hosts + 1))
@@ -67,7 +66,7 @@ class Moving:
             self.lab.failover_timer.apply(fact)
 
     def move(self) -> None:
-        """One event."""
+        """Move the next VM."""
         self._moves += 1
         vm = 1 + self._moves % self._vms
         self._apply(self._placed(vm, 1 + (vm + self._moves) % self._hosts, 1 + self._moves))
@@ -75,7 +74,7 @@ class Moving:
 
 
 async def show(hosts: int, vms: int) -> None:
-    """Be the console: print the address, then move a VM for each line that comes in, and print when."""
+    """Serve the console and print its address. For each line of input, move a VM and print the time."""
     moving = Moving(hosts, vms)
     watch = LabMonitor(cast("Any", None))
     watch.lab = moving.lab
@@ -91,7 +90,7 @@ async def show(hosts: int, vms: int) -> None:
 
 
 def measure(console: subprocess.Popen[str], events: int, idle_s: float) -> dict[str, float]:
-    """Look at the page as a visitor."""
+    """Open the page in Chromium and return the measurements."""
     from playwright.sync_api import sync_playwright
 
     assert console.stdin is not None
@@ -134,16 +133,15 @@ def measure(console: subprocess.Popen[str], events: int, idle_s: float) -> dict[
 
 
 def main() -> int:
-    """Parse, measure, print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--hosts", type=int, default=64, help="[64]")
     parser.add_argument("--vms", type=int, default=1000, help="[1000]")
-    parser.add_argument("--events", type=int, default=60, help="VMs that move [60]")
-    parser.add_argument("--idle", type=float, default=10.0, metavar="S", help="seconds in which nothing happens [10]")
+    parser.add_argument("--events", type=int, default=60, help="number of VM moves [60]")
+    parser.add_argument("--idle", type=float, default=10.0, metavar="S", help="how long to measure idle CPU [10]")
     parser.add_argument("--show", action="store_true", help=argparse.SUPPRESS)
-    asked = parser.parse_args()
-    if asked.show:
-        asyncio.run(show(asked.hosts, asked.vms))
+    args = parser.parse_args()
+    if args.show:
+        asyncio.run(show(args.hosts, args.vms))
         return 0
     command = [
         sys.executable,
@@ -151,13 +149,13 @@ def main() -> int:
         "tools.bench.console",
         "--show",
         "--hosts",
-        str(asked.hosts),
+        str(args.hosts),
         "--vms",
-        str(asked.vms),
+        str(args.vms),
     ]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as console:
-        figures = measure(console, asked.events, asked.idle)
-    print(f"{asked.hosts} hosts and {asked.vms} VMs on the live page, in Chromium")
+        figures = measure(console, args.events, args.idle)
+    print(f"{args.hosts} hosts and {args.vms} VMs on the live page, in Chromium")
     for name, value in figures.items():
         print(f"  {name:28}{value:>8g}")
     print(json.dumps(figures))

@@ -1,4 +1,4 @@
-"""What one simulated lab sends and keeps, in messages and bytes of the wire."""
+"""Count the messages and bytes that a simulated lab sends and stores."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ REST_S = 30
 
 
 def tapped(world: Lab) -> Counter[str]:
-    """Counts from now on what nodes say: heartbeats `read` and `direct`, `heartbeat_bytes` and `other_bytes`."""
+    """Return live counters of heartbeats (`read`, `direct`) and of bytes sent (`heartbeat_bytes`, `other_bytes`)."""
     counts: Counter[str] = Counter()
     buses, cluster = len(world.network.buses), world.definition.id
 
@@ -36,8 +36,8 @@ def tapped(world: Lab) -> Counter[str]:
             counts["direct"] += 1
         else:
             sender = codec.Membership(cluster, machine.node, frozenset())
-            life = machine.saved.store, machine.core.incarnation
-            counts["other_bytes"] += len(codec.envelope_bytes(sender, *life, effect.to, effect.message))
+            identity = machine.saved.store, machine.core.incarnation
+            counts["other_bytes"] += len(codec.envelope_bytes(sender, *identity, effect.to, effect.message))
         perform(effect)
 
     for machine in world.machines.values():
@@ -46,38 +46,38 @@ def tapped(world: Lab) -> Counter[str]:
     return counts
 
 
-def tail_range(lab: LargeLab) -> Snapshot:
-    """What the nodes would answer to `hvc status`."""
+def snapshot_of(lab: LargeLab) -> Snapshot:
+    """Return the snapshot that `hvc status` would collect."""
     world, vms = lab.world, Mock(address=lambda *_: "127.0.0.1:50000")
     brief = len(world.machines) * len(world.definition.groups) > MAX_GROUP_ROWS
-    answers = {}
+    responses = {}
     for node, machine in world.machines.items():
         admin = Admin(world.definition, node, Mock(), vms, Mock(), dict, {}, {})
-        answers[node] = admin.status_reply(
+        responses[node] = admin.status_reply(
             machine.core.view(machine.clock(), brief=brief and machine is not lab.leader)
         )
-    return Snapshot(world.definition, (), answers)
+    return Snapshot(world.definition, (), responses)
 
 
 def costs_of(nodes: int, vms: int) -> dict[str, float]:
-    """At rest, and for the death of one host."""
+    """Return the costs of an idle lab and of one host failure."""
     lab = LargeLab(nodes, vms)
     lab.measured(lab.up)
     lab.wait(10)
     counts = tapped(lab.world)
     lab.wait(REST_S)
-    snapshot = tail_range(lab)
+    snapshot = snapshot_of(lab)
     costs = {
         "heartbeats read a second": (counts["read"] + counts["direct"]) / REST_S,
         "bytes of heartbeats sent a second": counts["heartbeat_bytes"] / REST_S,
         "bytes of the database": len(lab.leader.core.replica.database.encode()),
-        "bytes of one status": sum(answer.ByteSize() for answer in snapshot.replies.values()),
+        "bytes of one status": sum(response.ByteSize() for response in snapshot.replies.values()),
         "series of metrics": sum(len(family.samples) for family in Scrape(snapshot).collect()),
     }
     counts.clear()
     before = lab.leader.core.state.commit
     problems = lab.measured(lab.kill)["problems"]
-    assert not problems, "what a failover costs that does not end says nothing"
+    assert not problems, "the failover did not complete"
     return costs | {
         "a host dies: entries of the log": lab.leader.core.state.commit - before,
         "a host dies: bytes between nodes": counts["other_bytes"],

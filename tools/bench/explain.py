@@ -1,7 +1,6 @@
-"""Measures how fast `hvc explain` reads large logs, and how much memory it takes.
+"""Measure the time and memory that `hvc explain` needs for large logs.
 
-The logs are made up: the lines of one real incident, retold, stand at the end of days of lines that say nothing, a few
-of them warnings. Two nodes wrote as much each. The last line is JSON.
+Two synthetic logs of equal size hold days of routine lines, followed by one incident. The last line of output is JSON.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ EVERY: Final = timedelta(milliseconds=40)
 
 
 def write(file: Path, node: int, mib: int) -> None:
-    """One node's log of about so many MiB."""
+    """Write a cluster log of about `mib` MiB."""
     at, written, number = datetime(2024, 5, 20), 0, 0  # noqa: DTZ001
     with file.open("w", encoding="utf-8") as log:
         while written < mib << 20:
@@ -47,25 +46,24 @@ def write(file: Path, node: int, mib: int) -> None:
 
 
 def _line(at: datetime, text: str, node: int, number: int) -> str:
-    said = text.format(node=node, peer=3 - node, disk=number % 40, number=number)
-    return f"[Verbose] 00000b1c.00000a0c::{at:%Y/%m/%d-%H:%M:%S}.{at.microsecond // 1000:03d} {said}\n"
+    message = text.format(node=node, peer=3 - node, disk=number % 40, number=number)
+    return f"[Verbose] 00000b1c.00000a0c::{at:%Y/%m/%d-%H:%M:%S}.{at.microsecond // 1000:03d} {message}\n"
 
 
 def main() -> None:
-    """Write the logs, explain them, and print time and memory."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--mib", type=int, default=300, help="of both logs together")
+    parser.add_argument("--mib", type=int, default=300, help="total size of both logs")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="hvcluster-explain-") as folder:
         for node in (1, 2):
             write(Path(folder, f"HV-{node}_cluster.log"), node, options.mib // 2)
         began = time.perf_counter()
         command = [sys.executable, "-m", "hvcluster", "explain", "--json", folder]
-        with subprocess.Popen(command, stdout=subprocess.PIPE) as told:
-            assert told.stdout is not None
-            found = json.load(told.stdout)
-            _, status, usage = os.wait4(told.pid, 0)
-            told.returncode = os.waitstatus_to_exitcode(status)
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+            assert process.stdout is not None
+            found = json.load(process.stdout)
+            _, status, usage = os.wait4(process.pid, 0)
+            process.returncode = os.waitstatus_to_exitcode(status)
         took = time.perf_counter() - began
     lines = sum(log["lines"] for incident in found for log in incident["logs"])
     figures = {

@@ -1,9 +1,7 @@
-"""Measures the time from a node's death to its last VM online elsewhere, and cuts it into its parts.
+"""Measure the time from killing a node until its last VM is online elsewhere, by phase.
 
-Runs real processes and kills nodes with SIGKILL. Before each kill every VM is moved to the node that will die, so that
-each kill takes all of them; every second victim leads the cluster. Instants are on the machine's monotonic clock: the
-kill is noted here, the rest comes from the nodes' own facts and from clients on the virtual switch. The last line is
-JSON.
+Runs real processes and uses SIGKILL. All VMs are moved to the victim first, and every second victim is the leader.
+Times come from the nodes' facts and from clients, on the machine's monotonic clock. The last line of output is JSON.
 """
 
 from __future__ import annotations
@@ -35,7 +33,7 @@ from orchestrator.operate import faults
 from tools.bench import floor
 
 PROBED = 4
-"""VMs that have a client of their own. More clients would take too much of the two cores."""
+"""Number of VMs with a client. More clients would distort the result on two cores."""
 PROBE_S = 0.02
 DEADLINE_S = 60.0
 QUIET_S = 1.0  # for votes, witness and clients to settle before the next kill
@@ -45,7 +43,7 @@ Row: TypeAlias = "tuple[str, Sequence[float]]"
 
 @dataclass(frozen=True, slots=True)
 class Kill:
-    """The time after one kill, in parts. `client_ms`: from the kill until clients of all probed VMs were answered."""
+    """The phases of one failover. `client_ms` runs from the kill until every probed VM responds again."""
 
     leader: bool
     detection_ms: float
@@ -56,12 +54,12 @@ class Kill:
 
     @property
     def overhead_ms(self) -> float:
-        """Last VM online minus the moment of detection."""
+        """The time from detection until the last VM is online."""
         return self.decision_ms + self.reservation_ms + self.start_ms
 
 
 def make_lab(nodes: int, vms: int, connection_loss: bool, time_scale: float, boot_delay_ms: int) -> Lab:
-    """The lab to measure: one LUN for each VM, a disk witness, and defaults for all that is no argument."""
+    """Return a lab with a disk witness and one LUN per VM."""
     values = {"time_scale": time_scale, "connection_loss_detection": connection_loss}
     return Lab(
         name="BENCH",
@@ -74,10 +72,10 @@ def make_lab(nodes: int, vms: int, connection_loss: bool, time_scale: float, boo
 
 
 async def gather_on(observer: Observer, target: NodeId) -> Snapshot:
-    """Move every VM to one node; returns the lab as it then is."""
+    """Move every VM to `target` and return the resulting snapshot."""
     snapshot = await observer.until_healthy(DEADLINE_S)
     best = snapshot.best
-    assert best is not None, "a healthy lab answers"
+    assert best is not None, "no node replied"
     wanted = [group.name for group in best.groups if group.owner != target]
 
     async def move(name: str) -> None:
@@ -88,11 +86,11 @@ async def gather_on(observer: Observer, target: NodeId) -> Snapshot:
     return await observer.until_healthy(DEADLINE_S)
 
 
-def first(told: Sequence[NodeFact], since_us: int, kind: str, **about: str) -> int | None:
-    """When the first fact of a kind, about these values, was recorded after an instant; None when there is none."""
+def first(facts: Sequence[NodeFact], since_us: int, kind: str, **about: str) -> int | None:
+    """Return the time of the first matching fact since `since_us`, or None."""
     times = [
         t.line.monotonic_us
-        for t in told
+        for t in facts
         if t.line.kind == kind
         and t.line.monotonic_us >= since_us
         and all(t.line.about.get(name) == value for name, value in about.items())
@@ -100,21 +98,18 @@ def first(told: Sequence[NodeFact], since_us: int, kind: str, **about: str) -> i
     return min(times, default=None)
 
 
-def last(told: Sequence[NodeFact], since_us: int, kind: str) -> int:
-    """When the last fact of a kind was recorded after an instant."""
-    return max(t.line.monotonic_us for t in told if t.line.kind == kind and t.line.monotonic_us >= since_us)
+def last(facts: Sequence[NodeFact], since_us: int, kind: str) -> int:
+    """Return the time of the last fact of this kind since `since_us`."""
+    return max(t.line.monotonic_us for t in facts if t.line.kind == kind and t.line.monotonic_us >= since_us)
 
 
 async def one_kill(
     driver: Local, observer: Observer, probe: Probe, victim: NodeId, too: Callable[[], None] | None = None
 ) -> Kill:
-    """Kill a node that owns every VM, wait until all are online again, and cut the time into its parts.
-
-    `too`: what else happens in that instant.
-    """
+    """Move all VMs to `victim`, kill it, and time the failover. `too` is called just before the kill."""
     snapshot = await gather_on(observer, victim)
     best = snapshot.best
-    assert best is not None, "a healthy lab answers"
+    assert best is not None, "no node replied"
     generations = {group.name: group.generation for group in best.groups}
     await asyncio.sleep(QUIET_S)
     killed_us = time.monotonic_ns() // 1000
@@ -123,23 +118,23 @@ async def one_kill(
     await faults.kill(driver, snapshot.node_name(victim))
 
     def all_online(now: Snapshot) -> bool:
-        answer = now.best
-        return answer is not None and all(
-            g.state == "ONLINE" and g.generation > generations[g.name] and g.owner != victim for g in answer.groups
+        response = now.best
+        return response is not None and all(
+            g.state == "ONLINE" and g.generation > generations[g.name] and g.owner != victim for g in response.groups
         )
 
     await observer.until(all_online, "every VM online elsewhere", DEADLINE_S)
-    await asyncio.sleep(0.3)  # the clients' answers that belong to this kill
-    kill = cut_up(await observer.all_facts(), probe, killed_us, victim, leader=best.leader == victim)
+    await asyncio.sleep(0.3)  # let the clients record their last responses
+    kill = split_phases(await observer.all_facts(), probe, killed_us, victim, leader=best.leader == victim)
     await faults.start(driver, snapshot.node_name(victim))
     return kill
 
 
-def cut_up(told: Sequence[NodeFact], probe: Probe, killed_us: int, victim: NodeId, *, leader: bool) -> Kill:
-    """The time from a kill until everything was online again, in parts; from the nodes' facts and the clients."""
-    detected = first(told, killed_us, "NODE_UNREACHABLE", peer=str(victim))
-    assert detected is not None, "what it owned moved, so the node was found unreachable"
-    decided, reserved, online = (last(told, killed_us, kind) for kind in ("GROUP_ASSIGNED", "DISK_ONLINE", "VM_ONLINE"))
+def split_phases(facts: Sequence[NodeFact], probe: Probe, killed_us: int, victim: NodeId, *, leader: bool) -> Kill:
+    """Split a failover into phases, using the nodes' facts and the clients' records."""
+    detected = first(facts, killed_us, "NODE_UNREACHABLE", peer=str(victim))
+    assert detected is not None, "the VMs moved, but no node reported the victim as unreachable"
+    decided, reserved, online = (last(facts, killed_us, kind) for kind in ("GROUP_ASSIGNED", "DISK_ONLINE", "VM_ONLINE"))
     gaps = [
         gap.end_s - killed_us / 1e6
         for seen in probe.stats.values()
@@ -168,7 +163,7 @@ async def measure(lab: Lab, kills: int, home: Path) -> list[Kill]:
             for number in range(kills):
                 snapshot = await observer.until_healthy(DEADLINE_S)
                 best = snapshot.best
-                assert best is not None, "a healthy lab answers"
+                assert best is not None, "no node replied"
                 others = [n.id for n in best.nodes if n.id != best.leader]
                 victim = NodeId(best.leader if number % 2 == 0 else others[number // 2 % len(others)])
                 kill = await one_kill(driver, observer, probe, victim)
@@ -185,13 +180,13 @@ async def measure(lab: Lab, kills: int, home: Path) -> list[Kill]:
 
 
 def quantile(values: Sequence[float], q: float) -> float:
-    """The value below which a share `q` of the measurements lies (nearest rank; of few values, the largest)."""
+    """Return the `q` quantile by nearest rank."""
     ordered = sorted(values)
     return ordered[min(len(ordered) - 1, int(q * len(ordered)))]
 
 
 def table(kills: Sequence[Kill]) -> None:
-    """Least, median and p99 of every part."""
+    """Print the minimum, median and p99 of each phase."""
     rows: list[Row] = [
         ("detection", [k.detection_ms for k in kills]),
         ("decision", [k.decision_ms for k in kills]),
@@ -209,7 +204,7 @@ def table(kills: Sequence[Kill]) -> None:
 
 
 def figures(kills: Sequence[Kill]) -> dict[str, float]:
-    """What the JSON line says of one series."""
+    """Return the JSON summary of one series."""
     return {
         "detection_ms": round(statistics.median(k.detection_ms for k in kills), 1),
         "overhead_p50_ms": round(statistics.median(k.overhead_ms for k in kills), 1),
@@ -218,34 +213,33 @@ def figures(kills: Sequence[Kill]) -> dict[str, float]:
     }
 
 
-async def run(asked: argparse.Namespace) -> dict[str, object]:
+async def run(args: argparse.Namespace) -> dict[str, object]:
     """Run both series: with heartbeats only, and with connection-loss detection."""
-    result: dict[str, object] = {"nodes": asked.nodes, "vms": asked.vms, "kills": asked.kills}
+    result: dict[str, object] = {"nodes": args.nodes, "vms": args.vms, "kills": args.kills}
     with tempfile.TemporaryDirectory(prefix="hvcluster-bench-") as home:
         for loss in (False, True):
-            lab = make_lab(asked.nodes, asked.vms, loss, asked.time_scale, asked.boot_delay_ms)
+            lab = make_lab(args.nodes, args.vms, loss, args.time_scale, args.boot_delay_ms)
             nominal = Timing.of(lab.properties).detection // 1000
             mode = "connection-loss detection" if loss else f"heartbeats only (delay x threshold = {nominal} ms)"
-            print(f"{asked.nodes} nodes, {asked.vms} VMs on the node that dies, {mode}")
-            kills = await measure(lab, asked.kills, Path(home))
+            print(f"{args.nodes} nodes, {args.vms} VMs on the node that dies, {mode}")
+            kills = await measure(lab, args.kills, Path(home))
             table(kills)
             if loss:
                 result["connection_loss"] = figures(kills)
             else:
                 result |= figures(kills)
-    result |= await floor.measure(asked.vms)
-    print(f"the floor, for a client that decides nothing: {result['floor_ms']} ms")
+    result |= await floor.measure(args.vms)
+    print(f"lower bound (round trips only): {result['floor_ms']} ms")
     return result
 
 
 def main() -> int:
-    """Parse, measure, print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--vms", type=int, default=20)
     parser.add_argument("--kills", type=int, default=20, help="kills in each of the two series [20]")
     parser.add_argument("--time-scale", type=float, default=0.1)
-    parser.add_argument("--boot-delay-ms", type=int, default=0, help="the guest's own boot time, not ours [0]")
+    parser.add_argument("--boot-delay-ms", type=int, default=0, help="boot time of each guest [0]")
     print(json.dumps(asyncio.run(run(parser.parse_args()))))
     return 0
 

@@ -1,7 +1,7 @@
-"""The floor of a failover: the round trips that it needs, made by a client that decides nothing and records nothing.
+"""Measure the lower bound of a failover: its round trips alone, without decisions or logging.
 
-Each VM needs three for its reservation and four to boot, and all VMs share them. Before that an entry is sent,
-acknowledged and said to be committed: three calls, for which three empty commands stand. A lab waits for no flush.
+A takeover needs three round trips for the reservation and four to boot, shared by all VMs. Three empty commands stand
+in for appending, acknowledging and committing the log entry. Nothing is flushed, as in a lab.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from model.storage.journal import CHUNK_BLOCKS, JOURNAL_LBA
 from node.array.initiator import Initiator
 from node.core.fencing.reservation import READ_FULL_STATUS, READ_KEYS, READ_RESERVATION, REPORT_CAPABILITIES
 from orchestrator.launch.plan import NO_FSYNC
-from tools.bench.san import BLOCKS, LUN, NAME, PATH, through_the_wire
+from tools.bench.san import BLOCKS, LUN, NAME, PATH, with_array
 
 CALLS = 3
 TIMES = 21
 REST_S = 0.2
-"""A failover meets processes that have been asleep."""
+"""A real failover starts with idle processes."""
 
 
 def _register(key: int) -> scsi.Command:
@@ -31,7 +31,7 @@ def _register(key: int) -> scsi.Command:
 
 
 def _takeover(key: int) -> list[list[scsi.Command]]:
-    """The commands of each round trip."""
+    """Return the commands of each round trip."""
     return [
         [_register(key), READ_KEYS, READ_RESERVATION],
         [scsi.PersistentReserveOut(scsi.ReserveOut.PREEMPT, key, key)],
@@ -44,13 +44,13 @@ def _takeover(key: int) -> list[list[scsi.Command]]:
 
 
 async def _round_trip(initiator: Initiator, luns: Sequence[LunId], commands: Sequence[scsi.Command]) -> bool:
-    """Whether all were carried out."""
-    answers: list[asyncio.Future[scsi.Result]] = []
+    """Send the commands to every LUN. Return True if all succeeded."""
+    responses: list[asyncio.Future[scsi.Result]] = []
     for lun in luns:
         for command in commands:
-            answers.append(asyncio.get_running_loop().create_future())
-            initiator.submit(PATH, lun, command, answers[-1].set_result)
-    return all(result.status is scsi.Status.GOOD for result in await asyncio.gather(*answers))
+            responses.append(asyncio.get_running_loop().create_future())
+            initiator.submit(PATH, lun, command, responses[-1].set_result)
+    return all(result.status is scsi.Status.GOOD for result in await asyncio.gather(*responses))
 
 
 async def _takeovers(luns: Sequence[LunId], initiator: Initiator) -> dict[str, float]:
@@ -64,12 +64,12 @@ async def _takeovers(luns: Sequence[LunId], initiator: Initiator) -> dict[str, f
             await _round_trip(initiator, luns[:1], [scsi.TestUnitReady()])
         good = [await _round_trip(initiator, luns, commands) for commands in _takeover(key)]
         took.append(time.perf_counter() - began)
-        assert all(good), "a refusal is quicker than the work"
+        assert all(good), "a command failed, so the time is not valid"
     return {"floor_ms": round(1000 * statistics.median(took), 1)}
 
 
 async def measure(vms: int) -> dict[str, float]:
-    """The median for so many VMs, each on a LUN of its own."""
+    """Return the median time for `vms` VMs with one LUN each."""
     luns = [LunId(LUN + at) for at in range(vms)]
     more = [word for lun in luns[1:] for word in ("--lun", f"{lun}:{BLOCKS}", "--unmask", f"{lun}:{NAME}")]
-    return await through_the_wire(partial(_takeovers, luns), [NO_FSYNC, *more])
+    return await with_array(partial(_takeovers, luns), [NO_FSYNC, *more])

@@ -1,9 +1,8 @@
-"""Measures the time from a guest node's death to its role online on another guest node, and cuts it into its parts.
+"""Measure the failover of a role in a guest cluster, by phase.
 
-Runs real processes: two hosts, guest nodes on them, and one role, whose owner's VM is killed with SIGKILL again and
-again. The parts are those of `bench.failover`, from the guest nodes' own facts and a client. The last line is JSON: the
-figures of three guest nodes, and under `two_guests` those of two, where the survivor first has to win the witness,
-which takes 0.7 s at this timing.
+Runs two hosts with guest nodes as real processes, and repeatedly kills the VM that owns the role. The last line of
+output is JSON: the results for three guest nodes, and under `two_guests` for two. There the survivor must first win
+the witness, which takes 0.7 s at the default time scale.
 """
 
 from __future__ import annotations
@@ -29,18 +28,17 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 from orchestrator.operate.guest_lab import GuestLab
-from tools.bench.failover import DEADLINE_S, PROBE_S, QUIET_S, Kill, cut_up, figures, table
+from tools.bench.failover import DEADLINE_S, PROBE_S, QUIET_S, Kill, split_phases, figures, table
 
 ROLE = "Orders"
-PATIENT = Policy(restart_threshold=1000, restart_delay_ms=20_000)
-"""So many restarts, because a VM that crashes this often would otherwise fail over and then stay failed. The delay
-keeps it down until missing heartbeats have shown its death: one that is back earlier is noticed sooner, by its new
-incarnation.
+SLOW_RESTART = Policy(restart_threshold=1000, restart_delay_ms=20_000)
+"""The high threshold keeps a VM that crashes this often from staying failed. The delay keeps it down until its
+heartbeats are missed; a faster restart would be detected early, by its new incarnation.
 """
 
 
 def make_lab(guests: int, time_scale: float) -> Lab:
-    """Two hosts and a guest cluster across them. VMs have no boot delay, because it is not what is measured."""
+    """Return a lab of two hosts and a guest cluster. VMs have no boot delay."""
     properties = with_values(defaults("ws2012r2"), {"time_scale": time_scale, "pending_timeout_ms": 1_800_000})
     machines = [NodeId(number) for number in range(1, guests + 1)]
     hosts = [NodeId(1), NodeId(2)]
@@ -58,7 +56,7 @@ def make_lab(guests: int, time_scale: float) -> Lab:
         nodes=tuple(LabNode(n, f"HyperV-{n}") for n in hosts),
         luns=(LabLun(LunId(1), 16 << 20), *(LabLun(LunId(n + 1), 64 << 20) for n in machines)),
         vms=tuple(
-            LabVm(f"G{n}", LunId(n + 1), owner=home[n], possible=(home[n],), boot_delay_ms=0, policy=PATIENT)
+            LabVm(f"G{n}", LunId(n + 1), owner=home[n], possible=(home[n],), boot_delay_ms=0, policy=SLOW_RESTART)
             for n in machines
         ),
         witness_lun=LunId(1),
@@ -68,11 +66,11 @@ def make_lab(guests: int, time_scale: float) -> Lab:
 
 
 async def one_kill(guests: GuestLab, observer: Observer, probe: Probe) -> Kill:
-    """Crash the VM that has the role, and wait until another one serves it."""
+    """Kill the VM that owns the role, and time the failover."""
     snapshot = await observer.until_healthy(DEADLINE_S)
     group, best = snapshot.group(ROLE), snapshot.best
-    assert group is not None, "a healthy lab knows its role"
-    assert best is not None, "a healthy lab answers"
+    assert group is not None, "the role is missing"
+    assert best is not None, "no node replied"
     victim = NodeId(group.owner)
     await asyncio.sleep(QUIET_S)
     killed_us = time.monotonic_ns() // 1000
@@ -83,8 +81,8 @@ async def one_kill(guests: GuestLab, observer: Observer, probe: Probe) -> Kill:
         return row is not None and row.state == "ONLINE" and row.generation > group.generation
 
     await observer.until(served, "the role online elsewhere", DEADLINE_S)
-    await asyncio.sleep(0.3)  # the client's answers that belong to this kill
-    return cut_up(await observer.all_facts(), probe, killed_us, victim, leader=best.leader == victim)
+    await asyncio.sleep(0.3)  # let the client record its last responses
+    return split_phases(await observer.all_facts(), probe, killed_us, victim, leader=best.leader == victim)
 
 
 async def series(guests: int, kills: int, time_scale: float) -> dict[str, float]:
@@ -116,12 +114,11 @@ async def run(kills: int, time_scale: float) -> dict[str, object]:
 
 
 def main() -> int:
-    """Parse, measure, print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kills", type=int, default=20, help="in each of the two series [20]")
     parser.add_argument("--time-scale", type=float, default=0.1)
-    asked = parser.parse_args()
-    print(json.dumps(asyncio.run(run(asked.kills, asked.time_scale))))
+    args = parser.parse_args()
+    print(json.dumps(asyncio.run(run(args.kills, args.time_scale))))
     return 0
 
 

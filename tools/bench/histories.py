@@ -27,22 +27,22 @@ def _decision(fact: Fact) -> str:
 
 
 def main() -> int:
-    """Simulate the seeds, each in its random lab; returns 1 when one of them breaks an invariant."""
+    """Simulate each seed in its random lab. Return 1 if an invariant was violated."""
     parser = argparse.ArgumentParser(prog="python -m tools.bench.histories", description=__doc__)
     parser.add_argument("--first", type=int, default=1, metavar="N", help="the first seed [1]")
-    parser.add_argument("--seeds", type=int, default=1000, metavar="COUNT", help="how many from there on [1000]")
+    parser.add_argument("--seeds", type=int, default=1000, metavar="COUNT", help="number of seeds [1000]")
     parser.add_argument("--minutes", type=float, default=3.0, help="virtual minutes of faults in each [3]")
-    asked = parser.parse_args()
+    args = parser.parse_args()
     whole = hashlib.sha256()
     facts = broken = 0
-    for seed in range(asked.first, asked.first + asked.seeds):
-        verdict = run_seed(random_plan(seed, Plan(minutes=asked.minutes)), seed, keep_facts=True)
+    for seed in range(args.first, args.first + args.seeds):
+        verdict = run_seed(random_plan(seed, Plan(minutes=args.minutes)), seed, keep_facts=True)
         line = f"seed {seed}: {verdict.events} events, {digest([_decision(fact) for fact in verdict.facts])}"
         print(line, flush=True)
         whole.update(line.encode())
         facts += len(verdict.facts)
         broken += not verdict.ok
-    print(json.dumps({"seeds": asked.seeds, "facts": facts, "broken": broken, "hash": whole.hexdigest()[:16]}))
+    print(json.dumps({"seeds": args.seeds, "facts": facts, "broken": broken, "hash": whole.hexdigest()[:16]}))
     return int(broken > 0)
 
 

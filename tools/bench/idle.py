@@ -1,7 +1,6 @@
-"""Measures what an idle lab costs: CPU and memory of each node's process, at 3 and at 16 nodes, with Windows timing.
+"""Measure the CPU and memory of an idle lab with 3 and with 16 nodes, at Windows Server timing.
 
-CPU is the time that a process ran in the measured seconds, in percent of a core. Memory is its resident set at the end,
-and its proportional set size, in which processes that share a page share its cost. The last line is JSON.
+CPU is in percent of one core. Memory is given as RSS and PSS. The last line of output is JSON.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ SETTLE_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """One process over the measured time: percent of one core, and MiB resident and proportional."""
+    """The resource usage of one process."""
 
     name: str
     cpu_percent: float
@@ -41,7 +40,6 @@ class Cost:
 
 
 def make_lab(nodes: int, time_scale: float) -> Lab:
-    """Nodes with a witness and a few VMs."""
     return Lab(
         name=f"IDLE{nodes}",
         nodes=tuple(LabNode(NodeId(n), f"HyperV-{n}") for n in range(1, nodes + 1)),
@@ -53,7 +51,7 @@ def make_lab(nodes: int, time_scale: float) -> Lab:
 
 
 async def measure(nodes: int, seconds: float, time_scale: float) -> list[Cost]:
-    """Start a lab, let it settle, watch it do nothing."""
+    """Start a lab, let it settle, and measure it for `seconds`."""
     lab = make_lab(nodes, time_scale)
     with tempfile.TemporaryDirectory(prefix="hvcluster-bench-") as home:
         async with launcher.tied(lab, LabDir(Path(home) / lab.name), StartOptions(tied=True)) as driver:
@@ -72,29 +70,28 @@ async def measure(nodes: int, seconds: float, time_scale: float) -> list[Cost]:
 
 
 def show(nodes: int, costs: list[Cost], node_names: set[str]) -> dict[str, float]:
-    """Print one lab; returns the figures of its node processes."""
+    """Print a table and return the averages of the node processes."""
     ours = [cost for cost in costs if cost.name in node_names]
     print(f"{nodes} nodes, {VMS} VMs, idle")
     columns = [cost.cpu_percent for cost in ours], [cost.rss_mib for cost in ours], [cost.pss_mib for cost in ours]
     cpu, rss, pss = map(statistics.mean, columns)
     others = [cost for cost in costs if cost.name not in node_names]
     print(f"  {'process':16}{'CPU % of a core':>18}{'resident MiB':>15}{'proportional':>15}")
-    for cost in (*others, Cost("each node (mean)", cpu, rss, pss), Cost("most of a node", *map(max, columns))):
+    for cost in (*others, Cost("each node (mean)", cpu, rss, pss), Cost("each node (max)", *map(max, columns))):
         print(f"  {cost.name:16}{cost.cpu_percent:18.2f}{cost.rss_mib:15.1f}{cost.pss_mib:15.1f}")
     return {"node_cpu_percent": round(cpu, 2), "node_rss_mib": round(rss, 1), "node_pss_mib": round(pss, 1)}
 
 
 def main() -> int:
-    """Parse, measure, print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=30.0, help="how long to watch each lab [30]")
     parser.add_argument("--nodes", type=int, nargs="+", default=[3, 16], help="sizes of the labs [3 16]")
     parser.add_argument("--time-scale", type=float, default=1.0, help="1.0: Windows timing [1.0]")
-    asked = parser.parse_args()
+    args = parser.parse_args()
     figures: dict[str, dict[str, float]] = {}
-    for nodes in asked.nodes:
-        costs = asyncio.run(measure(nodes, asked.seconds, asked.time_scale))
-        names = {node.name for node in make_lab(nodes, asked.time_scale).nodes}
+    for nodes in args.nodes:
+        costs = asyncio.run(measure(nodes, args.seconds, args.time_scale))
+        names = {node.name for node in make_lab(nodes, args.time_scale).nodes}
         figures[f"nodes_{nodes}"] = show(nodes, costs, names)
     print(json.dumps(figures))
     return 0

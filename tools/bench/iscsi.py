@@ -1,14 +1,11 @@
-"""Compares the array's iSCSI front end with Debian's `tgtd`, under the same C programs and on the same file system.
+"""Compare the array's iSCSI target with Debian's `tgtd`, using the same clients and file system.
 
     python -m tools.bench.iscsi [--rounds 7] [--seconds 1] [--only write_4k]
 
-`iscsi-perf` reads and `qemu-img bench` writes, 4 KiB and 64 KiB, at queue depths 1 and 32. The targets take turns
-within each round, so that a busy moment of the machine meets all of them; the medians are printed. Neither target
-flushes before it answers (the array runs with --no-power-loss-safe), so the path is measured and not the disk.
-
-`client` is the CPU time that
-the C program itself spends, measured on our array; no target can shorten it. The last line is JSON: for each cell
-`iops`, `cpu_us` of the target per command, `client_us`, and the ratios to tgtd, above 1 where our array is ahead.
+`iscsi-perf` reads and `qemu-img bench` writes 4 KiB and 64 KiB at queue depths 1 and 32. The targets alternate within
+each round, so background load affects both. Neither flushes before it responds. The last line of output is JSON with
+the medians of each workload: `iops`, CPU per command of the target (`cpu_us`) and of the client (`client_us`), and the
+ratios to tgtd (above 1: the array is better).
 """
 
 from __future__ import annotations
@@ -41,7 +38,7 @@ PACKAGES: Final = {"iscsi-perf": "libiscsi-bin", "qemu-img": "qemu-utils, qemu-b
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """One kind of load."""
+    """One workload."""
 
     writes: bool
     kib: int
@@ -63,7 +60,7 @@ CELLS: Final = tuple(Cell(writes, kib, depth) for writes in (False, True) for ki
 
 
 async def run(*command: str) -> str:
-    """Run a program that must succeed; returns what it printed."""
+    """Run a program and return its output. Exit if it fails."""
     process = await asyncio.create_subprocess_exec(
         *command, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
     )
@@ -76,13 +73,13 @@ async def run(*command: str) -> str:
 
 @contextlib.asynccontextmanager
 async def target(kind: str, home: Path) -> AsyncIterator[tuple[int, str]]:
-    """A running target: its pid, and the address of its unit."""
+    """Start a target and yield its pid and the URL of its LUN."""
     port, disk, log = ports.free(1)[0], home / kind / "disk", home / f"{kind}.log"
     disk.parent.mkdir()
     if kind != OURS:
         disk.touch()
         os.truncate(disk, BLOCKS * 512)
-    words = {
+    argv = {
         OURS: [
             *(sys.executable, "-m", "san", f"--data={disk.parent}", f"--iscsi-port={port}", f"--name={NAME}"),
             *(f"--lun=1:{BLOCKS}", "--unmask=1:*", "--no-power-loss-safe", f"--log={log}", *parent.arguments()),
@@ -90,14 +87,14 @@ async def target(kind: str, home: Path) -> AsyncIterator[tuple[int, str]]:
         TGTD: parent.tied(["tgtd", "-f", "-C", str(port % 32_768), "--iscsi", f"portal=127.0.0.1:{port}"]),
     }[kind]
     with log.open("ab") as output:
-        process = await asyncio.create_subprocess_exec(*words, stdout=output, stderr=output)
+        process = await asyncio.create_subprocess_exec(*argv, stdout=output, stderr=output)
     try:
         await ready.wait_listening(process, kind, ports.LOOPBACK, port, DEADLINE_S, log)
         if kind == TGTD:
-            tell = ("tgtadm", "-C", str(port % 32_768), "--lld", "iscsi", "--tid", "1", "--op")
-            await run(*tell, "new", "--mode", "target", "-T", NAME)
-            await run(*tell, "new", "--mode", "logicalunit", "--lun", "1", "-b", str(disk))
-            await run(*tell, "bind", "--mode", "target", "-I", "ALL")
+            tgtadm = ("tgtadm", "-C", str(port % 32_768), "--lld", "iscsi", "--tid", "1", "--op")
+            await run(*tgtadm, "new", "--mode", "target", "-T", NAME)
+            await run(*tgtadm, "new", "--mode", "logicalunit", "--lun", "1", "-b", str(disk))
+            await run(*tgtadm, "bind", "--mode", "target", "-I", "ALL")
         yield process.pid, f"iscsi://127.0.0.1:{port}/{NAME}/1"
     finally:
         with contextlib.suppress(ProcessLookupError):
@@ -106,13 +103,13 @@ async def target(kind: str, home: Path) -> AsyncIterator[tuple[int, str]]:
 
 
 def client_seconds() -> float:
-    """CPU of the programs that ended so far."""
+    """Return the CPU time of all child processes that have exited."""
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     return used.ru_utime + used.ru_stime
 
 
 async def measure(cell: Cell, pid: int, url: str, seconds: int, count: int) -> Row:
-    """Put one kind of load on one target and measure it."""
+    """Run one workload against one target."""
     before, client_before = cpu_seconds(pid), client_seconds()
     if cell.writes:
         text = await run(
@@ -136,13 +133,13 @@ Figures = dict[str, dict[str, list[Row]]]
 
 
 async def compare(kinds: Sequence[str], cells: Sequence[Cell], rounds: int, seconds: int) -> Figures:
-    """Measure all cells on all targets, in turns."""
+    """Measure every workload on every target, alternating between targets."""
     figures: Figures = {str(cell): {kind: [] for kind in kinds} for cell in cells}
     with tempfile.TemporaryDirectory(prefix="hvcluster-bench-", dir=".") as home:
         async with contextlib.AsyncExitStack() as stack:
             found = {kind: await stack.enter_async_context(target(kind, Path(home).resolve())) for kind in kinds}
             counts: dict[Cell, int] = {}
-            for cell in cells:  # write to the disk once, and find how many writes take as long as a turn of reads
+            for cell in cells:  # warm up, and find the number of writes that takes `seconds`
                 counts[cell] = int((await measure(cell, *found[OURS], seconds, 4_096)).iops * seconds)
                 for kind in kinds:
                     await measure(cell, *found[kind], seconds, 4_096)
@@ -156,7 +153,7 @@ async def compare(kinds: Sequence[str], cells: Sequence[Cell], rounds: int, seco
 
 
 def report(figures: Figures) -> dict[str, dict[str, float]]:
-    """Print a table; returns the figures for the last line."""
+    """Print a table and return the JSON summary."""
     summary: dict[str, dict[str, float]] = {}
     names = (TGTD, OURS)
     print(f"{'':16}{'commands a second':>20}{'CPU us a command':>27}{'ahead of tgtd':>20}")
@@ -166,28 +163,29 @@ def report(figures: Figures) -> dict[str, dict[str, float]]:
         rate = {kind: statistics.median(row.iops for row in rows) for kind, rows in by.items()}
         cpu = {kind: statistics.median(row.cpu_us for row in rows) for kind, rows in by.items()}
         cpu["client"] = statistics.median(row.client_us for row in by[OURS])
-        told = {"iops": round(rate[OURS]), "cpu_us": round(cpu[OURS], 1), "client_us": round(cpu["client"], 1)}
-        if TGTD in by:  # compared round by round, because the machine is not equally busy in all of them
+        result = {"iops": round(rate[OURS]), "cpu_us": round(cpu[OURS], 1), "client_us": round(cpu["client"], 1)}
+        if TGTD in by:  # compare round by round, because background load varies
             pairs = list(zip(by[OURS], by[TGTD], strict=True))
-            told["iops_ratio"] = round(statistics.median(ours.iops / theirs.iops for ours, theirs in pairs), 2)
-            told["cpu_ratio"] = round(statistics.median(theirs.cpu_us / ours.cpu_us for ours, theirs in pairs), 2)
-        summary[cell] = told
-        shown = [f"{rate.get(kind, 0):10.0f}" for kind in names]
-        shown += [f"{cpu.get(kind, 0):9.1f}" for kind in (*names, "client")]
-        print(f"{cell:16}" + "".join(shown) + f"{told.get('iops_ratio', 0):12.2f}{told.get('cpu_ratio', 0):8.2f}")
+            result["iops_ratio"] = round(statistics.median(ours.iops / theirs.iops for ours, theirs in pairs), 2)
+            result["cpu_ratio"] = round(statistics.median(theirs.cpu_us / ours.cpu_us for ours, theirs in pairs), 2)
+        summary[cell] = result
+        columns = [f"{rate.get(kind, 0):10.0f}" for kind in names]
+        columns += [f"{cpu.get(kind, 0):9.1f}" for kind in (*names, "client")]
+        print(f"{cell:16}" + "".join(columns) + f"{result.get('iops_ratio', 0):12.2f}{result.get('cpu_ratio', 0):8.2f}")
     return summary
 
 
 def main() -> int:
-    """Measure what is installed."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--rounds", type=int, default=7, help="turns of each target in each cell (%(default)s)")
-    parser.add_argument("--seconds", type=int, default=1, help="of each turn (%(default)s)")
-    parser.add_argument("--only", default="", metavar="TEXT", help="cells with this in their name: 64k, write_4k_qd1")
+    parser.add_argument("--rounds", type=int, default=7, help="runs of each workload per target (%(default)s)")
+    parser.add_argument("--seconds", type=int, default=1, help="duration of each run (%(default)s)")
+    parser.add_argument(
+        "--only", default="", metavar="TEXT", help="only workloads whose name contains TEXT, such as 64k"
+    )
     options = parser.parse_args()
     cells = [cell for cell in CELLS if options.only in str(cell)]
     if not cells:
-        parser.error(f"no cell is called like that; there are {', '.join(map(str, CELLS))}")
+        parser.error(f"no workload matches; choose from {', '.join(map(str, CELLS))}")
     missing = [program for program in PACKAGES if shutil.which(program) is None]
     for program in missing:
         print(f"{program} is not installed; on Debian: apt-get install {PACKAGES[program]}", file=sys.stderr)

@@ -16,15 +16,15 @@ from sim.world.machine import Machine
 
 VMS_OF_A_VOLUME = 125
 RACKS = 8
-PATIENCE_S = 600
+RECOVERY_TIMEOUT_S = 600
 CUTS_S = (3, 8, 15, 30)
-"""For how long of each minute the rack is away, in turn: shorter than detection takes, and longer than a lease."""
+"""Seconds per minute that the rack is cut off, in rotation: from below the detection time to above a lease."""
 
 
 def definition_of(nodes: int, vms: int) -> ClusterDefinition:
-    """Windows Server 2012 R2, which waits for no lost host, with a disk witness.
+    """Return a Windows Server 2012 R2 cluster (no compute resiliency) with a disk witness.
 
-    A snapshot holds all VMs, so the log may grow with their number before one is written.
+    A snapshot contains all VMs, so the snapshot interval grows with their number.
     """
     properties = with_values(defaults("ws2012r2"), {"snapshot_entries": max(2000, 4 * vms)})
     volumes = make_volumes(-(-vms // VMS_OF_A_VOLUME), LunId(2))
@@ -34,37 +34,37 @@ def definition_of(nodes: int, vms: int) -> ClusterDefinition:
 
 
 class LargeLab:
-    """Each story returns the hosts that it has disturbed. Every VM has a client that writes every five seconds."""
+    """Each scenario method returns the hosts that it disturbed. Every VM has a client that writes every five seconds."""
 
     def __init__(self, nodes: int, vms: int, seed: int = 1) -> None:
         self.world = Lab(definition_of(nodes, vms), seed)
-        self.world.witness_blocks = 1 << 20  # 512 MiB, as the product asks for
+        self.world.witness_blocks = 1 << 20  # 512 MiB, as Windows Server requires
         self._uncommitted = 0
 
     @property
     def leader(self) -> Machine:
-        """The node that leads a lab that is well."""
+        """The current leader."""
         return next(m for m in self.world.machines.values() if m.alive and m.core.state.leads)
 
     def up(self) -> set[NodeId]:
-        """Switch everything on."""
+        """Start the lab."""
         self.world.start()
         for watch in (PartitionChecker, MajorityChecker, JoinChecker, WitnessReleaseChecker):
             watch(self.world)
         return set()
 
     def kill(self) -> set[NodeId]:
-        """The fullest host that does not lead dies."""
+        """Kill the follower with the most VMs."""
         followers = (m for m in self.world.machines.values() if m is not self.leader)
         return self._kill([max(followers, key=lambda m: len(m.guests))])
 
     def storm(self) -> set[NodeId]:
-        """Half of the hosts die in one instant, the leader among them: the others need the witness."""
+        """Kill half of the hosts, including the leader. The survivors need the witness."""
         machines = sorted(self.world.machines.values(), key=lambda m: not m.core.state.leads)
         return self._kill(machines[: len(machines) // 2])
 
     def flap(self, minutes: int) -> set[NodeId]:
-        """The rack with most VMs is cut off from all other hosts once a minute; it keeps the array."""
+        """Partition the rack with the most VMs from the other hosts once a minute. It can still reach the array."""
         world = self.world
         nodes = sorted(world.machines, key=lambda node: -len(world.machines[node].guests))
         size = max(1, len(nodes) // RACKS)
@@ -85,7 +85,7 @@ class LargeLab:
         return {machine.node for machine in machines}
 
     def wait(self, seconds: int) -> None:
-        """Let time pass, and look every millisecond how many entries a leader has not committed."""
+        """Advance time, sampling the leader's uncommitted entries every millisecond."""
         for _ in range(seconds * 10):
             states = [m.core.state for m in self.world.machines.values() if m.alive and m.core.state.leads]
             for _ in range(100):
@@ -93,17 +93,17 @@ class LargeLab:
                 for state in states:
                     self._uncommitted = max(self._uncommitted, state.log.last_index - state.commit)
 
-    def _until_well(self) -> int:
-        """How many problems are left in the end."""
-        for _ in range(PATIENCE_S // 5):
+    def _until_healthy(self) -> int:
+        """Wait for the lab to become healthy. Return the number of remaining problems."""
+        for _ in range(RECOVERY_TIMEOUT_S // 5):
             self.wait(5)
             if not self.world.checker.problems():
                 return 0
         return len(self.world.checker.problems())
 
     @infrequent_gc()
-    def measured(self, story: Callable[[], set[NodeId]]) -> dict[str, float]:
-        """Tell a story in a lab whose hosts all run, until all is well again. Raises Broken."""
+    def measured(self, scenario: Callable[[], set[NodeId]]) -> dict[str, float]:
+        """Start all hosts, run a scenario, and measure until the lab is healthy. Raises if an invariant is violated."""
         world = self.world
         if world.now:
             for machine in world.machines.values():
@@ -112,8 +112,8 @@ class LargeLab:
         world.facts.clear()
         self._uncommitted = 0
         began, virtual = time.perf_counter(), world.now
-        disturbed = story()
-        problems = self._until_well()
+        disturbed = scenario()
+        problems = self._until_healthy()
         wall_s, virtual_s = time.perf_counter() - began, (world.now - virtual) / US_PER_S
         online = [fact.at for fact in world.facts if fact.kind is FactKind.VM_ONLINE]
         return {

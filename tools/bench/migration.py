@@ -1,8 +1,7 @@
-"""Measures how long clients of a VM wait while it is live-migrated, and counts errors and lost writes.
+"""Measure how long clients wait during a live migration, and count errors and lost writes.
 
-Runs real processes. Clients write through the virtual switch all the time, each request after the answer to the last.
-The blackout of a migration is the longest time that a client waited for an acknowledgement around it; the pause is what
-the nodes' facts say, from the paused VM to the VM online elsewhere. The last line is JSON.
+Runs real processes while clients write continuously. The blackout is the longest wait for an acknowledgement. The
+pause runs from pausing the VM until it is online on the target. The last line of output is JSON.
 """
 
 from __future__ import annotations
@@ -31,11 +30,11 @@ from orchestrator.observe.observer import NodeFact, Observer
 
 DEADLINE_S = 60.0
 SETTLE_S = 0.5
-"""Time between two migrations, in which the last answers of the one before arrive."""
+"""The pause between migrations, in which outstanding responses arrive."""
 
 
 def make_lab(nodes: int, time_scale: float) -> Lab:
-    """One VM without boot delay; its memory and all properties but the time scale have their defaults."""
+    """Return a lab with one VM that has no boot delay."""
     return Lab(
         name="BENCH",
         nodes=tuple(LabNode(NodeId(n), f"HyperV-{n}") for n in range(1, nodes + 1)),
@@ -46,57 +45,57 @@ def make_lab(nodes: int, time_scale: float) -> Lab:
     )
 
 
-def first(told: Sequence[NodeFact], since_us: int, kind: str) -> int | None:
-    """When the first fact of a kind was recorded after an instant."""
-    times = [t.line.monotonic_us for t in told if t.line.kind == kind and t.line.monotonic_us >= since_us]
+def first(facts: Sequence[NodeFact], since_us: int, kind: str) -> int | None:
+    """Return the time of the first fact of this kind since `since_us`, or None."""
+    times = [t.line.monotonic_us for t in facts if t.line.kind == kind and t.line.monotonic_us >= since_us]
     return min(times, default=None)
 
 
 def quantile(values: Sequence[float], q: float) -> float:
-    """The value below which a share `q` of the measurements lies (nearest rank; of few values, the largest)."""
+    """Return the `q` quantile by nearest rank."""
     ordered = sorted(values)
     return ordered[min(len(ordered) - 1, int(q * len(ordered)))]
 
 
 @dataclass(slots=True)
 class Load:
-    """Clients that append all the time. Instants are the machine's monotonic clock, in microseconds."""
+    """A client that appends continuously. Times are monotonic microseconds."""
 
     base: str
     name: str
-    served: list[tuple[int, int]] = field(default_factory=list)  # asked, answered
+    served: list[tuple[int, int]] = field(default_factory=list)  # request time, response time
     failed: list[str] = field(default_factory=list)
     acknowledged: dict[int, str] = field(default_factory=dict)  # record -> payload
 
     async def run(self) -> None:
-        """One client: the next request follows the answer to the last."""
+        """Send requests one after another until cancelled."""
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=DEADLINE_S)) as session:
             number = 0
             while True:
                 number += 1
                 payload = f"{self.name}-{number}"
-                asked = time.monotonic_ns() // 1000
+                sent = time.monotonic_ns() // 1000
                 try:
-                    async with session.post(f"{self.base}/append", data=payload) as answer:
-                        body = await answer.read()
-                        if answer.status == 200:
+                    async with session.post(f"{self.base}/append", data=payload) as response:
+                        body = await response.read()
+                        if response.status == 200:
                             self.acknowledged[json.loads(body)["sequence"]] = payload
                         else:
-                            self.failed.append(f"{answer.status} {body[:200]!r}")
+                            self.failed.append(f"{response.status} {body[:200]!r}")
                 except (aiohttp.ClientError, TimeoutError) as error:
                     self.failed.append(repr(error))
-                self.served.append((asked, time.monotonic_ns() // 1000))
+                self.served.append((sent, time.monotonic_ns() // 1000))
                 await asyncio.sleep(0.002)
 
     def longest_ms(self, since_us: int) -> float:
-        """The longest wait of requests that were answered after an instant."""
+        """Return the longest wait among the requests that completed since `since_us`."""
         waits = [(end - begin) / 1000 for begin, end in self.served if end >= since_us]
         return max(waits, default=0.0)
 
 
 @dataclass(frozen=True, slots=True)
 class Migration:
-    """One migration, in milliseconds. `booted`: the VM did not go on from its memory."""
+    """The times of one migration. `booted` means that the VM rebooted instead of resuming."""
 
     total_ms: float
     pause_ms: float
@@ -105,7 +104,7 @@ class Migration:
 
 
 async def migrate(observer: Observer, load: Load, vm: str) -> Migration:
-    """Move the VM to another node, live."""
+    """Live-migrate the VM to another node."""
     await asyncio.sleep(SETTLE_S)
     began = time.monotonic_ns() // 1000
     request = node_pb2.MoveGroupRequest(group=vm, type="live")
@@ -113,18 +112,18 @@ async def migrate(observer: Observer, load: Load, vm: str) -> Migration:
     ended = time.monotonic_ns() // 1000
     assert reply.ok, reply.text
     await asyncio.sleep(SETTLE_S)
-    told = await observer.all_facts()
-    paused = first(told, began, "MIGRATION_PAUSED")
-    online = first(told, began, "VM_ONLINE")
+    facts = await observer.all_facts()
+    paused = first(facts, began, "MIGRATION_PAUSED")
+    online = first(facts, began, "VM_ONLINE")
     pause_ms = 0.0 if paused is None or online is None else (online - paused) / 1000
-    starts = [t.line.reason for t in told if t.line.kind == "VM_ONLINE" and t.line.monotonic_us >= began]
+    starts = [t.line.reason for t in facts if t.line.kind == "VM_ONLINE" and t.line.monotonic_us >= began]
     booted = not any("memory" in reason for reason in starts)
     return Migration((ended - began) / 1000, pause_ms, load.longest_ms(began), booted)
 
 
-async def measure(asked: argparse.Namespace, home: Path) -> tuple[list[Migration], list[Load], list[int]]:
-    """Start a new lab with one VM, and migrate it as often as asked."""
-    lab = make_lab(asked.nodes, asked.time_scale)
+async def measure(args: argparse.Namespace, home: Path) -> tuple[list[Migration], list[Load], list[int]]:
+    """Run the migrations in a new lab. Return their times, the clients and the lost records."""
+    lab = make_lab(args.nodes, args.time_scale)
     done: list[Migration] = []
     async with (
         launcher.tied(lab, LabDir(home / lab.name), StartOptions(tied=True)) as driver,
@@ -132,10 +131,10 @@ async def measure(asked: argparse.Namespace, home: Path) -> tuple[list[Migration
     ):
         await observer.until_healthy(DEADLINE_S)
         addresses = await driver.addresses()
-        loads = [Load(f"http://{addresses.vms['D1']}", f"client {n}") for n in range(asked.clients)]
+        loads = [Load(f"http://{addresses.vms['D1']}", f"client {n}") for n in range(args.clients)]
         tasks = [asyncio.create_task(load.run(), name="client") for load in loads]
         try:
-            for number in range(asked.migrations):
+            for number in range(args.migrations):
                 begun = [len(load.served) for load in loads]
                 done.append(await _one(observer, loads, begun))
                 last = done[-1]
@@ -153,21 +152,21 @@ async def measure(asked: argparse.Namespace, home: Path) -> tuple[list[Migration
 
 
 async def missing(base: str, loads: Sequence[Load]) -> list[int]:
-    """Acknowledged records that the VM's journal does not hold."""
+    """Return the acknowledged records that are missing from the VM's journal."""
     found: dict[int, str] = {}
     async with aiohttp.ClientSession() as session:
         while True:
-            async with session.get(f"{base}/records?from={len(found) + 1}") as answer:
-                records = await answer.json()
+            async with session.get(f"{base}/records?from={len(found) + 1}") as response:
+                records = await response.json()
             if not records:
                 break
             found.update({record["sequence"]: record["payload"] for record in records})
-    told = {sequence: payload for load in loads for sequence, payload in load.acknowledged.items()}
-    return sorted(sequence for sequence, payload in told.items() if found.get(sequence) != payload)
+    acknowledged = {sequence: payload for load in loads for sequence, payload in load.acknowledged.items()}
+    return sorted(sequence for sequence, payload in acknowledged.items() if found.get(sequence) != payload)
 
 
 async def _one(observer: Observer, loads: Sequence[Load], begun: Sequence[int]) -> Migration:
-    """One migration, with the longest wait of all clients."""
+    """Migrate once, taking the longest wait of all clients as the blackout."""
     seen = Load("", "")
     migration = await migrate(observer, seen, "D1")
     for load, start in zip(loads, begun, strict=True):
@@ -176,15 +175,14 @@ async def _one(observer: Observer, loads: Sequence[Load], begun: Sequence[int]) 
 
 
 def main() -> int:
-    """Parse, measure, print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--clients", type=int, default=4)
     parser.add_argument("--migrations", type=int, default=30)
     parser.add_argument("--time-scale", type=float, default=0.1)
-    asked = parser.parse_args()
+    args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="hvcluster-bench-") as home:
-        done, loads, lost = asyncio.run(measure(asked, Path(home)))
+        done, loads, lost = asyncio.run(measure(args, Path(home)))
     waits, pauses = [m.blackout_ms for m in done], [m.pause_ms for m in done]
     failed = [reason for load in loads for reason in load.failed]
     for reason in failed[:10]:

@@ -1,10 +1,9 @@
-"""How many SCSI commands a second the array carries, and how long one takes.
+"""Measure the array's SCSI throughput and latency.
 
     python -m tools.bench.san [--seconds 3] [--no-power-loss-safe]
 
-Starts one array on a directory of its own and measures 512-byte FUA writes and reads through the node's initiator at
-queue depths 1 and 32, reservation changes, and the array's core alone. The last line is JSON:
-`<what>_per_s` in commands a second, `<what>_p50_us` and `<what>_p99_us` in microseconds.
+Measures 512-byte reads, FUA writes and registrations through a node's initiator at queue depths 1 and 32, and the
+array's core alone. The last line of output is JSON.
 """
 
 from __future__ import annotations
@@ -51,7 +50,7 @@ CORE_COMMANDS: Final = 100_000
 async def measure(
     initiator: Initiator, command: Command, depth: int, seconds: float, path: PathName = PATH
 ) -> list[float]:
-    """Keep `depth` commands outstanding for `seconds`; the time each took, in microseconds."""
+    """Keep `depth` commands outstanding for `seconds`. Return their latencies in microseconds."""
     clock = time.perf_counter
     took: list[float] = []
     done = asyncio.Event()
@@ -81,26 +80,26 @@ async def measure(
     return took
 
 
-async def through_the_wire(
+async def with_array(
     work: Callable[[Initiator], Awaitable[dict[str, float]]], array_options: list[str]
 ) -> dict[str, float]:
-    """Start an array, log in, and measure what `work` does."""
+    """Start an array, log in, and return the result of `work`."""
     figures: dict[str, float] = {}
-    with tempfile.TemporaryDirectory(prefix="hvcluster-bench-", dir=Path.cwd()) as data, ready.Announcement() as said:
+    with tempfile.TemporaryDirectory(prefix="hvcluster-bench-", dir=Path.cwd()) as data, ready.Announcement() as announcement:
         arguments = ["-m", "san", "--data", data, "--lun", f"{LUN}:{BLOCKS}", "--unmask", f"{LUN}:{NAME}"]
         array = await asyncio.create_subprocess_exec(
             sys.executable,
             *arguments,
             *array_options,
-            *said.arguments(),
+            *announcement.arguments(),
             *parent.arguments(),
             "--log-level",
             "error",
-            pass_fds=(said.fd,),
+            pass_fds=(announcement.fd,),
         )
-        said.started()
+        announcement.started()
         try:
-            announced = await said.wait(array, "array", 20)
+            announced = await announcement.wait(array, "array", 20)
             up = asyncio.Event()
             address = {PATH: ("127.0.0.1", announced.ports["grpc"])}
             initiator = Initiator(NAME, address, TARGET, lambda _, is_up: up.set() if is_up else None)
@@ -141,7 +140,7 @@ async def _all(initiator: Initiator, seconds: float) -> dict[str, float]:
 
 
 def core_alone() -> float:
-    """Writes a second of the core without any shell, as the simulator runs it."""
+    """Return the writes per second of the core without any I/O."""
     array = Array(ArrayImage((LunImage(LUN, BLOCKS, (NAME,)),)))
     array.handle(Instant(0), Login(Nexus(NAME, PATH), 1))
     array.handle(Instant(0), CommandReceived(1, 1, LUN, TestUnitReady()))
@@ -155,16 +154,15 @@ def core_alone() -> float:
 
 
 def main() -> None:
-    """Measure and print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seconds", type=float, default=3.0, help="for each figure (default %(default)s)")
-    parser.add_argument("--no-power-loss-safe", action="store_true", help="hand writes to the kernel only")
+    parser.add_argument("--seconds", type=float, default=3.0, help="duration of each measurement (%(default)s)")
+    parser.add_argument("--no-power-loss-safe", action="store_true", help="do not flush writes to the device")
     loop.add_argument(parser)
     options = parser.parse_args()
     core = core_alone()
     print(f"{'core alone':14} {core:8,.0f} writes/s     {1e6 / core:.1f} us each")
     array_options = ["--no-power-loss-safe"] if options.no_power_loss_safe else []
-    figures = loop.run(through_the_wire(partial(_all, seconds=options.seconds), array_options), options.loop)
+    figures = loop.run(with_array(partial(_all, seconds=options.seconds), array_options), options.loop)
     figures |= {"core_writes_per_s": round(core), "power_loss_safe": not options.no_power_loss_safe}
     print(json.dumps({"bench": "san", "python": platform.python_version(), **figures}))
 

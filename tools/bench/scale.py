@@ -1,7 +1,6 @@
-"""Measures a large lab of real processes on one machine: until it is up, idle, and after the death of one host.
+"""Measure a large lab of real processes: start-up time, idle cost, and failover after one host dies.
 
-All VMs of the host that dies have to be online elsewhere. Memory is the proportional set size, in which processes that
-share a page share its cost. The last line is JSON.
+Memory is the proportional set size (PSS). The last line of output is JSON.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ VMS_OF_A_VOLUME = 125
 
 
 def make_lab(nodes: int, vms: int, time_scale: float) -> Lab:
-    """VMs in turn on all hosts, on shared volumes (a target has 255 LUNs), and a disk witness."""
+    """Return a lab with a disk witness and VMs spread over all hosts. It uses CSVs, because a target has 255 LUNs."""
     volumes = make_volumes(-(-vms // VMS_OF_A_VOLUME), LunId(2))
 
     def vm(at: int) -> LabVm:
@@ -58,7 +57,7 @@ def make_lab(nodes: int, vms: int, time_scale: float) -> Lab:
 
 
 async def idle(driver: Local, nodes: set[str], seconds: float) -> dict[str, float]:
-    """What all processes cost while nothing happens."""
+    """Return the CPU and memory usage of the idle lab."""
     await asyncio.sleep(SETTLE_S)
     members = await driver.members()
     began, before = time.monotonic(), {m.name: cpu_seconds(m.pid) for m in members}
@@ -75,42 +74,43 @@ async def idle(driver: Local, nodes: set[str], seconds: float) -> dict[str, floa
 
 
 async def one_host_dies(driver: Local, observer: Observer) -> dict[str, float]:
-    """Kill a host that does not lead, and wait for its VMs."""
+    """Kill a follower and time the failover of its VMs."""
     best = (await observer.until_healthy(DEADLINE_S)).best
-    assert best is not None, "a healthy lab answers"
+    assert best is not None, "no node replied"
     victim = next(node.id for node in reversed(best.nodes) if node.id != best.leader)
     orphans = {group.name for group in best.groups if group.owner == victim}
 
     def all_back(now: Snapshot) -> bool:
-        answer = now.best
-        return answer is not None and all(
-            group.state == "ONLINE" and group.owner != victim for group in answer.groups if group.name in orphans
+        response = now.best
+        return response is not None and all(
+            group.state == "ONLINE" and group.owner != victim for group in response.groups if group.name in orphans
         )
 
     killed_us = time.monotonic_ns() // 1000
     await faults.kill(driver, driver.definition.node_name(NodeId(victim)))
-    await asyncio.sleep(Timing.of(driver.definition.properties).detection / US_PER_S + 2)  # looking costs time, too
+    # polling would slow the failover
+    await asyncio.sleep(Timing.of(driver.definition.properties).detection / US_PER_S + 2)
     await observer.until(all_back, "every VM online elsewhere", DEADLINE_S)
-    told = await observer.all_facts()
-    by_leader = [each for each in told if each.node == best.leader]  # followers hear less of each other
+    facts = await observer.all_facts()
+    by_leader = [each for each in facts if each.node == best.leader]  # followers detect each other's failures later
     detected = first(by_leader, killed_us, "NODE_UNREACHABLE", peer=str(victim))
-    assert detected is not None, "what it owned moved, so the leader found the node unreachable"
+    assert detected is not None, "the VMs moved, but the leader did not report the victim as unreachable"
     return {
         "vms_moved": len(orphans),
         "detection_ms": round((detected - killed_us) / 1000, 1),
-        "overhead_ms": round((last(told, killed_us, "VM_ONLINE") - detected) / 1000, 1),
+        "overhead_ms": round((last(facts, killed_us, "VM_ONLINE") - detected) / 1000, 1),
     }
 
 
 async def half_die(driver: Local, observer: Observer) -> dict[str, float]:
-    """Start who is dead; then kill half of the hosts at once, the leader among them, and wait for every VM."""
+    """Restart dead hosts, then kill half of the hosts including the leader, and wait for every VM."""
     for member in await driver.members():
         if member.state is ProcessState.DEAD:
             await driver.start(member.name)
     await observer.until_healthy(DEADLINE_S)
-    await asyncio.sleep(SETTLE_S)  # until it votes again
+    await asyncio.sleep(SETTLE_S)  # until the restarted host has its vote back
     best = (await observer.until_healthy(DEADLINE_S)).best
-    assert best is not None, "a healthy lab answers"
+    assert best is not None, "no node replied"
     hosts = sorted((m for m in await driver.members() if m.node), key=lambda m: m.node != best.leader)
     victims = {member.node: member.pid for member in hosts[: len(hosts) // 2]}
 
@@ -121,16 +121,15 @@ async def half_die(driver: Local, observer: Observer) -> dict[str, float]:
     for pid in victims.values():
         os.kill(pid, signal.SIGKILL)
     await observer.until(all_back, "every VM online on the other half", DEADLINE_S)
-    told = await observer.all_facts()
+    facts = await observer.all_facts()
     return {
         "storm_vms_moved": sum(group.owner in victims for group in best.groups),
-        "storm_last_vm_s": round((last(told, killed_us, "VM_ONLINE") - killed_us) / US_PER_S, 1),
-        "quorum_lost": sum(each.line.kind == "QUORUM_LOST" for each in told),
+        "storm_last_vm_s": round((last(facts, killed_us, "VM_ONLINE") - killed_us) / US_PER_S, 1),
+        "quorum_lost": sum(each.line.kind == "QUORUM_LOST" for each in facts),
     }
 
 
 async def run(nodes: int, vms: int, seconds: float, time_scale: float, storm: bool) -> dict[str, float]:
-    """Up, idle, kill."""
     lab = make_lab(nodes, vms, time_scale)
     with tempfile.TemporaryDirectory(prefix="hvcluster-bench-") as home:
         began = time.monotonic()
@@ -151,15 +150,14 @@ async def run(nodes: int, vms: int, seconds: float, time_scale: float, storm: bo
 
 
 def main() -> int:
-    """Parse, measure, print."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--nodes", type=int, default=64, help="[64]")
     parser.add_argument("--vms", type=int, default=1000, help="[1000]")
     parser.add_argument("--seconds", type=float, default=30.0, help="how long to watch it idle [30]")
     parser.add_argument("--time-scale", type=float, default=1.0, help="1.0: Windows timing [1.0]")
-    parser.add_argument("--storm", action="store_true", help="in the end, kill half of the hosts at once")
-    asked = parser.parse_args()
-    print(json.dumps(asyncio.run(run(asked.nodes, asked.vms, asked.seconds, asked.time_scale, asked.storm))))
+    parser.add_argument("--storm", action="store_true", help="finally kill half of the hosts at once")
+    args = parser.parse_args()
+    print(json.dumps(asyncio.run(run(args.nodes, args.vms, args.seconds, args.time_scale, args.storm))))
     return 0
 
 

@@ -1,6 +1,6 @@
-"""Measures how much faster than real time the simulator is, with the same seeds every time, on one core.
+"""Measure the simulator's speed relative to real time, with fixed seeds on one core.
 
-The last line is JSON. The exit status is 1 when an invariant broke.
+The last line of output is JSON. Exit status 1: an invariant was violated.
 """
 
 from __future__ import annotations
@@ -15,18 +15,17 @@ from sim.faults.run_seed import Plan, Verdict, run_seed
 
 
 def main() -> int:
-    """Run the seeds and print the rate; exit status 1 when an invariant broke."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=20, help="how many seeds [20]")
     parser.add_argument("--first", type=int, default=0, help="the first seed [0]")
-    asked = parser.parse_args()
+    args = parser.parse_args()
     plan = Plan()
     print(
-        f"{asked.seeds} seeds of {plan.nodes} nodes and {plan.vms} VMs, {plan.minutes:g} virtual minutes of faults each"
+        f"{args.seeds} seeds of {plan.nodes} nodes and {plan.vms} VMs, {plan.minutes:g} virtual minutes of faults each"
     )
     began, cpu = time.perf_counter(), time.process_time()
     verdicts: list[Verdict] = []
-    for seed in range(asked.first, asked.first + asked.seeds):
+    for seed in range(args.first, args.first + args.seeds):
         verdicts.append(run_seed(plan, seed))
         if not verdicts[-1].ok:
             print(verdicts[-1].broken)
@@ -37,7 +36,7 @@ def main() -> int:
     events = sum(verdict.events for verdict in verdicts)
     print(f"{virtual:.0f} virtual seconds, {faults} faults, {events} events in {wall:.1f} s ({cpu:.1f} s of CPU)")
     median = statistics.median(rates)
-    print(f"virtual seconds per second, by seed: least {rates[0]:.0f}, median {median:.0f}, most {rates[-1]:.0f}")
+    print(f"virtual seconds per second, by seed: min {rates[0]:.0f}, median {median:.0f}, max {rates[-1]:.0f}")
     broken = sum(not verdict.ok for verdict in verdicts)
     figures = {
         "seeds": len(verdicts),

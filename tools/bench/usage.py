@@ -6,22 +6,22 @@ from pathlib import Path
 
 
 def cpu_seconds(pid: int) -> float:
-    """Time the threads of a process have run so far, in the scheduler's nanoseconds (Linux).
+    """Return the CPU time of all threads of a process.
 
-    Not /proc/PID/stat: where the kernel charges whole ticks, a process that runs for microseconds at a time is
-    charged by luck.
+    Reads schedstat, because the ticks in /proc/PID/stat are too coarse for a process that runs for microseconds at a
+    time.
     """
     threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
     return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
 
 
 def rss_mib(pid: int) -> float:
-    """Resident set of a process: a page that it shares with others counts in full."""
+    """Return the resident set size, in which shared pages count in full."""
     return _memory_mib(pid, "Rss:")
 
 
 def pss_mib(pid: int) -> float:
-    """Proportional set size of a process: those that share a page share its cost."""
+    """Return the proportional set size, in which shared pages are divided among their processes."""
     return _memory_mib(pid, "Pss:")
 
 

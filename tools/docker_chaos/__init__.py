@@ -1,1 +1,1 @@
-"""`make docker-chaos`: the compose project under random `docker` commands; see `__main__.py`."""
+"""`make docker-chaos`: runs random `docker` commands against the compose project."""

@@ -1,6 +1,6 @@
-"""Runs one campaign: the project up, its containers broken and mended by the schedule, clients writing all the while.
+"""Runs one campaign: injects the scheduled faults and repairs while clients write continuously.
 
-It takes no part in the cluster. When clients wait too long, the schedule ends, so that what is left behind shows why.
+If clients wait too long, the schedule stops early, so that the remaining state shows the cause.
 """
 
 from __future__ import annotations
@@ -26,59 +26,59 @@ from runtime.process import ports
 
 from .containers import Containers, breakable
 from .liveness import History, Span, longest
-from .schedule import WELL, Act, Standing, Step
+from .schedule import HEALTHY, Act, ProjectState, Step
 from .verdict import BOUND_S, Report, down, histories, outside, votes_of
 
 ROOT: Final = Path(__file__).parents[2]
 WRITES_EVERY_S: Final = 0.1
-LOOK_S: Final = 0.5
+POLL_S: Final = 0.5
 UP_S: Final = 900.0
-"""An image is built in this time where there is none."""
+"""Includes building the image."""
 HEALTHY_S: Final = 120.0
 RETURNS_S: Final = 60.0
-"""How long a cluster that is down too long is watched, to tell a slow one from one that is down for good."""
+"""How long to keep watching after an outage exceeds the bound, to see whether it is permanent."""
 LAST_FACTS: Final = 80
 ROUTES: Final = (FactKind.ROUTE_UP.name, FactKind.ROUTE_DOWN.name)
-"""Not among the last facts: there is one for every two nodes and every network."""
+"""Omitted from the printed facts: there is one per pair of nodes and network."""
 
-Tell = Callable[[str], None]
+Progress = Callable[[str], None]
 
 
 @contextlib.asynccontextmanager
-async def project(name: str, keep: bool, tell: Tell) -> AsyncIterator[Compose]:
-    """compose.yaml up as a project of its own, and nothing of it afterwards. Raises Failure."""
+async def project(name: str, keep: bool, progress: Progress) -> AsyncIterator[Compose]:
+    """Run compose.yaml as a separate project and remove it afterwards. Raises Failure."""
     file = str(ROOT / "compose.yaml")
     build = "--no-build" if os.environ.get("HVC_IMAGE") else "--build"
-    vm, console = map(str, ports.free(2))  # the published ports are the one thing two projects cannot share
-    await remove(name, "-f", file)  # what a campaign that was killed has left
+    vm, console = map(str, ports.free(2))  # two projects cannot publish the same ports
+    await remove(name, "-f", file)  # leftovers of a killed campaign
     try:
-        tell(f"starting project {name}")
+        progress(f"starting project {name}")
         up = ("compose", "-p", name, "-f", file, "up", "-d", build, "--quiet-pull")
         await docker(*up, limit_s=UP_S, variables={"HVC_VM_PORT": vm, "HVC_CONSOLE_PORT": console})
         yield Compose(name)
     finally:
         if keep:
-            tell(f"project {name} is kept; remove it with `docker compose -p {name} down -v`")
+            progress(f"project {name} is kept; remove it with `docker compose -p {name} down -v`")
         else:
             for network in await asyncio.shield(remove(name, "-f", file)):
-                tell(f"the engine keeps network {network}, with nothing on it, until it is started anew")
+                progress(f"Docker keeps the empty network {network} until the engine restarts")
 
 
 class Campaign:
-    """Breaks one project that is up. `steps`: the schedule."""
+    """Runs a schedule against a running project."""
 
-    def __init__(self, driver: Compose, steps: Sequence[Step], seed: int, tell: Tell) -> None:
+    def __init__(self, driver: Compose, steps: Sequence[Step], seed: int, progress: Progress) -> None:
         definition = driver.definition
         self._driver = driver
         self._steps = steps
-        self._tell = tell
+        self._progress = progress
         self._services = {int(node.id): node.name.lower() for node in definition.nodes}
         nodes = frozenset(self._services.values())
         self._containers = Containers(driver.project, breakable(nodes))
         self._luns = {group.lun: group.name for group in definition.groups}
         self._offset_s = time.monotonic() - time.time()
         self._history = History(nodes, 0.0)
-        self._standing = WELL
+        self._state = HEALTHY
         self._faults: Counter[str] = Counter()
         self.report = Report(seed)
 
@@ -92,17 +92,17 @@ class Campaign:
                     await probe.until_acknowledged(vm, 0.0, HEALTHY_S)
                 began = self._history.began_s = time.monotonic()
                 await self._break(probe, began, seconds)
-                await self._mend(observer)
+                await self._repair(observer)
                 await probe.pause()
-                await self._judge(observer, probe, began)
+                await self._check(observer, probe, began)
         return self.report
 
     async def logs(self, folder: Path) -> None:
-        """Keep what every container has printed."""
+        """Save the container logs."""
         await self._containers.logs(folder)
 
     async def _break(self, probe: Probe, began: float, seconds: float) -> None:
-        """Carry out the schedule, until its end or until clients wait too long."""
+        """Run the schedule until it ends or clients wait too long."""
         watching = asyncio.create_task(self._watch(probe), name="watch")
         doing = asyncio.create_task(self._perform(probe, began, seconds), name="schedule")
         try:
@@ -122,39 +122,36 @@ class Campaign:
     async def _perform(self, probe: Probe, began: float, seconds: float) -> None:
         for step in self._steps:
             await asyncio.sleep(max(0.0, began + step.at_s - time.monotonic()))
-            if not self._standing.allows(step.act, step.service, step.network):
-                continue  # the engine has refused an earlier step, on which this one depends
+            if not self._state.allows(step.act, step.service, step.network):
+                continue  # Docker rejected an earlier step that this one depends on
             answered = ", ".join(f"{vm} {_waits(seen.last_s)}" for vm, seen in probe.stats.items())
-            self._tell(f"{time.monotonic() - began:7.1f} s  {step!s:<50} {answered}")
+            self._progress(f"{time.monotonic() - began:7.1f} s  {step!s:<50} {answered}")
             await self._do(step.act, step.service, step.network)
         await asyncio.sleep(max(0.0, began + seconds - time.monotonic()))
 
     async def _do(self, act: Act, service: str, network: str = "") -> None:
-        """Carry out one command, and record how the project stands from then on.
-
-        If the engine refuses the command, it is asked how the project stands.
-        """
-        standing = self._standing
+        """Run one command and record the new state. If Docker rejects it, read the actual state."""
+        state = self._state
         if act not in (Act.CONNECT, Act.UNPAUSE):
-            self._is_unbroken(standing.after(Act.KILL if act is Act.RESTART else act, service, network))
+            self._record_state(state.after(Act.KILL if act is Act.RESTART else act, service, network))
         try:
             await self._containers.do(act, service, network)
         except Failure as error:
-            self._tell(f"           the engine refuses: {error.text}")
-            self._is_unbroken(await self._containers.standing())
+            self._progress(f"           rejected by Docker: {error.text}")
+            self._record_state(await self._containers.state())
         else:
             self._faults[act.value] += 1
-            self._is_unbroken(standing.after(act, service, network))
+            self._record_state(state.after(act, service, network))
 
-    def _is_unbroken(self, standing: Standing) -> None:
-        self._standing = standing
-        self._history.standings.append((time.monotonic(), standing))
+    def _record_state(self, state: ProjectState) -> None:
+        self._state = state
+        self._history.states.append((time.monotonic(), state))
 
     async def _watch(self, probe: Probe) -> None:
-        """Returns when clients have waited too long for something that should be there."""
+        """Return when a VM has been down for too long although it should be up."""
         while True:
-            due = time.monotonic() + LOOK_S
-            await asyncio.sleep(LOOK_S)
+            due = time.monotonic() + POLL_S
+            await asyncio.sleep(POLL_S)
             now = time.monotonic()
             self.report.longest_stall_s = max(self.report.longest_stall_s, now - due)
             if any(now - (seen.last_s or 0.0) > BOUND_S for seen in probe.stats.values()):
@@ -162,38 +159,38 @@ class Campaign:
                 for vm, seen in probe.stats.items():
                     missing = down(self._history, [Span(seen.last_s or 0.0, now)], now)
                     if missing is not None and missing.seconds > BOUND_S:
-                        self._tell(f"{vm} is down for {missing.seconds:.1f} s although it should be up")
+                        self._progress(f"{vm} is down for {missing.seconds:.1f} s although it should be up")
                         return
 
     async def _returns(self, probe: Probe) -> None:
-        """Watch whether a cluster that is down too long comes back by itself, and tell its last facts."""
+        """Report whether the VMs recover by themselves, and print the most recent facts."""
         now = time.monotonic()
         for vm, seen in probe.stats.items():
             back = await probe.until_acknowledged(vm, max(now, seen.last_s or 0.0), RETURNS_S)
             after = time.monotonic() - now
-            self._tell(f"{vm} {'came back by itself' if back else 'is still down'} {after:.1f} s later")
-        told = [fact for fact in await self._facts() if fact.kind not in ROUTES]
-        for fact in told[-LAST_FACTS:]:
-            self._tell(f"{fact.wall_us / 1e6 + self._offset_s - self._history.began_s:9.3f} s  "
+            self._progress(f"{vm} {'came back by itself' if back else 'is still down'} {after:.1f} s later")
+        recorded = [fact for fact in await self._facts() if fact.kind not in ROUTES]
+        for fact in recorded[-LAST_FACTS:]:
+            self._progress(f"{fact.wall_us / 1e6 + self._offset_s - self._history.began_s:9.3f} s  "
                        f"{self._services[int(fact.node)]}  {fact.line}")  # fmt: skip
 
-    async def _mend(self, observer: Observer) -> None:
-        self._tell("mending everything")
-        for act, service, network in (await self._containers.standing()).mends():
+    async def _repair(self, observer: Observer) -> None:
+        self._progress("repairing all faults")
+        for act, service, network in (await self._containers.state()).repairs():
             await self._do(act, service, network)
         try:
             await observer.until_healthy(HEALTHY_S)
         except Failure as error:
-            self.report.broken.append(f"after everything was mended: {error.text}")
+            self.report.broken.append(f"after all faults were repaired: {error.text}")
 
     async def _facts(self) -> list[RecordedFact]:
-        """What all nodes have recorded in all their lives, in order of time."""
+        """Return the facts of all nodes and incarnations in time order."""
         found = [fact for node in self._driver.definition.nodes
                  for fact in await self._containers.facts(self._services[int(node.id)], node.id)]  # fmt: skip
         return sorted(found, key=lambda fact: (fact.wall_us, fact.node, fact.sequence))
 
-    async def _judge(self, observer: Observer, probe: Probe, began: float) -> None:
-        """Every promise, against what was written down."""
+    async def _check(self, observer: Observer, probe: Probe, began: float) -> None:
+        """Run all checks on the recorded evidence and fill in the report."""
         report, end, facts = self.report, time.monotonic(), await self._facts()
         self._history.votes = votes_of(facts, self._services, self._offset_s)
         report.seconds, report.faults = end - began, dict(self._faults)
@@ -218,6 +215,6 @@ class Campaign:
 
 
 def _waits(last_s: float | None) -> str:
-    """Whether a VM answers, or since when it does not."""
+    """Describe whether a VM responds, or how long it has been silent."""
     silent = time.monotonic() - (last_s or 0.0)
     return "answers" if silent < 1.0 else f"silent for {silent:.1f} s"

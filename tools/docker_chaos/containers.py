@@ -1,8 +1,4 @@
-"""Breaks and mends the containers of one compose project with the docker client, as a person does it by hand.
-
-It carries out steps and says how the project stands. `schedule` decides what is done, and `verdict` judges what came of
-it.
-"""
+"""Injects and repairs faults in the containers of a compose project, using the docker CLI."""
 
 from __future__ import annotations
 
@@ -22,13 +18,13 @@ from orchestrator.observe import records
 from orchestrator.observe.records import RecordedFact
 
 from .liveness import ARRAY, STORAGE
-from .schedule import Act, Standing
+from .schedule import Act, ProjectState
 
 COMMAND_S: Final = 60.0
 
 
 class Containers:
-    """The containers of a project; call `learn` first. `networks`: those of every service that may be broken."""
+    """The containers of a project. Call `learn` first. `networks` maps each fault target to its networks."""
 
     def __init__(self, project: str, networks: Mapping[str, tuple[str, ...]]) -> None:
         self._project = project
@@ -37,7 +33,7 @@ class Containers:
         self._aliases: dict[tuple[str, str], tuple[str, ...]] = {}
 
     async def learn(self) -> None:
-        """Remember the containers, and under which names each is known on its networks. Raises Failure."""
+        """Look up the container ids and their network aliases. Raises Failure."""
         listed = await docker("ps", "-aq", "--filter", f"label=com.docker.compose.project={self._project}")
         for container in await _inspect(*listed.split()):
             service = container["Config"]["Labels"]["com.docker.compose.service"]
@@ -48,7 +44,7 @@ class Containers:
                 self._aliases[service, network.removeprefix(f"{self._project}_")] = aliases
 
     async def do(self, act: Act, service: str, network: str = "") -> None:
-        """One command. Raises Failure with what the engine said."""
+        """Run one command. Raises Failure with Docker's error."""
         container = self._ids[service]
         if not network:
             for left in reversed(range(PAUSES if act is Act.PAUSE else 1)):
@@ -64,8 +60,8 @@ class Containers:
         aliases = [option for name in names for option in ("--alias", name)]
         await docker(*act.value.split(), *aliases, f"{self._project}_{network}", container, limit_s=COMMAND_S)
 
-    async def standing(self) -> Standing:
-        """How the project really stands. Raises Failure."""
+    async def state(self) -> ProjectState:
+        """Read the actual state from Docker. Raises Failure."""
         dead, paused, apart = set(), set(), set()
         for service, networks in self._networks.items():
             (container,) = await _inspect(self._ids[service])
@@ -76,18 +72,18 @@ class Containers:
                 dead.add(service)
             there = container["NetworkSettings"]["Networks"]
             apart |= {(service, network) for network in networks if f"{self._project}_{network}" not in there}
-        return Standing(frozenset(dead), frozenset(paused), frozenset(apart))
+        return ProjectState(frozenset(dead), frozenset(paused), frozenset(apart))
 
     async def facts(self, service: str, node: NodeId) -> list[RecordedFact]:
-        """What a node has recorded in all its lives, whether it runs or not."""
+        """Return all facts that a node has recorded, even if it is not running."""
         with tempfile.TemporaryDirectory(prefix="hvc-chaos-") as folder:
             for name in records.FILES:
-                with contextlib.suppress(Failure):  # the older file exists only after a very long time
+                with contextlib.suppress(Failure):  # the rotated file may not exist
                     await docker("cp", f"{self._ids[service]}:/data/{name}", folder)
             return await asyncio.to_thread(records.from_folder, node, Path(folder)) or []
 
     async def logs(self, folder: Path) -> None:
-        """What every container has printed, a file for each."""
+        """Save the log of each container in its own file."""
         folder.mkdir(parents=True, exist_ok=True)
         for service, container in sorted(self._ids.items()):
             command = ("logs", "--timestamps", container)
@@ -97,7 +93,7 @@ class Containers:
 
 
 def breakable(nodes: frozenset[str]) -> dict[str, tuple[str, ...]]:
-    """What of the project may be broken, with its networks: nodes, array and buses, but not the clients' switch."""
+    """Return the fault targets and their networks: nodes, array and brokers, but not the virtual switch."""
     heartbeat = [network for network in compose.NETWORKS if network.startswith("heartbeat")]
     buses = {network.replace("heartbeat", "bus"): (network,) for network in heartbeat}
     return {**dict.fromkeys(sorted(nodes), compose.NETWORKS), **buses, ARRAY: (STORAGE,)}

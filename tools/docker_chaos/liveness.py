@@ -1,18 +1,12 @@
-"""When a cluster should have been up, and for how long it was not.
+"""Computes when the cluster should have been available, from the injected faults and the committed votes.
 
-Pure functions of what was done to the containers, of the votes that were committed, and of what clients saw. What
-should be up follows from three assumptions:
+- Two nodes are connected through the `cluster` network or through a broker. Mutually connected nodes can form a
+  cluster if they have a majority of the votes. If several sets can, only what all of them could do is expected.
+- The votes are those last committed. The witness counts while any of these nodes, voter or not, reaches the array.
+- A VM needs one of these nodes to reach both the array and the clients, which are on every network except storage.
 
-- Two nodes reach each other by direct calls, on the network `cluster`, or by a bus that both are connected to. Nodes
-  that all reach each other can lead a cluster if they have a majority of the votes. Where several sets of nodes can,
-  nobody knows which does, and only what all of them could do is expected.
-- Votes are those last committed, as the leaders recorded them. The witness votes while one of those nodes reaches the
-  array, be it one without a vote.
-- VMs need one of those nodes with a way to the array, and with one to the clients, who are on all networks but storage.
-
-A fault counts from when its command was given, a repair from when its command had ended. No other time is allowed for:
-a node that starts, a disk that is arbitrated for, a VM that boots and one fault that follows another all happen within
-the bound (`BOUND_S` in `verdict`).
+A fault counts from the start of its command, a repair from the end of its command. Node start-up, arbitration and VM
+boot must all fit within `verdict.BOUND_S`.
 """
 
 from __future__ import annotations
@@ -22,77 +16,76 @@ from dataclasses import dataclass, field
 from itertools import combinations
 from typing import Final, TypeAlias
 
-from .schedule import WELL, Standing
+from .schedule import HEALTHY, ProjectState
 
 ARRAY: Final = "array"
 STORAGE: Final = "storage"
 CLUSTER: Final = "cluster"
 BUSES: Final = {"bus-a": "heartbeat-a", "bus-b": "heartbeat-b"}
-"""Each bus, and the network that it is on."""
+"""The network of each broker."""
 
 Nodes: TypeAlias = frozenset[str]
 
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """A time, in seconds on one clock."""
+    """A time interval in seconds."""
 
     begin_s: float
     end_s: float
 
     @property
     def seconds(self) -> float:
-        """How long."""
         return self.end_s - self.begin_s
 
 
 @dataclass(frozen=True, slots=True)
 class Votes:
-    """Who votes: the services of nodes, and whether the witness does."""
+    """The voting nodes, by service name, and whether the witness votes."""
 
     nodes: frozenset[str]
     witness: bool = False
 
     def won_by(self, nodes: frozenset[str], witness: bool) -> bool:
-        """Whether these nodes are a majority, with the witness if they reach it."""
+        """Return True if these nodes have a majority. `witness` is whether they can reach the witness."""
         won = len(self.nodes & nodes) + (self.witness and witness)
         return won > (len(self.nodes) + self.witness) // 2
 
 
 @dataclass(slots=True)
 class History:
-    """What happened from `began_s` on, when all was well and every node voted.
+    """The changes since `began_s`, when the cluster was healthy and every node voted.
 
-    `standings` and `votes`: (instant, how it stood from then on), each in order of time.
+    `states` and `votes` hold (time, new value) pairs in time order.
     """
 
     nodes: frozenset[str]
     began_s: float
-    standings: list[tuple[float, Standing]] = field(default_factory=list)
+    states: list[tuple[float, ProjectState]] = field(default_factory=list)
     votes: list[tuple[float, Votes]] = field(default_factory=list)
 
     def should_serve(self, end_s: float) -> list[Span]:
-        """When clients should have been answered, but for the time that a failover takes."""
-        return self._spans(end_s, lambda standing, able: all(serve(standing, nodes) for nodes in able))
+        """Return the intervals in which VMs should have been up, ignoring failover time."""
+        return self._spans(end_s, lambda state, able: all(serve(state, nodes) for nodes in able))
 
     def should_have(self, node: str, end_s: float) -> list[Span]:
-        """When a node should have been a member, but for the time it takes to join."""
+        """Return the intervals in which a node should have been a member, ignoring the time to join."""
         return self._spans(end_s, lambda _, able: all(node in nodes for nodes in able))
 
-    def _spans(self, end_s: float, holds: Callable[[Standing, list[Nodes]], bool]) -> list[Span]:
-        """When there were nodes that could lead a cluster, and something held of them and of how the project stood."""
-        standing, votes = WELL, Votes(self.nodes)
-        changes: list[tuple[float, Standing | Votes]] = [*self.standings, *self.votes]
+    def _spans(self, end_s: float, holds: Callable[[ProjectState, list[Nodes]], bool]) -> list[Span]:
+        """Return the intervals in which a majority existed and `holds` was true."""
+        state, votes = HEALTHY, Votes(self.nodes)
+        changes: list[tuple[float, ProjectState | Votes]] = [*self.states, *self.votes]
         changes.sort(key=lambda change: change[0])
         spans: list[Span] = []
         since: float | None = self.began_s
         for at, change in changes:
-            if isinstance(change, Standing):
-                standing = change
+            if isinstance(change, ProjectState):
+                state = change
             else:
                 votes = change
-            able = majorities(self.nodes, standing, votes)
-            held = bool(able) and holds(standing, able)
+            able = majorities(self.nodes, state, votes)
+            held = bool(able) and holds(state, able)
             if since is not None and not held:
                 spans.append(Span(since, max(since, at)))
                 since = None
@@ -101,40 +94,40 @@ class History:
         return spans if since is None else [*spans, Span(since, end_s)]
 
 
-def majorities(nodes: Nodes, standing: Standing, votes: Votes) -> list[Nodes]:
-    """Every set of nodes that could lead a cluster, each as large as it can be."""
-    alive = sorted(node for node in nodes if standing.runs(node))
+def majorities(nodes: Nodes, state: ProjectState, votes: Votes) -> list[Nodes]:
+    """Return every maximal set of connected nodes that has a majority."""
+    alive = sorted(node for node in nodes if state.runs(node))
     found: list[Nodes] = []
     for size in range(len(alive), 0, -1):
         for some in map(frozenset, combinations(alive, size)):
             if not any(some < larger for larger in found) and all(
-                linked(standing, one, other) for one, other in combinations(some, 2)
+                linked(state, one, other) for one, other in combinations(some, 2)
             ):
                 found.append(some)
-    return [some for some in found if votes.won_by(some, reach_array(standing, some))]
+    return [some for some in found if votes.won_by(some, reach_array(state, some))]
 
 
-def linked(standing: Standing, one: str, other: str) -> bool:
-    """Whether two nodes reach each other."""
-    ways = [network for bus, network in BUSES.items() if standing.on(bus, network)]
-    return any(standing.on(one, network) and standing.on(other, network) for network in (CLUSTER, *ways))
+def linked(state: ProjectState, one: str, other: str) -> bool:
+    """Return True if two nodes can reach each other."""
+    ways = [network for bus, network in BUSES.items() if state.on(bus, network)]
+    return any(state.on(one, network) and state.on(other, network) for network in (CLUSTER, *ways))
 
 
-def serve(standing: Standing, nodes: Nodes) -> bool:
-    """Whether one of these nodes can run a VM that clients reach."""
+def serve(state: ProjectState, nodes: Nodes) -> bool:
+    """Return True if one of these nodes reaches both the array and the clients."""
     return any(
-        reach_array(standing, (node,)) and any(standing.on(node, each) for each in (CLUSTER, *BUSES.values()))
+        reach_array(state, (node,)) and any(state.on(node, each) for each in (CLUSTER, *BUSES.values()))
         for node in nodes
     )
 
 
-def reach_array(standing: Standing, nodes: Iterable[str]) -> bool:
-    """Whether the array lives and one of these nodes has a way to it."""
-    return standing.on(ARRAY, STORAGE) and any(standing.on(node, STORAGE) for node in nodes)
+def reach_array(state: ProjectState, nodes: Iterable[str]) -> bool:
+    """Return True if the array is running and one of these nodes can reach it."""
+    return state.on(ARRAY, STORAGE) and any(state.on(node, STORAGE) for node in nodes)
 
 
 def longest(missing: Iterable[Span], expected: Iterable[Span]) -> Span | None:
-    """The longest time in which something was missing although it was expected all the while."""
+    """Return the longest overlap of a `missing` and an `expected` interval, or None."""
     wanted = list(expected)
     both = (
         Span(max(gap.begin_s, span.begin_s), min(gap.end_s, span.end_s))

@@ -1,8 +1,7 @@
-"""Draws from a seed what is done to the containers, before anything runs.
+"""Generates the schedule of `docker` commands from a seed.
 
-The same seed gives the same steps. They are what a person does by hand with `docker`: kill, restart (which also starts
-what was killed), pause, unpause, network disconnect and connect. Each step can be carried out when its turn comes,
-because the draw follows how the project stands after the steps before it.
+The generator tracks the project's state, so each step is valid when it is due. `restart` also starts a killed
+container.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from typing import Final
 
 
 class Act(Enum):
-    """One command of the docker client."""
+    """A `docker` command."""
 
     KILL = "kill"
     RESTART = "restart"
@@ -27,7 +26,7 @@ class Act(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A command and when it is due, in seconds after the first client was answered."""
+    """A command and its time, in seconds since the first response to a client."""
 
     at_s: float
     act: Act
@@ -39,15 +38,15 @@ class Step:
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
-    """What is broken: services that do not run, services that stand still, and (service, network) that are apart."""
+class ProjectState:
+    """The active faults: stopped services, paused services, and disconnected (service, network) pairs."""
 
     dead: frozenset[str] = frozenset()
     paused: frozenset[str] = frozenset()
     apart: frozenset[tuple[str, str]] = frozenset()
 
-    def after(self, act: Act, service: str, network: str = "") -> Standing:
-        """How the project stands once a command has worked."""
+    def after(self, act: Act, service: str, network: str = "") -> ProjectState:
+        """Return the state after a successful command."""
         match act:
             case Act.KILL:
                 return replace(self, dead=self.dead | {service})
@@ -63,7 +62,7 @@ class Standing:
                 return replace(self, apart=self.apart - {(service, network)})
 
     def allows(self, act: Act, service: str, network: str = "") -> bool:
-        """Whether a command can be carried out as things are."""
+        """Return True if the command is valid in this state."""
         match act:
             case Act.UNPAUSE:
                 return service in self.paused
@@ -77,15 +76,15 @@ class Standing:
                 return self.runs(service)
 
     def runs(self, service: str) -> bool:
-        """Whether its processes do anything."""
+        """Return True if the service is neither stopped nor paused."""
         return service not in self.dead and service not in self.paused
 
     def on(self, service: str, network: str) -> bool:
-        """Whether a service runs and is connected to a network."""
+        """Return True if the service is running and connected to the network."""
         return self.runs(service) and (service, network) not in self.apart
 
-    def mends(self) -> list[tuple[Act, str, str]]:
-        """What mends each thing that is broken. Networks first: a service starts with those it has."""
+    def repairs(self) -> list[tuple[Act, str, str]]:
+        """Return the repair for each active fault. Networks come first, so that services start connected."""
         return [
             *((Act.CONNECT, service, network) for service, network in sorted(self.apart)),
             *((Act.UNPAUSE, service, "") for service in sorted(self.paused)),
@@ -93,38 +92,38 @@ class Standing:
         ]
 
 
-WELL: Final = Standing()
-ONCE: Final = 1.5
-"""With so many things broken, the next step mends one with a chance of one half; the more are broken, the likelier."""
+HEALTHY: Final = ProjectState()
+REPAIR_BIAS: Final = 1.5
+"""With n active faults, the next step is a repair with probability n / (n + REPAIR_BIAS)."""
 WAITS_S: Final = ((0.0, 1.0), (1.0, 8.0), (8.0, 24.0))
-"""From one step to the next: at once, while a failover is under way, or after it."""
-OFTEN: Final = (3, 5, 3)
+"""Delays between steps: immediately, during a failover, or after it."""
+WAIT_WEIGHTS: Final = (3, 5, 3)
 BREAKS: Final = (Act.KILL, Act.PAUSE, Act.RESTART, Act.DISCONNECT)
 
 
 def schedule(seed: int, seconds: float, networks: Mapping[str, tuple[str, ...]], nodes: frozenset[str]) -> list[Step]:
-    """All steps of a campaign. `networks`: those of every service that may be broken; `nodes` are so more often."""
+    """Return the steps of a campaign. `networks` has the fault targets; `nodes` are chosen twice as often."""
     return list(_steps(random.Random(seed), seconds, networks, nodes))
 
 
 def _steps(
-    dice: random.Random, seconds: float, networks: Mapping[str, tuple[str, ...]], nodes: frozenset[str]
+    rng: random.Random, seconds: float, networks: Mapping[str, tuple[str, ...]], nodes: frozenset[str]
 ) -> Iterator[Step]:
-    standing, at = WELL, 0.0
+    state, at = HEALTHY, 0.0
     services = sorted(networks)
     weights = [2 if service in nodes else 1 for service in services]
     while True:
-        at += dice.uniform(*dice.choices(WAITS_S, OFTEN)[0])
+        at += rng.uniform(*rng.choices(WAITS_S, WAIT_WEIGHTS)[0])
         if at >= seconds:
             return
-        mends = standing.mends()
-        well = [service for service in services if standing.runs(service)]
-        if not well or dice.random() < len(mends) / (len(mends) + ONCE):
-            act, service, network = dice.choice(mends)
+        repairs = state.repairs()
+        well = [service for service in services if state.runs(service)]
+        if not well or rng.random() < len(repairs) / (len(repairs) + REPAIR_BIAS):
+            act, service, network = rng.choice(repairs)
         else:
-            service = dice.choices(well, [weights[services.index(each)] for each in well])[0]
-            left = [each for each in networks[service] if standing.on(service, each)]
-            act = dice.choice(BREAKS if left else BREAKS[:-1])
-            network = dice.choice(left) if act is Act.DISCONNECT else ""
-        standing = standing.after(act, service, network)
+            service = rng.choices(well, [weights[services.index(each)] for each in well])[0]
+            left = [each for each in networks[service] if state.on(service, each)]
+            act = rng.choice(BREAKS if left else BREAKS[:-1])
+            network = rng.choice(left) if act is Act.DISCONNECT else ""
+        state = state.after(act, service, network)
         yield Step(round(at, 2), act, service, network)

@@ -1,7 +1,4 @@
-"""Judges a campaign from what was written down: was the cluster up when it should have been, and do its facts agree?
-
-Pure functions of what others collected. Instants are seconds on one clock.
-"""
+"""Checks the availability and consistency of a campaign from its recorded evidence. Times are seconds on one clock."""
 
 from __future__ import annotations
 
@@ -17,16 +14,17 @@ from orchestrator.observe.records import RecordedFact
 from .liveness import History, Span, Votes, longest
 
 BUSY_S: Final = 0.2
-"""A machine that lets a program wait for so long is too busy for heartbeats of a tenth of a second."""
+"""A stall this long means that the machine is too busy for 100 ms heartbeats."""
 BOUND_S: Final = 15.0
-"""Clients wait no longer, and a node no longer to join, while what they need is there."""
+"""The longest allowed outage of a VM, or delay of a join, while recovery is possible."""
 
 
 @dataclass(slots=True)
 class Report:
-    """The figures of a campaign. `broken`: every promise that was not kept, as a sentence.
+    """The result of a campaign. `broken` describes each failed check.
 
-    `longest_stall_s`: how long the campaign itself waited for a processor. Where that is much, times say little.
+    `longest_stall_s` is the longest time that this program waited for the CPU. If it is large, the times are
+    unreliable.
     """
 
     seed: int
@@ -42,19 +40,19 @@ class Report:
     broken: list[str] = field(default_factory=list)
 
     def down(self, vm: str, missing: Span | None, began_s: float) -> None:
-        """The longest time in which a VM's clients were not answered and should have been."""
+        """Record a VM's longest avoidable outage."""
         if missing is not None:
             self.longest_down_s = max(self.longest_down_s, missing.seconds)
             if missing.seconds > BOUND_S:
                 self.broken.append(f"{vm} was down{_when(missing, began_s)} although it should have been up")
 
     def joined(self, node: str, missing: Span | None, began_s: float) -> None:
-        """The longest time in which a node was no member and could have been."""
+        """Record a node's longest avoidable absence from the cluster."""
         if missing is not None:
             self.longest_join_s = max(self.longest_join_s, missing.seconds)
             if missing.seconds > BOUND_S:
                 when = _when(missing, began_s)
-                self.broken.append(f"{node} was no member{when} although it could reach the majority")
+                self.broken.append(f"{node} was not a member{when} although it could reach the majority")
 
 
 def _when(span: Span, began_s: float) -> str:
@@ -62,7 +60,7 @@ def _when(span: Span, began_s: float) -> str:
 
 
 def votes_of(facts: Iterable[RecordedFact], services: Mapping[int, str], offset_s: float) -> list[tuple[float, Votes]]:
-    """Every change of votes that was committed. `offset_s`: what is added to a node's wall clock."""
+    """Return the committed vote changes. `offset_s` converts the nodes' wall clock to our clock."""
     changes = [fact for fact in facts if fact.kind == FactKind.VOTES_CHANGED.name]
     return [(_at(fact, offset_s), _votes(fact, services)) for fact in changes]
 
@@ -77,7 +75,7 @@ def _at(fact: RecordedFact, offset_s: float) -> float:
 
 
 def _shows_member(fact: RecordedFact, node: int) -> bool:
-    """Whether a fact shows that a node is a member. NODE_UP may be missing where a leader's service has ended."""
+    """Return True if the fact shows that the node is a member. NODE_UP may be missing if the leader stopped."""
     if fact.kind == FactKind.NODE_UP.name:
         return fact.number("peer") == node
     if fact.kind == FactKind.GROUP_ASSIGNED.name:
@@ -86,7 +84,7 @@ def _shows_member(fact: RecordedFact, node: int) -> bool:
 
 
 def outside(facts: Iterable[RecordedFact], node: int, began_s: float, end_s: float, offset_s: float) -> list[Span]:
-    """When a node was no member, as the leaders decided."""
+    """Return the intervals in which a node was not a member."""
     spans: list[Span] = []
     since: float | None = None
     for fact in facts:
@@ -101,11 +99,11 @@ def outside(facts: Iterable[RecordedFact], node: int, began_s: float, end_s: flo
 
 
 def down(history: History, gaps: Sequence[Span], end_s: float) -> Span | None:
-    """The longest time in which clients were not answered and should have been."""
+    """Return the longest outage during which VMs should have been up, or None."""
     return longest(gaps, history.should_serve(end_s))
 
 
 def histories(facts: Iterable[RecordedFact]) -> list[str]:
-    """What facts say against consensus: one leader a term, one owner a generation."""
-    told = [invariants.RecordedFact(fact.kind, fact.node, fact.reason, fact.about) for fact in facts]
-    return [*invariants.one_leader_per_term(told), *invariants.one_owner_per_generation(told)]
+    """Return the violations of "one leader per term" and "one owner per fencing token"."""
+    recorded = [invariants.RecordedFact(fact.kind, fact.node, fact.reason, fact.about) for fact in facts]
+    return [*invariants.one_leader_per_term(recorded), *invariants.one_owner_per_generation(recorded)]
