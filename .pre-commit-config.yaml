@@ -1,4 +1,4 @@
-# `make hooks` installs these. All are local: they run the tools of .venv, in the versions of the lock.
+# `make hooks` installs these. They run the pinned tools from .venv.
 repos:
   - repo: local
     hooks:
@@ -24,8 +24,8 @@ repos:
         language: system
         pass_filenames: false
         types: [python]
-      - id: house-rules
-        name: house rules
+      - id: repository-rules
+        name: repository rules
         entry: .venv/bin/python -m pytest -q tests/repo/test_tidy.py tests/repo/test_imports.py
         language: system
         pass_filenames: false

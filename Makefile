@@ -1,9 +1,9 @@
-# Everything a person does with this tree. Each target sets up what it needs; a second run sets up nothing.
+# Run `make help` for the targets. Each one installs what it needs into .venv.
 #
-#   PYTHON=...        the interpreter to build .venv with (3.11 or newer)
-#   ARGS="..."        more arguments for the command behind a target: make demo ARGS=--help
-#   TEST_JOBS=N       test processes side by side; of three or more the last only computes (0: one, in the foreground)
-#   PYTEST_ARGS="..." more arguments for pytest: make test PYTEST_ARGS="tests/node/core -k quorum"
+#   PYTHON=...        the interpreter for .venv (3.11 or newer)
+#   ARGS="..."        extra arguments for the target's command: make demo ARGS=--help
+#   TEST_JOBS=N       parallel test processes (0: run in the foreground)
+#   PYTEST_ARGS="..." extra arguments for pytest: make test PYTEST_ARGS="tests/node/core -k quorum"
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
@@ -14,58 +14,58 @@ TEST_JOBS ?= 4
 PYTEST_ARGS ?=
 ARGS ?=
 export PYTHON
-# Labs and tests start hundreds of processes, and each would compile our modules again.
+# Labs and tests start hundreds of processes, which need cached bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help
 help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 .PHONY: setup setup-console setup-dev
-setup: ## Make .venv ready to run hvcluster
+setup: ## Install the run-time dependencies into .venv
 	@tools/setup.sh run
 
-setup-console: ## Make .venv ready to run hvcluster with its console
+setup-console: ## Also install the web console
 	@tools/setup.sh console
 
-setup-dev: ## Make .venv ready to test and change hvcluster
+setup-dev: ## Also install the test and development tools
 	@tools/setup.sh dev
 
 .PHONY: demo
-demo: $(if $(findstring --console,$(ARGS)),setup-console,setup) ## Watch a VM survive the kill of its host: or kill it yourself, with ARGS=--console
+demo: $(if $(findstring --console,$(ARGS)),setup-console,setup) ## Watch a VM fail over; ARGS=--console lets you kill the host yourself
 	@$(BIN)/hvc demo $(ARGS)
 
 .PHONY: console
-console: setup-console ## Show the lab that runs in the browser: make console ARGS=--open
+console: setup-console ## Serve the web console for the running lab: make console ARGS=--open
 	@$(BIN)/hvc console $(ARGS)
 
 .PHONY: sim
-sim: setup ## Run the cores in the simulator: make sim ARGS="explore --seeds 100"
+sim: setup ## Run the simulator: make sim ARGS="explore --seeds 100"
 	@$(BIN)/hvc sim $(ARGS)
 
 .PHONY: campaign
-campaign: setup ## 20,000 seeds, another lab for each; goes on where it stopped
+campaign: setup ## Simulate 20,000 random labs; resumes after an interruption
 	@$(BIN)/hvc sim explore --random-lab --minutes 3 --seeds 20000 --journal campaign.jsonl $(ARGS)
 
 .PHONY: study
-study: setup-dev ## Run the worked example of docs/how-to/studies.md again: its tables and its plot
+study: setup-dev ## Regenerate the tables and plot in docs/how-to/studies.md
 	@$(BIN)/hvc study run examples/studies/two-three-four.toml --plot docs/how-to/studies.svg --into docs/how-to/studies.md $(ARGS)
 
 .PHONY: comparison
-comparison: setup-dev ## Play the comparison of docs/explanation/guest-clusters.md again: its tables and its picture
+comparison: setup-dev ## Regenerate the tables and plot in docs/explanation/guest-clusters.md
 	@$(BIN)/hvc study compare --expect examples/studies/compare.toml --rates examples/studies/faults.toml \
 		--plot docs/explanation/guest-clusters.svg --into docs/explanation/guest-clusters.md $(ARGS)
 
 .PHONY: test
-test: setup-dev ## Run every check and every test
+test: setup-dev ## Run all checks and tests, sampling the slowest ones
 	$(BIN)/python -m pytest -n $(TEST_JOBS) $(PYTEST_ARGS)
 
 .PHONY: test-all
-test-all: setup-dev ## The same without samples: every story on processes, more histories, larger searches (an hour)
+test-all: setup-dev ## Run all checks and tests without sampling (about an hour)
 	HVC_TESTS=all $(BIN)/python -m pytest -n $(TEST_JOBS) $(PYTEST_ARGS)
 
-.PHONY: stories
-stories: setup-dev ## Tell every story of examples/scenarios/, and every demo, on real processes
+.PHONY: scenarios
+scenarios: setup-dev ## Run every example scenario and demo on real processes
 	HVC_TESTS=all $(BIN)/python -m pytest tests/orchestrator/scenario/test_scenarios.py tests/orchestrator/test_demos.py $(PYTEST_ARGS)
 
 .PHONY: iscsi-conformance
@@ -73,26 +73,26 @@ iscsi-conformance: setup ## Run libiscsi's conformance suite against the array
 	@$(BIN)/python tools/iscsi_conformance.py $(ARGS)
 
 .PHONY: iscsi-kills fuzz-iscsi
-iscsi-kills: setup-dev ## Kill the array 50 times while initiators write to it; nothing acknowledged may be lost
+iscsi-kills: setup-dev ## Kill the array 50 times under write load and check for lost writes
 	@$(BIN)/python -m tools.iscsi_kills $(ARGS)
 
-fuzz-iscsi: setup-dev ## Fuzz the array's iSCSI connections and CDBs for 10 minutes: make fuzz-iscsi ARGS="--minutes 60"
+fuzz-iscsi: setup-dev ## Fuzz the iSCSI target for 10 minutes
 	@$(BIN)/python -c 'import atheris' 2>/dev/null || $(BIN)/python -m pip install -qq --no-deps 'atheris>=3,<4'
 	@nice -n 19 $(BIN)/python -m tools.fuzz_iscsi $(ARGS)
 
 .PHONY: soak
-soak: setup-console ## Drive a lab with curl and wrk for 10 minutes while nodes flap; nothing may leak: ARGS=--help
+soak: setup-console ## Check a lab for leaks under 10 minutes of load and faults
 	@$(BIN)/python -m tools.soak $(ARGS)
 
 .PHONY: docker-test docker-chaos
 docker-test: setup-dev ## Run the tests that need a Docker engine
 	$(BIN)/python -m pytest tests/docker $(PYTEST_ARGS)
 
-docker-chaos: setup ## Break random containers of the compose project for 30 minutes: make docker-chaos ARGS=--help
+docker-chaos: setup ## Inject random faults into the compose project for 30 minutes
 	@$(BIN)/python -m tools.docker_chaos $(ARGS)
 
 .PHONY: check
-check: lint ## For every save: style, types, contracts, and the tests of cores and codecs
+check: lint ## Run the linters and the fast unit tests
 	$(BIN)/python -m pytest -n 2 tests/repo tests/model tests/node/{core,iscsi} tests/san/{core,scsi,iscsi} \
 		tests/runtime/test_*.py $(PYTEST_ARGS)
 
@@ -104,38 +104,38 @@ lint: setup-dev ## Check style, types and import contracts
 	$(BIN)/lint-imports --no-logo
 
 .PHONY: format
-format: setup-dev ## Put all hand-written Python into the house style
+format: setup-dev ## Format the Python code
 	$(BIN)/ruff check --fix-only --quiet .
 	$(BIN)/ruff format .
 
 .PHONY: proto
-proto: setup-dev ## Write the generated code again from protos/hvcluster/v1/*.proto
+proto: setup-dev ## Regenerate the protobuf code
 	$(BIN)/python protos/generate.py
 
 .PHONY: client
-client: setup-dev ## Write the calls and actions of clients/python/ again, from the HTTP API
+client: setup-dev ## Regenerate the Python client from the HTTP API
 	$(BIN)/python -m tools.client
 
 .PHONY: cmdlets
-cmdlets: setup-dev ## Write the table of docs/reference/cmdlets.md again: what each cmdlet takes and returns
+cmdlets: setup-dev ## Regenerate the table in docs/reference/cmdlets.md
 	$(BIN)/python tools/cmdlets.py
 
 .PHONY: conformance
-conformance: setup-dev ## Write docs/reference/conformance.md again: which test shows what of the product
+conformance: setup-dev ## Regenerate docs/reference/conformance.md
 	$(BIN)/python tools/conformance.py $(ARGS)
 
 .PHONY: lock
-lock: ## Pin the dependencies again: make lock ARGS=--upgrade
+lock: ## Regenerate the lock files; ARGS=--upgrade takes newer versions
 	tools/lock.sh $(ARGS)
 
 .PHONY: bench-failover bench-guest bench-migration bench-sim bench-idle bench-iscsi bench-scale bench-limit bench-explain bench-console
-bench-migration: setup ## Measure how long the clients of a VM wait while it is live-migrated
+bench-migration: setup ## Measure client wait times during live migration
 	@$(BIN)/python -m tools.bench.migration $(ARGS)
 
-bench-failover: setup ## Measure the time from a node's death to its last VM online elsewhere
+bench-failover: setup ## Measure failover time after a node is killed
 	@$(BIN)/python -m tools.bench.failover $(ARGS)
 
-bench-guest: setup ## Measure the time from a guest node's death to its role online in another one
+bench-guest: setup ## Measure failover time in a guest cluster
 	@$(BIN)/python -m tools.bench.guest $(ARGS)
 
 bench-sim: setup ## Measure how much faster than real time the simulator is
@@ -144,32 +144,32 @@ bench-sim: setup ## Measure how much faster than real time the simulator is
 bench-idle: setup ## Measure what an idle node costs in CPU and memory
 	@$(BIN)/python -m tools.bench.idle $(ARGS)
 
-bench-scale: setup ## Measure a lab of 64 hosts and 1,000 VMs: until it is up, idle, and after the death of a host
+bench-scale: setup ## Measure a lab of 64 hosts and 1,000 VMs on real processes
 	@$(BIN)/python -m tools.bench.scale $(ARGS)
 
-bench-limit: setup ## Simulate 64 hosts and 8,000 VMs: one host dies, half of them die, a rack flaps for an hour
+bench-limit: setup ## Simulate failures with 64 hosts and 8,000 VMs
 	@$(BIN)/python -m tools.bench.limit $(ARGS)
 
-bench-explain: setup ## Measure how fast 300 MB of cluster logs are explained, and in how much memory
+bench-explain: setup ## Measure hvc explain on 300 MB of cluster logs
 	@$(BIN)/python -m tools.bench.explain $(ARGS)
 
 bench-console: setup-dev ## Measure the console's live page with 64 hosts and 1,000 VMs, in Chromium
 	@$(BIN)/python -m tools.bench.console $(ARGS)
 
-bench-iscsi: setup ## Measure the array over iSCSI beside tgtd, under the same C programs
+bench-iscsi: setup ## Compare the iSCSI target with tgtd
 	@$(BIN)/python -m tools.bench.iscsi $(ARGS)
 
 .PHONY: histories
-histories: setup ## One hash of 1,000 simulated histories: the same before and after a change that alters no behaviour
+histories: setup ## Hash 1,000 simulated histories, to check that a refactoring changes nothing
 	@$(BIN)/python -m tools.bench.histories $(ARGS)
 
 .PHONY: mutants
-mutants: setup ## Put deliberate faults into the protocol; the simulator must find each of them
+mutants: setup ## Check that the simulator detects deliberate protocol bugs
 	@$(BIN)/python -m tools.bench.mutants $(ARGS)
 
 .PHONY: docker-build
-docker-build: ## Build the image that all our processes run from
-	@# An argument without a value is taken from the environment, and left out where it is not set there.
+docker-build: ## Build the container image
+	@# A --build-arg without a value is read from the environment, if set.
 	docker build --build-arg PIP_INDEX_URL --build-arg PIP_TRUSTED_HOST --tag $(IMAGE) $(ARGS) .
 
 .PHONY: model-check
@@ -177,10 +177,10 @@ model-check: ## Check the protocol's models with spin: make model-check ARGS=--l
 	@$(or $(PYTHON),python3) tools/spec/check.py $(ARGS)
 
 .PHONY: hooks
-hooks: setup-dev ## Check every commit before it is made
+hooks: setup-dev ## Install the pre-commit hooks
 	$(BIN)/pre-commit install
 
 .PHONY: clean
-clean: ## Remove what can be made again
+clean: ## Remove .venv, build output and caches
 	rm -rf .venv .venv.lock build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .fuzz .import_linter_cache
 	find . -path ./.git -prune -o -type d -name __pycache__ -print0 | xargs -0 rm -rf

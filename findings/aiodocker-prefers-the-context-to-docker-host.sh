@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# aiodocker 0.27.0: the context in ~/.docker wins over DOCKER_HOST.
+# aiodocker 0.27.0: the context in ~/.docker takes precedence over DOCKER_HOST.
 #
-# Expected: the order of `docker`, whose documentation says that DOCKER_HOST overrides the current context.
+# Expected: DOCKER_HOST overrides the current context, as documented for the `docker` CLI.
 #
-# Seen: with a current context in config.json, aiodocker.Docker() speaks to the engine of that context, and DOCKER_HOST is
-# not looked at. Without a context it follows DOCKER_HOST. So a script that stops containers can reach another engine than
-# the `docker` beside it. Docker(url=os.environ["DOCKER_HOST"]) is what it says.
+# Seen: if config.json has a current context, aiodocker.Docker() connects to that engine and ignores DOCKER_HOST. A script
+# can therefore reach a different engine than `docker` in the same shell.
+# Workaround: Docker(url=os.environ["DOCKER_HOST"]).
 #
-# Both engines here are stand-ins that answer /version and say who they are.
+# Both engines here are stubs that return their name from /version.
 set -euo pipefail
 
 folder=$(mktemp -d)

@@ -1,15 +1,13 @@
 #!/usr/bin/env bash
-# aiomqtt 2.5.1 on paho-mqtt 2.1.0: a broker whose name takes longer to look up than the keep-alive is never reached.
+# aiomqtt 2.5.1 on paho-mqtt 2.1.0: connecting always fails if the DNS lookup takes longer than the keep-alive.
 #
-# Expected: a name server that answers after 1.5 s delays the connection by 1.5 s. The limit for connecting is 5 s, and
-# the limit for the broker's answer 3 s.
+# Expected: a lookup of 1.5 s delays the connection by 1.5 s. The connect timeout is 5 s and the reply timeout 3 s.
 #
-# Seen: the client sends CONNECT, and closes the connection itself at once. paho counts the keep-alive from before the
-# name was looked up, finds it over, and has no connection yet that it could ping. aiomqtt then waits for an answer until
-# its own limit: "Operation timed out". Trying again fails alike for as long as the name server is slow. With a keep-alive
-# of 60 s, or with the address in numbers, the same client connects.
+# Seen: the client sends CONNECT and immediately closes the connection. paho starts the keep-alive timer before the
+# lookup and finds it expired. aiomqtt then waits for the reply and reports "Operation timed out". With a keep-alive of
+# 60 s, or a numeric address, the same client connects.
 #
-# A slow name server is common where containers restart: the resolver asks again after 5 s by default.
+# Slow lookups are common while containers restart: the resolver retries after 5 s by default.
 set -euo pipefail
 
 folder=$(mktemp -d)

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# chaostoolkit 1.19.0 (chaostoolkit-lib 1.44.0): an experiment whose hypothesis does not hold before anything was done ends
-# with "completed" and exit status 0.
+# chaostoolkit 1.19.0 (chaostoolkit-lib 1.44.0): an experiment whose steady-state hypothesis fails before the method
+# runs ends with "completed" and exit status 0.
 #
-# Expected: the job fails. The system was not in its steady state, the method never ran, and nothing was learned.
+# Expected: the run fails, because the method never ran.
 #
-# Seen: if a probe answers outside its tolerance, the log says "failing this experiment", the journal says "completed",
-# and the shell gets 0. If the same probe raises an error instead, the journal says "failed", and the shell gets 1. So a
-# job in CI stays green on a system that never came up, unless its probes raise.
+# Seen: if a probe returns a value outside its tolerance, the log has "failing this experiment", the journal has
+# "completed", and the exit status is 0. If the probe raises instead, the journal has "failed" and the status is 1. So a
+# CI job passes on a system that never came up, unless its probes raise.
 set -euo pipefail
 
 folder=$(mktemp -d)

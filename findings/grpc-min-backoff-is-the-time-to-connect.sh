@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
-# grpcio 1.85.1: `grpc.min_reconnect_backoff_ms` is no pause between attempts, but the time that an attempt may take.
+# grpcio 1.85.1: `grpc.min_reconnect_backoff_ms` is the connect timeout, not the delay between attempts.
 #
-# Expected: by its name it is the least pause after an attempt. With 50 ms, and 100 ms as the greatest backoff, a client
-# tries again soon after a server has restarted; how long a connection takes to be made is another matter.
+# Expected: it is the minimum delay after a failed attempt, and does not limit how long connecting may take.
 #
-# Seen: an attempt is given up after the greater of that time and the present backoff. Over a link of 150 ms each way, such
-# a client never connects, and every call fails with UNAVAILABLE. With 1000 ms instead it connects at the first attempt; and
-# a server that refuses connections is still tried again after the small backoff, many times within that second.
+# Seen: an attempt is abandoned after this value or the current backoff, whichever is greater. With 50 ms (and a maximum
+# backoff of 100 ms) on a link with 150 ms of one-way latency, every call fails with UNAVAILABLE. With 1000 ms the first
+# attempt succeeds, and a server that refuses connections is still retried many times per second.
 set -euo pipefail
 
 folder=$(mktemp -d)

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# mypyc 2.4.1: isinstance(it, A | B) is compiled to far more than isinstance(it, (A, B)), which means the same.
+# mypyc 2.4.1: isinstance(x, A | B) compiles to much slower code than the equivalent isinstance(x, (A, B)).
 #
-# Expected: both become a look at the type of `it`; linters rewrite one form into the other.
+# Expected: both become a type comparison; linters rewrite one form into the other.
 #
-# Seen: with a tuple of native classes, the C code compares two pointers. With a union it makes the union anew for each
-# call (PyNumber_Or), asks Python's general isinstance, and throws the union away. In a program that asks often, it pays
-# to write tuples, or to have them written before compiling.
+# Seen: with a tuple of native classes, the C code compares two pointers. With a union, every call builds the union
+# (PyNumber_Or) and calls the generic isinstance. Use tuples in hot code.
 #
-# Needs no C compiler: only the C code is looked at.
+# Needs no C compiler: the script only inspects the generated C.
 set -euo pipefail
 
 folder=$(mktemp -d)

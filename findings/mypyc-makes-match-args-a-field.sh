@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# mypyc 2.4.1: a compiled class that says __match_args__ = ("x",) cannot be matched by position from plain Python.
+# mypyc 2.4.1: a compiled class with __match_args__ = ("x",) cannot be matched by position from interpreted code.
 #
-# Expected: the line means what it means in Python, where `case Plain(x)` then works. mypy accepts it.
+# Expected: `case Plain(x)` works, as it does without compiling. mypy accepts it.
 #
-# Seen: mypyc takes an assignment in a class body for a field of each instance, with a default. On the class,
-# __match_args__ is a descriptor, and the match statement of a module that is not compiled raises
-# "TypeError: Plain.__match_args__ must be a tuple (got getset_descriptor)". Annotated as Final, it stays a tuple.
+# Seen: mypyc treats the assignment as an instance attribute with a default, so the class has a descriptor. The match
+# statement raises "TypeError: Plain.__match_args__ must be a tuple (got getset_descriptor)".
+# Workaround: annotate it as Final.
 #
 # Needs a C compiler and Python's headers.
 set -euo pipefail

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# mypyc 2.4.1: bytes that are indexed by a variable of type slice raise TypeError once compiled.
+# mypyc 2.4.1: indexing bytes with a variable of type slice raises TypeError in compiled code.
 #
-# Expected: data[at] with `at: slice` is the same as data[1:3], as in Python. mypy accepts it, and it compiles silently.
+# Expected: data[at] with `at = slice(1, 3)` equals data[1:3]. mypy accepts it, and it compiles without a warning.
 #
-# Seen: the compiled function takes the slice for the number of one byte, and raises
-# "TypeError: 'slice' object cannot be interpreted as an integer". The same slice, written out, works.
+# Seen: the compiled function raises "TypeError: 'slice' object cannot be interpreted as an integer".
+# A literal slice works.
 #
 # Needs a C compiler and Python's headers.
 set -euo pipefail

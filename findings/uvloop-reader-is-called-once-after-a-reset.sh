@@ -1,15 +1,14 @@
 #!/usr/bin/env bash
-# uvloop 0.23.0: after a connection was reset, a callback of `add_reader` is called once more, whatever is left to read.
+# uvloop 0.23.0: after a connection reset, an `add_reader` callback runs only once more, even if data remains.
 #
-# Expected: as with asyncio's own loop, it is called again until everything was read, and then for the end of the
-# connection.
+# Expected: as in asyncio's own loop, it runs until all data and the end of the stream have been read.
 #
-# Seen: a peer sends 300 bytes and closes. We send something, which it answers with a reset, and read 100 bytes a call.
-# asyncio calls four times: 100, 100, 100, and 0 for the end. uvloop calls once. The other bytes and the end are never told.
+# Seen: a peer sends 300 bytes and closes. We send a byte, which triggers a reset, and read 100 bytes per callback.
+# asyncio calls back four times (100, 100, 100, 0). uvloop calls back once.
 #
-# It matters to whoever reads one message a call, as aiomqtt does: a program that was stopped for some seconds (SIGSTOP, a
-# paused container, a laptop that slept) does not notice that its broker has given it up until the keep-alive is over.
-# Remedy: read until nothing is left, in each call.
+# This affects code that reads one message per callback, such as aiomqtt: after a pause (SIGSTOP, a paused container, a
+# sleeping laptop) it does not notice that the broker has disconnected it until the keep-alive expires.
+# Workaround: drain the socket in each callback.
 set -euo pipefail
 
 folder=$(mktemp -d)

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# Makes .venv ready and says nothing when it already is: tools/setup.sh run | console | dev
+# Creates or updates .venv, silently if it is up to date: tools/setup.sh run | console | dev
 #
-#   run      what running hvcluster needs (requirements.lock), and hvcluster itself, editable
-#   console  the same and what its console needs (requirements-console.lock)
-#   dev      all that, and what testing and changing it needs (requirements-dev.lock)
+#   run      the run-time dependencies and an editable install of hvcluster
+#   console  also the web console's dependencies
+#   dev      also the test and development tools
 #
-# May be interrupted at any point and called again: what is finished is recorded last. Calls wait for each other.
-# PYTHON=/path/to/python names the interpreter; otherwise the first one of 3.11 or newer is taken, and rather one that
-# was built with optimisations: labs, tests and the simulator take a fifth less time with it.
+# Safe to interrupt and to run concurrently. PYTHON=/path/to/python selects the interpreter. The default is the first
+# Python 3.11 or newer, preferring an optimised build, which is about 20% faster.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -26,14 +25,13 @@ fail() { # WHAT REMEDY...
   exit 1
 }
 
-# One set-up at a time: two `make` in one tree would otherwise install into the same folder at once.
+# Serialise concurrent runs of `make`.
 if command -v flock >/dev/null; then
   exec 9>.venv.lock
   flock 9
 fi
 
-# The mark holds what the environment was made from. The tree's path is in it because an environment cannot be
-# moved: its scripts and the editable install name the place where they were made.
+# The stamp file records the inputs, and the path, because a virtual environment cannot be moved.
 made_from() { printf '%s' "$(cat "$1" pyproject.toml | cksum) $PWD"; }
 want=$(made_from "$lock")
 holds() { [ -f ".venv/.ready-$1" ] && [ "$(cat ".venv/.ready-$1")" = "$2" ]; }
@@ -44,7 +42,7 @@ fi
 at_least_311='import sys; sys.exit(sys.version_info < (3, 11))'
 optimised='import ensurepip, sys, sysconfig
 flags = " ".join(str(sysconfig.get_config_var(name)) for name in ("CONFIG_ARGS", "PY_CORE_CFLAGS"))
-debian = "deb_system" in sysconfig.get_scheme_names()  # Debian builds with a profile, and its flags do not say so
+debian = "deb_system" in sysconfig.get_scheme_names()  # Debian uses PGO, but its flags do not show it
 sys.exit(sys.version_info < (3, 11) or not (debian or "--enable-optimizations" in flags or "-fprofile-use" in flags))'
 find_python() {
   local candidate
@@ -59,11 +57,11 @@ find_python() {
       echo "$candidate"
       return
     fi
-    [ -z "${PYTHON:-}" ] || return 0 # an interpreter that was asked for by name is not silently replaced
+    [ -z "${PYTHON:-}" ] || return 0 # never fall back from an explicit PYTHON
   done
 }
 
-usable() { # an environment of this place, of a supported Python, with a pip that starts
+usable() { # created at this path, with a supported Python and a working pip
   [ -x .venv/bin/python ] && .venv/bin/python -c "$at_least_311" 2>/dev/null &&
     .venv/bin/python -m pip --version >/dev/null 2>&1 &&
     { [ ! -f .venv/.place ] || [ "$(cat .venv/.place)" = "$PWD" ]; }
@@ -72,10 +70,10 @@ usable() { # an environment of this place, of a supported Python, with a pip tha
 if ! usable; then
   python=$(find_python)
   if [ -z "$python" ]; then
-    asked=${PYTHON:-python3}
+    requested=${PYTHON:-python3}
     found="is not installed"
-    if command -v "$asked" >/dev/null; then found="is $("$asked" --version 2>&1 | head -n 1 || true)"; fi
-    fail "hvcluster needs Python 3.11 or newer; '$asked' $found" \
+    if command -v "$requested" >/dev/null; then found="is $("$requested" --version 2>&1 | head -n 1 || true)"; fi
+    fail "hvcluster needs Python 3.11 or newer; '$requested' $found" \
       "on Debian 12 or newer: apt-get install python3 python3-venv" \
       "or name another interpreter: PYTHON=/path/to/python3.12 make ..."
   fi
@@ -92,11 +90,11 @@ rm -f .venv/.ready-*
 echo "setup: installing from $lock (about a minute the first time)"
 pip() { .venv/bin/python -m pip --disable-pip-version-check "$@"; }
 pip install -qq --no-deps --require-hashes --requirement "$lock" ||
-  fail "the packages of $lock could not be installed; pip says why above" \
-    "check that pip reaches a package index (proxy, CA bundle, mirror: see pip's own configuration), then call again"
+  fail "the packages of $lock could not be installed; see pip's output above" \
+    "check that pip reaches a package index (proxy, CA bundle, mirror: see pip's own configuration), then try again"
 pip install -qq --no-deps --no-build-isolation --editable .
-pip check >/dev/null || fail "the installed packages contradict each other; '.venv/bin/pip check' says how" "make clean, then call again"
-# What needs less runs with it as well.
+pip check >/dev/null || fail "the installed packages conflict; see '.venv/bin/pip check'" "make clean, then try again"
+# A larger environment also satisfies the smaller ones.
 mark() { made_from "$2" >".venv/.ready-$1"; }
 case $kind in
   console) mark run tools/locks/requirements.lock ;;

@@ -39,7 +39,7 @@ def lab(*transports: Transport) -> Lab:
 
 
 @pytest.mark.timeout(180)
-@pytest.mark.conforms("oracle-20")
+@pytest.mark.conforms("case-20")
 @pytest.mark.parametrize("transports", [(Transport.FC,), (Transport.ISCSI, Transport.FC)], ids=["fc", "iscsi-and-fc"])
 async def test_a_resumed_owner_never_gets_a_write_accepted(tmp_path: Path, transports: tuple[Transport, ...]) -> None:
     """This holds with requests queued in its sockets, and also when the hosts use different transports."""

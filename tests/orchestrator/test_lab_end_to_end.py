@@ -233,7 +233,7 @@ def test_move_and_graceful_stop_move_the_vm(lab: Lab) -> None:
     assert lab.healthy()["owner"] != "HyperV-3"
 
 
-@pytest.mark.conforms("drain", "oracle-18")
+@pytest.mark.conforms("drain", "case-18")
 def test_a_paused_node_takes_no_vm_until_it_is_resumed(lab: Lab) -> None:
     assert lab.ok("drain", "hyperv-2", "--pause-only").strip() == "HyperV-2 is paused"
     refused = lab.run("move", "D1", "--to", "HyperV-2")
@@ -281,7 +281,7 @@ def test_update_restarts_each_node_once_and_restores_owner(lab: Lab) -> None:
     assert (refused.returncode, "not updated: " in refused.stderr) == (Exit.REFUSED, True)
 
 
-@pytest.mark.conforms("oracle-11", "restart-policy")
+@pytest.mark.conforms("case-11", "restart-policy")
 def test_crashed_vm_restarts_on_same_node(fresh: Lab) -> None:
     before = fresh.d1()
     assert fresh.run("break", "vm", "D9").returncode == Exit.NOT_FOUND

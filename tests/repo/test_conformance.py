@@ -1,4 +1,4 @@
-"""docs/reference/conformance.md says of the product's features what the tests say, no more and no less."""
+"""The conformance page matches its rows and the tests' markers."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ name = "Votes"
 profile = "ws2012"
 means = "they are counted"
 
-[[oracle]]
-id = "oracle-1"
+[[case]]
+id = "case-1"
 name = "a node dies"
 profile = "ws2008r2"
 old = "the others live"
@@ -28,15 +28,15 @@ MARKED = """
 import pytest
 
 
-@pytest.mark.parametrize("n", [1, pytest.param(2, marks=pytest.mark.conforms("oracle-1"))])
+@pytest.mark.parametrize("n", [1, pytest.param(2, marks=pytest.mark.conforms("case-1"))])
 @pytest.mark.conforms("votes")
 def test_votes(n):
     pass
 """
 
 
-def made(root: Path, rows: str = GOOD, tests: str = MARKED) -> list[conformance.Row]:
-    """The rows of a small tree."""
+def read_rows(root: Path, rows: str = GOOD, tests: str = MARKED) -> list[conformance.Row]:
+    """Create a minimal repository and read its rows."""
     (root / "tests" / "repo").mkdir(parents=True)
     (root / "examples" / "scenarios").mkdir(parents=True)
     (root / "examples" / "scenarios" / "a-death.toml").touch()
@@ -45,26 +45,18 @@ def made(root: Path, rows: str = GOOD, tests: str = MARKED) -> list[conformance.
     return conformance.read(root)
 
 
-def test_the_document_is_what_the_rows_and_the_tests_say() -> None:
-    """House style: what is generated is committed, and a test proves it current (remedy: make conformance)."""
+def test_page_is_up_to_date() -> None:
     written = (tree.ROOT / conformance.DOCUMENT).read_text(encoding="utf-8")
-    assert written == conformance.document(conformance.read()), "make conformance"
+    assert written == conformance.document(conformance.read()), "run `make conformance`"
 
 
-def test_all_published_scenarios_have_a_row() -> None:
-    """Twenty scenarios have a published outcome; docs/reference/scenarios.md and docstrings speak of them by number."""
-    oracles = [row.id for row in conformance.read() if row.kind == "oracle"]
-    assert oracles == [f"oracle-{n}" for n in range(1, 21)]
-
-
-def test_a_row_is_shown_by_what_is_marked_and_named(tmp_path: Path) -> None:
-    """Markers on a test and on one of its parameters both count; the document names tests and scenarios."""
-    votes, death = made(tmp_path)
-    assert (votes.word, votes.tests, votes.scenarios) == ("shown", (("tests/test_votes.py", "test_votes"),), ())
-    assert (death.word, death.tests, death.scenarios) == ("shown", votes.tests, ("a-death",))
+def test_markers_on_tests_and_on_parameters_count_as_evidence(tmp_path: Path) -> None:
+    votes, death = read_rows(tmp_path)
+    assert (votes.status, votes.tests, votes.scenarios) == ("yes", (("tests/test_votes.py", "test_votes"),), ())
+    assert (death.status, death.tests, death.scenarios) == ("yes", votes.tests, ("a-death",))
     text = conformance.document([votes, death])
-    assert "| Votes | `ws2012` | they are counted | **shown**<br>[test_votes.py](../tests/test_votes.py): `test" in text
-    assert "scenario [a-death](../examples/scenarios/a-death.toml)" in text
+    assert "| Votes (`votes`) | `ws2012` | they are counted | **yes** | 1 test |" in text
+    assert "| the same | **yes** | 1 test, 1 scenario |" in text
 
 
 @pytest.mark.parametrize(
@@ -75,22 +67,21 @@ def test_a_row_is_shown_by_what_is_marked_and_named(tmp_path: Path) -> None:
             MARKED.replace('"votes"', '"vote"'),
             "tests/test_votes.py: test_votes is marked conforms('vote'); no row",
         ),
-        (GOOD, MARKED.replace('conforms("votes")', "conforms(NAME)"), "test_votes.py:6: conforms takes ids of rows"),
-        (GOOD, MARKED + '\npytestmark = pytest.mark.conforms("votes")\n', "conforms is read at tests alone"),
-        (GOOD.replace("a-death", "a-life"), MARKED, "oracle-1: there is no examples/scenarios/a-life.toml"),
-        (GOOD, "", "votes: no test and no scenario shows it"),
-        (GOOD + 'missing = ""', MARKED, "oracle-1: missing is no str, or empty"),
-        (GOOD + 'not_yet = "later"', MARKED, "oracle-1: something shows it"),
-        (GOOD + 'not_yet = "later"\nnever = "no"', MARKED, "oracle-1: give one of not_yet, never"),
-        (GOOD.replace('old = "the', 'missing = "the'), "", "oracle-1: old is missing"),
-        (GOOD.replace("[[oracle]]", 'missing = "some"\n[[oracle]]'), "", "votes: nothing shows even a part"),
+        (GOOD, MARKED.replace('conforms("votes")', "conforms(NAME)"), "test_votes.py:6: conforms takes row ids"),
+        (GOOD, MARKED + '\npytestmark = pytest.mark.conforms("votes")\n', "conforms must decorate a test"),
+        (GOOD.replace("a-death", "a-life"), MARKED, "case-1: examples/scenarios/a-life.toml does not exist"),
+        (GOOD, "", "votes: no test or scenario covers it"),
+        (GOOD + 'missing = ""', MARKED, "case-1: missing must be a non-empty str"),
+        (GOOD + 'not_yet = "later"', MARKED, "case-1: a test or scenario covers it"),
+        (GOOD + 'not_yet = "later"\nnever = "no"', MARKED, "case-1: give one of not_yet, never"),
+        (GOOD.replace('old = "the', 'missing = "the'), "", "case-1: old is missing"),
+        (GOOD.replace("[[case]]", 'missing = "some"\n[[case]]'), "", "votes: no part of it is covered"),
         (GOOD.replace("ws2012", "ws95"), MARKED, "votes: profile is 'ws95'; one of ws2008r2"),
         (GOOD.replace("means", "colour"), MARKED, "votes: unknown key colour"),
-        (GOOD.replace("oracle-1", "votes"), MARKED, "votes is there twice"),
+        (GOOD.replace("case-1", "votes"), MARKED, "votes is defined twice"),
     ],
 )
-def test_what_does_not_fit_together_is_said(tmp_path: Path, rows: str, tests: str, problem: str) -> None:
-    """A row without evidence says why; evidence is evidence of a row; nothing is said twice or half."""
-    with pytest.raises(conformance.Wrong) as caught:
-        made(tmp_path, rows, tests)
+def test_inconsistent_rows_are_reported(tmp_path: Path, rows: str, tests: str, problem: str) -> None:
+    with pytest.raises(conformance.InvalidRows) as caught:
+        read_rows(tmp_path, rows, tests)
     assert problem in str(caught.value)

@@ -12,7 +12,7 @@ import pytest
 
 from orchestrator.disks import vhd_file
 from tests.node.rhs.boot_image import boot_image
-from tools.iscsi_conformance import BLOCKS, TARGET, UNITS, array, judged, suite
+from tools.iscsi_conformance import BLOCKS, TARGET, UNITS, array, parse_output, suite
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -57,7 +57,7 @@ FAILED
 passed
 Run Summary:    Type  Total
 """
-    found = judged(text)
+    found = parse_output(text)
     assert found.passed == ["Read10.Simple", "Read10.Loud"]
     assert found.skipped == {"Read10.Protect": "No protection."}
     assert list(found.failed) == ["Read10.Ends"]

@@ -41,7 +41,7 @@ def first(facts: tuple[Fact, ...], kind: FactKind, node: NodeId, since: int = 0)
 
 
 @pytest.mark.parametrize("profile", [STATIC, MODERN])
-@pytest.mark.conforms("oracle-5", "disk-arbitration")
+@pytest.mark.conforms("case-5", "disk-arbitration")
 def test_live_holder_defends_witness_and_challenger_stops(profile: str) -> None:
     """Reference case 5: the holder defends within 3 s. The challenger gets status 170, logs 1177 and stops."""
     facts = facts_of("two-nodes-cut-apart", profile)
@@ -54,7 +54,7 @@ def test_live_holder_defends_witness_and_challenger_stops(profile: str) -> None:
 
 
 @pytest.mark.parametrize("profile", [STATIC, MODERN])
-@pytest.mark.conforms("oracle-4", "disk-arbitration")
+@pytest.mark.conforms("case-4", "disk-arbitration")
 def test_dead_holders_witness_is_won_after_seven_seconds(profile: str) -> None:
     """Reference case 4: the survivor waits 2 x DiskArbInterval + 1 s, preempts, and keeps quorum."""
     facts = facts_of("witness-holder-killed", profile)
@@ -69,7 +69,7 @@ def test_dead_holders_witness_is_won_after_seven_seconds(profile: str) -> None:
     ("name", "profile", "lost"),
     [("two-nodes-static", STATIC, True), ("tie-breaker-lost", MODERN, True), ("tie-breaker-won", MODERN, False)],
 )
-@pytest.mark.conforms("oracle-3")
+@pytest.mark.conforms("case-3")
 def test_survivor_of_two_nodes_without_witness_stops_unless_it_has_the_only_vote(
     name: str, profile: str, lost: bool
 ) -> None:
@@ -88,7 +88,7 @@ def test_node_loss_is_logged_with_windows_event_ids() -> None:
     assert sorted(str(f.get("group")) for f in facts if f.kind.event_id == 1641 and f.at >= died) == ["D1", "D3"]
 
 
-@pytest.mark.conforms("oracle-15", "force-quorum")
+@pytest.mark.conforms("case-15", "force-quorum")
 def test_side_with_quorum_yields_to_forced_side() -> None:
     """Reference case 15 since 2012 R2: both nodes of the majority log 5396 and rejoin as new incarnations."""
     facts = facts_of("quorum-forced-beside-quorum", MODERN)
@@ -102,7 +102,7 @@ def test_side_with_quorum_yields_to_forced_side() -> None:
     assert votes[-1] == "1,2,3"
 
 
-@pytest.mark.conforms("oracle-15")
+@pytest.mark.conforms("case-15")
 def test_before_2012_r2_both_sides_run_until_one_restarts_with_prevented_quorum() -> None:
     """Reference case 15 on 2008 R2: neither side yields when the network is restored."""
     facts = facts_of("quorum-forced-without-resiliency", STATIC)
@@ -129,7 +129,7 @@ def test_forced_state_ends_when_majority_is_present() -> None:
 
 
 @pytest.mark.parametrize("profile", [STATIC, MODERN])
-@pytest.mark.conforms("oracle-6", "usb-witness", "file-share-majority")
+@pytest.mark.conforms("case-6", "usb-witness", "file-share-majority")
 def test_even_split_is_won_by_side_with_file_share_lock(profile: str) -> None:
     """Reference case 6: the other side waits 6 s, is refused (1564), logs 1177 and stops."""
     facts = facts_of("even-split-file-share", profile)
@@ -145,7 +145,7 @@ def test_even_split_is_won_by_side_with_file_share_lock(profile: str) -> None:
     assert first(facts, FactKind.QUORUM_LOST, refused) > challenged
 
 
-@pytest.mark.conforms("oracle-7")
+@pytest.mark.conforms("case-7")
 def test_dead_file_share_costs_quorum_only_with_static_votes() -> None:
     """Reference case 7: the witness dies, then one of three nodes. On 2008 R2, two of four votes are not enough."""
     old = facts_of("file-share-lost-static", STATIC)
@@ -157,7 +157,7 @@ def test_dead_file_share_costs_quorum_only_with_static_votes() -> None:
 
 
 @pytest.mark.parametrize("profile", [STATIC, MODERN])
-@pytest.mark.conforms("oracle-9")
+@pytest.mark.conforms("case-9")
 def test_stale_node_cannot_form_cluster_with_file_share(profile: str) -> None:
     """Reference case 9: the share records that a newer database exists, so the stale node logs 1561 and waits."""
     facts = facts_of("partition-in-time-file-share", profile)

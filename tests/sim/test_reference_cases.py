@@ -48,8 +48,8 @@ def stop(world: Lab, node: int) -> str:
 @pytest.mark.parametrize(
     ("profile", "detection_s"),
     [
-        pytest.param("ws2008r2", 5, marks=pytest.mark.conforms("oracle-1")),
-        pytest.param("ws2016", 10, marks=pytest.mark.conforms("oracle-2")),
+        pytest.param("ws2008r2", 5, marks=pytest.mark.conforms("case-1")),
+        pytest.param("ws2016", 10, marks=pytest.mark.conforms("case-2")),
     ],
 )
 def test_dead_hosts_vms_are_spread_evenly_after_detection_and_regroup(profile: str, detection_s: int) -> None:
@@ -69,7 +69,7 @@ def test_dead_hosts_vms_are_spread_evenly_after_detection_and_regroup(profile: s
     assert Counter(owners(world).values()) == {2: 2, 3: 2}
 
 
-@pytest.mark.conforms("oracle-1", "isolated")
+@pytest.mark.conforms("case-1", "isolated")
 def test_dead_host_is_isolated_and_its_vms_fail_over_after_four_minutes() -> None:
     """Reference case 1 on 2016: events 1673 and 1681 after 10 s; 240 s later 1135, 1682 and the failover."""
     world = running(Plan(nodes=3, vms=4, witness=False, profile="ws2016"), 1, 1, 1, 1)
@@ -210,7 +210,7 @@ def test_vms_keep_running_if_quorum_returns_within_resiliency_period() -> None:
 
 
 @pytest.mark.parametrize("profile", ["ws2008r2", "ws2012r2"])
-@pytest.mark.conforms("oracle-7", "dynamic-witness")
+@pytest.mark.conforms("case-7", "dynamic-witness")
 def test_dead_witness_costs_quorum_only_with_static_votes(profile: str) -> None:
     """Reference case 7: two of four static votes remain. With dynamic quorum the tie is broken instead."""
     world = running(Plan(nodes=3, vms=3, profile=profile), 1, 2, 3)
@@ -228,7 +228,7 @@ def test_dead_witness_costs_quorum_only_with_static_votes(profile: str) -> None:
     assert (len(votes.voters), votes.witness) == (1, False)
 
 
-@pytest.mark.conforms("oracle-8")
+@pytest.mark.conforms("case-8")
 def test_static_quorum_refuses_third_graceful_stop_of_five_nodes() -> None:
     """Reference case 8: only two of five votes would remain, so the stop fails with status 5925."""
     world = running(Plan(nodes=5, vms=5, witness=False, profile="ws2008r2"), 1, 2, 3, 4, 5)
@@ -240,7 +240,7 @@ def test_static_quorum_refuses_third_graceful_stop_of_five_nodes() -> None:
     assert set(before) == {"D1", "D2", "D3", "D4", "D5"}
 
 
-@pytest.mark.conforms("oracle-8", "dynamic-quorum")
+@pytest.mark.conforms("case-8", "dynamic-quorum")
 def test_dynamic_quorum_allows_stopping_four_of_five_nodes() -> None:
     """Reference case 8: each stopped node gives up its vote. Stopping the last one fails with status 5925."""
     world = running(Plan(nodes=5, vms=5, witness=False, profile="ws2016"), 1, 2, 3, 4, 5)
@@ -250,7 +250,7 @@ def test_dynamic_quorum_allows_stopping_four_of_five_nodes() -> None:
 
 
 @BOTH
-@pytest.mark.conforms("oracle-13", "failover-budget")
+@pytest.mark.conforms("case-13", "failover-budget")
 def test_group_that_fails_on_every_node_is_retried_after_an_hour(profile: str) -> None:
     """Reference case 13: one restart, N - 1 failovers, event 1254 and state Failed, then a retry after an hour."""
     plan = Plan(nodes=3, vms=2, profile=profile, properties=(("retry_period_on_failure_ms", 3_600_000),))
@@ -274,7 +274,7 @@ def test_group_that_fails_on_every_node_is_retried_after_an_hour(profile: str) -
     assert set(owners(world)) == {"D1", "D2"}
 
 
-@pytest.mark.conforms("oracle-16")
+@pytest.mark.conforms("case-16")
 def test_node_rejoins_after_three_failures_in_an_hour_without_quarantine() -> None:
     """Reference case 16, on a version without quarantine."""
     world = running(Plan(nodes=3, vms=3, profile="ws2008r2"))
@@ -289,7 +289,7 @@ def test_node_rejoins_after_three_failures_in_an_hour_without_quarantine() -> No
     assert world.checker.problems() == []
 
 
-@pytest.mark.conforms("oracle-16", "quarantine")
+@pytest.mark.conforms("case-16", "quarantine")
 def test_node_is_quarantined_for_two_hours_after_three_failures_in_an_hour() -> None:
     """Reference case 16 on 2016: event 1672, then events 1675 and 1676 when its join is refused."""
     world = running(Plan(nodes=3, vms=3, profile="ws2016"), 1, 2, 3)
@@ -338,7 +338,7 @@ def test_node_loss_count_survives_leader_change_and_expires_after_an_hour() -> N
 
 
 @BOTH
-@pytest.mark.conforms("oracle-19")
+@pytest.mark.conforms("case-19")
 def test_vm_waits_two_minutes_for_its_last_owner_after_cluster_restart(profile: str) -> None:
     """Reference case 19, ClusterGroupWaitDelay: a VM whose node stays down moves after 120 s."""
     world = running(Plan(nodes=3, vms=3, profile=profile), 1, 2, 3)

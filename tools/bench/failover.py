@@ -134,7 +134,9 @@ def split_phases(facts: Sequence[NodeFact], probe: Probe, killed_us: int, victim
     """Split a failover into phases, using the nodes' facts and the clients' records."""
     detected = first(facts, killed_us, "NODE_UNREACHABLE", peer=str(victim))
     assert detected is not None, "the VMs moved, but no node reported the victim as unreachable"
-    decided, reserved, online = (last(facts, killed_us, kind) for kind in ("GROUP_ASSIGNED", "DISK_ONLINE", "VM_ONLINE"))
+    decided, reserved, online = (
+        last(facts, killed_us, kind) for kind in ("GROUP_ASSIGNED", "DISK_ONLINE", "VM_ONLINE")
+    )
     gaps = [
         gap.end_s - killed_us / 1e6
         for seen in probe.stats.values()

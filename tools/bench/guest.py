@@ -28,7 +28,7 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 from orchestrator.operate.guest_lab import GuestLab
-from tools.bench.failover import DEADLINE_S, PROBE_S, QUIET_S, Kill, split_phases, figures, table
+from tools.bench.failover import DEADLINE_S, PROBE_S, QUIET_S, Kill, figures, split_phases, table
 
 ROLE = "Orders"
 SLOW_RESTART = Policy(restart_threshold=1000, restart_delay_ms=20_000)

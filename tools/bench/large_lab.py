@@ -34,7 +34,7 @@ def definition_of(nodes: int, vms: int) -> ClusterDefinition:
 
 
 class LargeLab:
-    """Each scenario method returns the hosts that it disturbed. Every VM has a client that writes every five seconds."""
+    """Each scenario method returns the hosts that it disturbed. Each VM has a client that writes every 5 s."""
 
     def __init__(self, nodes: int, vms: int, seed: int = 1) -> None:
         self.world = Lab(definition_of(nodes, vms), seed)

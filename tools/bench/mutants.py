@@ -1,6 +1,6 @@
-"""Puts mutants, deliberate faults in the protocol, into the code one after the other: does the simulator find them?
+"""Check that the simulator detects every mutant (a deliberate bug in the protocol).
 
-The hunt is the same for all mutants and for the unmutated code, which must survive it. The last line is JSON.
+Every mutant gets the same seeds. So does the unmodified code, which must pass. The last line of output is JSON.
 """
 
 from __future__ import annotations
@@ -20,25 +20,25 @@ from tests.mutants.hunt import LABS, Chunk, init_worker, known_seeds, search_see
 from tests.mutants.patching import Mutant
 
 CHUNK = 20
-"""Seeds that a worker looks at before it answers."""
-SAY_EVERY_S = 20.0
+"""Seeds per task."""
+PROGRESS_EVERY_S = 20.0
 BEGIN, END = "<!-- table: written by make mutants -->", "<!-- end of table -->"
 
 EPILOG = """\
 examples:
-  make mutants                                   all mutants, and the code as it is
-  make mutants ARGS=--again                      each under the seed that found it last: a minute
-  make mutants ARGS="--only half_is_a_quorum"    one of them (may be repeated)
-  make mutants ARGS="--markdown docs/explanation/mutants.md" write the table of the document anew
+  make mutants                                   all mutants and the unmodified code
+  make mutants ARGS=--again                      start each at its recorded seed
+  make mutants ARGS="--only half_is_a_quorum"    one mutant
+  make mutants ARGS="--markdown docs/explanation/mutants.md" update the table
 
-Exit status 0: every mutant was found and the unmutated code survived; 1: one survived or no longer fits the code, or
-the code as it is did not survive; 2: usage.
+Exit status: 0 all mutants were found; 1 a mutant survived or no longer applies, or the unmodified code failed;
+2 wrong usage.
 """
 
 
 @dataclass(slots=True)
 class Hunt:
-    """The hunt for one mutant, or, with None, for anything wrong with the unmutated code."""
+    """The search for one mutant, or a check of the unmodified code if `mutant` is None."""
 
     mutant: Mutant | None
     limit: int
@@ -46,7 +46,7 @@ class Hunt:
     under_way: int = 0
     chunks: list[Chunk] = field(default_factory=list)
     unfit: str = ""
-    """Why the mutant no longer fits the code, if it does not."""
+    """The error, if the mutant can no longer be applied to the code."""
 
     @property
     def name(self) -> str:
@@ -54,93 +54,92 @@ class Hunt:
 
     @property
     def catch(self) -> Chunk | None:
-        """The chunk with the lowest seed that shows something wrong."""
+        """The failing chunk with the lowest seed."""
         return min((chunk for chunk in self.chunks if chunk.violation), key=lambda chunk: chunk.last, default=None)
 
     @property
     def wants(self) -> bool:
-        """Whether there are more seeds to look at."""
+        """True if more seeds should be tried."""
         return not self.unfit and self.catch is None and self.next < self.limit
 
     @property
     def over(self) -> bool:
-        """Whether the hunt has ended: no more seeds are wanted, and no worker is still looking."""
+        """True if no seeds remain and no task is running."""
         return not self.wants and not self.under_way
 
     @property
     def seeds(self) -> int:
-        """How many seeds it took to find the mutant, or how many were tried in vain."""
+        """The number of seeds up to the first failure, or of all seeds tried."""
         catch = self.catch
         return catch.last + 1 if catch else self.next
 
     @property
     def cpu_s(self) -> float:
-        """CPU seconds that those seeds took."""
+        """The CPU time of those seeds."""
         return sum(chunk.cpu_s for chunk in self.chunks if chunk.first < self.seeds)
 
     def line(self) -> str:
-        """The outcome in a line."""
+        """Return the result as one line."""
         catch = self.catch
-        what = self.unfit or (catch.violation if catch else "SURVIVED" if self.mutant else "nothing is wrong")
+        what = self.unfit or (catch.violation if catch else "SURVIVED" if self.mutant else "passed")
         return f"{self.name}: {self.seeds} seeds, {self.cpu_s:.1f} s: {what}"
 
 
 def main() -> int:
-    """Hunt; returns the exit status."""
     parser = argparse.ArgumentParser(
         prog="python -m tools.bench.mutants",
         description=__doc__,
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("--limit", type=int, default=10_000, metavar="SEEDS", help="most seeds for a mutant [10000]")
-    parser.add_argument("--clean", type=int, default=200, metavar="SEEDS", help="seeds for the code as it is [200]")
+    parser.add_argument("--limit", type=int, default=10_000, metavar="SEEDS", help="maximum seeds per mutant [10000]")
+    parser.add_argument("--clean", type=int, default=200, metavar="SEEDS", help="seeds for unmodified code [200]")
     parser.add_argument("--workers", type=int, default=2, metavar="N", help="processes [2]")
-    parser.add_argument("--only", action="append", metavar="NAME", help="this mutant alone; may be repeated")
-    parser.add_argument("--again", action="store_true", help="begin each hunt at the seed of the document's table")
+    parser.add_argument("--only", action="append", metavar="NAME", help="run only this mutant; repeatable")
+    parser.add_argument("--again", action="store_true", help="start at the seed recorded in the table")
     parser.add_argument("--markdown", type=Path, metavar="FILE", help="write the table into this document")
-    parser.add_argument("--list", action="store_true", help="name the mutants and what they do")
-    asked = parser.parse_args()
+    parser.add_argument("--list", action="store_true", help="list the mutants")
+    args = parser.parse_args()
     known = {mutant.name for mutant in MUTANTS}
-    problems = [f"there is no mutant {name!r} (--list names them)" for name in asked.only or () if name not in known]
-    if min(asked.limit, asked.workers) < 1 or asked.clean < 0:
-        problems.append("--limit and --workers are at least 1, --clean at least 0")
-    if asked.markdown and (not asked.markdown.is_file() or BEGIN not in asked.markdown.read_text(encoding="utf-8")):
-        problems.append(f"{asked.markdown} is not a document with the line {BEGIN!r}")
-    if asked.markdown and asked.again:
-        problems.append("the table says how long a hunt from seed 0 takes: leave out --again or --markdown")
+    problems = [f"unknown mutant {name!r}; see --list" for name in args.only or () if name not in known]
+    if min(args.limit, args.workers) < 1 or args.clean < 0:
+        problems.append("--limit and --workers must be at least 1, --clean at least 0")
+    if args.markdown and (not args.markdown.is_file() or BEGIN not in args.markdown.read_text(encoding="utf-8")):
+        problems.append(f"{args.markdown} does not contain the line {BEGIN!r}")
+    if args.markdown and args.again:
+        problems.append("--again cannot be combined with --markdown: the table counts from seed 0")
     if problems:
         parser.error("; ".join(problems))
-    if asked.list:
+    if args.list:
         print("\n".join(f"{mutant.name}: {mutant.description}" for mutant in MUTANTS))
         return 0
-    mutants = [named(name) for name in asked.only] if asked.only else list(MUTANTS)
-    first = known_seeds() if asked.again else {}
-    hunts = [Hunt(mutant, asked.limit, first.get(mutant.name, 0)) for mutant in mutants]
-    clean = Hunt(None, asked.clean)
+    mutants = [named(name) for name in args.only] if args.only else list(MUTANTS)
+    first = known_seeds() if args.again else {}
+    hunts = [Hunt(mutant, args.limit, first.get(mutant.name, 0)) for mutant in mutants]
+    clean = Hunt(None, args.clean)
     labs = "; ".join(lab.describe() for lab in LABS)
-    print(f"{len(hunts)} mutants, at most {asked.limit} seeds each, in turn over: {labs}")
+    print(f"{len(hunts)} mutants, at most {args.limit} seeds each, rotating through these labs: {labs}")
     began = time.perf_counter()
-    hunt_all([clean, *hunts], asked.workers)
-    if asked.markdown:
-        write_table(asked.markdown, hunts)
+    hunt_all([clean, *hunts], args.workers)
+    if args.markdown:
+        write_table(args.markdown, hunts)
     return report(hunts, clean, time.perf_counter() - began)
 
 
 def hunt_all(hunts: list[Hunt], workers: int) -> None:
-    """Give the workers chunks of seeds until every hunt is over; a worker without a hunt of its own helps another."""
+    """Distribute chunks of seeds over the workers until every search has finished."""
     with ProcessPoolExecutor(workers, initializer=init_worker) as pool:
         running: dict[Future[Chunk], Hunt] = {}
-        said = time.monotonic()
+        printed_at = time.monotonic()
         while running or any(hunt.wants for hunt in hunts):
             while len(running) < workers and (wanting := [hunt for hunt in hunts if hunt.wants]):
-                hunt = min(wanting, key=lambda each: (each.under_way, each.next))  # what hides well waits for the rest
+                hunt = min(wanting, key=lambda each: (each.under_way, each.next))  # quick finds first
                 count = min(CHUNK, hunt.limit - hunt.next)
                 name = hunt.mutant.name if hunt.mutant is not None else None
                 running[pool.submit(search_seeds, name, hunt.next, count)] = hunt
                 hunt.next += count
                 hunt.under_way += 1
-            for done in wait(running, timeout=SAY_EVERY_S, return_when=FIRST_COMPLETED).done:
+            for done in wait(running, timeout=PROGRESS_EVERY_S, return_when=FIRST_COMPLETED).done:
                 hunt = running.pop(done)
                 hunt.under_way -= 1
                 try:
@@ -149,14 +148,14 @@ def hunt_all(hunts: list[Hunt], workers: int) -> None:
                     hunt.unfit = str(error)
                 if hunt.over:
                     print(hunt.line(), flush=True)
-            if time.monotonic() - said > SAY_EVERY_S:
-                said = time.monotonic()
+            if time.monotonic() - printed_at > PROGRESS_EVERY_S:
+                printed_at = time.monotonic()
                 still = ", ".join(f"{hunt.name} ({hunt.next} seeds)" for hunt in hunts if hunt.under_way)
                 print(f"... {sum(not hunt.over for hunt in hunts)} to go, now {still}", file=sys.stderr, flush=True)
 
 
 def write_table(document: Path, hunts: list[Hunt]) -> None:
-    """Put the outcome between the marks of a document; mutants that were not hunted keep their rows."""
+    """Update the table between the document's markers. Mutants that were not run keep their rows."""
     before, rest = document.read_text(encoding="utf-8").split(BEGIN, 1)
     table, after = rest.split(END, 1)
     rows = {name: row for row, name in re.findall(r"^(\| `(\w+)`.*)$", table, re.MULTILINE)}
@@ -167,13 +166,13 @@ def write_table(document: Path, hunts: list[Hunt]) -> None:
         short = plain if len(plain) <= 160 else plain[:157] + "..."
         about = f"`{hunt.mutant.name}`<br>{hunt.mutant.description}"
         rows[hunt.name] = f"| {about} | {hunt.mutant.rule} | {hunt.seeds} | {hunt.cpu_s:.1f} | {short} |"
-    head = ["| mutant | the law it breaks | seeds | s | how it was seen |", "|---|---|---:|---:|---|"]
+    head = ["| mutant | rule it breaks | seeds | CPU s | detected as |", "|---|---|---:|---:|---|"]
     lines = [*head, *(rows[mutant.name] for mutant in MUTANTS if mutant.name in rows)]
     document.write_text(before + BEGIN + "\n\n" + "\n".join(lines) + "\n\n" + END + after, encoding="utf-8")
 
 
 def report(hunts: list[Hunt], clean: Hunt, wall_s: float) -> int:
-    """Print what survived and the line of JSON; returns the exit status."""
+    """Print the survivors and the JSON summary. Return the exit status."""
     found = [hunt for hunt in hunts if hunt.catch is not None]
     survivors = [hunt.name for hunt in hunts if hunt.catch is None]
     for hunt in hunts:
@@ -181,7 +180,7 @@ def report(hunts: list[Hunt], clean: Hunt, wall_s: float) -> int:
             print(f"SURVIVED: {hunt.unfit or hunt.name}")
     wrong = clean.unfit or (clean.catch.violation if clean.catch else "")
     if wrong:
-        print(f"the code as it is does not survive the hunt: {wrong}")
+        print(f"the unmodified code failed: {wrong}")
     seeds = [hunt.seeds for hunt in found] or [0]
     figures = {
         "mutants": len(hunts),

@@ -85,7 +85,10 @@ async def with_array(
 ) -> dict[str, float]:
     """Start an array, log in, and return the result of `work`."""
     figures: dict[str, float] = {}
-    with tempfile.TemporaryDirectory(prefix="hvcluster-bench-", dir=Path.cwd()) as data, ready.Announcement() as announcement:
+    with (
+        tempfile.TemporaryDirectory(prefix="hvcluster-bench-", dir=Path.cwd()) as data,
+        ready.Announcement() as announcement,
+    ):
         arguments = ["-m", "san", "--data", data, "--lun", f"{LUN}:{BLOCKS}", "--unmask", f"{LUN}:{NAME}"]
         array = await asyncio.create_subprocess_exec(
             sys.executable,

@@ -109,7 +109,7 @@ def test_other_offline_actions_reboot_vm(action: OfflineAction) -> None:
     assert boots(world, "D1") == before + 1
 
 
-@pytest.mark.conforms("oracle-17", "drain")
+@pytest.mark.conforms("case-17", "drain")
 @pytest.mark.parametrize(
     ("threshold", "move_types"),
     [(defaults("ws2012").move_type_threshold, "llq"), (defaults("ws2012r2").move_type_threshold, "lll"), (3001, "qqq")],

@@ -107,7 +107,7 @@ def test_path_changes_cost_last_node_neither_witness_nor_quorum() -> None:
     assert world.checker.problems() == []
 
 
-@pytest.mark.conforms("oracle-8")
+@pytest.mark.conforms("case-8")
 def test_graceful_stop_completes_with_static_quorum() -> None:
     """The stopped node keeps its vote. A second stop would lose quorum and is refused."""
     world = running(Plan(nodes=3, vms=3, witness=False, profile="ws2008r2"))
@@ -184,7 +184,7 @@ def test_leader_that_cannot_replicate_steps_down() -> None:
     assert not cut_off.core.state.leads
 
 
-@pytest.mark.conforms("oracle-1")
+@pytest.mark.conforms("case-1")
 def test_regroup_delay_postpones_failover() -> None:
     from dataclasses import replace
 
@@ -209,7 +209,7 @@ def test_regroup_delay_postpones_failover() -> None:
     assert 3.8 < taken[1] - taken[0] < 4.8
 
 
-@pytest.mark.conforms("oracle-20")
+@pytest.mark.conforms("case-20")
 def test_late_write_during_planned_move_is_rejected() -> None:
     """A LUN is always reserved. Otherwise an owner frozen long ago could write between two later owners."""
     world = running(Plan(nodes=3, vms=1))

@@ -81,7 +81,7 @@ def test_every_path_is_registered() -> None:
     assert registrations(bench) == {("a", "A", mine), ("a", "B", mine)}
 
 
-@pytest.mark.conforms("disk-arbitration", "oracle-20")
+@pytest.mark.conforms("disk-arbitration", "case-20")
 def test_older_owner_cannot_write_once_a_newer_one_is_online() -> None:
     bench = Bench()
     online(bench, 1, 1, "A", "B")

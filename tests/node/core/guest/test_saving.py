@@ -201,7 +201,7 @@ def test_offline_action_determines_how_a_vm_stops(action: OfflineAction, ending:
     assert ending_of(group(action, 2, MoveKind.QUICK), 1.0, moves=False) == ending
 
 
-@pytest.mark.conforms("oracle-17")
+@pytest.mark.conforms("case-17")
 @pytest.mark.parametrize(
     ("properties", "kinds"),
     [

@@ -155,7 +155,7 @@ def test_reacquiring_invalidates_delayed_release() -> None:
     assert (reply.outcome, share.record.owner) == (ShareOutcome.CHANGED, ONE)
 
 
-@pytest.mark.conforms("oracle-9")
+@pytest.mark.conforms("case-9")
 def test_node_with_log_older_than_tag_cannot_acquire_file() -> None:
     """A stale node must not form the cluster, because the witness cannot supply the missing entries."""
     for log, outcome in (

@@ -171,7 +171,7 @@ def member(profile: str, start: Start = Start.NORMAL) -> NodeHarness:
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-@pytest.mark.conforms("force-quorum", "oracle-15")
+@pytest.mark.conforms("force-quorum", "case-15")
 def test_majority_yields_to_forced_partition_since_2012_r2(profile: str) -> None:
     """The service logs event 5396, saves the epoch and restarts. Earlier versions keep running."""
     harness = member(profile)
