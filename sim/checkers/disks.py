@@ -1,7 +1,7 @@
 """Checks storage invariants: a single writer, no lost writes, one VM per fencing token, no stale registrations.
 
 The checks use the commands that the array executed, the writes acknowledged to clients and the committed log, never a
-node's own view. Step numbers refer to the reservation procedure in ARCHITECTURE.md.
+node's own view. Step numbers refer to the reservation procedure in docs/explanation/fencing.md.
 """
 
 from __future__ import annotations
