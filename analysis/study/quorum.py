@@ -31,20 +31,6 @@ class Membership:
     `weightless` lists the hosts whose NodeWeight is 0. `on_change` is called with the reason for each vote change.
     """
 
-    __slots__ = (
-        "_all",
-        "_believed_up",
-        "_properties",
-        "_reaching",
-        "_stale",
-        "_weightless",
-        "_witness",
-        "configuration",
-        "leader",
-        "on_change",
-        "up",
-    )  # fmt: skip
-
     def __init__(
         self,
         hosts: int,

@@ -21,8 +21,6 @@ from .quorum.lease import Quorum
 class Isolation:
     """Tracks how long this node has been running without quorum."""
 
-    __slots__ = ("_database", "_groups", "_out", "_properties", "_quorum", "_stopped", "since")
-
     def __init__(
         self, properties: Properties, quorum: Quorum, groups: Groups, database: Callable[[], Database], out: Outbox
     ) -> None:

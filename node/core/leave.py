@@ -29,31 +29,6 @@ from .raft.state import RaftState
 class Leaving:
     """The state of this node's exit from the cluster."""
 
-    __slots__ = (
-        "_detection_us",
-        "_groups",
-        "_has_disk",
-        "_me",
-        "_nodes",
-        "_out",
-        "_planner",
-        "_quorum",
-        "_replica",
-        "_replication",
-        "_restart",
-        "_settings",
-        "_state",
-        "_stuck_since",
-        "_timeout_us",
-        "_until",
-        "alone",
-        "can_leave",
-        "ended",
-        "host",
-        "rules",
-        "ticket",
-    )
-
     def __init__(
         self,
         me: NodeId,

@@ -97,8 +97,6 @@ PINGRESP = b"\xd0\x00"
 class Decoder:
     """Reassembles the packets of one connection from chunks of any size."""
 
-    __slots__ = ("_max_packet_bytes", "_rest")
-
     def __init__(self, max_packet_bytes: int = MAX_PACKET_BYTES) -> None:
         self._max_packet_bytes = max_packet_bytes
         self._rest = b""

@@ -74,8 +74,6 @@ class Framer:
     `max_segment` is the largest data segment accepted, in bytes. Enable the digest checks once they are negotiated.
     """
 
-    __slots__ = ("_waiting", "_wanted", "data_digest", "header_digest", "max_segment", "parts")
-
     def __init__(self, max_segment: int) -> None:
         self.max_segment = max_segment
         self.header_digest = False

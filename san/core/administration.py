@@ -37,8 +37,6 @@ from .unit_attentions import UnitAttentions
 class Administration:
     """Executes administrative requests on the array's LUN table."""
 
-    __slots__ = ("_attentions", "_luns", "_make")
-
     def __init__(
         self, luns: dict[LunId, LogicalUnit], attentions: UnitAttentions, make: Callable[[LunImage], LogicalUnit]
     ) -> None:

@@ -83,11 +83,6 @@ class Array:
     After a power loss it is rebuilt from the saved image, without sessions or unit attentions.
     """
 
-    __slots__ = (
-        "_administration", "_attentions", "_by_nexus", "_luns", "_medium", "_ptpl", "_removable", "_sessions",
-        "_thick", "revision",
-    )  # fmt: skip
-
     def __init__(
         self,
         image: ArrayImage,

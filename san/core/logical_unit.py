@@ -94,18 +94,6 @@ EVERYONE = "*"
 class LogicalUnit:
     """A LUN. As on a real disk, ejection, removal prevention and RESERVE (6) do not survive a power loss."""
 
-    __slots__ = (
-        "blocks",
-        "ejected",
-        "id",
-        "initiators",
-        "prevented_by",
-        "removable",
-        "reservations",
-        "reserved_by",
-        "thin",
-    )
-
     def __init__(self, image: LunImage, *, thin: bool = True, removable: bool = False, ptpl: bool = True) -> None:
         self.id: LunId = image.lun
         self.blocks = image.blocks

@@ -42,8 +42,6 @@ from .responses import Effects, Session, good, journal, journal_extent, refuse
 class Medium:
     """Executes block commands and tracks those that are waiting for the backing store."""
 
-    __slots__ = ("_next_token", "_waiting")
-
     def __init__(self) -> None:
         self._waiting: dict[int, tuple[Session, LogicalUnit, CommandReceived]] = {}
         self._next_token = 0

@@ -198,8 +198,6 @@ class Reservations:
     `capable` (PTPL_C): without it every command that asks for registrations that outlive a loss of power is refused.
     """
 
-    __slots__ = ("_capable", "_generation", "_holder", "_keys", "_needed", "_sorted", "_type", "persists")
-
     def __init__(self, image: LunImage, *, capable: bool = True) -> None:
         self._keys: dict[Nexus, int] = dict(image.registrations) if capable else {}
         self._sorted = tuple(sorted(self._keys.items()))  # they are read far more often than they change

@@ -15,8 +15,6 @@ Effects = tuple[Effect, ...]
 class Session:
     """An active login."""
 
-    __slots__ = ("attentions", "max_blocks", "nexus", "number")
-
     def __init__(self, nexus: Nexus, number: int, attentions: Queues, max_blocks: int) -> None:
         self.nexus = nexus
         self.number = number

@@ -17,8 +17,6 @@ Queues = dict[LunId, list[Sense]]
 class UnitAttentions:
     """The pending unit attentions of all nexuses."""
 
-    __slots__ = ("_queues",)
-
     def __init__(self) -> None:
         self._queues: dict[Nexus, Queues] = {}
 

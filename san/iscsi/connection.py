@@ -45,20 +45,6 @@ _FULL: Final = ScsiResponse(0x28, b"", b"")  # TASK SET FULL
 class PendingWrite:
     """A write that is still waiting for data."""
 
-    __slots__ = (
-        "buffer",
-        "burst_end",
-        "cdb",
-        "data_sn",
-        "expected",
-        "field",
-        "lun",
-        "r2t_sn",
-        "received",
-        "tag",
-        "ttt",
-    )
-
     def __init__(self, tag: int, field: bytes, cdb: bytes, expected: int) -> None:
         self.tag = tag
         self.field = field

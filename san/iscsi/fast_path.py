@@ -62,8 +62,6 @@ class FastPath(Protocol):
 class SequenceNumbers:
     """A connection's next StatSN to send and next CmdSN to expect."""
 
-    __slots__ = ("exp_cmd_sn", "stat_sn")
-
     def __init__(self, stat_sn: int, exp_cmd_sn: int) -> None:
         self.stat_sn = stat_sn
         self.exp_cmd_sn = exp_cmd_sn
@@ -75,8 +73,6 @@ class FastCommands:
     After `process`, `full` means that it paused to let the output be sent. `waits` means that it stopped at a small
     command whose data has not arrived yet; initiators often send the header and the data separately.
     """
-
-    __slots__ = ("_fast_paths", "_find", "_order", "_segment", "full", "waits")
 
     def __init__(self, order: SequenceNumbers, segment: int, find: Callable[[LunId], FastPath | None]) -> None:
         self._order = order

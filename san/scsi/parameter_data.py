@@ -63,8 +63,6 @@ _NO_SENSE: Final = Sense(SenseKey.NO_SENSE, 0, 0)
 class Identity:
     """The identifiers of a logical unit: serial number, NAA identifier and target port."""
 
-    __slots__ = ("group", "naa", "serial", "target")
-
     def __init__(self, array: str, lun: int, group: int, target: str = "") -> None:
         """`target` is the name of the iSCSI target that exposes the unit. It defaults to the array's name."""
         digest = hashlib.sha256(f"{array}/{lun}".encode()).hexdigest()

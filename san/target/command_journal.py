@@ -46,8 +46,6 @@ _SUM: Final = 0xFFFF_FFFF
 class RowTemplate:
     """The serialized part shared by similar rows, and a packer that writes such a row in place."""
 
-    __slots__ = ("common", "length", "pack_into", "size", "sum")
-
     def __init__(self, common: bytes) -> None:
         row = _ROW.size + len(common)
         self.common = common

@@ -27,21 +27,6 @@ _WRITE: Final = "WRITE"
 class FastPath:
     """Direct I/O for one nexus on one LUN. `reads`, `writes`, `blocks` and `max_blocks` come from the permit."""
 
-    __slots__ = (
-        "_file",
-        "_journal",
-        "_lun",
-        "_media",
-        "_tally",
-        "_template",
-        "blocks",
-        "core",
-        "max_blocks",
-        "reads",
-        "revision",
-        "writes",
-    )  # fmt: skip
-
     def __init__(
         self, core: Array, permit: IoPermit, lun: LunId, media: Media, journal: Journal, tally: Counters
     ) -> None:

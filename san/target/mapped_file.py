@@ -20,8 +20,6 @@ class MappedFile:
     complete.
     """
 
-    __slots__ = ("_capacity", "_file", "_map", "size")
-
     def __init__(self, path: Path, size: int) -> None:
         """Open or create the file and truncate it to `size`. Raises OSError."""
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

@@ -31,8 +31,6 @@ def after(quorums: Quorums, command: Configure) -> Quorums:
 class CommittedLog:
     """Committed entries from index FIRST (None if never observed), with their configurations and node incarnations."""
 
-    __slots__ = ("committed", "configurations", "incarnations")
-
     def __init__(self, configuration: Configuration, at: int = 1) -> None:
         self.committed: list[Entry | None] = [None] * (at - 1)
         self.configurations: list[tuple[int, Quorums]] = [(at, (configuration,))]

@@ -37,8 +37,6 @@ def _bits(nodes: Iterable[NodeId]) -> int:
 class _Log:
     """A node's saved log: its last entry and the configurations in effect at each index."""
 
-    __slots__ = ("last", "quorums", "saved")
-
     def __init__(self, saved: SavedState, before: _Log | None = None) -> None:
         """Read `saved`, reusing the unchanged part of `before`, an earlier log of the same store."""
         assert saved.snapshot is not None

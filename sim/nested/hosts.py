@@ -72,8 +72,6 @@ class SystemDisk(InjectedFaults):
 class HostedVm(SimGuest):
     """A VM that contains a guest node."""
 
-    __slots__ = ("_listener",)
-
     def __init__(self, world: HostWorld, machine: Machine, effect: ef.StartVm) -> None:
         super().__init__(world, machine, effect.group, effect.generation, guest_of(machine, effect))
         self.injected = SystemDisk()

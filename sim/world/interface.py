@@ -29,8 +29,6 @@ class InvariantViolation(AssertionError):
 class Vm:
     """One run of a VM, as seen by paths and watchers. Implemented by `vm.SimGuest`."""
 
-    __slots__ = ()
-
     group: str
     generation: Generation
     guest: Guest

@@ -25,8 +25,6 @@ RESTART_US: Final = 20 * US_PER_MS
 class Hosted:
     """The state of a resource that has been called at least once."""
 
-    __slots__ = ("call", "dead", "generation", "online")
-
     def __init__(self, generation: Generation) -> None:
         self.generation = generation
         self.online = False

@@ -84,8 +84,6 @@ def graceful_stop_event(effect: ef.StopVm) -> gio.Save | gio.ShutDown:
 
 
 class SimGuest(Vm):
-    __slots__ = ("_machine", "_performs", "_world", "generation", "group", "guest", "injected", "timers")
-
     def __init__(self, world: Datacenter, machine: Host, group: str, generation: Generation, guest: Guest) -> None:
         self._world = world
         self._machine = machine

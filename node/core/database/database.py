@@ -76,8 +76,6 @@ def _image(data: bytes) -> Image:
 class GroupIndex:
     """Indexes of groups by owner and state, which avoid scanning thousands of groups after every change."""
 
-    __slots__ = ("last_move", "owned", "pending", "running", "watched")
-
     def __init__(self) -> None:
         self.owned: dict[NodeId, set[str]] = {}
         self.pending: dict[NodeId, set[str]] = {}
@@ -111,22 +109,6 @@ class GroupIndex:
 
 class Database:
     """The cluster's nodes, groups and volumes. `members` is sorted by id; `groups` and `volumes` by name."""
-
-    __slots__ = (
-        "_dynamic_witness",
-        "_witness",
-        "changes",
-        "definitions",
-        "disk_only",
-        "epoch",
-        "forced",
-        "group_index",
-        "groups",
-        "members",
-        "rules",
-        "version",
-        "volumes",
-    )
 
     def __init__(self, image: Image) -> None:
         self.members: dict[NodeId, Member] = {m.id: m for m in sorted(image.members, key=lambda m: m.id)}

@@ -131,18 +131,6 @@ EVICTED = "it was evicted"
 class Replica:
     """The database and the index of the last applied entry. The reader of `changed` resets it."""
 
-    __slots__ = (
-        "_incarnation",
-        "_me",
-        "_out",
-        "_settings",
-        "applied",
-        "changed",
-        "database",
-        "left",
-        "member",
-    )
-
     def __init__(
         self, me: NodeId, incarnation: Incarnation, saved: SavedState, settings: Settings, out: Outbox
     ) -> None:

@@ -11,8 +11,6 @@ from model.cluster.properties import Changes, Properties, with_changes
 class Settings:
     """Holds the current properties in `now`. Do not cache that value."""
 
-    __slots__ = ("_changes", "_initial", "now")
-
     def __init__(self, initial: Properties) -> None:
         self._initial = initial
         self._changes: Changes = ()

@@ -196,8 +196,6 @@ class Channel:
 class Freeze:
     """A guest's Paused-Critical state. `allowed_us` limits its duration; 0 disables it."""
 
-    __slots__ = ("_allowed_us", "_waiting")
-
     def __init__(self, allowed_us: int) -> None:
         self._allowed_us = allowed_us
         self._waiting: list[Channel] = []

@@ -25,8 +25,6 @@ MAX_FAILED: Final = 64
 class InjectedFaults:
     """The health of one VM. The host passes every event through `filter_event` before the guest sees it."""
 
-    __slots__ = ("_failed", "_hangs", "_program", "_stalled", "damage")
-
     def __init__(self, *, program: bool = False) -> None:
         """Set `program` if requests come from a program in the VM. A virus does not affect that program's disk I/O."""
         self._program = program

@@ -19,20 +19,6 @@ from .saved_state import Snapshot
 class Outbox:
     """The pending effects of a core. `take` empties the outbox after each event."""
 
-    __slots__ = (
-        "_append",
-        "_effects",
-        "_identity",
-        "_names",
-        "_node",
-        "_reset",
-        "_snapshot",
-        "_truncate",
-        "_unsaved",
-        "_vote",
-        "now",
-    )
-
     def __init__(self, node: NodeId, names: Mapping[NodeId, str] | None = None) -> None:
         self._node = node
         self._names = names or {}

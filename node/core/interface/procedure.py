@@ -90,8 +90,6 @@ def send_on_any_path(paths: Paths, lun: LunId, *commands: Command) -> Steps[Scsi
 
 
 class _Running:
-    __slots__ = ("begun", "done", "missing", "name", "results", "steps")
-
     def __init__(self, name: str, steps: Steps[Any] | ShareSteps[Any], done: Callable[[Instant, Any], None]) -> None:
         self.name = name
         self.steps: Generator[ScsiBatch | ShareCall | Wait, Any, Any] = steps
@@ -103,8 +101,6 @@ class _Running:
 
 class Procedures:
     """The running procedures of one core, by name."""
-
-    __slots__ = ("_next_token", "_out", "_running", "_share_calls", "_tokens")
 
     def __init__(self, out: Outbox) -> None:
         self._out = out

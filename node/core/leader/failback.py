@@ -19,8 +19,6 @@ US_PER_HOUR: Final = 3_600_000_000
 class Failbacks:
     """Tracks which nodes have returned and which groups are waiting to fail back."""
 
-    __slots__ = ("_able", "_pending", "_windows", "midnight")
-
     def __init__(self) -> None:
         self.midnight = Instant(0)  # any local midnight, on this node's clock
         self._able: frozenset[NodeId] | None = None

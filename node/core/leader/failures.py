@@ -39,8 +39,6 @@ class FailureAction(Enum):
 class _History:
     """The failure history of one group."""
 
-    __slots__ = ("excused", "failed", "failovers", "restarts", "retry_at", "since", "suspect")
-
     def __init__(self, group: Group, now: Instant) -> None:
         self.suspect: list[Instant] = []  # counted failures that an undetected array outage may explain
         self.failed = Generation(-1)  # the fencing token of the last failed run
@@ -53,8 +51,6 @@ class _History:
 
 class Failures:
     """The failure history of all groups, as seen by this leader."""
-
-    __slots__ = ("_assigned_at", "_settings", "_timing", "_tracks")
 
     def __init__(self, settings: Settings, timing: Timing) -> None:
         self._settings = settings

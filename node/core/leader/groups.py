@@ -87,33 +87,6 @@ TO_START: Final = (Obstacle.NETWORK,)
 class GroupPlanner:
     """Plans assignments and moves. Its state is volatile: a new leader starts from the database."""
 
-    __slots__ = (
-        "_balancer",
-        "_bonds",
-        "_bonds_for",
-        "_candidates",
-        "_database",
-        "_definition",
-        "_failures",
-        "_leading_since",
-        "_memory",
-        "_names",
-        "_networks",
-        "_node_status",
-        "_order",
-        "_places",
-        "_plan",
-        "_preempted",
-        "_search",
-        "_settings",
-        "_timing",
-        "_tried",
-        "_unplaced",
-        "failbacks",
-        "unmonitored",
-        "waits",
-    )
-
     def __init__(
         self,
         node_status: NodeStatus,

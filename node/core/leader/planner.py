@@ -35,29 +35,6 @@ FRESH_DELAYS = 3
 class Planner:
     """Plans the leader's proposals. Its state is volatile and is reset in each term."""
 
-    __slots__ = (
-        "_beats",
-        "_confirming",
-        "_counts_on_witness",
-        "_database",
-        "_definition",
-        "_drained_at",
-        "_formed",
-        "_group_planner",
-        "_incarnation",
-        "_me",
-        "_node_status",
-        "_properties",
-        "_quorum",
-        "_replication",
-        "_resiliency",
-        "_settings",
-        "_state",
-        "_timing",
-        "steps_down",
-        "witness",
-    )
-
     def __init__(
         self,
         me: NodeId,

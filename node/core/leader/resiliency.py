@@ -39,21 +39,6 @@ QUARANTINED_SHARE = 4
 class Resiliency:
     """Tracks nodes that left unexpectedly. Only the counts in the database are persistent."""
 
-    __slots__ = (
-        "_back",
-        "_beats",
-        "_isolated",
-        "_losses",
-        "_me",
-        "_node_status",
-        "_out",
-        "_quarantined",
-        "_refused",
-        "_settings",
-        "_timing",
-        "_waited_for",
-    )
-
     def __init__(
         self, me: NodeId, settings: Settings, timing: Timing, node_status: NodeStatus, beats: Heartbeats, out: Outbox
     ) -> None:

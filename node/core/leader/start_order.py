@@ -14,8 +14,6 @@ from node.core.database.records import Group
 class StartOrder:
     """Tracks since when each set has been online and each group has been waiting."""
 
-    __slots__ = ("_after", "_online_since", "_sets", "_timing", "_waiting_since")
-
     def __init__(self, sets: Iterable[GroupSet], timing: Timing) -> None:
         self._sets = {each.name: each for each in sets}
         self._timing = timing

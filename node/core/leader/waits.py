@@ -31,8 +31,6 @@ class Unplaced:
 class Waits:
     """The groups that are waiting. This state is volatile: a new leader works out the reasons again."""
 
-    __slots__ = ("_due", "_out", "_reasons", "blocked")
-
     def __init__(self, out: Outbox) -> None:
         self._out = out
         self._reasons: dict[str, tuple[Generation, str, Instant | None]] = {}

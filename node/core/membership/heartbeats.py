@@ -29,26 +29,6 @@ WANTED_DELAYS = 3  # heartbeat intervals of direct sending after a peer reports 
 class Peer:
     """What this node knows about a peer's current incarnation. Only `Heartbeats` modifies it."""
 
-    __slots__ = (
-        "beat",
-        "direct_wanted_until",
-        "echo",
-        "id",
-        "incarnation",
-        "last_beat",
-        "last_bus",
-        "last_seen",
-        "probes",
-        "regrouping",
-        "relayed",
-        "routes",
-        "storage_since",
-        "store",
-        "suspected_at",
-        "unlinked",
-        "unreachable",
-    )
-
     def __init__(self, node: NodeId) -> None:
         self.id = node
         self.incarnation = Incarnation(0)
@@ -76,21 +56,6 @@ class Peer:
 
 class Heartbeats:
     """Sends this node's heartbeats and tracks the routes to each peer."""
-
-    __slots__ = (
-        "_connection_loss",
-        "_detection",
-        "_incarnation",
-        "_me",
-        "_out",
-        "_quiet",
-        "_sent",
-        "_timing",
-        "_wanted",
-        "lost",
-        "peers",
-        "sequence",
-    )
 
     def __init__(
         self,

@@ -15,8 +15,6 @@ from .heartbeats import NEVER, Heartbeats
 class NodeStatus:
     """The status of peers according to their heartbeats, and of this node according to local state."""
 
-    __slots__ = ("_beats", "_incarnation", "_me", "_state", "ignores", "leaving", "redirected", "storage", "unlinked")
-
     def __init__(self, me: NodeId, incarnation: Incarnation, state: RaftState, beats: Heartbeats) -> None:
         self._me = me
         self._incarnation = incarnation

@@ -49,17 +49,6 @@ class RelayedHeartbeats(Heartbeats):
     it.
     """
 
-    __slots__ = (
-        "_audience",
-        "_broadcasts_due",
-        "_last_broadcast",
-        "_last_sent",
-        "_misses",
-        "_missing_us",
-        "_pause",
-        "_unacknowledged",
-    )
-
     def __init__(
         self,
         me: NodeId,

@@ -57,11 +57,6 @@ class MigrationStage(Enum):
 class Outgoing:
     """One outgoing live migration."""
 
-    __slots__ = (
-        "dirty_per_s", "generation", "group", "holder", "image", "memory_mb", "move", "rounds", "since", "size", "step",
-        "target", "token",
-    )  # fmt: skip
-
     def __init__(self, now: Instant, group: Group) -> None:
         self.group = group.name
         self.generation = group.generation
@@ -88,8 +83,6 @@ class Outgoing:
 
 class Migrations:
     """This node's outgoing live migrations, and the redirection of clients after a VM has moved."""
-
-    __slots__ = ("_database", "_left", "_out", "_settings", "_timing", "_tokens", "fresh", "moves", "reports")
 
     def __init__(self, database: Callable[[], Database], settings: Settings, timing: Timing, out: Outbox) -> None:
         self._database = database

@@ -21,8 +21,6 @@ MAX_INCOMING = 64
 class ExpectedVm:
     """An incoming VM. `image` is set once all its memory has arrived."""
 
-    __slots__ = ("generation", "image", "move", "source")
-
     def __init__(self, generation: Generation, move: int, source: NodeId) -> None:
         self.generation = generation
         self.move = move
@@ -32,8 +30,6 @@ class ExpectedVm:
 
 class Incoming:
     """This node's incoming live migrations."""
-
-    __slots__ = ("_database", "_incarnation", "_me", "_out", "_paths", "_served", "held")
 
     def __init__(
         self, me: NodeId, incarnation: Incarnation, database: Callable[[], Database], paths: Paths, out: Outbox

@@ -23,30 +23,6 @@ class Phase(Enum):
 class Run:
     """One group on this node under one fencing token."""
 
-    __slots__ = (
-        "assigned",
-        "boot_delay_us",
-        "disk_full",
-        "dropped",
-        "extent",
-        "format_blank",
-        "generation",
-        "group",
-        "image",
-        "key",
-        "lun",
-        "paths",
-        "paused",
-        "phase",
-        "planned",
-        "priority",
-        "restore_us",
-        "saving_us",
-        "since",
-        "source",
-        "unreserved",
-    )
-
     def __init__(self, group: Group, me: NodeId, boot_delay_us: int) -> None:
         self.group = group.name
         self.assigned = group  # the database record at the time of the assignment

@@ -38,32 +38,6 @@ RETRY_TIMER = "disk-retry"
 class Groups:
     """This node's runs, and their reports that the database does not reflect yet."""
 
-    __slots__ = (
-        "_database",
-        "_incarnation",
-        "_incoming",
-        "_initiator",
-        "_is_current",
-        "_me",
-        "_migrations",
-        "_out",
-        "_paths",
-        "_procedures",
-        "_ran",
-        "_run_paths",
-        "_starts",
-        "_time_scale",
-        "_timing",
-        "_volumes",
-        "_watches",
-        "fresh",
-        "isolated",
-        "needs_reconcile",
-        "reports",
-        "runs",
-        "work",
-    )  # fmt: skip
-
     def __init__(
         self,
         me: NodeId,

@@ -39,24 +39,6 @@ def is_redirected(path: PathName) -> bool:
 class Redirection:
     """This node's redirected path. There is at most one."""
 
-    __slots__ = (
-        "_carrier",
-        "_carries",
-        "_chosen_at",
-        "_closed",
-        "_database",
-        "_direct",
-        "_lost_at",
-        "_me",
-        "_node_status",
-        "_out",
-        "_settled",
-        "_timeout_us",
-        "_used",
-        "_waits_until",
-        "up",
-    )  # fmt: skip
-
     def __init__(
         self,
         me: NodeId,

@@ -25,28 +25,6 @@ _WORK = (EntryPoint.ONLINE, EntryPoint.OFFLINE, EntryPoint.TERMINATE)
 class HostedResource:
     """The runtime state of one resource."""
 
-    __slots__ = (
-        "call",
-        "definition",
-        "failed_at",
-        "failures",
-        "is_alive_at",
-        "looks_alive_at",
-        "mentions",
-        "name",
-        "needs",
-        "restart_at",
-        "retries",
-        "since",
-        "state",
-        "tests",
-        "token",
-        "tries",
-        "unconfirmed",
-        "wanted",
-        "why",
-    )  # fmt: skip
-
     def __init__(self, definition: ResourceDefinition, status: ResourceStatus) -> None:
         self.definition = definition
         self.name = definition.name
@@ -79,20 +57,6 @@ class HostedResource:
 
 class ResourceControl:
     """The resources of one run."""
-
-    __slots__ = (
-        "_disk",
-        "_held",
-        "_me",
-        "_out",
-        "_send_call",
-        "_timing",
-        "going",
-        "group",
-        "online",
-        "reason",
-        "revision",
-    )
 
     def __init__(
         self, group: Group, timing: Timing, out: Outbox, send_call: Callable[[ResourceControl, HostedResource], int]

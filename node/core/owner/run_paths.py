@@ -26,8 +26,6 @@ def _uses_paths(run: Run) -> bool:
 class RunPaths:
     """Tracks the login on each path and makes verified paths available to runs."""
 
-    __slots__ = ("_logins", "_paths", "_procedures", "_runs", "_volumes", "_work", "refused")
-
     def __init__(
         self, runs: dict[str, Run], procedures: Procedures, paths: Paths, volumes: Volumes, work: Workloads
     ) -> None:

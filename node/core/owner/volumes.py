@@ -65,8 +65,6 @@ _REPLACED = "the node has registered a newer key"
 
 
 class _Volume:
-    __slots__ = ("fresh", "known", "name", "partly", "state")
-
     def __init__(self, name: str) -> None:
         self.name = name
         self.state = VolumeState.UNAVAILABLE  # as last recorded
@@ -77,20 +75,6 @@ class _Volume:
 
 class Volumes:
     """This node's registrations on all volumes."""
-
-    __slots__ = (
-        "_database",
-        "_incarnation",
-        "_initiator",
-        "_me",
-        "_out",
-        "_procedures",
-        "_volumes",
-        "changed",
-        "ending",
-        "paths",
-        "runs",
-    )
 
     def __init__(
         self,

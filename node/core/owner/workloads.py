@@ -31,19 +31,6 @@ Stopped: TypeAlias = Callable[[Instant, str, Generation, str, str], None]
 class Workloads:
     """The VMs and resources of this node's runs."""
 
-    __slots__ = (
-        "_calls",
-        "_controls",
-        "_out",
-        "_reported",
-        "_stop_reasons",
-        "_timing",
-        "_token",
-        "changed",
-        "started",
-        "stopped",
-    )
-
     def __init__(self, timing: Timing, out: Outbox) -> None:
         self._timing = timing
         self._out = out

@@ -48,18 +48,6 @@ class _Placed:
 class Arrangement:
     """The placements in one plan. `nodes` is updated as if each placement had already happened."""
 
-    __slots__ = (
-        "_groups",
-        "_last_choice",
-        "_moves",
-        "_placed",
-        "_planned",
-        "_ranked",
-        "_running_before",
-        "_search",
-        "nodes",
-    )
-
     def __init__(self, nodes: Candidates, groups: Mapping[str, Group], search: PlacementSearch | None = None) -> None:
         """Pass the same `search` to successive plans, so that it remembers unsolvable problems."""
         self.nodes = nodes

@@ -25,8 +25,6 @@ OFF, ON_JOIN = 0, 1
 class Usage:
     """Tracks each node's usage while moves are chosen: memory in MB, and CPU in percent of one logical processor."""
 
-    __slots__ = ("_free", "_size")
-
     def __init__(self, sizes: Iterable[NodeDefinition], nodes: Candidates, running: Iterable[Group]) -> None:
         self._size = {node.id: (node.memory_mb, 100 * node.processors) for node in sizes}
         self._free = {node: [nodes.room.get(node, 0), load] for node, (_, load) in self._size.items()}
@@ -61,8 +59,6 @@ class Usage:
 
 class Balancer:
     """Decides when to balance and which VMs to move."""
-
-    __slots__ = ("_able", "_at", "_settings", "_sizes", "_timing")
 
     def __init__(self, sizes: Iterable[NodeDefinition], settings: Settings, timing: Timing) -> None:
         self._sizes = tuple(node for node in sizes if node.memory_mb or node.processors)

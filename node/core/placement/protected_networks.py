@@ -22,8 +22,6 @@ from .placement import PlacementCause, choose, lacks_network, ranked
 class VmNetworks:
     """Plans moves for VMs that have lost their network. A link gets one LooksAlive interval to recover."""
 
-    __slots__ = ("_next", "_node_status", "_out", "_poll", "_recorded")
-
     def __init__(self, node_status: NodeStatus, timing: Timing, out: Outbox) -> None:
         self._node_status = node_status
         self._poll = timing.looks_alive

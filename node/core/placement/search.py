@@ -44,8 +44,6 @@ class Seeker:
 class _Branch:
     """One level of the search: the remaining domains, and the untried nodes of the group being placed."""
 
-    __slots__ = ("domains", "group", "nodes", "open", "room")
-
     def __init__(self, domains: Domains, unplaced: Sequence[str], room: Mapping[NodeId, int]) -> None:
         self.domains = domains
         self.room = room
@@ -59,8 +57,6 @@ class _Problem:
 
     If groups that belong together are already running apart, a group being placed may join any of them.
     """
-
-    __slots__ = ("_links", "_max_moved", "_nodes", "_seekers", "checks")
 
     def __init__(self, seekers: Sequence[Seeker], nodes: Candidates, max_moved: int) -> None:
         self._nodes = nodes
@@ -162,8 +158,6 @@ class PlacementSearch:
     An unsolvable problem is remembered and is not searched again until its inputs change. Problems left over when the
     budget runs out therefore get their turn in the next plan.
     """
-
-    __slots__ = ("_blamed", "_budget", "_left", "_unsolvable", "_used")
 
     def __init__(self, checks: int = MAX_CHECKS) -> None:
         self._budget = self._left = checks

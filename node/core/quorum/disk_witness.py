@@ -42,19 +42,6 @@ class DiskWitness(Witness):
 
     has_copy: ClassVar[bool] = True
 
-    __slots__ = (
-        "_behind_since",
-        "_content",
-        "_cursor",
-        "_failed_paths",
-        "_holds",
-        "_key",
-        "_lun",
-        "_paths",
-        "_registered",
-        "_timing",
-    )  # fmt: skip
-
     def __init__(
         self,
         lun: LunId,

@@ -40,21 +40,6 @@ def _cloud_failure_kind(held: ArbitrationResult) -> FactKind:
 class FileWitness(Witness):
     """One node's access to a file share or cloud witness."""
 
-    __slots__ = (
-        "_failing",
-        "_helps_commit",
-        "_is_present",
-        "_kind",
-        "_me",
-        "_pause_until",
-        "_refused_tag",
-        "_restart",
-        "_seen",
-        "_tagged_configuration",
-        "_timing",
-        "_tried",
-    )  # fmt: skip
-
     def __init__(
         self,
         kind: FileWitnessKind,

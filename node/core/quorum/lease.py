@@ -39,22 +39,6 @@ SLOW_ELECTION = 4
 class Quorum:
     """Tracks whether this node is part of a quorum."""
 
-    __slots__ = (
-        "_beats",
-        "_counted",
-        "_elected_at",
-        "_election",
-        "_evidence",
-        "_evidence_lifetime_us",
-        "_handed_over",
-        "_held",
-        "_nodes",
-        "_out",
-        "_state",
-        "_timing",
-        "witness",
-    )
-
     def __init__(
         self, state: RaftState, beats: Heartbeats, nodes: NodeStatus, election: Election, timing: Timing, out: Outbox
     ) -> None:

@@ -59,8 +59,6 @@ class WitnessHealth:
     `debounce_us`, so a busy array does not make the witness's vote flap.
     """
 
-    __slots__ = ("_changed_at", "_debounce_us", "healthy")
-
     def __init__(self, debounce_us: int) -> None:
         self._debounce_us = debounce_us
         self._changed_at: Instant | None = None
@@ -96,24 +94,6 @@ class Witness(ABC):
 
     `challenge_us` is how long an owner has to defend the witness, and `interval_us` is how often it checks.
     """
-
-    __slots__ = (
-        "_candidate",
-        "_election",
-        "_handover_term",
-        "_interval",
-        "_on_progress",
-        "_on_released",
-        "_out",
-        "_procedures",
-        "_replication",
-        "_state",
-        "_verifying",
-        "_written_term",
-        "challenge",
-        "defended_at",
-        "hold",
-    )
 
     def __init__(
         self,

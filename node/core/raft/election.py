@@ -86,33 +86,6 @@ class ElectionContext(Protocol):
 class Election:
     """One node's side of elections, as a candidate and as a voter."""
 
-    __slots__ = (
-        "_campaign_started_at",
-        "_campaign_timeout_us",
-        "_context",
-        "_deferred_term",
-        "_delaying_since",
-        "_lower_id_active_until",
-        "_no_votes_until",
-        "_nominating",
-        "_out",
-        "_peer_log_ends",
-        "_pre_vote_started_at",
-        "_pre_voted_for",
-        "_refused",
-        "_rejected_stale_log_at",
-        "_replication",
-        "_replied",
-        "_timing",
-        "_transfer_term",
-        "_witness_granted",
-        "_won",
-        "granted",
-        "parallel_pre_vote",
-        "state",
-        "witness",
-    )
-
     def __init__(
         self,
         state: RaftState,

@@ -19,8 +19,6 @@ NO_CONFIGURATION = Configuration((), False)
 class Log:
     """Entries start at `snapshot_index` + 1. An empty log ends at index 0, term 0."""
 
-    __slots__ = ("_configurations", "_entries", "_out", "snapshot")
-
     def __init__(self, saved: SavedState, out: Outbox) -> None:
         self._out = out
         self.snapshot: Snapshot | None = saved.snapshot

@@ -27,18 +27,6 @@ MAX_ENTRIES = 512  # keeps a message well below gRPC's 4 MiB limit, even if ever
 class Progress:
     """The leader's view of one follower's log."""
 
-    __slots__ = (
-        "acked_request_at",
-        "commit_sent",
-        "in_flight_since",
-        "last_reply_at",
-        "match",
-        "next",
-        "probe",
-        "sent_at",
-        "store",
-    )  # fmt: skip
-
     def __init__(self, store: StoreId, next_index: int) -> None:
         self.store = store
         self.next = next_index
@@ -53,8 +41,6 @@ class Progress:
 
 class Replication:
     """One node's side of replication, as leader or follower."""
-
-    __slots__ = ("_delay", "_out", "_probe", "_stuck", "install_database", "progress", "state", "witness_match")
 
     def __init__(self, state: RaftState, timing: Timing, out: Outbox, install: Callable[[bytes], bool]) -> None:
         self.state = state

@@ -31,24 +31,6 @@ class Role(Enum):
 class RaftState:
     """Persistent state (term, vote, log) and volatile state (role, leader, commit) of one node."""
 
-    __slots__ = (
-        "_out",
-        "_timeout_us",
-        "commit",
-        "followed",
-        "leader",
-        "leader_contact_at",
-        "log",
-        "me",
-        "nominated",
-        "role",
-        "store",
-        "superseded",
-        "term",
-        "verified",
-        "voted_for",
-    )
-
     def __init__(self, me: NodeId, saved: SavedState, timeout_us: int, out: Outbox) -> None:
         self.me = me
         self.store: StoreId = saved.store

@@ -30,8 +30,6 @@ _ALL_REGISTRANTS = (ReservationType.WRITE_EXCLUSIVE_ALL_REGISTRANTS, Reservation
 class Clearings:
     """Runs the clear requests sent to this node, one at a time per LUN."""
 
-    __slots__ = ("_initiators", "_me", "_name", "_out", "_paths", "_procedures", "_volumes")
-
     def __init__(
         self,
         me: NodeId,

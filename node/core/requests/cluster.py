@@ -28,8 +28,6 @@ _WEIGHTS = (0, 1)
 class QuorumRequests:
     """Decides, on the leader, the requests that change votes."""
 
-    __slots__ = ("_database", "_nodes", "_state", "witness")
-
     def __init__(self, state: RaftState, nodes: NodeStatus, database: Callable[[], Database]) -> None:
         self._state = state
         self._nodes = nodes

@@ -70,22 +70,6 @@ class _Watched:
 class Requests:
     """The requests sent to this node and, on the leader, those forwarded by other nodes."""
 
-    __slots__ = (
-        "_database",
-        "_made",
-        "_me",
-        "_out",
-        "_quorum",
-        "_state",
-        "_timeout_us",
-        "_watched",
-        "awaiting_leader",
-        "blocked",
-        "candidates",
-        "leave",
-        "may_leave",
-    )
-
     def __init__(
         self,
         me: NodeId,
