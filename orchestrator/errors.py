@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from enum import IntEnum
 
+from model.formats.suggestions import suggest
+
 
 class Exit(IntEnum):
     """Exit statuses of `hvc`, as documented in `hvc --help`."""
@@ -44,8 +46,6 @@ class Failure(Exception):
 
 def find(what: str, name: str, known: Iterable[str]) -> str:
     """Return the entry of `known` that matches `name`, ignoring case. Raises Failure NOT_FOUND with suggestions."""
-    from model.formats.suggestions import suggest  # imported lazily, because every command loads this module
-
     names = list(known)
     for candidate in names:
         if candidate.lower() == name.lower():

@@ -8,10 +8,14 @@ from __future__ import annotations
 
 import os
 import sys
+import warnings
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
+from click.exceptions import Abort, ClickException, NoArgsIsHelpError
+from click.exceptions import Exit as ClickExit
+from click.shell_completion import CompletionItem
 
 from orchestrator import safe_output
 from orchestrator.errors import Exit, Failure
@@ -21,9 +25,6 @@ from . import completion, sim
 from .cluster import checkpoints, get, groups, logs, nodes, probe, settings, status, vhd, why
 from .lab import compose, console, demo, explain, faults, lab_files, scenarios, serve, setup, validate
 from .terminal.groups import SuggestingGroup
-
-if TYPE_CHECKING:
-    from click.shell_completion import CompletionItem
 
 SECTIONS: Final[dict[str, tuple[click.Command, ...]]] = {
     "Lab": (demo.demo, lab_files.new, lab_files.check, setup.up, setup.down, setup.labs, console.console),
@@ -66,8 +67,6 @@ class _RootGroup(SuggestingGroup):
         """Complete commands, and also cmdlets if the word starts with a capital letter."""
         found = super().shell_complete(ctx, incomplete)
         if incomplete[:1].isupper():
-            from click.shell_completion import CompletionItem
-
             from .cmdlets.cmdlets import CMDLETS
 
             found += [CompletionItem(name) for name in sorted(CMDLETS) if name.lower().startswith(incomplete.lower())]
@@ -111,9 +110,6 @@ def main() -> None:
 
 def run(arguments: list[str]) -> int:
     """Run a command line and return its exit status. Errors that a user can cause are printed, not raised."""
-    from click.exceptions import Abort, ClickException, NoArgsIsHelpError
-    from click.exceptions import Exit as ClickExit
-
     try:
         result = _dispatch(arguments)
         sys.stdout.flush()
@@ -141,8 +137,6 @@ def interrupted() -> int:
     The interrupt may leave a half-closed event loop or a coroutine that never started. Suppress the warnings that
     Python would print about them on exit.
     """
-    import warnings
-
     warnings.simplefilter("ignore", RuntimeWarning)
     sys.unraisablehook = lambda _: None
     _print_error("interrupted")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import click
+from click.shell_completion import get_completion_class
 
 from orchestrator.errors import Exit, Failure
 
@@ -21,7 +22,6 @@ def completion(shell: str) -> None:
     eval "$(hvc completion zsh)"      ~/.zshrc
     hvc completion fish | source      ~/.config/fish/config.fish
     """
-    from click.shell_completion import get_completion_class
 
     from . import cli
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
@@ -10,8 +11,6 @@ from typing import TYPE_CHECKING, Final, cast
 from orchestrator.errors import Failure
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from .steps import DemoStep
 
 DEFAULT: Final = "host-cluster"

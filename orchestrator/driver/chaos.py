@@ -5,24 +5,20 @@ Every function raises Failure if the node refuses the request or does not reply.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
 from orchestrator.errors import Exit, Failure
+from runtime.rpc import channels
+from runtime.rpc.channels import CallOutcome, CallResult
 
 from .driver import Address, Cut, CutDirection, LinkKind, LinkQuality
-
-if TYPE_CHECKING:
-    from hvcluster.v1 import chaos_pb2
-    from runtime.rpc.channels import CallResult
 
 DEADLINE_S: Final = 3.0
 
 
 async def cut(address: Address, node: str, what: Cut) -> None:
     """Cut one link of the node at `address`."""
-    from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
-    from runtime.rpc import channels
-
     way = {
         CutDirection.BOTH: chaos_pb2.DIRECTION_BOTH,
         CutDirection.OUT: chaos_pb2.DIRECTION_OUT,
@@ -36,9 +32,6 @@ async def cut(address: Address, node: str, what: Cut) -> None:
 
 async def heal(address: Address, node: str, what: Cut | None) -> None:
     """Restore one link of the node at `address`, or all of its links if `what` is None."""
-    from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
-    from runtime.rpc import channels
-
     request = chaos_pb2.HealRequest()
     if what is not None:
         request = chaos_pb2.HealRequest(wire=_wire(what.link), name=what.name)
@@ -49,9 +42,6 @@ async def heal(address: Address, node: str, what: Cut | None) -> None:
 
 async def degrade(address: Address, node: str, quality: LinkQuality) -> None:
     """Set the packet loss, duplication and delays of all links of the node at `address`."""
-    from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
-    from runtime.rpc import channels
-
     wanted = chaos_pb2.Quality(
         loss=quality.loss,
         doubling=quality.duplication,
@@ -66,17 +56,12 @@ async def degrade(address: Address, node: str, quality: LinkQuality) -> None:
 
 async def break_vm(address: Address, node: str, vm: str, how: str) -> None:
     """Inject a fault into a VM on the node at `address`. `how` names the fault, such as "crash" or "hang"."""
-    from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
-    from runtime.rpc import channels
-
     async with channels.channel(address.host, address.port) as channel:
         stub: chaos_pb2_grpc.ChaosAsyncStub = chaos_pb2_grpc.ChaosStub(channel)
         _check_reply(node, await channels.unary(stub.BreakVm, chaos_pb2.BreakVmRequest(group=vm, how=how), DEADLINE_S))
 
 
 def _wire(wire: LinkKind) -> chaos_pb2.Wire.ValueType:
-    from hvcluster.v1 import chaos_pb2
-
     return {
         LinkKind.BUS: chaos_pb2.WIRE_BUS,
         LinkKind.PEERS: chaos_pb2.WIRE_PEER,
@@ -87,8 +72,6 @@ def _wire(wire: LinkKind) -> chaos_pb2.Wire.ValueType:
 
 
 def _check_reply(node: str, reply: CallResult[chaos_pb2.ChaosReply]) -> None:
-    from runtime.rpc.channels import CallOutcome
-
     if reply.outcome is CallOutcome.OK:
         return
     if reply.outcome is CallOutcome.INVALID:

@@ -15,6 +15,7 @@ import hashlib
 import os
 import shutil
 import signal
+import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -333,8 +334,6 @@ def _lab_file(project: str) -> Path | None:
 
     This uses the `docker` command rather than the API because it is also called outside an event loop.
     """
-    import subprocess
-
     if shutil.which("docker") is None:
         raise Failure(Exit.REFUSED, "docker is not installed", "install it, or use a local lab: `hvc up`")
     filters = (f"label={PROJECT}={project}", f"label={SERVICE}={DEFINITION_SERVICE}")

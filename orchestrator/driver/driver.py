@@ -14,6 +14,7 @@ from typing import Protocol
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
+from model.formats.suggestions import suggest
 from orchestrator.errors import Exit, Failure
 
 from .state import ProcessState, Role
@@ -184,8 +185,6 @@ async def member(driver: Driver, name: str, role: Role | None = None) -> Member:
             return found
     names = [m.name for m in members]
     what = "process" if role is None else role.name.lower()
-    from model.formats.suggestions import suggest
-
     raise Failure(
         Exit.NOT_FOUND, f"there is no {what} {name!r}", suggest(name, names) or f"choose one of {', '.join(names)}"
     )

@@ -8,15 +8,14 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
+from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
+from orchestrator.driver.driver import Address
 
 from .downtime import DowntimeParts
 
 if TYPE_CHECKING:
-    from model.cluster.definition import ClusterDefinition
-    from model.cluster.vocabulary import NodeId
-    from orchestrator.driver.driver import Address
-
     from .observer import NodeFact, Observer
 
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from model.cluster.definition import ClusterDefinition
 from orchestrator.safe_output import Styled, echo, rich_console, styled
 
 from .downtime import DowntimeParts
@@ -17,8 +18,6 @@ from .records import with_node_names
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
-
-    from model.cluster.definition import ClusterDefinition
 
     from .observer import NodeFact
 

@@ -9,8 +9,8 @@ import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
+from model.cluster.vocabulary import NodeId
 from model.formats.suggestions import suggest
-from orchestrator.driver import chaos
 from orchestrator.driver.driver import Cut, CutDirection, Driver, LinkKind, Member, StartMode, member
 from orchestrator.driver.state import ProcessState, Role
 from orchestrator.errors import Exit, Failure, find
@@ -19,7 +19,6 @@ from orchestrator.lab.lab import BUS_NAMES
 from .done import Done, Node, Vm
 
 if TYPE_CHECKING:
-    from model.cluster.vocabulary import NodeId
     from orchestrator.observe.observer import Observer
 
 Process: TypeAlias = Annotated[str, "A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive)."]
@@ -169,7 +168,7 @@ async def heal(driver: Driver, name: Node, links: Links = ()) -> Done:
 
 
 async def break_vm(observer: Observer, vm: Vm, fault: Fault = "crash") -> Done:
-    """Inject a fault into a VM. The VM's policy determines fault the cluster reacts.
+    """Inject a fault into a VM. The VM's policy determines how the cluster reacts.
 
     A restart clears most faults. Faults on the disk (`os-corruption`, `app-corruption`, `virus`) follow the VM to every
     node until the disk is restored. `service:NAME` fails one service inside the VM.
@@ -188,6 +187,8 @@ async def break_vm(observer: Observer, vm: Vm, fault: Fault = "crash") -> Done:
 
 async def break_on(driver: Driver, name: str, vm: str, how: str) -> Member:
     """Inject a fault into a VM on node `name`, or into the service shared by its VMs if `vm` is "". Raises Failure."""
+    from orchestrator.driver import chaos  # loads gRPC, which `hvc --help` must not wait for
+
     found = await member(driver, name, Role.NODE)
     address = (await driver.addresses()).nodes.get(found.node)
     if address is None:

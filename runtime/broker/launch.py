@@ -17,7 +17,6 @@ from .codec import MAX_PACKET_BYTES
 from .core import MAX_UNACKNOWLEDGED
 
 Kind = Literal["auto", "mosquitto", "embedded"]
-KINDS: tuple[Kind, ...] = ("auto", "mosquitto", "embedded")
 _SBIN_DIRECTORIES = ("/usr/sbin", "/usr/local/sbin", "/opt/homebrew/sbin")
 """Debian installs mosquitto in /usr/sbin, which is often not on PATH."""
 

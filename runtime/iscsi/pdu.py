@@ -54,10 +54,6 @@ class Pdu(NamedTuple):
     def opcode(self) -> int:
         return self.header[0] & 0x3F
 
-    @property
-    def immediate(self) -> bool:
-        return bool(self.header[0] & 0x40)
-
 
 class ProtocolError(Exception):
     """The peer violated the protocol and the connection must be closed. The message is meant for the log."""

@@ -178,15 +178,6 @@ def _parse(line: bytes, pid: int, name: str, log: Path | None) -> Ready:
         raise NotReady(name, f"sent an invalid readiness line: {text}", None, tail(log)) from None
 
 
-def read_file(path: Path) -> Ready | None:
-    """Return the announcement in a ready file, or None if the file is missing. Raises `NotReady` if it is invalid."""
-    try:
-        line = path.read_bytes()
-    except FileNotFoundError:
-        return None
-    return _parse(line.partition(b"\n")[0], 0, str(path), None)
-
-
 async def wait_listening(
     process: Process, name: str, address: str, port: int, deadline_s: float, log: Path | None = None
 ) -> Ready:

@@ -193,7 +193,6 @@ Decode: TypeAlias = Callable[[bytes, Data], Decoded]
 _FUA: Final = 0x08
 _U32: Final = struct.Struct(">I")
 _U64: Final = struct.Struct(">Q")
-_LBA32: Final = struct.Struct(">2xI")
 _LBA32_16: Final = struct.Struct(">2xIxH")
 _LBA32_32: Final = struct.Struct(">2xII")
 _LBA64_32: Final = struct.Struct(">2xQI")

@@ -138,16 +138,10 @@ def plain(value: Any, memo: dict[int, int]) -> Plain:
     kind = type(value)
     if kind in _ATOMS:
         return value
-    encode = _ENCODERS.get(kind)
-    if encode is None:
-        encode = _ENCODERS[kind] = _encoder_for(kind)
-    return encode(value, memo)
+    return _encoder_for(kind)(value, memo)
 
 
-_ENCODERS: Final[dict[type, Callable[[Any, dict[int, int]], Plain]]] = {}
-"""Cache of the encoder for each type."""
-
-
+@functools.cache
 def _encoder_for(kind: type) -> Callable[[Any, dict[int, int]], Plain]:
     if kind in _UNCHANGING:
         return lambda value, _: _unchanging(value)
@@ -183,19 +177,14 @@ def _all(items: Iterable[Any], memo: dict[int, int]) -> list[Plain]:
 
 def _fields(value: Any, memo: dict[int, int]) -> Plain:
     kind = type(value)
-    slots = _SLOTS.get(kind)
-    if slots is None:
-        slots = _SLOTS[kind] = _slots(kind)
-    fields = _all([getattr(value, name, None) for name in slots], memo)
+    fields = _all([getattr(value, name, None) for name in _slots(kind)], memo)
     inside = getattr(value, "__dict__", None)
     if inside:
         fields += _all([inside[name] for name in sorted(inside) if name not in _IGNORED], memo)
     return kind.__name__, tuple(fields)
 
 
-_SLOTS: Final[dict[type, tuple[str, ...]]] = {}
-
-
+@functools.cache
 def _slots(kind: type) -> tuple[str, ...]:
     names = {name for base in kind.__mro__ for name in getattr(base, "__slots__", ())}
     return tuple(sorted(name for name in names if name not in _IGNORED and not name.startswith("__")))

@@ -221,7 +221,7 @@ def clear_node(name: str, *, force: bool = False, configuration: Configuration =
 
 
 def break_vm(vm: str, *, fault: str = "crash", configuration: Configuration = None) -> dict[str, str]:
-    """Inject a fault into a VM. The VM's policy determines fault the cluster reacts.
+    """Inject a fault into a VM. The VM's policy determines how the cluster reacts.
 
     A restart clears most faults. Faults on the disk (`os-corruption`, `app-corruption`, `virus`) follow the
     VM to every node until the disk is restored. `service:NAME` fails one service inside the VM.

@@ -249,7 +249,7 @@ class Calls(ABC):
         return self._send(ActionResult, "POST", "/clear-node", body={"name": name, "force": force})
 
     def break_vm(self, vm: str, *, fault: str = "crash") -> ActionResult:
-        """Inject a fault into a VM. The VM's policy determines fault the cluster reacts.
+        """Inject a fault into a VM. The VM's policy determines how the cluster reacts.
 
         A restart clears most faults. Faults on the disk (`os-corruption`, `app-corruption`, `virus`) follow the
         VM to every node until the disk is restored. `service:NAME` fails one service inside the VM.
@@ -640,7 +640,7 @@ class AsyncCalls(ABC):
         return await self._send(ActionResult, "POST", "/clear-node", body={"name": name, "force": force})
 
     async def break_vm(self, vm: str, *, fault: str = "crash") -> ActionResult:
-        """Inject a fault into a VM. The VM's policy determines fault the cluster reacts.
+        """Inject a fault into a VM. The VM's policy determines how the cluster reacts.
 
         A restart clears most faults. Faults on the disk (`os-corruption`, `app-corruption`, `virus`) follow the
         VM to every node until the disk is restored. `service:NAME` fails one service inside the VM.

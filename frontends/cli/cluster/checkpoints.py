@@ -12,13 +12,14 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import LabSelector, lab_options
+from orchestrator.driver.driver import Driver
 from orchestrator.errors import find
+from runtime.process import loop
 
 from .vhd import FILE, show_percent
 
 if TYPE_CHECKING:
     from orchestrator.disks.checkpoint import Downtime
-    from orchestrator.driver.driver import Driver
 
 
 Done = tuple[int, "Downtime"]
@@ -168,8 +169,6 @@ async def _until_stopped(work: Coroutine[Any, Any, Done]) -> Done:
 
     Repeated signals are ignored: `timeout` sends two, and exiting on the second would leave the VM offline.
     """
-    from runtime.process import loop
-
     stop = loop.Stop()
     for number in loop.HANDLED:
         asyncio.get_running_loop().add_signal_handler(number, stop.request, f"received {number.name}")

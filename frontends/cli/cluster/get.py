@@ -10,12 +10,12 @@ import click
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.options import LabSelector, lab_options
 from frontends.cli.terminal.output import FORMS, render
+from orchestrator.driver.driver import Addresses, Driver
 from orchestrator.errors import Exit, Failure, find
 
 from . import logs
 
 if TYPE_CHECKING:
-    from orchestrator.driver.driver import Addresses, Driver
     from orchestrator.observe.inventory import Row
     from orchestrator.observe.snapshot import Snapshot
 

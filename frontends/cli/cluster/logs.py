@@ -13,11 +13,15 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import SECONDS, LabSelector, lab_options
+from model.cluster.vocabulary import NodeId
+from model.formats.suggestions import suggest
+from model.history.event_ids import EVENTS, level_of
+from model.history.facts import FactKind
+from orchestrator.driver.driver import Driver, member
+from orchestrator.driver.state import Role
 from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
-    from model.cluster.vocabulary import NodeId
-    from orchestrator.driver.driver import Driver
     from orchestrator.observe.observer import NodeFact, Observer
     from orchestrator.observe.records import Records
 
@@ -56,9 +60,6 @@ async def _read_records(driver: Driver) -> Records:
 
 async def _node_ids(driver: Driver, names: tuple[str, ...]) -> list[NodeId]:
     """Return the sorted ids of the named nodes, or of all nodes. Raises Failure for an unknown name."""
-    from orchestrator.driver.driver import member
-    from orchestrator.driver.state import Role
-
     found = [(await member(driver, name, Role.NODE)).node for name in names]
     return sorted(set(found)) or [node.id for node in driver.definition.nodes]
 
@@ -152,7 +153,6 @@ def events(
     hvc get events --id 1135 --since 1h
     hvc Get-WinEvent -LogName Microsoft-Windows-FailoverClustering/Operational
     """
-    from model.history.event_ids import EVENTS
     from orchestrator.observe import logs as event_log
     from orchestrator.observe.logs import stamp
 
@@ -201,10 +201,6 @@ def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: b
     hvc log -f -k GROUP_ASSIGNED -k VM_ONLINE
     hvc log --node HyperV-2
     """
-    from model.formats.suggestions import suggest
-    from model.history.facts import FactKind
-    from orchestrator.errors import Failure
-
     for kind in kinds:
         if kind.upper() not in FactKind.__members__:
             remedy = suggest(kind, FactKind.__members__) or "`hvc log --json` shows the kind of each entry"
@@ -212,8 +208,6 @@ def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: b
     wanted = {kind.upper() for kind in kinds}
 
     async def work(driver: Driver) -> None:
-        from orchestrator.driver.driver import member
-        from orchestrator.driver.state import Role
         from orchestrator.observe.observer import Observer
         from orchestrator.observe.records import as_model
 
@@ -261,8 +255,6 @@ async def _facts(observer: Observer, driver: Driver, follow: bool) -> AsyncItera
 
 def _log_line(entry: NodeFact, name: str) -> str:
     """Format the time, node, level, component, text and event id."""
-    from model.history.event_ids import level_of
-
     seconds, micros = divmod(entry.line.wall_us, 1_000_000)
     stamp = time.strftime("%Y/%m/%d-%H:%M:%S", time.gmtime(seconds))
     event = f" event {entry.line.event_id}" if entry.line.event_id else ""

@@ -8,6 +8,8 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import WAIT, LabSelector, lab_options, operate
+from orchestrator.operate import faults
+from orchestrator.operate.done import Done
 
 if TYPE_CHECKING:
     from orchestrator.observe.observer import Observer
@@ -68,8 +70,6 @@ def stop(node: str, shutdown: bool, selector: LabSelector) -> None:
     With --shutdown, the VMs are migrated, or saved if drain_on_shutdown is off. A VM that no other node can take is
     stopped according to its offline_action.
     """
-    from orchestrator.operate import faults
-
     operate(selector, lambda observer: (faults.shutdown if shutdown else faults.stop)(observer, node))
 
 
@@ -89,7 +89,6 @@ def update(nodes: tuple[str, ...], dry_run: bool, selector: LabSelector) -> None
     """
 
     from orchestrator.operate import rolling_update
-    from orchestrator.operate.done import Done
 
     async def work(observer: Observer) -> Done:
         if dry_run:

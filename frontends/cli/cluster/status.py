@@ -10,11 +10,13 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import SECONDS, LabSelector, json_option, lab_options
+from model.cluster.health import Health
+from model.cluster.vocabulary import NodeId
 from orchestrator import safe_output
+from orchestrator.driver.driver import Driver
 from orchestrator.errors import Exit, Failure, find
 
 if TYPE_CHECKING:
-    from orchestrator.driver.driver import Driver
     from orchestrator.observe.snapshot import Snapshot
 
 REFRESH_S = 0.5
@@ -39,7 +41,6 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
         raise Failure(Exit.USAGE, "--watch cannot be combined with --check, --wait or --json", "remove one of them")
 
     async def work(driver: Driver) -> int:
-        from model.cluster.health import Health
         from orchestrator.observe import json_views
         from orchestrator.observe.observer import Observer
 
@@ -91,7 +92,6 @@ def wait(vms: tuple[str, ...], timeout: float, selector: LabSelector) -> None:
     hvc kill HyperV-1 && hvc wait D1     wait for the failover
     hvc start HyperV-1 && hvc wait       wait for full recovery
     """
-    from model.cluster.vocabulary import NodeId
     from orchestrator.observe.observer import Observer
 
     driver = selector.driver()

@@ -14,6 +14,7 @@ from frontends.cli.terminal.options import LabSelector, lab_options
 from frontends.cli.terminal.output import FORMS, render
 from orchestrator import safe_output
 from orchestrator.errors import Exit, Failure
+from orchestrator.lab.lab import parse_size
 
 if TYPE_CHECKING:
     pass
@@ -102,7 +103,6 @@ def create(file: Path, size: str) -> None:
     hvc vhd create blank.vhd "64 MiB"
     """
     from orchestrator.disks import vhd_file
-    from orchestrator.lab.lab import parse_size
 
     count = parse_size(size)
     if count is None:

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
-from typing import TYPE_CHECKING
 
 import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import LabSelector, json_option, lab_options
+from orchestrator.driver.driver import Driver
 from orchestrator.errors import Exit, Failure, find
 
 from .logs import warn_unreadable
-
-if TYPE_CHECKING:
-    from orchestrator.driver.driver import Driver
 
 
 @click.command()

@@ -14,6 +14,7 @@ from typing import Final
 import click
 
 from frontends.cli.terminal.output import FORMS
+from model.formats.suggestions import suggest
 from orchestrator.errors import Exit, Failure
 
 from .cmdlets import CMDLETS
@@ -73,8 +74,6 @@ def parse(arguments: Sequence[str], options: Options) -> Invocation | None:
         return None
     name = known.get(first.lower())
     if name is None:
-        from model.formats.suggestions import suggest
-
         remedy = suggest(first, known.values()) or "see `hvc --help`"
         raise Failure(Exit.NOT_FOUND, f"unknown cmdlet {first!r}", remedy)
     if name in NOT_EMULATED:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import click
 
 from frontends.cli.terminal.options import trust_option
+from model.formats import canonical_json
 from orchestrator.errors import Exit, Failure
+from orchestrator.lab.lab import count
+from runtime.process import durable_files, loop
 
 from .lab_files import read_lab
 
@@ -23,10 +27,7 @@ def compose() -> None:
 @trust_option
 def definition(lab: Path, output: Path, trust: bool) -> None:
     """Convert a lab file to the JSON cluster definition that nodes read."""
-    from model.formats import canonical_json
     from orchestrator.driver.compose import definition_of
-    from orchestrator.lab.lab import count
-    from runtime.process import durable_files
 
     if output.resolve() == lab.resolve():
         raise Failure(Exit.USAGE, f"{output} is the lab file and would be overwritten", "name another file")
@@ -58,12 +59,10 @@ def switch(definition_file: Path) -> int:
 @click.argument("ready_file", type=click.Path(path_type=Path))
 def engine_proxy(project: str, ready_file: Path) -> None:
     """Let the console control the containers of PROJECT, and no others. Creates READY_FILE once it has started."""
-    import asyncio
 
     from orchestrator.driver import engine
     from orchestrator.driver.compose import NETWORKS
     from orchestrator.driver.engine_proxy import EngineProxy
-    from runtime.process import loop
 
     async def serve() -> None:
         if engine.accepts_connections(engine.SOCKET):

@@ -9,6 +9,7 @@ import os
 import subprocess
 import sys
 import webbrowser
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -16,16 +17,15 @@ import click
 
 from frontends.cli.terminal.extras import require_extra
 from frontends.cli.terminal.options import LabSelector, lab_options
+from orchestrator.driver.state import LabDir
 from orchestrator.errors import Exit, Failure
+from runtime.process import loop, ports
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from fastapi import FastAPI
 
     from analysis.explain.correlation import Incident
     from frontends.console.state.recordings import Recording
-    from orchestrator.driver.state import LabDir
 
 PORT: Final = 8088
 NICENESS: Final = 10
@@ -119,7 +119,6 @@ def show_incident(incident: Incident) -> None:
 
 def _show_recording(recording: Recording) -> None:
     from frontends.console import server
-    from runtime.process import ports
 
     def ready(address: str) -> None:
         click.echo(f"See it at {address} (Ctrl-C to stop).")
@@ -132,7 +131,6 @@ def _serve(
     application: Callable[[], FastAPI], host: str, port: int, ready: Callable[[str], None], metrics_host: str = ""
 ) -> None:
     from frontends.api import service
-    from runtime.process import loop
 
     _lower_priority()
 

@@ -9,7 +9,9 @@ import click
 
 from frontends.cli.terminal.options import state_option
 from orchestrator.demos import catalogue
+from orchestrator.driver.state import state_home
 from orchestrator.errors import Exit
+from runtime.process import loop
 
 _LISTING = "\n".join(f"  {name:<17}{entry.shows}" for name, entry in catalogue.DEMOS.items())
 
@@ -38,9 +40,6 @@ def demo(name: str, connection_loss: bool, console: bool, show_lab: bool, state:
         return _run_with_console(name, state)
 
     async def work() -> int:
-        from orchestrator.driver.state import state_home
-        from runtime.process import loop
-
         stop = loop.install()
         running = catalogue.run(name, state or state_home(), connection_loss)
         passed = await loop.until_stopped(stop, running, "demo")
@@ -53,7 +52,6 @@ def demo(name: str, connection_loss: bool, console: bool, show_lab: bool, state:
 
 def _run_with_console(name: str, state: Path | None) -> int:
     """Run a demo's lab with a console until interrupted, then remove it."""
-    from orchestrator.driver.state import state_home
     from orchestrator.lab import lab_file
     from orchestrator.launch import launcher
 

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from frontends.cli.terminal.examples import EXAMPLES, FileOrExample
+from model.cluster.votes import majority
 from orchestrator.errors import Exit, Failure
-
-if TYPE_CHECKING:
-    from orchestrator.lab.lab import Lab
-
+from orchestrator.lab.host_access import host_access, require_trust
+from orchestrator.lab.lab import NAME, Lab, count, votes_at_start
+from orchestrator.lab.template import render
 
 DEFAULT_LAB = "lab.toml"
 
@@ -33,9 +33,6 @@ def new_lab(file: Path, name: str, force: bool) -> None:
     hvc new lab                       writes lab.toml
     hvc new lab big.toml --name BIG
     """
-    from orchestrator.lab.lab import NAME
-    from orchestrator.lab.template import render
-
     if not NAME.fullmatch(name):
         raise Failure(
             Exit.USAGE,
@@ -62,8 +59,6 @@ def new_examples(directory: Path) -> None:
     hvc sim run node-killed
     hvc study run two-three-four
     """
-    import shutil
-
     try:
         shutil.copytree(EXAMPLES, directory, copy_function=shutil.copyfile)
     except FileExistsError:
@@ -82,10 +77,6 @@ def check(file: Path) -> None:
     Reports each problem with its line number and a remedy. Also lists any commands, paths and addresses outside the
     lab, for which `hvc up` and `hvc run` require --trust.
     """
-    from model.cluster.votes import majority
-    from orchestrator.lab.host_access import host_access
-    from orchestrator.lab.lab import count, votes_at_start
-
     lab = _read_scenario_lab(file) or read_lab(file, trusted=True)
     votes, witness = votes_at_start(lab)
     file_witness_kind = lab.file_witness
@@ -125,8 +116,6 @@ def _read_scenario_lab(file: Path) -> Lab | None:
 def read_lab(file: Path, *, trusted: bool) -> Lab:
     """Read a lab file. Raises Failure with all its problems, or if it reaches outside its lab and is not `trusted`."""
     from orchestrator.lab import lab_file
-    from orchestrator.lab.host_access import require_trust
-    from orchestrator.lab.lab import count
 
     try:
         lab = lab_file.load(file)
@@ -143,8 +132,6 @@ def read_lab(file: Path, *, trusted: bool) -> Lab:
 
 
 def format_contents(lab: Lab) -> str:
-    from orchestrator.lab.lab import count
-
     vms = count(len(lab.vms), "VM")
     return f"{vms}, {count(len(lab.roles), 'role')}" if lab.roles else vms
 
@@ -152,7 +139,6 @@ def format_contents(lab: Lab) -> str:
 def print_guest_clusters(lab: Lab) -> None:
     """Print the lab's guest clusters, with warnings about failures that they would not survive."""
     from orchestrator.lab import guest_clusters
-    from orchestrator.lab.lab import count
 
     for guest in lab.guests:
         nodes = ", ".join(node.name for node in guest.nodes)

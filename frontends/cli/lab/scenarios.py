@@ -11,7 +11,11 @@ import click
 
 from frontends.cli.terminal.examples import EXAMPLES, FileOrExample
 from frontends.cli.terminal.options import state_option, trust_option
+from model.storage.scsi import Transport
+from orchestrator.driver.state import state_home
 from orchestrator.errors import Exit, Failure
+from orchestrator.lab.host_access import require_trust
+from runtime.process import loop
 
 if TYPE_CHECKING:
     from model.scenario.scenario import Scenario
@@ -79,13 +83,9 @@ def run(
     hvc run -v *.toml
     hvc run --transport iscsi --transport fc late-write-refused
     """
-    from model.storage.scsi import Transport
-    from orchestrator.driver.state import state_home
-    from orchestrator.lab.host_access import require_trust
     from orchestrator.launch.compose_project import IMAGE
     from orchestrator.scenario.lab import lab_for, require_real
     from orchestrator.scenario.run import run as run_scenario
-    from runtime.process import loop
 
     scenarios = [read_scenario(file) for file in files]
     require_real(*scenarios)

@@ -8,21 +8,20 @@ import sys
 import tempfile
 import threading
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from frontends.cli.terminal.examples import FileOrExample
 from frontends.cli.terminal.extras import require_extra
 from frontends.cli.terminal.options import SECONDS, trust_option
+from orchestrator.driver.state import LabDir
 from orchestrator.errors import Exit
+from orchestrator.lab.lab import Lab
+from runtime.process import loop, ports
+from runtime.process.loop import Stop
 
 from .lab_files import DEFAULT_LAB, read_lab
 from .setup import STARTUP_TIMEOUT_S, print_progress, wait_until_healthy
-
-if TYPE_CHECKING:
-    from orchestrator.lab.lab import Lab
-    from runtime.process.loop import Stop
 
 
 @click.command()
@@ -48,9 +47,7 @@ def serve(file: Path, port: int, timeout: float, trust: bool) -> int:
 
 
 async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
-    from orchestrator.driver.state import LabDir
     from orchestrator.launch import launcher
-    from runtime.process import loop, ports
 
     directory = LabDir(home / lab.name)
     stop = loop.install()

@@ -12,15 +12,17 @@ from frontends.cli.terminal.examples import FileOrExample
 from frontends.cli.terminal.extras import require_extra
 from frontends.cli.terminal.options import SECONDS, LabSelector, lab_options, state_option, trust_option
 from orchestrator import safe_output
+from orchestrator.driver import state as states
+from orchestrator.driver.driver import Driver
+from orchestrator.driver.state import LabDir, ProcessState, Unreadable, marked, process_state
 from orchestrator.errors import Exit, Failure
+from orchestrator.lab.lab import Lab, count
+from runtime.process import loop
 
 from .lab_files import DEFAULT_LAB, format_contents, print_guest_clusters, read_lab
 
 if TYPE_CHECKING:
-    from orchestrator.driver.driver import Driver
     from orchestrator.driver.local import Local
-    from orchestrator.driver.state import LabDir
-    from orchestrator.lab.lab import Lab
     from orchestrator.launch.launcher import StartOptions
     from orchestrator.observe.snapshot import Snapshot
 
@@ -58,7 +60,6 @@ def up(
     hvc up two-sites --console
     hvc up --foreground           Ctrl-C stops the lab
     """
-    from orchestrator.driver.state import LabDir
     from orchestrator.launch.launcher import StartOptions
 
     lab = read_lab(file, trusted=trust)
@@ -73,10 +74,8 @@ async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, 
 
     Raises Failure if the lab does not start or does not become healthy.
     """
-    from orchestrator.driver.state import LabDir
     from orchestrator.launch import launcher
     from orchestrator.operate.guest_lab import GuestLab
-    from runtime.process import loop
 
     from .console import start_console
 
@@ -133,7 +132,6 @@ async def wait_until_healthy(driver: Driver, timeout_s: float) -> Snapshot:
     Raises Failure: TIMEOUT; NOT_FOUND if another command stops the lab; REFUSED if a process has failed, as soon as the
     other processes run all groups.
     """
-    from orchestrator.driver.state import ProcessState
     from orchestrator.observe.observer import Observer
 
     summary = ""
@@ -168,8 +166,6 @@ def print_progress(text: str) -> None:
 
 
 def _print_summary(lab: Lab, snapshot: Snapshot, driver: Local) -> None:
-    from orchestrator.lab.lab import count
-
     click.echo(f"{lab.name} is up: {count(len(lab.nodes), 'node')}, {format_contents(lab)} online.")
     addresses = {
         vm.vm: f", serving http://{vm.host}:{vm.port}/"
@@ -202,8 +198,6 @@ def down(purge: bool, keep_data: bool, selector: LabSelector) -> None:
     hvc down
     hvc down --purge --lab TWO
     """
-    from orchestrator.driver.state import marked
-    from orchestrator.lab.lab import count
     from orchestrator.launch import launcher
 
     if purge and keep_data:
@@ -229,8 +223,6 @@ def _require_intended(directory: LabDir) -> None:
 
     It is clear if lab.toml here describes the lab, or if the lab runs and lab.toml describes no other stored lab.
     """
-    from orchestrator.driver.state import LabDir
-
     try:
         local_name = read_lab(Path(DEFAULT_LAB), trusted=True).name
     except Failure:
@@ -255,8 +247,6 @@ def labs(state: Path | None) -> None:
 
     A stopped lab keeps its data for the next `hvc up`. Remove it with `hvc down --purge --lab NAME`.
     """
-    from orchestrator.driver import state as states
-
     for directory in states.labs(state or states.state_home()):
         name, summary = directory.name, _lab_line(directory)
         click.echo(f"{name:<16} {summary}")
@@ -265,8 +255,6 @@ def labs(state: Path | None) -> None:
 
 
 def _lab_line(directory: LabDir) -> str:
-    from orchestrator.driver.state import ProcessState, Unreadable, process_state
-
     try:
         runtime = directory.load()
     except Unreadable:

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING
 
 import click
 
+from model.cluster.definition import ClusterDefinition
 from orchestrator.errors import Failure
-
-if TYPE_CHECKING:
-    from model.cluster.definition import ClusterDefinition
 
 
 def nodes(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:

@@ -7,6 +7,8 @@ from typing import Any
 
 import click
 
+from model.formats.suggestions import suggest
+
 
 class SuggestingGroup(click.Group):
     """A group that lists subcommands in the order they were added, and suggests a name for an unknown one."""
@@ -19,8 +21,6 @@ class SuggestingGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
         if not ctx.resilient_parsing and not name.startswith("-") and self.get_command(ctx, name) is None:
-            from model.formats.suggestions import suggest
-
             hint = suggest(name, self.list_commands(ctx)) or f"see `{ctx.command_path} --help`"
             raise click.UsageError(f"there is no command {name!r}; {hint}", ctx)
         return super().resolve_command(ctx, args)

@@ -14,13 +14,14 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
+from model.formats.suggestions import suggest
+from orchestrator.driver.driver import Driver
+from orchestrator.driver.state import LabDir, ProcessState, Unreadable, labs, process_state, state_home
 from orchestrator.errors import Exit, Failure
+from orchestrator.operate.done import Done
 
 if TYPE_CHECKING:
-    from orchestrator.driver.driver import Driver
-    from orchestrator.driver.state import LabDir
     from orchestrator.observe.observer import Observer
-    from orchestrator.operate.done import Done
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -66,8 +67,6 @@ class LabSelector:
 
     def home(self) -> Path:
         """Return the directory in which labs store their state."""
-        from orchestrator.driver.state import state_home
-
         return self.state or state_home()
 
     def directory(self, stopped: bool = False) -> LabDir:
@@ -75,8 +74,6 @@ class LabSelector:
 
         Raises Failure if no lab or several labs match.
         """
-        from orchestrator.driver.state import labs
-
         known = labs(self.home())
         running = [directory for directory in known if directory.is_started]
         if self.lab is not None:
@@ -139,8 +136,6 @@ def _named(name: str, known: list[LabDir], stopped: bool) -> LabDir:
     """
     found = [each for each in known if name.lower() in (each.name.lower(), each.title.lower())]
     if not found:
-        from model.formats.suggestions import suggest
-
         hint = f"known labs: {', '.join(each.title for each in known)}" if known else "start one with `hvc up`"
         remedy = suggest(name, [each.name for each in known]) or hint
         raise Failure(Exit.NOT_FOUND, f"there is no lab {name!r}", remedy)
@@ -161,8 +156,6 @@ def _named(name: str, known: list[LabDir], stopped: bool) -> LabDir:
 
 
 def _alive(directory: LabDir) -> bool:
-    from orchestrator.driver.state import ProcessState, Unreadable, process_state
-
     try:
         runtime = directory.load()
     except Unreadable:

@@ -1,6 +1,7 @@
 """Parent ties, readiness and stop signals, tested with real processes."""
 
 import asyncio
+import json
 import os
 import signal
 import sys
@@ -209,12 +210,12 @@ async def test_invalid_readiness_line_is_rejected(
             await announcement.wait(process, "node 1", DEADLINE_S)
 
 
-def test_ready_file_round_trips_the_announcement(tmp_path: Path) -> None:
+def test_ready_file_contains_the_announcement(tmp_path: Path) -> None:
     """Compose health checks and `hvc up` from another terminal cannot use a pipe."""
     path = tmp_path / "ready.json"
-    assert ready.read_file(path) is None
     ready.announce(None, path, {"grpc": 1}, {"node": "HyperV-1"})
-    assert ready.read_file(path) == ready.Ready(os.getpid(), {"grpc": 1}, {"node": "HyperV-1"})
+    announced = json.loads(path.read_text())
+    assert announced == {"ready": True, "pid": os.getpid(), "ports": {"grpc": 1}, "details": {"node": "HyperV-1"}}
 
 
 # --- signals
