@@ -126,16 +126,7 @@ def build_parser() -> argparse.ArgumentParser:
         metavar="NAME=HOST:PORT",
         help="MQTT broker (repeatable)",
     )
-    text = "path to the array (repeatable); KIND is fc (default) or sas, both over gRPC, or iscsi"
-    add("--path", type=parse_path, action="append", default=[], metavar="NAME=[KIND://]HOST:PORT", help=text)
-    text = "iSCSI CHAP secrets: a line 'NAME SECRET' for this node, and optionally '=NAME SECRET' for the array"
-    add("--chap", type=Path, metavar="FILE", help=text)
-    add("--witness", type=parse_address, metavar="HOST:PORT", help="address of the file share or cloud witness")
-    text = "use a cloud witness in a blob service; FILE contains the account's connection string"
-    add("--witness-account", type=Path, metavar="FILE", help=text)
-    text = "use a file share witness in a directory that every node has mounted"
-    add("--witness-directory", type=Path, metavar="DIR", help=text)
-    add("--target", default=TARGET_NAME, metavar="NAME", help="target name of the array (%(default)s)")
+    _add_storage_options(parser)
     add("--guest-bind", default=ports.LOOPBACK, metavar="HOST", help="host on which VMs listen (%(default)s)")
     add("--advertise", metavar="HOST", help="host at which others reach this node and its VMs (default: --guest-bind)")
     text = "program to run in a VM (repeatable); use the same file on every node"
@@ -151,6 +142,20 @@ def build_parser() -> argparse.ArgumentParser:
     termination.add_argument(parser)
     loop.add_argument(parser)
     return parser
+
+
+def _add_storage_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    text = "path to the array (repeatable); KIND is fc (default) or sas, both over gRPC, or iscsi"
+    add("--path", type=parse_path, action="append", default=[], metavar="NAME=[KIND://]HOST:PORT", help=text)
+    text = "iSCSI CHAP secrets: a line 'NAME SECRET' for this node, and optionally '=NAME SECRET' for the array"
+    add("--chap", type=Path, metavar="FILE", help=text)
+    add("--witness", type=parse_address, metavar="HOST:PORT", help="address of the file share or cloud witness")
+    text = "use a cloud witness in a blob service; FILE contains the account's connection string"
+    add("--witness-account", type=Path, metavar="FILE", help=text)
+    text = "use a file share witness in a directory that every node has mounted"
+    add("--witness-directory", type=Path, metavar="DIR", help=text)
+    add("--target", default=TARGET_NAME, metavar="NAME", help="target name of the array (%(default)s)")
 
 
 def _add_start_modes(parser: argparse.ArgumentParser) -> None:

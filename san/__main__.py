@@ -89,6 +89,17 @@ def _parser() -> argparse.ArgumentParser:
     )  # fmt: skip
     parser.add_argument("--metrics-port", type=int, metavar="PORT", help="port for Prometheus metrics (0: any)")
     parser.add_argument("--allow-chaos", action="store_true", help="enable the fault injection service")
+    _add_durability_options(parser)
+    parser.add_argument("--log", type=Path, metavar="FILE", help="default: standard error")
+    parser.add_argument("--log-level", choices=logs.LEVELS, default="info")
+    ready.add_arguments(parser)
+    parent.add_arguments(parser)
+    termination.add_argument(parser)
+    loop.add_argument(parser)
+    return parser
+
+
+def _add_durability_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--power-loss-safe",
         action=argparse.BooleanOptionalAction,
@@ -107,13 +118,6 @@ def _parser() -> argparse.ArgumentParser:
         default=True,
         help="support reservations that survive a power loss",
     )
-    parser.add_argument("--log", type=Path, metavar="FILE", help="default: standard error")
-    parser.add_argument("--log-level", choices=logs.LEVELS, default="info")
-    ready.add_arguments(parser)
-    parent.add_arguments(parser)
-    termination.add_argument(parser)
-    loop.add_argument(parser)
-    return parser
 
 
 def _lun(text: str) -> tuple[LunId, int]:
