@@ -9,7 +9,7 @@ from frontends.cli.cmdlets.cmdlets import CMDLETS
 from frontends.cli.cmdlets.help import row
 
 DOCUMENT: Final = Path(__file__).resolve().parents[1] / "docs" / "reference" / "cmdlets.md"
-HEAD: Final = "| cmdlet |"
+HEAD: Final = "| Cmdlet |"
 
 
 def main() -> None:
