@@ -116,6 +116,13 @@ proto: setup-dev ## Regenerate the protobuf code
 client: setup-dev ## Regenerate the Python client from the HTTP API
 	$(BIN)/python -m tools.client
 
+.PHONY: docs pictures
+docs: setup-dev ## Regenerate the CLI and lab file references, and build the documentation site in build/site
+	@$(BIN)/python -m tools.docs.build
+
+pictures: setup-dev ## Record the demo and take the console screenshot for the README (needs Chromium)
+	@$(BIN)/python -m tools.docs.pictures
+
 .PHONY: cmdlets
 cmdlets: setup-dev ## Regenerate the table in docs/reference/cmdlets.md
 	$(BIN)/python tools/cmdlets.py

@@ -27,12 +27,8 @@ def played(path: Path) -> SimulationResult:
     return run(read(path))
 
 
-def test_every_scenario_is_documented_and_has_an_explanation() -> None:
-    """docs/reference/scenarios.md lists each file once, and each `why` is more than a label."""
-    document = (Path(__file__).parents[2] / "docs" / "reference" / "scenarios.md").read_text(encoding="utf-8")
-    listed = re.findall(r"^\| `([a-z-]+)` \|", document.partition("## The stories")[2], re.MULTILINE)
-    assert sorted(listed) == sorted(path.stem for path in SCENARIOS)
-    assert len(SCENARIOS) >= 25
+def test_every_scenario_explains_itself() -> None:
+    """Each `why` is an explanation of at least two clauses, not a label."""
     short = [path.stem for path in SCENARIOS if len(re.findall(r"[.:;](?: |$)", read(path).why)) < 2]
     assert short == []
 

@@ -1,0 +1,62 @@
+"""Runs the `console` code blocks of the tutorial and the README, and compares the output with what they show."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+from pathlib import Path
+
+from tests.clients.test_pytest_plugin import FAILOVER
+from tests.frontends.cli.test_cli import Hvc
+from tests.repo.tree import ROOT
+
+README = (ROOT / "README.md").read_text(encoding="utf-8")
+TUTORIAL = (ROOT / "docs" / "tutorial.md").read_text(encoding="utf-8")
+
+
+def commands(page: str) -> list[tuple[str, list[str]]]:
+    """Return each command of a page with the lines of output shown below it."""
+    blocks = "".join(re.findall(r"^```console\n(.*?)^```", page, re.MULTILINE | re.DOTALL))
+    entries = [entry.splitlines() for entry in re.split(r"^\$ ", blocks, flags=re.MULTILINE)[1:]]
+    assert entries
+    return [(command, lines) for command, *lines in entries]
+
+
+def assert_output(command: str, expected: list[str], output: str) -> None:
+    """Assert that each expected line was printed. Numbers and spacing may differ, and `...` matches anything."""
+
+    def normalise(text: str) -> str:
+        return " ".join(re.sub(r"\d+", "0", text).split())
+
+    for line in expected:
+        pattern = ".*".join(re.escape(part) for part in normalise(line).split("..."))
+        assert re.search(pattern, normalise(output)), f"`{command}` did not print {line!r}:\n{output}"
+
+
+def test_tutorial_and_readme_commands_work_as_shown(tmp_path: Path) -> None:
+    """The README's lab example is an excerpt of the tutorial, so one lab serves both."""
+    hvc = Hvc(tmp_path)
+    shutil.copy(ROOT / "tests/analysis/explain/logs/owner-dies-disks-taken.log", tmp_path / "HV-11_cluster.log")
+
+    def run(command: str) -> str:
+        program, *arguments = shlex.split(command)
+        assert program == "hvc"
+        done = hvc(*arguments)
+        assert done.returncode == 0, f"`{command}` failed:\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    first_output: dict[str, str] = {}
+    try:
+        for command, expected in commands(TUTORIAL):
+            output = run(command)
+            assert_output(command, expected, output)
+            first_output.setdefault(command, output)
+        for command, expected in commands(README):
+            assert_output(command, expected, first_output[command] if command in first_output else run(command))
+    finally:
+        hvc("down", "--purge")
+
+
+def test_readme_shows_the_pytest_example_that_the_plugin_tests_run() -> None:
+    assert f"```python{FAILOVER}```" in README

@@ -1,0 +1,42 @@
+"""Regenerate the reference pages and build the documentation site. Run with `make docs`."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Final
+
+from tools.docs import cli_reference, lab_file_reference
+
+ROOT: Final = Path(__file__).resolve().parents[2]
+GENERATED: Final = {
+    ROOT / "docs" / "reference" / "cli.md": cli_reference.render,
+    ROOT / "docs" / "reference" / "lab-file.md": lab_file_reference.render,
+}
+
+
+def generate(page: Path) -> str:
+    """Return the current text of a page in GENERATED."""
+    return f"<!-- Generated from the code by `make docs`. Do not edit. -->\n\n{GENERATED[page]().rstrip()}\n"
+
+
+def build(output: Path) -> int:
+    """Build the site in `output` and return Sphinx's exit status. Any warning, such as a broken link, is a failure."""
+    from sphinx.cmd.build import build_main
+
+    options = ["--quiet", "--fresh-env", "--fail-on-warning", "--conf-dir", str(Path(__file__).parent)]
+    return build_main([*options, str(ROOT), str(output)])
+
+
+def main() -> int:
+    for page in GENERATED:
+        page.write_text(generate(page), encoding="utf-8")
+    output = ROOT / "build" / "site"
+    status = build(output)
+    if status == 0:
+        print(f"Open {(output / 'docs' / 'index.html').as_uri()}")
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,69 @@
+"""Renders the command-line reference as Markdown, from the click commands."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterator
+
+import click
+
+from frontends.cli import EPILOG, SECTIONS, cli
+
+SHARED_OPTIONS = ("--lab", "--state", "--compose", "--project")
+"""Options of most commands. They are described once."""
+
+
+def render() -> str:
+    """Return the whole page."""
+    root = click.Context(cli, info_name="hvc")
+    listed = {command.name for commands in SECTIONS.values() for command in commands}
+    other = tuple(command for name, command in cli.commands.items() if name not in listed and not command.hidden)
+    shared = [option for option in cli.commands["status"].params if option.opts[-1] in SHARED_OPTIONS]
+    lines = ["# Command line", "", *_paragraphs(EPILOG), "Commands that act on a lab also take these options:", ""]
+    lines += _options(shared, root)
+    for heading, commands in {**SECTIONS, "Other": other}.items():
+        lines += [f"## {heading}", ""]
+        for command in commands:
+            lines += _command(click.Context(command, parent=root, info_name=command.name), {})
+    return "\n".join(lines)
+
+
+def _command(context: click.Context, described: dict[tuple[str, ...], str]) -> Iterator[str]:
+    """Yield the section of a command and its subcommands. `described` maps options to a sibling with them."""
+    command, path = context.command, f"hvc {' '.join(_names(context))}"
+    yield from (f"{'#' * (2 + len(_names(context)))} {path}", "")
+    yield from _paragraphs(command.help or "")
+    if isinstance(command, click.Group):
+        siblings: dict[tuple[str, ...], str] = {}
+        for name in command.list_commands(context):
+            if (child := command.get_command(context, name)) and not child.hidden:
+                yield from _command(click.Context(child, parent=context, info_name=name), siblings)
+        return
+    if arguments := command.collect_usage_pieces(context)[1:]:
+        yield from (f"Usage: `{path} {' '.join(arguments)}`", "")
+    options = tuple(_options([each for each in command.params if each.opts[-1] not in SHARED_OPTIONS], context))
+    if options in described:
+        yield from (f"Options: as for `{described[options]}`.", "")
+    elif options:
+        described[options] = path
+        yield from options
+    yield from _paragraphs(command.epilog or "")
+
+
+def _names(context: click.Context) -> list[str]:
+    return [*_names(context.parent), context.info_name or ""] if context.parent else []
+
+
+def _options(parameters: list[click.Parameter], context: click.Context) -> list[str]:
+    records = [each.get_help_record(context) for each in parameters if isinstance(each, click.Option)]
+    items = [f"- `{record[0]}`: {' '.join(record[1].split())}" for record in records if record]
+    return [*items, ""] if items else []
+
+
+def _paragraphs(text: str) -> Iterator[str]:
+    """Convert click's help text to Markdown. A paragraph that starts with a backspace character is preformatted."""
+    for paragraph in filter(None, inspect.cleandoc(text).strip("\n").split("\n\n")):
+        if paragraph.startswith("\b"):
+            yield from ("```text", paragraph.lstrip("\b\n"), "```", "")
+        else:
+            yield from (paragraph, "")
