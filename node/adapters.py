@@ -75,7 +75,7 @@ class Adapters:
         programs: Mapping[str, ProgramFile] | None = None,
     ) -> None:
         timing = Timing.of(definition.properties)
-        self._definition, self._node = definition, node
+        self._definition = definition
         self._peer_addresses = dict(addresses.peers)
         self._facts = facts
         self.admin_address = ""

@@ -12,8 +12,6 @@ from model.cluster.vocabulary import Instant
 class Timer:
     """One scheduled timer. When due it is queued, and it is delivered only if `Timers.take` still accepts it."""
 
-    __slots__ = ("at", "fired", "handle", "name")
-
     def __init__(self, name: str, at: int) -> None:
         self.name = name
         self.at = at

@@ -39,14 +39,14 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Claim:
+class OwnedDisk:
     """A disk that a node owns: the LUN and the node's reservation key."""
 
     lun: LunId
     key: ReservationKey
 
 
-def admit(session: DiskSession, claim: Claim) -> bool:
+def admit(session: DiskSession, claim: OwnedDisk) -> bool:
     """Register the session's nexus. Return False if the node no longer holds the disk. Blocks.
 
     If the disk is preempted at any point during the call, no registration is left behind.
@@ -57,13 +57,13 @@ def admit(session: DiskSession, claim: Claim) -> bool:
     return False
 
 
-def register_port(config: PathConfig, isid: bytes, claim: Claim) -> bool:
+def register_port(config: PathConfig, isid: bytes, claim: OwnedDisk) -> bool:
     """Register the initiator port `isid` for a program. Blocks; raises CannotLogIn."""
     with contextlib.closing(_open_session(config, isid)) as session:
         return admit(session, claim)
 
 
-def unregister_port(config: PathConfig, isid: bytes, claim: Claim) -> None:
+def unregister_port(config: PathConfig, isid: bytes, claim: OwnedDisk) -> None:
     """Unregister a program's port. Blocks. If this fails, the next owner removes the registration."""
     with contextlib.suppress(CannotLogIn), contextlib.closing(_open_session(config, isid)) as session:
         _run_steps(_unregister(claim), session)
@@ -73,7 +73,7 @@ def _open_session(config: PathConfig, isid: bytes) -> DiskSession:
     return DiskSession(config.address, LoginOptions(config.initiator, config.target, isid, config.credentials))
 
 
-def _unregister(claim: Claim) -> Steps[ScsiResults]:
+def _unregister(claim: OwnedDisk) -> Steps[ScsiResults]:
     """Unregister the nexus if it has this key. The reservation holder is the node's own nexus and is unaffected."""
     return register_on_path(PROGRAM, claim.lun, 0, old=claim.key.encode())
 
@@ -125,7 +125,7 @@ class DiskExporter:
         if found is None or found[0] != generation:
             if found is not None:
                 found[1].end()
-            claim = Claim(lun, ReservationKey(generation, self._node))
+            claim = OwnedDisk(lun, ReservationKey(generation, self._node))
             self._exports[group] = found = generation, _Export(claim, self._uplinks, self._log.bind(group=group))
         return f"iscsi://{LOOPBACK}:{found[1].port}/{self._target}/{lun}"
 
@@ -139,7 +139,7 @@ class DiskExporter:
 class _Export:
     """One exported disk and its connections."""
 
-    def __init__(self, claim: Claim, uplinks: UplinkSource, log: Logger) -> None:
+    def __init__(self, claim: OwnedDisk, uplinks: UplinkSource, log: Logger) -> None:
         self._claim = claim
         self._uplinks = uplinks
         self._log = log

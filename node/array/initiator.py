@@ -47,7 +47,6 @@ class Initiator:
         transports: Mapping[PathName, Transport] | None = None,
         credentials: Credentials | None = None,
         command_timeout_s: float = COMMAND_TIMEOUT_S,
-        login_timeout_s: float = LOGIN_TIMEOUT_S,
         vm_run: int = 0,
     ) -> None:
         """Create the paths, without connecting.
@@ -60,7 +59,7 @@ class Initiator:
         self._target = target
         self._credentials = credentials
         self._on_path = on_path
-        self._timeouts = Timeouts(command_timeout_s, login_timeout_s)
+        self._timeouts = Timeouts(command_timeout_s, LOGIN_TIMEOUT_S)
         kinds = transports or {}
         self._paths = {
             path: self._make(path, address, kinds.get(path, Transport.FC)) for path, address in sorted(paths.items())

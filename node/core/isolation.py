@@ -12,7 +12,6 @@ from model.cluster.properties import Properties, resiliency_us
 from model.cluster.vocabulary import Generation, Instant
 
 from .database.database import Database
-from .interface.outbox import Outbox
 from .migration.offline import POWER_OFF
 from .owner.groups import Groups, Phase, Run
 from .quorum.lease import Quorum
@@ -22,13 +21,12 @@ class Isolation:
     """Tracks how long this node has been running without quorum."""
 
     def __init__(
-        self, properties: Properties, quorum: Quorum, groups: Groups, database: Callable[[], Database], out: Outbox
+        self, properties: Properties, quorum: Quorum, groups: Groups, database: Callable[[], Database]
     ) -> None:
         self._properties = properties
         self._quorum = quorum
         self._groups = groups
         self._database = database
-        self._out = out
         self._stopped: set[tuple[str, Generation]] = set()
         self.since: Instant | None = None
         """When quorum was lost, or None if the node is not isolated."""

@@ -126,7 +126,7 @@ class Parts:
             properties, out, self.migrations, self.incoming, self.work, self.volumes, quorum.is_current,
         )  # fmt: skip
         self.redirection.join(self.volumes.all_direct, self.volumes.any_redirected, self.groups.path_down)
-        self.isolation = Isolation(properties, quorum, self.groups, replica.get, out)
+        self.isolation = Isolation(properties, quorum, self.groups, replica.get)
 
     def _create_request_handlers(self, hooks: Hooks) -> None:
         """Create the components that execute operators' requests."""

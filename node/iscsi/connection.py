@@ -38,8 +38,6 @@ _BAD_DIGEST: Final = 0x02
 class PendingCommand:
     """A queued or outstanding command."""
 
-    __slots__ = ("command", "lun", "received", "request", "tag")
-
     def __init__(self, tag: int, lun: bytes, command: Command, request: Request) -> None:
         self.tag = tag
         self.lun = lun

@@ -142,8 +142,6 @@ class _LazyHeardList(Sequence[m.Heard]):
     of the time spent on a heartbeat.
     """
 
-    __slots__ = ("_entries", "_node")
-
     def __init__(self, entries: Sequence[heartbeat_pb2.Heard], node: NodeId) -> None:
         self._entries = entries
         self._node = node

@@ -26,7 +26,7 @@ class RecordJson(TypedDict):
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class JournalVerdict:
     """The result of a verification. `problems` is empty if it passed.
 
     `records`: the number of records checked. `lost`: the acknowledged writes that the last pass did not find.
@@ -49,7 +49,9 @@ class JournalCheck:
     write must appear exactly once, at its sequence number.
     """
 
-    def __init__(self, acknowledged: Mapping[str, int], earlier: Verdict, last: RecordJson | None = None) -> None:
+    def __init__(
+        self, acknowledged: Mapping[str, int], earlier: JournalVerdict, last: RecordJson | None = None
+    ) -> None:
         """`acknowledged`: payload -> sequence number. `earlier`: the result up to record `last`, which is fed again.
 
         Each record holds the checksum of its predecessor, so an unchanged `last` shows that the journal has been
@@ -89,14 +91,14 @@ class JournalCheck:
         if generation < before["generation"] and not record["anew"]:
             self._report(f"the fencing token decreases from {before['generation']} to {generation} at record {at}")
 
-    def finish(self) -> Verdict:
+    def finish(self) -> JournalVerdict:
         """Return the result, including the earlier one. Call it once, after the last record."""
         if self._anchor is not None:
             self._report(f"record {self._anchor['sequence']} was verified earlier and is now lost")
         for payload, sequence in self._acknowledged.items():
             if payload in self._missing:
                 self._report(f"acknowledged write {payload} is lost: it is not at record {sequence}")
-        return Verdict(
+        return JournalVerdict(
             self._earlier.vm,
             self._records,
             self._earlier.acknowledged + len(self._acknowledged),

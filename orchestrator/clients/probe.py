@@ -20,7 +20,7 @@ import aiohttp
 
 from orchestrator.driver.driver import Address
 
-from .journal_check import MAX_PROBLEMS, JournalCheck, RecordJson, Verdict
+from .journal_check import MAX_PROBLEMS, JournalCheck, JournalVerdict, RecordJson
 
 INTERVAL_S: Final = 0.02
 REQUEST_S: Final = 5.0
@@ -137,8 +137,8 @@ class Probe:
         self._write = write
         self._run = secrets.token_hex(4)
         self.stats = {vm: ClientStats(vm, stall_s) for vm in vms}
-        self._verified: dict[str, tuple[Verdict, RecordJson | None]] = {
-            vm: (Verdict(vm, 0, 0, (), ()), None) for vm in vms
+        self._verified: dict[str, tuple[JournalVerdict, RecordJson | None]] = {
+            vm: (JournalVerdict(vm, 0, 0, (), ()), None) for vm in vms
         }
         self._session: aiohttp.ClientSession | None = None
         self._tasks: list[asyncio.Task[None]] = []
@@ -256,11 +256,11 @@ class Probe:
         for payload in batch:
             del pending[payload]
 
-    async def verify(self, vm: str) -> Verdict:
+    async def verify(self, vm: str) -> JournalVerdict:
         """Read the journal back, from HISTORY records before the first acknowledged write, and check it."""
         return (await self._check(vm, dict(self.stats[vm].acknowledged)))[0]
 
-    async def _check(self, vm: str, acknowledged: Mapping[str, int]) -> tuple[Verdict, RecordJson | None]:
+    async def _check(self, vm: str, acknowledged: Mapping[str, int]) -> tuple[JournalVerdict, RecordJson | None]:
         """Return the result for the records since the last pass, and the last record read."""
         earlier, last = self._verified[vm]
         check = JournalCheck(acknowledged, earlier, last)

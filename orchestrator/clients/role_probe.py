@@ -18,7 +18,7 @@ from xml.etree import ElementTree
 import aiohttp
 from aiohttp import ClientSession
 
-from .journal_check import Verdict
+from .journal_check import JournalVerdict
 from .probe import INTERVAL_S, REQUEST_S, ClientStats, error_text
 
 FOLDER: Final = "probe"
@@ -217,13 +217,13 @@ class RoleProbe:
             return False
         return True
 
-    async def verify(self) -> Verdict:
+    async def verify(self) -> JournalVerdict:
         """Read everything back and compare it with what was acknowledged."""
         acknowledged = self.stats.acknowledged
         try:
             found = await self._client.read(self._session, self._url)
         except NO_REPLY as error:
-            return Verdict(
+            return JournalVerdict(
                 self.stats.vm,
                 0,
                 len(acknowledged),
@@ -237,7 +237,7 @@ class RoleProbe:
         if len(ours) != len(set(ours)):
             problems.append("a value is stored twice")
         problems += [f"{value} is stored but was never written" for value in ours if value not in self._sent]
-        return Verdict(self.stats.vm, len(found), len(acknowledged), (), tuple(problems), lost)
+        return JournalVerdict(self.stats.vm, len(found), len(acknowledged), (), tuple(problems), lost)
 
     async def _write(self) -> None:
         loop = asyncio.get_running_loop()

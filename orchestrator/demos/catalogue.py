@@ -17,7 +17,7 @@ DEFAULT: Final = "host-cluster"
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class Demo:
     """A demo. `module.function` returns its steps, `lab` names a constant in `lab_files`, and `shows` summarizes it."""
 
     module: str
@@ -33,42 +33,42 @@ class Entry:
 
 
 DEMOS: Final = {
-    DEFAULT: Entry(
+    DEFAULT: Demo(
         "host_cluster",
         "steps",
         "HOST_CLUSTER",
         "Host cluster",
         "a host dies or freezes, and its VM restarts on another host",
     ),
-    "inside-failure": Entry(
+    "inside-failure": Demo(
         "inside_failure",
         "follows_its_disk",
         "INSIDE_FAILURE",
         "Why failover cannot repair a corrupted VM",
         "a corrupted VM fails on every host; a guest cluster survives",
     ),
-    "guest-cluster": Entry(
+    "guest-cluster": Demo(
         "guest_clusters",
         "guest_cluster",
         "GUEST_CLUSTER",
         "Guest cluster on two hosts",
         "a clustered role survives the loss of a VM, then of a host",
     ),
-    "single-host": Entry(
+    "single-host": Demo(
         "guest_clusters",
         "single_host",
         "SINGLE_HOST",
         "Guest cluster on one host",
         "a guest cluster survives the loss of a VM, but not of its only host",
     ),
-    "recovery": Entry(
+    "recovery": Demo(
         "inside_failure",
         "recovery",
         "RECOVERY",
         "Recovery from a VHD file",
         "a corrupted VM is restored from a checkpoint; newer writes are lost",
     ),
-    "both": Entry(
+    "both": Demo(
         "guest_clusters",
         "both",
         "BOTH",

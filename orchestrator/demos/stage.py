@@ -15,7 +15,7 @@ from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
-from orchestrator.clients.journal_check import Verdict
+from orchestrator.clients.journal_check import JournalVerdict
 from orchestrator.clients.probe import Gap, Probe
 from orchestrator.driver.state import LabDir
 from orchestrator.errors import Failure
@@ -159,7 +159,7 @@ class Stage:
         gaps = [gap for gap in self.probe.stats[group].gaps if gap.end_s > fault_us / US_PER_S]
         return max(gaps, key=lambda gap: gap.seconds, default=None)
 
-    async def verify(self, group: str) -> Verdict:
+    async def verify(self, group: str) -> JournalVerdict:
         """Stop the clients, read a group's records back, and check that every acknowledged append is there."""
         await self.probe.pause()
         verdict = await self.probe.verify(group)

@@ -112,7 +112,7 @@ _TIME_FORMATS: Final = ("%Y/%m/%d-%H:%M:%S", "%Y-%m-%dT%H:%M:%S", "%Y-%m-%d %H:%
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class EventLogEntry:
     """An entry of a node's event log."""
 
     event: WindowsEvent
@@ -121,12 +121,12 @@ class Entry:
     message: str
 
 
-def entries(facts: Iterable[RecordedFact], definition: ClusterDefinition) -> Iterator[Entry]:
+def entries(facts: Iterable[RecordedFact], definition: ClusterDefinition) -> Iterator[EventLogEntry]:
     """Yield an entry for each fact that has an event id."""
     for fact in facts:
         if fact.event_id:
             event = event_of(fact.event_id)
-            yield Entry(event, fact, definition.node_name(fact.node), _message(event, fact, definition))
+            yield EventLogEntry(event, fact, definition.node_name(fact.node), _message(event, fact, definition))
 
 
 def _message(event: WindowsEvent, fact: RecordedFact, definition: ClusterDefinition) -> str:
@@ -147,7 +147,7 @@ def _message(event: WindowsEvent, fact: RecordedFact, definition: ClusterDefinit
     return f"{event.summary}{subjects}: {with_node_names(fact.reason, definition)}"
 
 
-def row(entry: Entry, definition: ClusterDefinition) -> json_models.Event:
+def row(entry: EventLogEntry, definition: ClusterDefinition) -> json_models.Event:
     """Return an event in its JSON form."""
     return {
         "time": stamp(entry.fact.wall_us, form="%Y-%m-%dT%H:%M:%S") + "Z",

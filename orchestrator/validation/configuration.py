@@ -18,7 +18,7 @@ from orchestrator.observe.inventory import NETWORK_PREFIX, network_state
 from orchestrator.observe.json_views import lun_for, lun_use, members, witness_holder
 from orchestrator.observe.snapshot import Snapshot
 
-from .report import Line, failed, ok, skipped, warning
+from .report import ReportLine, failed, ok, skipped, warning
 
 if TYPE_CHECKING:
     from hvcluster.v1 import node_pb2
@@ -30,7 +30,7 @@ def _member_replies(snapshot: Snapshot) -> list[tuple[NodeId, node_pb2.StatusRep
     return [(number, reply) for number, reply in sorted(snapshot.replies.items()) if number not in outside]
 
 
-def processes(snapshot: Snapshot) -> list[Line]:
+def processes(snapshot: Snapshot) -> list[ReportLine]:
     """Check that every process is running, except those of evicted nodes."""
     outside = snapshot.outside()
     lines = []
@@ -44,7 +44,7 @@ def processes(snapshot: Snapshot) -> list[Line]:
     return lines
 
 
-def system(snapshot: Snapshot) -> list[Line]:
+def system(snapshot: Snapshot) -> list[ReportLine]:
     """List the cluster and its nodes."""
     definition = snapshot.definition
     lines = [ok(f"cluster {definition.name}, id {definition.id}, profile {definition.properties.profile}")]
@@ -52,14 +52,14 @@ def system(snapshot: Snapshot) -> list[Line]:
     return lines
 
 
-def disks(snapshot: Snapshot) -> list[Line]:
+def disks(snapshot: Snapshot) -> list[ReportLine]:
     """List the LUNs of the array."""
     if snapshot.luns is None:
         return [failed("the array is not responding")]
     return [ok(f"LUN {row.lun}: {format_size(row.blocks * 512)} ({lun_for(snapshot, row)})") for row in snapshot.luns]
 
 
-def roles(snapshot: Snapshot) -> list[Line]:
+def roles(snapshot: Snapshot) -> list[ReportLine]:
     """List the groups and their owners."""
     best = snapshot.best
     if best is None:
@@ -71,7 +71,7 @@ def roles(snapshot: Snapshot) -> list[Line]:
     return found or [skipped("the cluster has no roles")]
 
 
-def resources(snapshot: Snapshot) -> list[Line]:
+def resources(snapshot: Snapshot) -> list[ReportLine]:
     """Check that the resources of each group are online, unless an operator took the group offline."""
     best = snapshot.best
     if best is None:
@@ -88,7 +88,7 @@ def resources(snapshot: Snapshot) -> list[Line]:
     return lines or [skipped("the cluster has no roles")]
 
 
-def quorum(snapshot: Snapshot) -> list[Line]:
+def quorum(snapshot: Snapshot) -> list[ReportLine]:
     """Check that the cluster has quorum. Warn about a missing witness, a single vote, or an even number of votes."""
     best = snapshot.best
     if best is None:
@@ -110,13 +110,13 @@ def quorum(snapshot: Snapshot) -> list[Line]:
     return lines
 
 
-def communication(snapshot: Snapshot) -> list[Line]:
+def communication(snapshot: Snapshot) -> list[ReportLine]:
     """Check the heartbeats between all pairs of nodes. A missing route is a warning; a pair with no route fails."""
     nodes = [node for node in members(snapshot) if node.id in snapshot.replies]
     if len(nodes) < 2:
         return [skipped("fewer than two nodes are responding")]
     up = {node.id: {(bus, peer) for bus, peer, is_up in snapshot.routes(node.id) if is_up} for node in nodes}
-    lines: list[Line] = []
+    lines: list[ReportLine] = []
     for one, two in combinations(nodes, 2):
         reached = 0
         for bus in BUS_NAMES:
@@ -132,7 +132,7 @@ def communication(snapshot: Snapshot) -> list[Line]:
     return lines + [failed(f"{name} is not responding, so its routes are unknown") for name in unresponsive]
 
 
-def networks(snapshot: Snapshot) -> list[Line]:
+def networks(snapshot: Snapshot) -> list[ReportLine]:
     """Check that both heartbeat networks are up. A single network is a single point of failure."""
     states = {bus: network_state(snapshot, bus) for bus in BUS_NAMES}
     lines = [
@@ -144,7 +144,7 @@ def networks(snapshot: Snapshot) -> list[Line]:
     return lines
 
 
-def paths(snapshot: Snapshot) -> list[Line]:
+def paths(snapshot: Snapshot) -> list[ReportLine]:
     """Check the paths from each responding node to the array."""
     lines = []
     for number, reply in _member_replies(snapshot):
@@ -158,7 +158,7 @@ def paths(snapshot: Snapshot) -> list[Line]:
     return lines or [failed("no node is responding")]
 
 
-def potential_disks(snapshot: Snapshot) -> list[Line]:
+def potential_disks(snapshot: Snapshot) -> list[ReportLine]:
     """Check that each cluster disk is visible to all its possible owners, and list the disks that are not tested."""
     if snapshot.luns is None:
         return [failed("the array is not responding")]
@@ -194,7 +194,7 @@ def _may_own(snapshot: Snapshot, lun: int) -> list[str]:
     return [node.name for node in members(snapshot) if group.may_run_on(node.id)]
 
 
-def services(snapshot: Snapshot) -> list[Line]:
+def services(snapshot: Snapshot) -> list[ReportLine]:
     """Check that every member responds and that its cluster service is up."""
     best = snapshot.best
     states = {row.id: row.state for row in best.nodes} if best is not None else {}
@@ -212,7 +212,7 @@ def services(snapshot: Snapshot) -> list[Line]:
     return lines
 
 
-def same_database(snapshot: Snapshot) -> list[Line]:
+def same_database(snapshot: Snapshot) -> list[ReportLine]:
     """Check that all responding nodes agree on the term and the leader."""
     replies = _member_replies(snapshot)
     if not replies:
@@ -227,7 +227,7 @@ def same_database(snapshot: Snapshot) -> list[Line]:
     return lines
 
 
-def settings(snapshot: Snapshot) -> list[Line]:
+def settings(snapshot: Snapshot) -> list[ReportLine]:
     """Check that the cluster properties are consistent. Warn if a node has rejected messages."""
     values = snapshot.definition.properties
     broken = [*properties.problems(values), *placement_problems(snapshot.definition.rules, snapshot.definition.sets)]

@@ -33,7 +33,7 @@ _RANK: Final = (CheckStatus.NOT_APPLICABLE, CheckStatus.SUCCESS, CheckStatus.WAR
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class ReportLine:
     """One action or observation of a test."""
 
     text: str
@@ -46,7 +46,7 @@ class Finding:
 
     category: Category
     name: str
-    lines: tuple[Line, ...]
+    lines: tuple[ReportLine, ...]
 
     @property
     def outcome(self) -> CheckStatus:
@@ -73,24 +73,24 @@ class Report:
         return self.count(CheckStatus.FAILED) == 0
 
 
-def ok(text: str) -> Line:
+def ok(text: str) -> ReportLine:
     """Return a line that reports success."""
-    return Line(text)
+    return ReportLine(text)
 
 
-def warning(text: str) -> Line:
+def warning(text: str) -> ReportLine:
     """Return a line for a problem that the cluster can tolerate."""
-    return Line(text, CheckStatus.WARNING)
+    return ReportLine(text, CheckStatus.WARNING)
 
 
-def failed(text: str) -> Line:
+def failed(text: str) -> ReportLine:
     """Return a line that fails its test."""
-    return Line(text, CheckStatus.FAILED)
+    return ReportLine(text, CheckStatus.FAILED)
 
 
-def skipped(text: str) -> Line:
+def skipped(text: str) -> ReportLine:
     """Return a line that explains why something was not tested."""
-    return Line(text, CheckStatus.NOT_APPLICABLE)
+    return ReportLine(text, CheckStatus.NOT_APPLICABLE)
 
 
 def as_json(report: Report) -> dict[str, Json]:
@@ -113,7 +113,7 @@ def as_json(report: Report) -> dict[str, Json]:
     }
 
 
-def problems(findings: Iterable[Finding]) -> list[tuple[Finding, Line]]:
+def problems(findings: Iterable[Finding]) -> list[tuple[Finding, ReportLine]]:
     """Return each warning and failure, together with its test."""
     bad = (CheckStatus.WARNING, CheckStatus.FAILED)
     return [(finding, line) for finding in findings for line in finding.lines if line.outcome in bad]

@@ -17,11 +17,11 @@ from orchestrator.observe.snapshot import Snapshot
 from orchestrator.scenario.injector import poll_all
 
 from . import configuration, storage
-from .report import Category, Finding, Line, Report, failed, skipped
+from .report import Category, Finding, Report, ReportLine, failed, skipped
 from .scratch_disks import Scratch, scratch
 
-OnSnapshot = Callable[[Snapshot], list[Line]]
-OnDisks = Callable[[Scratch], Awaitable[list[Line]]]
+OnSnapshot = Callable[[Snapshot], list[ReportLine]]
+OnDisks = Callable[[Scratch], Awaitable[list[ReportLine]]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,9 +103,9 @@ async def validate(driver: Driver, tests: Iterable[Test], on_result: Callable[[F
     return Report(definition.name, definition.properties.profile, when, tuple(findings))
 
 
-async def _on_disks(observer: Observer, tests: list[Test]) -> dict[str, list[Line]]:
+async def _on_disks(observer: Observer, tests: list[Test]) -> dict[str, list[ReportLine]]:
     """Run the storage tests on one set of scratch disks. Return the lines of each test by name."""
-    found: dict[str, list[Line]] = {}
+    found: dict[str, list[ReportLine]] = {}
     if not tests:
         return found
     try:

@@ -25,7 +25,7 @@ from model.storage.scsi import (
     Write,
 )
 
-from .report import Line, failed, ok, warning
+from .report import ReportLine, failed, ok, warning
 from .scratch_disks import Host, Scratch
 
 TYPE = ReservationType.WRITE_EXCLUSIVE_REGISTRANTS_ONLY
@@ -39,7 +39,7 @@ class DiskTester:
 
     def __init__(self, lun: LunId) -> None:
         self.lun = lun
-        self.lines: list[Line] = []
+        self.lines: list[ReportLine] = []
 
     def check(self, what: str, result: Result, expected: Status = Status.GOOD) -> bool:
         """Report a command's status. Return True if it is the expected one."""
@@ -124,7 +124,7 @@ def _status_text(status: Status) -> str:
     return status.name.replace("_", " ") if status is not Status.UNKNOWN else "no response"
 
 
-async def reservation(disks: Scratch) -> list[Line]:
+async def reservation(disks: Scratch) -> list[ReportLine]:
     """Validate SCSI-3 Persistent Reservation: register, reserve, read, conflicting writes, preempt, release, clear."""
     tester = DiskTester(disks.luns[0])
     hosts = disks.hosts
@@ -155,7 +155,7 @@ async def reservation(disks: Scratch) -> list[Line]:
     return tester.lines
 
 
-async def arbitration(disks: Scratch) -> list[Line]:
+async def arbitration(disks: Scratch) -> list[ReportLine]:
     """Validate Disk Arbitration: each host can take the disk and defend it against the others."""
     tester = DiskTester(disks.luns[0])
     for owner in disks.hosts:
@@ -173,7 +173,7 @@ async def arbitration(disks: Scratch) -> list[Line]:
     return tester.lines
 
 
-async def multiple(disks: Scratch) -> list[Line]:
+async def multiple(disks: Scratch) -> list[ReportLine]:
     """Validate Multiple Arbitration: when all hosts reserve or preempt concurrently, exactly one wins."""
     tester = DiskTester(disks.luns[0])
     hosts = disks.hosts
@@ -204,15 +204,15 @@ def _winners(tester: DiskTester, what: str, hosts: Iterable[Host], results: Iter
     return won
 
 
-async def failover(disks: Scratch) -> list[Line]:
+async def failover(disks: Scratch) -> list[ReportLine]:
     """Validate Disk Failover: each new owner reads the previous owner's data, and the previous owner is fenced."""
     return (await _round(disks, disks.luns[0])).lines
 
 
-async def simultaneous(disks: Scratch) -> list[Line]:
+async def simultaneous(disks: Scratch) -> list[ReportLine]:
     """Validate Simultaneous Failover: run the failover test on several disks concurrently."""
     rounds = await asyncio.gather(*(_round(disks, lun) for lun in disks.luns))
-    return [Line(f"LUN {each.lun}: {line.text}", line.outcome) for each in rounds for line in each.lines]
+    return [ReportLine(f"LUN {each.lun}: {line.text}", line.outcome) for each in rounds for line in each.lines]
 
 
 async def _round(disks: Scratch, lun: LunId) -> DiskTester:
@@ -232,7 +232,7 @@ async def _round(disks: Scratch, lun: LunId) -> DiskTester:
     return tester
 
 
-async def latency(disks: Scratch) -> list[Line]:
+async def latency(disks: Scratch) -> list[ReportLine]:
     """Validate Disk Access Latency: write and read single blocks, and warn if any takes more than SLOW_MS."""
     lines = []
     for host in disks.hosts:

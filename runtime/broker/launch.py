@@ -57,13 +57,13 @@ def command(kind: Kind, name: str, port: int, config_file: Path, bind: str = por
     return Broker("embedded", embedded, True)
 
 
-def mosquitto_config(port: int, bind: str, user: str | None = None) -> str:
-    """Return a Mosquitto 2.0 configuration that runs as `user` (default: the current user).
+def mosquitto_config(port: int, bind: str) -> str:
+    """Return a Mosquitto 2.0 configuration that runs as the current user.
 
     When started by root, Mosquitto would otherwise switch users. That would clear its parent-death signal (see
     `parent`) and cost it access to a private log file.
     """
-    account = pwd.getpwuid(os.geteuid()).pw_name if user is None else user
+    account = pwd.getpwuid(os.geteuid()).pw_name
     lines = (
         f"listener {port} {bind}",
         "allow_anonymous true",

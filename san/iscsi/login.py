@@ -31,7 +31,6 @@ class TargetLogin:
         self._stage = -1
         self._text = b""
         self._size = 0
-        self._pending = b""
         self._chap: TargetChap | None = None
         self._secure = False
         self._declared = False

@@ -232,7 +232,6 @@ class TcpConnection(asyncio.Protocol):
 
     def __init__(self, portals: Portals, group: int) -> None:
         self._portals = portals
-        self._group = group
         self._transport: asyncio.Transport | None = None
         self._deadline: asyncio.TimerHandle | None = None
         self.peer = ""

@@ -22,7 +22,7 @@ from sim.checkers.lab import Lab
 from sim.world.interface import InvariantViolation
 
 from .fingerprint import Digests, digests, fingerprint
-from .steps import Choice, FaultBudget, Fixed, apply, changes, describe_choice, left, options, perform, quiet, tidy
+from .steps import FaultBudget, Fixed, Transition, apply, changes, describe_choice, left, options, perform, quiet, tidy
 
 _SHARED: Final = frozenset({ClusterDefinition, Properties, Timing, Entry, Snapshot})
 
@@ -74,7 +74,7 @@ LIVE = 600
 GC_THRESHOLD = 50_000
 """Garbage collector threshold. Each collection scans all retained worlds and frees little."""
 
-Path: TypeAlias = tuple[Choice, ...]
+Path: TypeAlias = tuple[Transition, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +136,7 @@ class Search:
         self._limits = limits
         self._generation = max((generation for generation, _ in world.clients.serving.values()), default=0)
         self._seen: dict[bytes, int] = {}
-        self._parents: list[tuple[int, Choice | None]] = []
+        self._parents: list[tuple[int, Transition | None]] = []
         self._live = 0
         self.report = SearchReport(name)
 
@@ -174,7 +174,9 @@ class Search:
             layer = following
         return report
 
-    def _new(self, world: Lab, parts: Digests, faults: FaultBudget, parent: int, choice: Choice | None) -> int | None:
+    def _new(
+        self, world: Lab, parts: Digests, faults: FaultBudget, parent: int, choice: Transition | None
+    ) -> int | None:
         """Register a state and return its number, or None if it was already visited."""
         digest = fingerprint(world, parts) + bytes((faults.crashes, faults.losses, faults.starts, faults.thaws))
         if digest in self._seen:
@@ -212,7 +214,7 @@ class Search:
             world = None
 
     def _waiting(
-        self, parent: _State, choice: Choice, world: Lab, faults: FaultBudget, number: int, parts: Digests
+        self, parent: _State, choice: Transition, world: Lab, faults: FaultBudget, number: int, parts: Digests
     ) -> _State:
         copy, path = parent.copy, (*parent.path, choice)
         if len(path) >= COPY_EVERY and quiet(world):
@@ -239,9 +241,9 @@ class Search:
         report.served += any(generation > self._generation for generation, _ in world.clients.serving.values())
         report.refused += bool(world.checker.refused)
 
-    def _broke(self, state: _State, choice: Choice, error: AssertionError) -> None:
+    def _broke(self, state: _State, choice: Transition, error: AssertionError) -> None:
         self.report.broken = str(error) or repr(error)
-        path: list[Choice] = [choice]
+        path: list[Transition] = [choice]
         number = state.number
         while number > 0:
             number, earlier = self._parents[number]
@@ -249,7 +251,7 @@ class Search:
             path.append(earlier)
         self.report.counterexample = self._describe_path(path[::-1])
 
-    def _describe_path(self, path: list[Choice]) -> list[str]:
+    def _describe_path(self, path: list[Transition]) -> list[str]:
         """Describe each choice and the facts that resulted from it."""
         world = self._copies.load(self._start)
         tidy(world)

@@ -50,7 +50,7 @@ class FaultBudget:
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class Transition:
     """One transition: `run` or `lose` the pending call `entry`, or `crash`, `start` or `thaw` a node.
 
     A `run` with a `node` crashes that node after `effects` effects.
@@ -62,11 +62,11 @@ class Choice:
     effects: int = 0
 
 
-def options(world: Lab, faults: FaultBudget, until: int) -> Iterator[Choice]:
+def options(world: Lab, faults: FaultBudget, until: int) -> Iterator[Transition]:
     """Yield the possible transitions; none once the time limit is reached."""
     for node, machine in world.machines.items():
         if faults.thaws and machine.frozen:
-            yield Choice("thaw", node=node)
+            yield Transition("thaw", node=node)
     fronts: set[Any] = set()
     timers: list[Due] = []
     for entry in world._heap:
@@ -77,21 +77,21 @@ def options(world: Lab, faults: FaultBudget, until: int) -> Iterator[Choice]:
         if link is not None and link in fronts:
             continue
         fronts.add(link)
-        yield Choice("run", entry.order)
+        yield Transition("run", entry.order)
         if faults.losses and entry.run.__name__ in ("_received", "_heartbeat_arrives"):
-            yield Choice("lose", entry.order)
+            yield Transition("lose", entry.order)
     if not fronts:
         earliest = min((entry.at for entry in timers), default=until + 1)
         if earliest > until:
             return
-        yield from (Choice("run", entry.order) for entry in timers if entry.at == earliest)
+        yield from (Transition("run", entry.order) for entry in timers if entry.at == earliest)
         if faults.starts:
-            yield from (Choice("start", node=node) for node, m in world.machines.items() if not m.alive)
+            yield from (Transition("start", node=node) for node, m in world.machines.items() if not m.alive)
     if faults.crashes:
-        yield from (Choice("crash", node=node) for node, m in world.machines.items() if m.alive)
+        yield from (Transition("crash", node=node) for node, m in world.machines.items() if m.alive)
 
 
-def apply(world: Lab, choice: Choice) -> list[tuple[NodeId, int]]:
+def apply(world: Lab, choice: Transition) -> list[tuple[NodeId, int]]:
     """Apply a transition. Return the (node, effect count) pairs at which a crash could have interrupted it."""
     done: dict[NodeId, list[bool]] = {}
     if choice.what == "run" and not choice.node:
@@ -105,13 +105,13 @@ def apply(world: Lab, choice: Choice) -> list[tuple[NodeId, int]]:
     return [(node, at) for node, visible in done.items() for at, seen in enumerate(visible[:-1], 1) if seen]
 
 
-def perform(world: Lab, choice: Choice) -> None:
+def perform(world: Lab, choice: Transition) -> None:
     """Apply a transition without looking for crash points."""
     _perform(world, choice)
     tidy(world)
 
 
-def _perform(world: Lab, choice: Choice) -> None:
+def _perform(world: Lab, choice: Transition) -> None:
     if choice.what in ("run", "lose"):
         entry = _entry(world, choice)
         world._heap.remove(entry)
@@ -134,14 +134,14 @@ def _perform(world: Lab, choice: Choice) -> None:
         machine.thaw()
 
 
-def changes(world: Lab, choice: Choice) -> frozenset[object]:
+def changes(world: Lab, choice: Transition) -> frozenset[object]:
     """Return what a transition may change (see `touched`). Call it before applying the transition."""
     if choice.what == "run":
         return touched(world, _entry(world, choice))
     return frozenset() if choice.what == "lose" else frozenset({choice.node})
 
 
-def _entry(world: Lab, choice: Choice) -> Due:
+def _entry(world: Lab, choice: Transition) -> Due:
     return next(entry for entry in world._heap if entry.order == choice.entry)
 
 
@@ -170,7 +170,7 @@ def quiet(world: Lab) -> bool:
     return not any(m.core.procedures._running or m.core.procedures._tokens for m in world.machines.values())
 
 
-def left(faults: FaultBudget, choice: Choice) -> FaultBudget:
+def left(faults: FaultBudget, choice: Transition) -> FaultBudget:
     """Return the fault budget that remains after a transition."""
     match choice.what:
         case "crash":
@@ -185,7 +185,7 @@ def left(faults: FaultBudget, choice: Choice) -> FaultBudget:
             return replace(faults, crashes=faults.crashes - 1) if choice.node else faults
 
 
-def describe_choice(world: Lab, choice: Choice) -> str:
+def describe_choice(world: Lab, choice: Transition) -> str:
     """Describe a transition. Call it before applying the transition."""
     match choice.what:
         case "crash":

@@ -10,7 +10,7 @@ from aiohttp.test_utils import RawTestServer
 
 from hvcluster.v1 import node_pb2
 from orchestrator.clients import probe
-from orchestrator.clients.journal_check import JournalCheck, RecordJson, Verdict
+from orchestrator.clients.journal_check import JournalCheck, JournalVerdict, RecordJson
 from orchestrator.clients.probe import ClientStats, Gap, Probe
 from orchestrator.driver.driver import Address
 from orchestrator.observe.downtime import split_downtime
@@ -33,9 +33,9 @@ def chain(*generations: int) -> list[RecordJson]:
     ]
 
 
-def check_journal(vm: str, records: list[RecordJson], acknowledged: dict[str, int]) -> Verdict:
+def check_journal(vm: str, records: list[RecordJson], acknowledged: dict[str, int]) -> JournalVerdict:
     """Check a whole journal."""
-    check = JournalCheck(acknowledged, Verdict(vm, 0, 0, (), ()))
+    check = JournalCheck(acknowledged, JournalVerdict(vm, 0, 0, (), ()))
     for record in records:
         check.feed(record)
     return check.finish()

@@ -27,8 +27,8 @@ from orchestrator.validation.report import (
     Category,
     CheckStatus,
     Finding,
-    Line,
     Report,
+    ReportLine,
     as_json,
     failed,
     ok,
@@ -43,7 +43,7 @@ DEFINITION = lab_file.parse(render("HVCLUSTER", "x")).definition("c0ffee")
 ON_DISKS = [test for test in run.TESTS if test.disks is not None]
 
 
-def outcome(lines: list[Line]) -> CheckStatus:
+def outcome(lines: list[ReportLine]) -> CheckStatus:
     """Return the status of a test with these lines."""
     return Finding(Category.SYSTEM, "a test", tuple(lines)).outcome
 
@@ -281,7 +281,7 @@ def test_html_report_is_self_contained_and_escaped() -> None:
         ((failed("w"), warning("z")), CheckStatus.FAILED),
     ],
 )
-def test_status_of_a_test_is_that_of_its_worst_line(lines: tuple[Line, ...], expected: CheckStatus) -> None:
+def test_status_of_a_test_is_that_of_its_worst_line(lines: tuple[ReportLine, ...], expected: CheckStatus) -> None:
     finding = Finding(Category.STORAGE, "x", lines)
     assert finding.outcome is expected
     assert Report("C", "p", "t", (finding,)).passed == (expected is not CheckStatus.FAILED)

@@ -123,7 +123,7 @@ def test_state_fingerprint_is_reproducible(bound: Bound) -> None:
     kept = pickle.loads(origin)
     rng = random.Random(1)
     faults, parts = bound.faults, digests(kept, {}, ())
-    path: list[steps.Choice] = []
+    path: list[steps.Transition] = []
     for _ in range(60):
         possible = list(steps.options(kept, faults, until))
         if not possible:

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from io import StringIO
 from pathlib import Path
 from typing import Final
 
 from . import own_lines, patterns, signatures
 from .events import Event, Kind
-from .read_log import Line, Log, load, parse
+from .read_log import Line, Log, load
 
 PHRASES: Final = (
     *(entry.phrase for entry in patterns.PATTERNS),
@@ -75,11 +74,6 @@ class Case:
 def read(file: Path, *, unknown: bool = False, seen: Callable[[int], object] = lambda _: None) -> Case:
     """Read a log file; see `read_log.load` for the options. Raises Failure if it is unreadable or not a cluster log."""
     return build_case(load(file, PHRASES, unknown=unknown, seen=seen))
-
-
-def read_lines(name: str, lines: Iterable[str], *, unknown: bool = False) -> Case:
-    """Parse a log given as lines of text."""
-    return build_case(parse(name, StringIO("\n".join(lines)), PHRASES, unknown=unknown))
 
 
 def build_case(log: Log) -> Case:

@@ -12,7 +12,7 @@ from frontends.cli.terminal.options import SECONDS, LabSelector, lab_options
 from orchestrator.errors import Exit, Failure
 
 if TYPE_CHECKING:
-    from orchestrator.clients.journal_check import Verdict
+    from orchestrator.clients.journal_check import JournalVerdict
     from orchestrator.clients.probe import ClientStats, Gap
 
 
@@ -65,7 +65,7 @@ def probe(
     return asyncio.run(work())
 
 
-def _probe_row(seen: ClientStats, verdict: Verdict | None) -> dict[str, Any]:
+def _probe_row(seen: ClientStats, verdict: JournalVerdict | None) -> dict[str, Any]:
     def ms(gap: Gap | None) -> float | None:
         return None if gap is None else round(gap.seconds * 1000, 1)
 

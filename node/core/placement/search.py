@@ -52,7 +52,7 @@ class _Branch:
         self.nodes: Iterator[NodeId] = iter(domains[self.group])
 
 
-class _Problem:
+class _Constraints:
     """The groups to place and the constraints between them.
 
     If groups that belong together are already running apart, a group being placed may join any of them.
@@ -202,13 +202,13 @@ class PlacementSearch:
     def _search(self, seekers: Sequence[Seeker], nodes: Candidates, max_moved: int) -> dict[str, NodeId] | None:
         if self.exhausted:
             return None
-        problem = _Problem(seekers, nodes, max_moved)
+        problem = _Constraints(seekers, nodes, max_moved)
         domains = problem.start()
         found = None if domains is None else self._descend(problem, _Branch(domains, tuple(domains), nodes.room))
         self._left -= problem.checks
         return found
 
-    def _descend(self, problem: _Problem, first: _Branch) -> dict[str, NodeId] | None:
+    def _descend(self, problem: _Constraints, first: _Branch) -> dict[str, NodeId] | None:
         branches = [first]
         while branches and problem.checks < self._left:
             branch = branches[-1]

@@ -22,7 +22,7 @@ from wsgidav.dav_error import (
 from wsgidav.dav_provider import DAVCollection, DAVNonCollection, DAVProvider
 from wsgidav.wsgidav_app import WsgiDAVApp
 
-from .file_tree import SCHEMA, Entry, FileTree
+from .file_tree import SCHEMA, FileTree, TreeEntry
 from .service import App, Environ, HttpService
 from .sqlite_on_lun import SqliteStore
 
@@ -62,7 +62,7 @@ class _Share(DAVProvider):
         return None if entry is None else _resource_for(self._tree, entry, environ)
 
 
-def _resource_for(tree: FileTree, entry: Entry, environ: Environ) -> _Folder | _File:
+def _resource_for(tree: FileTree, entry: TreeEntry, environ: Environ) -> _Folder | _File:
     return (_Folder if entry.is_folder else _File)(tree, entry, environ)
 
 
@@ -70,7 +70,7 @@ class _Movable:
     """Behavior shared by files and folders: recursive moves and timestamps."""
 
     tree: FileTree
-    entry: Entry
+    entry: TreeEntry
 
     def support_recursive_move(self, _dest_path: str) -> bool:
         return True
@@ -86,7 +86,7 @@ class _Movable:
 
 
 class _Folder(_Movable, DAVCollection):
-    def __init__(self, tree: FileTree, entry: Entry, environ: Environ) -> None:
+    def __init__(self, tree: FileTree, entry: TreeEntry, environ: Environ) -> None:
         DAVCollection.__init__(self, entry.path, environ)
         self.tree, self.entry = tree, entry
 
@@ -123,7 +123,7 @@ class _Folder(_Movable, DAVCollection):
 
 
 class _File(_Movable, DAVNonCollection):
-    def __init__(self, tree: FileTree, entry: Entry, environ: Environ) -> None:
+    def __init__(self, tree: FileTree, entry: TreeEntry, environ: Environ) -> None:
         DAVNonCollection.__init__(self, entry.path, environ)
         self.tree, self.entry = tree, entry
 

@@ -23,7 +23,7 @@ insert into entry values ('/', '', null, 0, 0, 0) on conflict do nothing;
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class TreeEntry:
     """A file or folder. `version` increases with every change to a file. Times are Unix timestamps."""
 
     path: str
@@ -40,14 +40,14 @@ class FileTree:
     def __init__(self, store: SqliteStore) -> None:
         self._store = store
 
-    def find(self, path: str) -> Entry | None:
+    def find(self, path: str) -> TreeEntry | None:
         """Return the entry at `path`, or None."""
         rows = self._store.execute(
             "select path, content is null, coalesce(length(content), 0), created, modified, version from entry"
             " where path = ?",
             (path,),
         )
-        return Entry(rows[0][0], bool(rows[0][1]), *rows[0][2:]) if rows else None
+        return TreeEntry(rows[0][0], bool(rows[0][1]), *rows[0][2:]) if rows else None
 
     def names(self, folder: str) -> list[str]:
         """Return the names in a folder, sorted."""

@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from io import StringIO
+
 from analysis.explain import report
 from analysis.explain.cause import Cause
 from analysis.explain.correlation import Incident, incidents
-from analysis.explain.logs.case import Case, read_lines
+from analysis.explain.logs.case import PHRASES, Case, build_case
+from analysis.explain.logs.read_log import parse
 
 LOST = "INFO  [CORE] Node {here}: New View is <ViewChanged joiners=() downers=({lost}) newView=9({left}) oldView=8()/>"
+
+
+def read_lines(name: str, lines: Iterable[str], *, unknown: bool = False) -> Case:
+    """Parse a log given as lines of text."""
+    return build_case(parse(name, StringIO("\n".join(lines)), PHRASES, unknown=unknown))
 
 
 def log(node: int, *rows: str) -> Case:

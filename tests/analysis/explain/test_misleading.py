@@ -13,8 +13,7 @@ from analysis.explain import replay, report
 from analysis.explain.cause import Confidence
 from analysis.explain.causes import quorum
 from analysis.explain.logs import exported_events
-from analysis.explain.logs.case import read_lines
-from tests.analysis.explain.inline_logs import causes, explained, log, lost
+from tests.analysis.explain.inline_logs import causes, explained, log, lost, read_lines
 
 
 def test_graceful_reboot_does_not_hide_another_nodes_crash() -> None:

@@ -10,10 +10,10 @@ import pytest
 
 from analysis.explain.cause import STAYED_DOWN, Cause, Confidence
 from analysis.explain.correlation import incidents
-from analysis.explain.logs.case import read_lines
 from model.scenario.faults import Fault, FaultKind
 from orchestrator.observe import logs
 from orchestrator.observe.records import RecordedFact
+from tests.analysis.explain.inline_logs import read_lines
 from tests.scenarios.test_in_simulator import played, read
 
 SCENARIOS = Path(__file__).parents[3] / "examples" / "scenarios"

@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from analysis.explain.correlation import incidents
-from analysis.explain.logs.case import read, read_lines
+from analysis.explain.logs.case import read
 from frontends.console.state.recordings import IncidentRecording
 from orchestrator.observe import causes, explanation
+from tests.analysis.explain.inline_logs import read_lines
 
 LOGS = Path(__file__).parents[2] / "analysis" / "explain" / "logs"
 

@@ -38,7 +38,7 @@ from model.storage.scsi import (
     Write,
 )
 from node.array.blocking_session import CannotLogIn, DiskSession
-from node.array.disk_export import Claim, DiskExporter, admit
+from node.array.disk_export import DiskExporter, OwnedDisk, admit
 from node.array.path import PathDirection
 from node.core.interface.effects import CallResource
 from node.guest.interface import Placement
@@ -184,7 +184,7 @@ class Interrupted(DiskSession):
         return super().execute(lun, command)
 
 
-def late_write(portal: int, at: int, claim: Claim, take: Callable[[], object]) -> Result:
+def late_write(portal: int, at: int, claim: OwnedDisk, take: Callable[[], object]) -> Result:
     """Preempt the disk before the `at`-th command, and return the result of a write after that."""
     with contextlib.closing(Interrupted((ports.LOOPBACK, portal), at, take)) as session:
         admit(session, claim)
@@ -203,7 +203,7 @@ async def test_preemption_at_any_step_of_admission_leaves_no_registration(owner:
     for at in range(1, 9):
         taken = ReservationKey(Generation(2 * at), NEW.node)
         taking = partial(take, taken, holds)
-        assert await in_thread(partial(late_write, owner.san.iscsi_port, at, Claim(LUN, holds), taking)) == CONFLICT
+        assert await in_thread(partial(late_write, owner.san.iscsi_port, at, OwnedDisk(LUN, holds), taking)) == CONFLICT
         assert await owner.registered() == [(NAMES[1], PATH, taken.encode())]
         holds = ReservationKey(Generation(2 * at + 1), OLD.node)
         await owner.take(owner.one, holds, victim=taken)
