@@ -135,7 +135,7 @@ def _contents(part: object) -> Plain:
 
 def plain(value: Any, memo: dict[int, int]) -> Plain:
     """Encode any value as nested tuples. `memo` numbers the objects already visited, to handle cycles."""
-    kind = type(value)
+    kind: type = type(value)
     if kind in _ATOMS:
         return value
     return _encoder_for(kind)(value, memo)
@@ -176,7 +176,7 @@ def _all(items: Iterable[Any], memo: dict[int, int]) -> list[Plain]:
 
 
 def _fields(value: Any, memo: dict[int, int]) -> Plain:
-    kind = type(value)
+    kind: type = type(value)
     fields = _all([getattr(value, name, None) for name in _slots(kind)], memo)
     inside = getattr(value, "__dict__", None)
     if inside:
