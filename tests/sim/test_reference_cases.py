@@ -95,6 +95,19 @@ def test_dead_host_is_isolated_and_its_vms_fail_over_after_four_minutes() -> Non
     assert Counter(owners(world).values()) == {2: 2, 3: 2}
 
 
+@pytest.mark.parametrize("online", [False, True])
+def test_an_unmonitored_vm_cannot_be_taken_offline_or_brought_online(online: bool) -> None:
+    """Its owner cannot act on the request, so the leader refuses it immediately and the VM still fails over."""
+    world = running(Plan(nodes=3, vms=1, profile="ws2016"), 1)
+    world.machines[NodeId(1)].kill()
+    wait(world, 20)
+    reply = asked(world, ev.SetGroupOnline("D1", online), seconds=1)
+    assert not reply.ok
+    assert reply.text.startswith("D1 is unmonitored: its owner, HyperV-1, is isolated")
+    wait(world, 260)
+    assert owners(world)["D1"] != 1
+
+
 @pytest.mark.parametrize("victim", [1, 3])
 @pytest.mark.conforms("unmonitored", "isolated")
 def test_vms_keep_running_if_isolated_node_returns_in_time(victim: int) -> None:

@@ -50,6 +50,15 @@ def refused(code: str, text: str) -> Decision:
     return Decision(RequestOutcome(False, code, text))
 
 
+def refuse_unmonitored(database: Database, group: Group) -> Decision | None:
+    """Return a refusal if the group runs on an isolated node, which cannot act on a request. Otherwise return None."""
+    if not (group.runs and database.members[group.owner].isolated):
+        return None
+    owner = name_of(database, group.owner)
+    remedy = f"try again when {owner} has rejoined or {group.name} has failed over"
+    return refused("refused", f"{group.name} is unmonitored: its owner, {owner}, is isolated; {remedy}")
+
+
 def succeeded(text: str) -> RequestOutcome:
     """Return the reply to a request that took effect."""
     return RequestOutcome(True, "ok", text)

@@ -26,7 +26,7 @@ from node.core.interface.operator_requests import (
 )
 from node.core.placement.placement import Candidates, describe_unavailable
 
-from .decision import Decision, RequestOutcome, failed, name_of, refused, state_of, succeeded
+from .decision import Decision, RequestOutcome, failed, name_of, refuse_unmonitored, refused, state_of, succeeded
 
 
 def decide(database: Database, request: SetResourceOnline | FailResource) -> Decision:
@@ -217,6 +217,8 @@ def set_online(database: Database, request: SetGroupOnline) -> Decision:
     group = database.groups.get(request.group)
     if group is None:
         return refused("unknown-group", f"there is no group {request.group!r}")
+    if (unmonitored := refuse_unmonitored(database, group)) is not None:
+        return unmonitored
     wanted = GroupState.ONLINE if request.online else GroupState.OFFLINE
 
     applied = False

@@ -24,7 +24,7 @@ from node.core.placement.placement import (
     obstacle,
 )
 
-from .decision import Decision, RequestOutcome, Watch, failed, name_of, refused, state_of, succeeded
+from .decision import Decision, RequestOutcome, Watch, failed, name_of, refuse_unmonitored, refused, state_of, succeeded
 
 NO_MEMORY = "no-memory"
 """The code of a move that is refused because the target has too little memory."""
@@ -69,10 +69,8 @@ def _cannot_move(database: Database, group: Group, request: MoveGroup) -> Decisi
     if group.arrives or (group.runs and group.leaves):
         doing = f"moving to {name_of(database, group.moving_to)}" if group.moving_to != NO_NODE else "going offline"
         return refused("refused", f"{group.name} is {doing}; move it when that has finished")
-    if group.runs and database.members[group.owner].isolated:
-        return refused(
-            "refused", f"{group.name} is unmonitored: its owner, {name_of(database, group.owner)}, is isolated"
-        )
+    if (unmonitored := refuse_unmonitored(database, group)) is not None:
+        return unmonitored
     if group.definition.policy.locked_from_moving and not request.ignore_locked:
         return refused("locked", f"{group.name} is locked from moving; unlock it in its policy")
     if request.target != NO_NODE and request.target not in database.members:
