@@ -9,9 +9,12 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
+from model.cluster.vocabulary import NodeId, StoreId
+from model.cluster.votes import Configuration, Voter
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import ProcessState, Role
 from orchestrator.errors import Exit, Failure
+from orchestrator.observe.json_views import witness_holder
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 
@@ -24,7 +27,7 @@ REJOIN_S: Final = 20.0
 async def require_quorum_without(hosts: Observer, vm: str) -> None:
     """If `vm` is a guest node, wait until the other nodes of its cluster have quorum without it.
 
-    Raises Failure REFUSED if none of them is running, or if they have no quorum after JOINED_S seconds.
+    Raises Failure REFUSED if none of them is running, or if they have no quorum after REJOIN_S seconds.
     """
     driver = hosts.driver
     if not isinstance(driver, Local) or vm not in driver.guest_nodes:
@@ -54,11 +57,13 @@ async def _require_quorum(guests: Observer, vm: str) -> None:
 
 
 def has_quorum_without(snapshot: Snapshot, vm: str) -> bool:
-    """Return True if the witness and the other nodes that are up hold a majority of the votes."""
+    """Return True if the other nodes that are up, and the witness if it is online, hold a majority of the votes."""
     excluded = next(node.id for node in snapshot.definition.nodes if node.name == vm)
     up = {node: reply for node, reply in snapshot.replies.items() if node != excluded and reply.service == "UP"}
     best = replace(snapshot, replies=up).best
     if best is None or not best.quorum:
         return False
-    votes = sum(row.dynamic_weight for row in best.nodes if row.id in up)
-    return votes + best.quorum_row.witness_dynamic_weight >= best.quorum_row.needed > 0
+    # Status replies carry no store ids. A node that is UP has been admitted with its current store.
+    voters = tuple(Voter(NodeId(row.id), StoreId(0)) for row in best.nodes if row.dynamic_weight)
+    configuration = Configuration(voters, witness=bool(best.quorum_row.witness_dynamic_weight))
+    return configuration.is_quorum(lambda voter: voter.node in up, witness=witness_holder(snapshot) is not None)

@@ -29,7 +29,7 @@ def _reply(votes: tuple[int, ...], witness: int, service: str, quorum: bool) -> 
         service=service,
         quorum=quorum,
         nodes=rows,
-        quorum_row=node_pb2.QuorumRow(needed=needed, witness_dynamic_weight=witness),
+        quorum_row=node_pb2.QuorumRow(needed=needed, witness_dynamic_weight=witness, witness_held_here=bool(witness)),
     )
 
 
@@ -58,4 +58,12 @@ def test_other_nodes_and_witness_need_a_majority(
 def test_nodes_without_quorum_are_not_enough() -> None:
     """Their view of the votes may be out of date."""
     replies = {NodeId(2): _reply((0, 1, 0), 0, "UP", False)}
+    assert not has_quorum_without(Snapshot(definition_of(lab_file.parse(LAB)), (), replies), "G1")
+
+
+def test_a_witness_that_no_node_holds_does_not_count() -> None:
+    """A failed witness keeps its vote in the configuration, but cannot cast it."""
+    replies = {NodeId(node): _reply((1, 1, 0), 1, "UP", True) for node in (1, 2)}
+    for reply in replies.values():
+        reply.quorum_row.witness_held_here = False
     assert not has_quorum_without(Snapshot(definition_of(lab_file.parse(LAB)), (), replies), "G1")
