@@ -90,15 +90,22 @@ def check_array(directory: LabDir) -> None:
 
 
 def _check_witness(path: Path) -> None:
-    """Raise Unreadable for a damaged witness file, which the nodes would only see as a witness that is offline."""
+    """Raise Unreadable for a damaged or missing witness file. Removing its folder is the way to request a new one.
+
+    The nodes would see a damaged file as a witness that is offline, and a missing file as a new witness, with which a
+    node that has an outdated cluster database can form the cluster.
+    """
+    remedy = f"restore the file, or remove {path.parent} and start all nodes together: the cluster writes a new one"
     try:
         file = witness_file.load(path)
         if file.version:
             json.loads(file.data)
+        elif path.parent.exists():
+            raise Unreadable(path, "the file is missing, but the lab has data", remedy)
     except OSError:
         return  # a share that is unreachable is a fault that the cluster handles
     except (witness_file.NotAWitness, ValueError):
-        raise Unreadable(path, "it is not a witness file", "remove the file: the cluster writes a new one") from None
+        raise Unreadable(path, "it is not a witness file", remedy) from None
 
 
 def cluster(directory: LabDir) -> ClusterDefinition | None:

@@ -220,6 +220,19 @@ def test_a_damaged_witness_file_is_named(hvc: Hvc, content: bytes) -> None:
         stored.check(lab_file.parse(LAB), directory)
 
 
+def test_a_missing_witness_file_is_not_a_new_witness(hvc: Hvc) -> None:
+    """The check names the file, and passes once the user has removed the file's folder."""
+    directory = directory_of(hvc)
+    definition = stored.cluster(directory)
+    assert definition is not None
+    folder = directory.data("witness") / definition.id
+    folder.mkdir(parents=True)
+    with pytest.raises(Failure, match=r"witness\.log cannot be used: the file is missing"):
+        stored.check(lab_file.parse(LAB), directory)
+    folder.rmdir()
+    stored.check(lab_file.parse(LAB), directory)
+
+
 def test_a_process_without_file_descriptors_still_reports_why_it_exits(tmp_path: Path) -> None:
     """An uncaught exception becomes the termination message, and writing it opens no file."""
     file = tmp_path / "exit"
