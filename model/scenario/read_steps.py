@@ -212,4 +212,10 @@ def _read_expectation(table: Table, hosts: LabNames, guests: LabNames | None) ->
         values[key] = table.get(key, choices=(*nodes, OTHER_SIDE) if key == "off" else nodes)
     if ("node" in table) != ("state" in table):
         table.error(None, "node and state must be used together", "set both or neither")
+    if "healthy" in table and not values["healthy"]:
+        table.error(
+            "healthy", "healthy = false checks nothing", "state what is wrong, with `down` or `node` and `state`"
+        )
+    elif not any(key in table for key in (*_VM_LISTS, *_NODE_LISTS, "node", "state", "healthy")):
+        table.error(None, "there is nothing to check", "add a condition, such as healthy = true")
     return Expectation(node=table.get("node", choices=nodes), **values)

@@ -106,7 +106,7 @@ BAD = {
     "an unknown node in a side": (LAB + '[[step]]\ndo = "partition"\nside = ["X"]\n', "side: 'X'"),
     "a node on a side twice": (LAB + '[[step]]\ndo = "partition"\nside = ["leader", "leader"]\n', "twice"),
     "no time": (LAB + '[[step]]\nexpect = { online = "all" }\n', "within_s"),
-    "a boolean as a time": (LAB + "[[step]]\nexpect = { within_s = true }\n", "within_s"),
+    "a boolean as a time": (LAB + "[[step]]\nexpect = { within_s = true, healthy = true }\n", "within_s"),
     "a VM in an expectation": (LAB + '[[step]]\nexpect = { within_s = 1, online = ["D3"] }\n', "'D3'"),
     "all and more": (LAB + '[[step]]\nexpect = { within_s = 1, stayed = ["all", "D1"] }\n', "one or the other"),
     "a node in an expectation": (LAB + '[[step]]\nexpect = { within_s = 1, not_on = ["D1"] }\n', "'D1'"),
@@ -119,6 +119,8 @@ BAD = {
         LAB + '[[step]]\nexpect = { within_s = 1, node = "HyperV-1" }\n',
         "must be used together",
     ),
+    "no condition": (LAB + "[[step]]\nexpect = { within_s = 1 }\n", "nothing to check"),
+    "healthy = false": (LAB + "[[step]]\nexpect = { within_s = 1, healthy = false }\n", "checks nothing"),
     "a boolean as text": (LAB + '[[step]]\nremember = "yes"\n', "use true or false"),
 }
 
