@@ -13,7 +13,7 @@ from .snapshot import Snapshot
 
 
 def describe(snapshot: Snapshot, name: str) -> str:
-    """Return one sentence with the group's state, owner and fencing token, and the cause if it is not online."""
+    """Return one sentence with the group's state, owner and fencing token, and the cause of any problem."""
     row = snapshot.group(name)
     if row is None:
         return f"The state of {name} is unknown: no responding node has a record of it."
@@ -65,7 +65,14 @@ def _why_impaired(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
         return "its VM is paused (critical) because its disk is not responding"
     resources = next((each.resources for each in owner.groups if each.name == row.name), ())
     down = [each for each in resources if each.state in ("FAILED", "OFFLINE") and row.state != "PENDING"]
-    return "; ".join(f"{each.name} is {each.state.lower()}{each.problem and f' ({each.problem})'}" for each in down)
+    found = [f"{each.name} is {each.state.lower()}{each.problem and f' ({each.problem})'}" for each in down]
+    if any(run.group == row.name and run.disk_full for run in owner.vms):
+        found.append("its disk is full")
+    if row.name in snapshot.client_errors:
+        found.append(f"it does not serve clients ({snapshot.client_errors[row.name]})")
+    if snapshot.luns is None:
+        found.append("the array is not responding")
+    return "; ".join(found)
 
 
 def _last_change(row: node_pb2.GroupRow) -> str:

@@ -68,9 +68,13 @@ async def update(
     """
     selected = await planned(observer, nodes)
     for at, node in enumerate(selected):
-        left, remedy = selected[at:], f"see `hvc status`; then `hvc resume {node.name}`"
+        left, remedy = selected[at:], "repair what `hvc status` reports, then update again"
         try:
-            await _drain_and_restart(observer, node, progress)
+            snapshot = await observer.snapshot()
+            if problems := snapshot.unhealthy():
+                raise Failure(Exit.REFUSED, f"the cluster is not healthy: {'; '.join(problems[:3])}")
+            remedy = f"see `hvc status`; then `hvc resume {node.name}`"
+            await _drain_and_restart(observer, node, snapshot.replies[node.id].incarnation, progress)
             left, remedy = selected[at + 1 :], ""
             await resume(observer, node.name, "immediate")
             progress(f"{node.name}: resumed")
@@ -78,16 +82,11 @@ async def update(
         except Failure as error:
             text = f"{error.text}; not updated: {', '.join(each.name for each in left)}" if left else error.text
             raise Failure(error.status, text, remedy or error.remedy) from None
-    return Done(f"{len(selected)} nodes updated")
+    return Done(f"{len(selected)} {'node' if len(selected) == 1 else 'nodes'} updated")
 
 
-async def _drain_and_restart(observer: Observer, node: NodeDefinition, progress: Progress) -> None:
+async def _drain_and_restart(observer: Observer, node: NodeDefinition, incarnation: int, progress: Progress) -> None:
     driver = observer.driver
-    snapshot = await observer.snapshot()
-    problems = snapshot.unhealthy()
-    if problems:
-        raise Failure(Exit.REFUSED, f"the cluster is not healthy: {'; '.join(problems[:3])}")
-    before = snapshot.replies[node.id].incarnation
     await drain(observer, node.id)
     progress(f"{node.name}: drained")
     await faults.leave(observer, node.name)
@@ -99,7 +98,7 @@ async def _drain_and_restart(observer: Observer, node: NodeDefinition, progress:
     def rejoined(snapshot: Snapshot) -> bool:
         reply, best = snapshot.replies.get(node.id), snapshot.best
         row = next((row for row in best.nodes if row.id == node.id), None) if best is not None else None
-        newer = reply is not None and reply.incarnation > before and reply.service == "UP"
+        newer = reply is not None and reply.incarnation > incarnation and reply.service == "UP"
         return newer and row is not None and row.state == "PAUSED"
 
     await observer.until(rejoined, f"{node.name} to rejoin the cluster", REJOIN_S)

@@ -279,6 +279,7 @@ def test_update_restarts_each_node_once_and_restores_owner(lab: Lab) -> None:
     lab.ok("kill", order[0])
     refused = lab.run("update")
     assert (refused.returncode, "not updated: " in refused.stderr) == (Exit.REFUSED, True)
+    assert "hvc resume" not in refused.stderr, "no node was paused"
 
 
 @pytest.mark.conforms("case-11", "restart-policy")

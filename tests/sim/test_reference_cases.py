@@ -95,13 +95,16 @@ def test_dead_host_is_isolated_and_its_vms_fail_over_after_four_minutes() -> Non
     assert Counter(owners(world).values()) == {2: 2, 3: 2}
 
 
-@pytest.mark.parametrize("online", [False, True])
-def test_an_unmonitored_vm_cannot_be_taken_offline_or_brought_online(online: bool) -> None:
-    """Its owner cannot act on the request, so the leader refuses it immediately and the VM still fails over."""
+@pytest.mark.parametrize(
+    "change",
+    [ev.SetGroupOnline("D1", False), ev.SetGroupOnline("D1", True), ev.SetNodePaused(NodeId(1), True, drain=True)],
+)
+def test_requests_that_need_the_owner_of_an_unmonitored_vm_are_refused(change: ev.Request) -> None:
+    """The owner cannot act on them, so the leader replies immediately and the VM still fails over."""
     world = running(Plan(nodes=3, vms=1, profile="ws2016"), 1)
     world.machines[NodeId(1)].kill()
     wait(world, 20)
-    reply = asked(world, ev.SetGroupOnline("D1", online), seconds=1)
+    reply = send_request(world, change, seconds=1)
     assert not reply.ok
     assert reply.text.startswith("D1 is unmonitored: its owner, HyperV-1, is isolated")
     wait(world, 260)

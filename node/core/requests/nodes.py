@@ -29,7 +29,7 @@ from node.core.placement.joint_moves import moves
 from node.core.placement.placement import MAX_NODES_NAMED, RUNTIME_NEEDS, Candidates, describe_unavailable, obstacle
 
 from .cluster import QuorumRequests
-from .decision import Decision, RequestOutcome, refused, succeeded
+from .decision import Decision, RequestOutcome, refuse_unmonitored, refused, succeeded
 
 
 def evict(now: Instant, me: NodeId, database: Database, request: EvictNode, votes: QuorumRequests) -> Decision:
@@ -129,6 +129,9 @@ def _drain(
         return refused("refused", f"{nodes.name(node)} cannot be the target of its own drain")
     if request.target != NO_NODE and request.target not in nodes.groups:
         return refused("no-candidate", describe_unavailable(request.target, nodes))
+    for group in database.owned_by(node):
+        if (unmonitored := refuse_unmonitored(database, group)) is not None:
+            return unmonitored
     runs = [group.name for group in database.owned_by(node) if group.runs]
     if runs and not request.force and all(other == node for other in nodes.groups):
         others = [describe_unavailable(other, nodes) for other in nodes.unavailable if other != node]

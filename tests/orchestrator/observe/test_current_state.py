@@ -1,0 +1,39 @@
+"""The first line of `hvc why` names what is wrong with a VM that the cluster reports as online."""
+
+from __future__ import annotations
+
+import pytest
+
+from hvcluster.v1 import node_pb2
+from model.cluster.vocabulary import NodeId
+from orchestrator.driver.compose import definition_of
+from orchestrator.lab import lab_file
+from orchestrator.observe.current_state import describe
+from orchestrator.observe.snapshot import Snapshot
+
+LAB = """cluster = { name = "WHY" }
+node = [{ name = "A" }]
+lun = [{ id = 1, size = "16 MiB" }]
+vm = [{ name = "D1", lun = 1 }]
+"""
+
+
+@pytest.mark.parametrize(
+    ("disk_full", "client_errors", "array_replies", "cause"),
+    [
+        (False, {}, True, ""),
+        (True, {}, True, ": its disk is full"),
+        (False, {"D1": "HTTP 500"}, True, ": it does not serve clients (HTTP 500)"),
+        (False, {}, False, ": the array is not responding"),
+    ],
+)
+def test_an_online_vm_is_described_with_its_problem(
+    disk_full: bool, client_errors: dict[str, str], array_replies: bool, cause: str
+) -> None:
+    """`hvc status --check` fails for each of these causes, so "online" alone would be misleading."""
+    group = node_pb2.GroupRow(name="D1", state="ONLINE", owner=1, generation=1, desired_online=True)
+    reply = node_pb2.StatusReply(quorum=True, groups=[group])
+    reply.vms.add(group="D1", phase="RUNNING", disk_full=disk_full)
+    luns = () if array_replies else None
+    snapshot = Snapshot(definition_of(lab_file.parse(LAB)), (), {NodeId(1): reply}, luns, client_errors)
+    assert describe(snapshot, "D1") == f"D1 is online on A, fencing token 1{cause}."
