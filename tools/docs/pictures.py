@@ -78,6 +78,7 @@ def screenshot(path: Path) -> None:
                 page.get_by_role("button", name=re.compile("D1 Online")).click()
                 expect(page.get_by_text("failed over from HyperV-1").first).to_be_visible()
                 page.wait_for_timeout(2000)  # let the page's animations finish
+                page.evaluate("window.scrollTo(0, 0)")
                 page.screenshot(path=path)
         finally:
             hvc("down", "--purge")

@@ -14,6 +14,7 @@ def test_generated_page_is_current(page: Path) -> None:
     assert page.read_text(encoding="utf-8") == build.generate(page), "run `make docs`"
 
 
+@pytest.mark.filterwarnings("ignore::PendingDeprecationWarning")  # myst-parser uses older Sphinx APIs
 def test_site_builds_without_broken_links(tmp_path: Path) -> None:
     assert build.build(tmp_path) == 0
     assert "docs/tutorial" in (tmp_path / "searchindex.js").read_text(encoding="utf-8")
