@@ -54,6 +54,7 @@ class NodeRecord:
     weight: int = 1
     votes: int = 1
     evicted: bool = False
+    quarantined: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +145,10 @@ def _node_problems(lab: LabState, view: ClusterView, evicted: set[str]) -> Itera
         if name not in lab.reports:
             yield HealthProblem(name, f"{name} does not answer")
     for node in view.nodes:
-        if node.state != "UP" and not node.evicted:
+        if node.quarantined:
+            remedy = f"end it with `hvc start {node.name} --clear-quarantine`"
+            yield HealthProblem(node.name, f"{node.name} is in quarantine after repeated failures ({remedy})")
+        elif node.state != "UP" and not node.evicted:
             yield HealthProblem(node.name, f"{node.name} is {node.state.lower()}")
     for name in names:
         if name in lab.reports and lab.reports[name].service != "UP":

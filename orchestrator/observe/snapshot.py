@@ -144,7 +144,10 @@ class Snapshot:
     def _cluster_view(self, best: node_pb2.StatusReply) -> health.ClusterView:
         return health.ClusterView(
             best.quorum,
-            tuple(health.NodeRecord(n.name, n.state, n.weight, n.dynamic_weight, n.outside) for n in best.nodes),
+            tuple(
+                health.NodeRecord(n.name, n.state, n.weight, n.dynamic_weight, n.outside, n.status == "QUARANTINED")
+                for n in best.nodes
+            ),
             tuple(health.GroupRecord(g.name, g.state, self.node_name(g.owner), g.desired_online) for g in best.groups),
             witness_votes=None if best.quorum_row.mode == "NodeMajority" else best.quorum_row.witness_dynamic_weight,
             forced=best.quorum_row.forced,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from model.cluster import health
+from model.cluster.vocabulary import NodeStatus
 from node.core.interface.view import View
 from node.core.status import view_of
 from sim.checkers.lab import Lab
@@ -41,7 +42,12 @@ def _cluster_view(world: Lab, view: View) -> health.ClusterView:
     name_of = world.definition.node_name
     return health.ClusterView(
         view.quorum,
-        tuple(health.NodeRecord(n.name, n.state.name, n.weight, n.dynamic_weight, n.outside) for n in view.nodes),
+        tuple(
+            health.NodeRecord(
+                n.name, n.state.name, n.weight, n.dynamic_weight, n.outside, n.status is NodeStatus.QUARANTINED
+            )
+            for n in view.nodes
+        ),
         tuple(health.GroupRecord(g.name, g.state.name, name_of(g.owner), g.desired_online) for g in view.groups),
         witness_votes=None if view.witness_lun is None and view.file_witness is None else view.witness_dynamic_weight,
         forced=view.forced,

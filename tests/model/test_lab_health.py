@@ -53,3 +53,14 @@ def test_online_vm_must_run_only_on_its_owner(node: str, running: tuple[str, ...
     lab = lab_with((1, 1, 1))
     reports = {**lab.reports, node: NodeReport("UP", frozenset(running))}
     assert texts(replace(lab, reports=reports)) == [f"VM D1 {expected}"]
+
+
+def test_a_quarantined_node_is_reported_with_the_remedy() -> None:
+    """Starting the node again does not help, so "is down" would be misleading."""
+    lab = lab_with((1, 1, 0))
+    assert lab.view is not None
+    *others, last = lab.view.nodes
+    view = replace(lab.view, nodes=(*others, replace(last, state="DOWN", quarantined=True)))
+    assert texts(replace(lab, view=view)) == [
+        "HyperV-3 is in quarantine after repeated failures (end it with `hvc start HyperV-3 --clear-quarantine`)"
+    ]
