@@ -263,7 +263,7 @@ async def test_console_kills_owner_and_explains_failover(lab: Lab, console: aioh
 async def test_the_console_cuts_a_network_and_heals_it(lab: Lab, console: aiohttp.ClientSession) -> None:
     """Peers can resolve the node's name again after the heal."""
     name, node, _ = await lab.owner()
-    await _post(console, "cut", name=name, wires=["peers", "bus:A"])
+    await _post(console, "cut", name=name, links=["peers", "bus:A"])
     await lab.observer.until(
         lambda snapshot: node in snapshot.replies and not all(up for _, _, up in snapshot.routes(node)),
         f"{name} without some routes",
