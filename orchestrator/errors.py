@@ -55,6 +55,6 @@ def find(what: str, name: str, known: Iterable[str]) -> str:
 
 
 def unexpected(error: BaseException) -> str:
-    """Return the message for an action that ended with anything but a `Failure`, so that its outcome is unknown."""
+    """Return the message for an action that raised an exception other than `Failure`, leaving its outcome unknown."""
     detail = f": {error}" if str(error) else ""
     return f"ended unexpectedly ({type(error).__name__}{detail}); see the console's log and `hvc status`"

@@ -1,7 +1,8 @@
-"""Keeps control characters from logs, files and names away from the terminal.
+"""Prevent control characters in logs, files and names from reaching the terminal.
 
-`install` filters standard output and standard error, so `print`, `click.echo` and tracebacks are safe by default, in a
-pipe too. Our own colours bypass the filter through `echo` and `rich_console`, which escape the text before styling it.
+`install` filters standard output and standard error, so `print`, `click.echo` and tracebacks are safe by default, even
+when piped. Our own colours bypass the filter through `echo` and `rich_console`, which escape the text before styling
+it.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ def install() -> None:
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
         if isinstance(stream, io.TextIOWrapper):
-            if stream.encoding == "ascii":  # click would write UTF-8 to the buffer, past the filter
+            if stream.encoding == "ascii":  # click would write UTF-8 directly to the buffer, bypassing the filter
                 stream.reconfigure(encoding="utf-8")
             setattr(sys, name, _EscapingStream(stream))
 
@@ -58,7 +59,7 @@ class Styled(str):
 
 
 def styled(text: str, **style: Any) -> Styled:
-    """Escape `text` and apply the keywords of `click.style`. Print the result with `echo`."""
+    """Escape `text` and style it with the keyword arguments of `click.style`. Print the result with `echo`."""
     return Styled(click.style(escape_controls(text), **style))
 
 

@@ -1,4 +1,4 @@
-"""Checks the records of a VM's journal against the writes that were acknowledged to a client. No I/O."""
+"""Check the records of a VM's journal against the writes that were acknowledged to a client. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final, TypedDict
 
 MAX_PROBLEMS: Final = 100
-"""The maximum number of problems reported. A journal that was rolled back has one for every lost write."""
+"""The maximum number of problems reported. A rolled-back journal causes one problem for every lost write."""
 MAX_GENERATIONS: Final = 1_000
 """The maximum number of fencing tokens listed. The newest are kept."""
 
@@ -52,10 +52,10 @@ class JournalCheck:
     def __init__(
         self, acknowledged: Mapping[str, int], earlier: JournalVerdict, last: RecordJson | None = None
     ) -> None:
-        """`acknowledged`: payload -> sequence number. `earlier`: the result up to record `last`, which is fed again.
+        """Start a check, or continue the one that reached record `last` with the result `earlier`.
 
-        Each record holds the checksum of its predecessor, so an unchanged `last` shows that the journal has been
-        neither rolled back nor forked since.
+        `acknowledged` maps each payload to its sequence number. Feed record `last` again: each record holds the
+        checksum of its predecessor, so if `last` is unchanged, the journal has not been rolled back or forked.
         """
         self._acknowledged = acknowledged
         self._earlier = earlier
@@ -92,7 +92,7 @@ class JournalCheck:
             self._report(f"the fencing token decreases from {before['generation']} to {generation} at record {at}")
 
     def finish(self) -> JournalVerdict:
-        """Return the result, including the earlier one. Call it once, after the last record."""
+        """Return the result, combined with that of the earlier check. Call this once, after the last record."""
         if self._anchor is not None:
             self._report(f"record {self._anchor['sequence']} was verified earlier and is now lost")
         for payload, sequence in self._acknowledged.items():

@@ -28,10 +28,10 @@ REQUEST_S: Final = 5.0
 CHECK_S: Final = 1.0
 """Timeout for a single request that checks whether a VM is serving."""
 STALL_S: Final = 0.5
-"""A request normally takes milliseconds. `hvc probe` counts one that takes this long as a gap in service."""
+"""`hvc probe` counts a request that takes this long as a gap in service. Requests normally take milliseconds."""
 PAGE: Final = 128
 HISTORY: Final = 10_000
-"""How many records before the first acknowledged write are also verified. A journal may hold tens of millions."""
+"""How many records before the first acknowledged write are also verified. A full journal can be too long to read."""
 WINDOW: Final = 10_000
 """How many acknowledged writes `Probe.run` keeps in memory before it verifies and discards them."""
 MAX_GAPS: Final = 10_000
@@ -78,7 +78,7 @@ class ClientStats:
     _longest: Gap | None = None
 
     def started(self, now_s: float) -> None:
-        """Record that requests start or resume. A pause neither counts as a gap nor ends one."""
+        """Record that the client has started or resumed. A pause does not count as a gap and does not end one."""
         self.open_gap = None
         if not self.failed_since:
             self._served_s = now_s
@@ -105,13 +105,13 @@ class ClientStats:
         self.error = error
 
     def stopped(self, now_s: float) -> None:
-        """Record that requests end, possibly during an outage."""
+        """Record that the client has stopped, possibly during an outage."""
         self.open_gap = self._gap_until(now_s)
         self._sent_s = None
 
     @property
     def longest(self) -> Gap | None:
-        """The longest gap, including the open one."""
+        """The longest gap, including one that is still in progress."""
         return _longer(self._longest, self.open_gap)
 
     def _gap_until(self, now_s: float) -> Gap | None:
@@ -131,7 +131,7 @@ class Probe:
     def __init__(
         self, vms: Mapping[str, Address], interval_s: float = INTERVAL_S, write: bool = True, stall_s: float = math.inf
     ) -> None:
-        """`stall_s`: a request that takes this long is a gap even if it succeeds."""
+        """Create the clients. A request that takes `stall_s` seconds or more counts as a gap even if it succeeds."""
         self._vms = dict(vms)
         self._interval_s = interval_s
         self._write = write
@@ -179,7 +179,7 @@ class Probe:
         return await self._until(lambda: (self.stats[vm].last_s or 0.0) > after_s, deadline_s)
 
     async def until_failure(self, vm: str, deadline_s: float) -> bool:
-        """Wait for a request to fail, so that no earlier one is in flight. Return False after `deadline_s` seconds."""
+        """Wait for a request to fail, after which no earlier request is in flight. Return False on timeout."""
         return await self._until(lambda: bool(self.stats[vm].failed_since), deadline_s)
 
     async def _until(self, condition: Callable[[], bool], deadline_s: float) -> bool:
@@ -251,13 +251,13 @@ class Probe:
         batch = dict(pending)
         verdict, last = await self._check(vm, batch)
         if not verdict.complete and len(batch) < 2 * WINDOW:
-            return  # retry after the outage; only a VM that accepts writes but fails reads exceeds the limit
+            return  # retry after the outage, unless the backlog has reached twice the window
         self._verified[vm] = verdict, last
         for payload in batch:
             del pending[payload]
 
     async def verify(self, vm: str) -> JournalVerdict:
-        """Read the journal back, from HISTORY records before the first acknowledged write, and check it."""
+        """Read and check the journal, starting HISTORY records before the first acknowledged write."""
         return (await self._check(vm, dict(self.stats[vm].acknowledged)))[0]
 
     async def _check(self, vm: str, acknowledged: Mapping[str, int]) -> tuple[JournalVerdict, RecordJson | None]:
@@ -273,7 +273,7 @@ class Probe:
                 first = max(1, oldest - HISTORY) if last is None else min(oldest, last["sequence"])
                 for at in range(first, end + 1, PAGE):
                     for record in await self._get(session, vm, f"/records?from={at}&limit={PAGE}"):
-                        check.feed(record)  # an infected VM replies with something else
+                        check.feed(record)  # raises if an infected VM sent a malformed record
         except NO_REPLY as error:
             problems = (*earlier.problems[: MAX_PROBLEMS - 1], f"the journal cannot be read: {error_text(error)}")
             total = earlier.acknowledged + len(acknowledged)

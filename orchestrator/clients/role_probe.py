@@ -1,7 +1,7 @@
 """Clients that write unique values to a role's service and verify that every acknowledged value survives.
 
-There is one client for each type of service, using that service's own protocol. A value whose write got no reply may or
-may not be stored, but a value that was never written must not appear.
+Each type of service has a client that speaks its protocol. If a write got no reply, its value may or may not be stored.
+A value that was never written must not appear.
 """
 
 from __future__ import annotations
@@ -180,7 +180,7 @@ class RoleProbe:
     """Writes values continuously for the duration of an `async with` block. `stats` records the downtime."""
 
     def __init__(self, name: str, kind: str, address: str, interval_s: float = INTERVAL_S) -> None:
-        """`kind`: a key of CLIENTS; `address`: HOST:PORT."""
+        """Create a probe for the service at `address` (HOST:PORT). `kind` is a key of CLIENTS."""
         self._client = CLIENTS[kind]()
         self._url = f"http://{address}/"
         self._interval_s = interval_s

@@ -1,8 +1,8 @@
-"""Clients that stay connected to the VMs of a frozen host, and queue more writes before it is thawed.
+"""Clients that stay connected to the VMs of a frozen host, and queue more writes before the host is thawed.
 
-A thawed host is fenced twice, by its own lease and by the array, and may notice the expired lease before it issues any
-write. A scenario that tests the array's fencing uses these clients to ensure that writes are pending. They connect
-directly to the guest, bypassing the switch.
+Both its own lease and the array fence a thawed host, and the host may notice the expired lease before it issues any
+write. A scenario that tests the array's fencing uses these clients to ensure that writes are pending. The clients
+connect directly to the guest, bypassing the switch.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from orchestrator.switch.routes import split_address
 
 CLIENTS: Final = 4
 LATE: Final = 8
-"""Requests that each client queues at the frozen owner, so that at least one is read before the owner stops its VM."""
+"""How many requests each client queues at the frozen owner, so that it reads at least one before it stops its VM."""
 TIMEOUT_S: Final = 2.0
 
 
@@ -92,7 +92,7 @@ class StaleClients:
         host = (await self._driver.addresses()).nodes.get(node)
         for vm in reply.vms if host is not None else ():
             place = split_address(vm.address)
-            if host is not None and place is not None:  # use the host's address as seen from here
+            if host is not None and place is not None:  # use the address at which this process reaches the host
                 writer = await self._stack.enter_async_context(LateWriter(f"{host.host}:{place[1]}"))
                 await writer.warm()
                 self._writers.setdefault(node, []).append(writer)

@@ -18,7 +18,7 @@ DEFAULT: Final = "host-cluster"
 
 @dataclass(frozen=True, slots=True)
 class Demo:
-    """A demo. `module.function` returns its steps, `lab` names a constant in `lab_files`, and `shows` summarizes it."""
+    """A demo. `module.function` returns its steps, `lab` names its lab file in `lab_files`, and `shows` sums it up."""
 
     module: str
     function: str
@@ -27,7 +27,7 @@ class Demo:
     shows: str
 
     def steps(self) -> tuple[DemoStep, ...]:
-        """Return the steps for one run. They share state, so do not reuse them."""
+        """Return the steps for one run of the demo. The steps share state, so do not reuse them."""
         make = getattr(importlib.import_module(f".{self.module}", __package__), self.function)
         return cast("Callable[[], tuple[DemoStep, ...]]", make)()
 

@@ -22,7 +22,7 @@ OUTAGE_S: Final = 4.0
 
 
 def guest_cluster() -> tuple[DemoStep, ...]:
-    """Return the steps for two guest nodes that are each pinned to a host: a VM fails, then a host."""
+    """Return the steps for two guest nodes, each pinned to its own host. First a VM fails, and then a host fails."""
     return (
         DemoStep("The starting point", inspect),
         DemoStep("A VM crashes", crash_guest),
@@ -96,7 +96,7 @@ def _guest_detection(stage: Stage) -> str:
 
 
 async def _rejoined(stage: Stage) -> bool:
-    """Wait until all guest nodes have rejoined. Fail a check and return False on timeout."""
+    """Wait until all guest nodes have rejoined. On timeout, report a failed check and return False."""
     assert stage.guests is not None, "this demo needs a guest cluster"
     try:
         await stage.guests.until_healthy(HEALTHY_S)
@@ -261,7 +261,7 @@ class OnlyHost:
         if recovery is None:
             return
         stage.narrator.note(
-            f"{ROLE} is back in {recovery.owner.name}. The client got no reply for {recovery.gap.seconds:.1f} s."
+            f"{ROLE} runs again in {recovery.owner.name}. The client got no reply for {recovery.gap.seconds:.1f} s."
         )
         until = f"{host} is started"
         stage.outcomes.append(

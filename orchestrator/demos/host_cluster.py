@@ -116,7 +116,7 @@ async def kill_host(stage: Stage) -> AsyncGenerator[Plan, None]:
 async def _show_downtime(stage: Stage, lost: Owner, recovery: Recovery) -> None:
     narrator, properties = stage.narrator, stage.hosts.driver.definition.properties
     timing = Timing.of(properties)
-    narrator.note(f"The client got no reply for {recovery.gap.seconds * 1000:.0f} ms. Time spent after the fault:")
+    narrator.note(f"The client got no reply for {recovery.gap.seconds * 1000:.0f} ms. The downtime by phase:")
     facts = [text.line for text in await stage.hosts.all_facts()]
     parts = split_downtime(facts, VM, recovery.owner.generation, lost.node, recovery.fault_us, recovery.gap.end_s)
     boot_ms = stage.hosts.driver.definition.groups[0].boot_delay_ms * properties.time_scale
@@ -171,10 +171,10 @@ async def restart_host(stage: Stage) -> AsyncGenerator[Plan, None]:
 
 
 async def freeze_host(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """Freeze the owner until another host takes over, then thaw it and let it try to write.
+    """Freeze the owner until another host takes over, then thaw the old owner and let it try to write.
 
-    Two mechanisms fence the thawed node: its expired lease and the array's reservation. Which one acts first is a race,
-    so the step is repeated, up to FREEZES times, until the array has rejected a write.
+    Two mechanisms fence the thawed node: its expired lease and the array's reservation. Either can act first, so the
+    step is repeated, up to FREEZES times, until the array has rejected a write.
     """
     name = (await stage.owner(VM)).name
     yield Plan(
@@ -236,7 +236,7 @@ async def _freeze_once(stage: Stage) -> int | None:
 
 
 async def _check_late_writes(stage: Stage, name: str, mark: int, acknowledged: int) -> int:
-    """Check that the thawed node was fenced. Return the number of its writes that the array rejected."""
+    """Check that the thawed node was fenced. Return how many of its writes the array rejected."""
     narrator = stage.narrator
     rows = await stage.hosts.journal(mark + 1)
     late = writes(rows, 2, initiator_name(name))

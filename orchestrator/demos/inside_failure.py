@@ -1,4 +1,4 @@
-"""The demos `inside-failure` and `recovery`: corruption on a VM's disk survives failover, and needs a restore."""
+"""The demos `inside-failure` and `recovery`: failover cannot repair a corrupted disk, so the VM must be restored."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ OUTAGE_S: Final = 1.0
 
 
 def follows_its_disk() -> tuple[DemoStep, ...]:
-    """Return the steps that corrupt two standalone VMs, which need a restore, and a guest node, which does not."""
+    """Return the steps that corrupt two standalone VMs and a guest node. Only the standalone VMs need a restore."""
     first, second = BrokenVm("D1", "operating system", SYSTEM), BrokenVm("D2", "application", APPLICATION)
     return (
         DemoStep("The starting point", inspect),
@@ -39,7 +39,7 @@ def follows_its_disk() -> tuple[DemoStep, ...]:
 
 
 def recovery() -> tuple[DemoStep, ...]:
-    """Return the steps that show what a checkpoint restores and what it loses."""
+    """Return the steps that show which data survives a restore from a checkpoint and which data is lost."""
     vm = BrokenVm("D1", "operating system", SYSTEM)
     return (
         DemoStep("D1 is saved to a VHD file", vm.save),

@@ -16,8 +16,8 @@ NO_CLUSTER = "-"
 class FaultOutcome:
     """A row of the summary. `hosts` and `guests` describe how each cluster reacted.
 
-    `client` is the group whose client measured the downtime. `until` is the manual action that ended it, if any. `lost`
-    describes the data loss, and is "" until the data has been verified.
+    `client` is the group whose client measured the downtime. `until` is the manual action that ended the outage, if
+    any. `lost` describes the data loss, and is "" until the data has been verified.
     """
 
     fault: str

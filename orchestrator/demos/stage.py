@@ -33,7 +33,7 @@ from . import topology
 from .outcomes import FaultOutcome
 
 HEALTHY_S: Final = 120.0
-"""Guest nodes start only after their VMs have booted, which is slow on a busy machine."""
+"""How long to wait for a healthy lab. Guest nodes must wait for their VMs to boot, which is slow on a busy machine."""
 TAKEOVER_S: Final = 60.0
 WARM_WRITES: Final = 25
 WARM_S: Final = 30.0
@@ -92,7 +92,7 @@ class Stage:
         )
 
     async def warm(self, *groups: str) -> None:
-        """Check that the client of each group gets WARM_WRITES more appends acknowledged."""
+        """Check that each group acknowledges WARM_WRITES more appends from its client."""
         for group in groups:
             seen = self.probe.stats[group]
             before = len(seen.acknowledged)
@@ -130,7 +130,7 @@ class Stage:
     async def await_recovery(self, group: str, generation: int, fault_us: int) -> Recovery | None:
         """Wait until a group is online with a fencing token above `generation` and serves its client.
 
-        On timeout, fail a check and return None.
+        On timeout, report a failed check and return None.
         """
         try:
             after = await self.level(group).until_online_after(group, generation, TAKEOVER_S)

@@ -25,7 +25,7 @@ class Plan:
 
 
 Act: TypeAlias = Callable[[Stage], AsyncGenerator[Plan, None]]
-"""Yields one plan, then executes it when resumed. Yields nothing if there is nothing to do."""
+"""A step's action. It yields one plan and executes it when resumed, or yields nothing if there is nothing to do."""
 
 
 @dataclass(frozen=True, slots=True)

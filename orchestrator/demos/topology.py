@@ -1,6 +1,6 @@
 """Draw a lab's topology: the hosts, their VMs, the guest cluster roles inside the VMs, and the LUNs.
 
-Anything that no snapshot confirms is drawn as lost.
+An item is drawn as lost unless a snapshot confirms its state.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class Scene:
 
 
 def scene(hosts: Snapshot, guests: Snapshot | None = None) -> Scene:
-    """Return the topology in the snapshots of the host cluster and, if there is one, the guest cluster."""
+    """Build the topology from the snapshots of the host cluster and, if there is one, the guest cluster."""
     found = tuple(
         Host(node.name, _state(hosts, node.id), tuple(_rows(hosts, guests, node.id))) for node in hosts.definition.nodes
     )
@@ -93,7 +93,7 @@ def _up(snapshot: Snapshot, node: NodeId) -> bool:
 
 
 def _owner(snapshot: Snapshot, group: GroupDefinition) -> tuple[NodeId, str]:
-    """Return a group's owner and state. Without quorum, show it as lost on a node from the lab file."""
+    """Return a group's owner and state. Without quorum, the group is shown as lost on a node named in the lab file."""
     row = snapshot.group(group.name)
     if row is None or not snapshot.quorum:
         return group.owner or group.possible[0] if group.possible else NodeId(1), "LOST"

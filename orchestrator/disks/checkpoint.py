@@ -31,7 +31,7 @@ from .vhd_file import Image, new, opened
 FIRST_REPLY_S: Final = 1.0
 """How long to wait for the VM's first reply. If there is none, no downtime is measured."""
 RESTARTED_S: Final = 2.0
-"""A VM that stays failed for this long will not be restarted, because RestartDelay is 500 ms."""
+"""The cluster has given up on a VM that stays failed for this long, because RestartDelay is only 500 ms."""
 LAST_REPLY_S: Final = 15.0
 """How long to wait for a reply once the VM is online. The switch needs one heartbeat, or longer on a busy machine."""
 
@@ -43,8 +43,9 @@ class Downtime:
     """What a client observed while a VM was offline.
 
     `online`: whether the VM was brought online again. `seconds`: the downtime, or None if the VM was not serving before
-    or after. `before`, `after`: the number of journal records in the last reply before and the first reply after, or
-    None if there was no reply. `after` excludes the record that the VM writes when it resumes.
+    or after the operation. `before`: the journal length in the VM's last reply before it went offline. `after`: the
+    length in its first reply afterwards, excluding the record that it writes when it resumes. Each is None if there was
+    no reply.
     """
 
     online: bool
@@ -54,9 +55,10 @@ class Downtime:
 
 
 async def checkpoint(observer: Observer, vm: str, file: Path, percent: Percent, *, force: bool) -> tuple[int, Downtime]:
-    """Atomically save a VM's disk to `file`, and return the file's size and the downtime. `force` overwrites.
+    """Atomically save a VM's disk to `file`, and return the file's size and the downtime.
 
-    Raises Failure if the VM does not exist, the file cannot be created, or the array or cluster does not reply.
+    `force` overwrites an existing file. Raises Failure if the VM does not exist, the file cannot be created, or the
+    array or cluster does not reply.
     """
     group = find_vm(observer, vm)
 
@@ -70,8 +72,8 @@ async def checkpoint(observer: Observer, vm: str, file: Path, percent: Percent, 
     with new(part) as descriptor:
         async with _offline(observer, group.name) as downtime:
             size = await vhd_copy.fill(observer, group.name, descriptor, percent)
-            require_free()  # again: the copy can take minutes
-            part.replace(file)  # now, so that the checkpoint survives a failure to restart the VM
+            require_free()  # check again, because the copy can take minutes
+            part.replace(file)  # rename now, so that the checkpoint survives if the VM fails to restart
     return size, downtime
 
 

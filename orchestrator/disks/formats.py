@@ -38,7 +38,7 @@ class Format:
     parent: str = ""
 
     def remedy(self, file: Path) -> str:
-        """Return advice with the complete command that converts `file` to a fixed VHD."""
+        """Return a remedy that gives the complete command for converting `file` to a fixed VHD."""
         whole = shlex.quote(str(file.with_name(f"{file.stem}-whole.vhd")))
         name = shlex.quote(str(file))
         if self.name in ("VHD", "VHDX") and self.kind == DIFFERENCING:  # qemu-img would ignore the parent
@@ -105,7 +105,7 @@ def _vhdx(file: BinaryIO, head: bytes) -> Format:
 
 
 def _table(file: BinaryIO, at: int, head: str, entry: str) -> Iterator[tuple[bytes, int, int]]:
-    """Yield the entries of a table whose header holds their count. `head` and `entry` are struct formats."""
+    """Yield the entries of a table whose header holds the entry count. `head` and `entry` are struct formats."""
     (count,) = struct.unpack(head, _at(file, at, struct.calcsize(head)))
     each = struct.calcsize(entry)
     for number in range(min(count, _MAX_ENTRIES)):

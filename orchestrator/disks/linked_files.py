@@ -1,7 +1,7 @@
-"""Refuses disk images that refer to files outside their own folder.
+"""Refuse disk images that refer to files outside their own folder.
 
-`qemu-img convert` follows backing files, external data files and VMDK extents. An image from someone else could use
-them to copy a private file of this machine into a VM's disk.
+`qemu-img convert` follows backing files, external data files and VMDK extents. An untrusted image could use these
+references to copy a private file from this machine into a VM's disk.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ MAX_CHAIN: Final = 64
 
 
 def require_inside_folder(qemu_img: str, image: Path, driver: str) -> None:
-    """Raise Failure unless every file that `image` refers to is in its folder or below. `driver` is its QEMU format."""
+    """Raise Failure if `image` refers to a file outside its folder tree. `driver` is the image's QEMU format."""
     current = image.absolute()
     folder = current.parent.resolve()
     for _ in range(MAX_CHAIN):

@@ -1,12 +1,13 @@
 """Copy a VM's virtual disk between its LUN and a VHD file.
 
 The VM must be offline, or the copy would be inconsistent. Only allocated blocks are copied and files are sparse, so the
-time depends on the amount of data and not on the size of the disk.
+copy time depends on the amount of data and not on the size of the disk.
 
-An import obeys the LUN's reservations. It registers a key with fencing token 0, which is older than any owner's. A node
-that brings the VM online therefore removes the key, and the import's remaining writes fail. A host that is down may
-only be frozen, with the VM still in memory, so the import first removes that host's key, as a new owner would. The
-import never releases a reservation. The footer is written last, so a VM never boots from a partial import.
+An import obeys the LUN's reservations. It registers a key with fencing token 0, which is lower than the token of any
+owner. A node that brings the VM online therefore removes the key, and the import's remaining writes fail. A host that
+appears to be down may merely be frozen, with the VM still in memory, so the import first removes that host's key, as a
+new owner would. The import never releases a reservation. The footer is written last, so a VM never boots from a partial
+import.
 """
 
 from __future__ import annotations
@@ -87,7 +88,9 @@ async def _copy(session: Session, disk: VmDisk, descriptor: int, report: Callabl
 
 
 class _Progress:
-    """Reports the position in a disk of `blocks` blocks as a percentage: 0 immediately, then each change."""
+    """Reports progress through a disk of `blocks` blocks as a percentage: 0 at the start, and then whenever it
+    changes.
+    """
 
     def __init__(self, blocks: int, report: Callable[[int], None]) -> None:
         self._blocks = blocks
@@ -103,9 +106,9 @@ class _Progress:
 
 
 async def _mapped(session: Session, disk: VmDisk, at: int, end: int, limit: int) -> AsyncIterator[tuple[int, int]]:
-    """Yield the allocated parts of blocks `at` to `end` (exclusive) as (first block, count), `limit` blocks at most.
+    """Yield the allocated extents between blocks `at` and `end` (exclusive) as (first block, count).
 
-    Raises Failure if the array does not answer GET LBA STATUS.
+    No extent is longer than `limit` blocks. Raises Failure if the array does not answer GET LBA STATUS.
     """
     while at < end:
         result = await session.do(disk.lun, GetLbaStatus(disk.first + at))
@@ -132,7 +135,7 @@ UNFINISHED: Final = b"hvcluster: a VHD was being imported here, and not all of i
 """A placeholder for the footer during an import. If that block were blank, a node would create a new disk."""
 MIB: Final = 1 << 20
 UNMAP_BLOCKS: Final = 32 * MIB // BLOCK_BYTES
-"""Blocks per UNMAP. The array serves no other command while it frees them, so one command must stay short."""
+"""Blocks per UNMAP. The array serves no other command while it frees blocks, so each UNMAP must finish quickly."""
 
 
 async def load(observer: Observer, vm: str, file: Path, report: Callable[[int], None]) -> int:
@@ -153,7 +156,7 @@ async def load(observer: Observer, vm: str, file: Path, report: Callable[[int], 
 
 
 def fit(disk: VmDisk, image: Image, file: Path) -> None:
-    """Raise Failure if `image` does not fit on `disk`. An excess of up to 1 MiB is allowed if it is all zeros."""
+    """Raise Failure if `image` does not fit on `disk`. It may be up to 1 MiB too large if the excess is all zeros."""
     capacity = disk.blocks - 1
     more = image.blocks - capacity
     if more > MIB // BLOCK_BYTES or (more > 0 and image.read(capacity, more).strip(b"\0")):
@@ -171,17 +174,17 @@ async def registered(session: Session, disk: VmDisk) -> AsyncIterator[None]:
         yield
     finally:
         held = (await session.do(disk.lun, PersistentReserveIn(ReserveIn.READ_RESERVATION))).payload
-        # a holder stays registered until the next owner preempts it
+        # If our key holds the reservation, it stays registered until the next owner preempts it.
         if isinstance(held, Reservation) and held.key != IMPORT_KEY:
             await session.do(disk.lun, PersistentReserveOut(ReserveOut.REGISTER, key=IMPORT_KEY, service_key=0))
 
 
 async def fence(observer: Observer, session: Session, disk: VmDisk) -> None:
-    """Remove the keys of hosts that are down from the disk's LUN. Raises Failure.
+    """Remove from the disk's LUN the keys of all hosts that are down. Raises Failure.
 
-    The keys are read before the cluster is queried, so none belongs to a host that has joined since. An isolated host
-    keeps its key on a shared volume, where its other VMs still run, unless one of its VMs has been reassigned since it
-    got that key.
+    The keys are read before the cluster is queried, so a host that joins in between keeps its new key. On a shared
+    volume, an isolated host keeps its key because its other VMs still run there. It loses the key if one of its VMs has
+    been reassigned since it registered.
     """
     found = (await session.do(disk.lun, PersistentReserveIn(ReserveIn.READ_KEYS))).payload
     best = (await observer.snapshot()).best
@@ -209,7 +212,7 @@ async def write(session: Session, disk: VmDisk, image: Image, report: Callable[[
         for at in range(first, stop, CHUNK_BLOCKS):
             data = image.read(at, min(CHUNK_BLOCKS, stop - at))
             if is_blank(data):
-                await asyncio.sleep(0)  # a file that is not sparse has gigabytes of zeros: stay interruptible
+                await asyncio.sleep(0)  # stay interruptible: a non-sparse file can hold gigabytes of zeros
             else:
                 await _do(session, disk, Write(disk.first + at, data, fua=False))
             progress.reached(at)

@@ -32,7 +32,7 @@ KINDS: Final = {vhd.FIXED: "Fixed", vhd.DYNAMIC: "Dynamic", vhd.DIFFERENCING: "D
 EPOCH: Final = datetime(2000, 1, 1, tzinfo=UTC)
 MIN_BLOCK_BYTES: Final = 64 << 10
 MAX_BLOCK_BYTES: Final = 256 << 20
-"""Known tools use blocks of 512 KiB or 2 MiB. A size far from those indicates damage."""
+"""The largest block size accepted. Known tools use 512 KiB or 2 MiB, so a much larger size indicates damage."""
 UNUSED: Final = 0xFFFF_FFFF
 MAX_PROBLEMS: Final = 20
 """The maximum number of problems reported for a block table. A damaged table can have thousands."""
@@ -168,9 +168,9 @@ def _convert(file: Path, found: Format, whole: Path) -> None:
 
 
 def problems(file: Path, *, minor: bool = False) -> list[str]:
-    """Return the problems of a VHD file, or [] if it is intact. `minor` includes those that do not prevent an import.
+    """Return the problems found in a VHD file, or [] if it is intact.
 
-    Raises Failure if the file cannot be read.
+    If `minor` is set, also return problems that do not prevent an import. Raises Failure if the file cannot be read.
     """
     with _descriptor(file) as descriptor:
         image, errors = _parse(descriptor)
@@ -191,7 +191,7 @@ def create(file: Path, size: int) -> None:
 
 @contextlib.contextmanager
 def new(file: Path) -> Iterator[int]:
-    """Create a file and yield its descriptor, removing the file if the block raises. Raises Failure if it exists."""
+    """Create a file and yield its descriptor. Remove it if the block raises. Raises Failure if the file exists."""
     try:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     except FileExistsError:

@@ -1,4 +1,4 @@
-"""Client of a node's chaos service, which cuts or degrades the node's links and breaks its VMs.
+"""A client for a node's chaos service, which cuts or degrades the node's links and injects faults into its VMs.
 
 Every function raises Failure if the node refuses the request or does not reply.
 """

@@ -84,7 +84,7 @@ def processes_of(definition: ClusterDefinition) -> tuple[tuple[str, Role, int], 
 
 
 def networks_of(wire: LinkKind, name: str) -> tuple[str, ...]:
-    """Return the Docker networks that carry a link, or () if it has no network of its own (one peer, one path)."""
+    """Return the Docker networks that carry a link, or () for a link without its own network, such as a single path."""
     if wire is LinkKind.BUS:
         return (f"heartbeat-{name.lower()}",) if name else ("heartbeat-a", "heartbeat-b")
     if name or wire in (LinkKind.WITNESS, LinkKind.NETWORK):
@@ -105,7 +105,7 @@ class Compose:
     def __init__(
         self, project: str, definition: ClusterDefinition | None = None, proxy: ContainerEngine | None = None
     ) -> None:
-        """`definition` replaces the project's lab file, and `proxy` the direct connection to the engine."""
+        """Create the driver. If given, `definition` replaces the lab file and `proxy` is used to reach the engine."""
         self.project = project
         self._definition = definition
         self._engine = proxy or Engine()
@@ -232,7 +232,7 @@ class Compose:
         await self._engine.control((await self._container(name)).id, "stop")
 
     async def wipe(self, name: str) -> None:
-        """Empty the node's data volume. The volume with its genesis marker is kept."""
+        """Empty the node's data volume. The volume that holds its genesis marker is kept."""
         found = await self._container(name)
         if found.state is not ProcessState.DEAD:
             raise Failure(Exit.REFUSED, f"{name} is running", f"kill it first: `hvc kill {name}`")
@@ -309,8 +309,8 @@ async def remove(project: str, *options: str) -> list[str]:
     """Run `docker compose down -v` and return the networks that the engine failed to remove. Raises Failure.
 
     If a network is inspected while one of its endpoints is being removed, moby 28 can keep that endpoint in its cache
-    and refuse to remove the network until the engine restarts. Removing containers one at a time makes this rare. The
-    returned networks have no containers.
+    and refuse to remove the network until the engine restarts. Removing containers one at a time makes this rare. No
+    container is connected to any of the returned networks.
     """
     for left in (await docker("ps", "-aq", "--filter", f"label={PROJECT}={project}")).split():
         with contextlib.suppress(Failure):  # already being removed; `down` removes the rest

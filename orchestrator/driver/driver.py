@@ -69,7 +69,7 @@ class CutDirection(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """A link to cut. `name` selects one bus, peer (by node id), path or network; empty selects all."""
+    """A link to cut. `name` selects one bus, peer (by node id), path or network. An empty name selects all of them."""
 
     link: LinkKind
     name: str = ""
@@ -88,7 +88,7 @@ class LinkQuality:
 
 
 class StartMode(Enum):
-    """How to start a process. Each value is the extra argument for this start, and a description."""
+    """How to start a process. Each value is a pair: the extra command-line argument and its description."""
 
     NORMAL = ("", "start with the original command line")
     REJOIN_EMPTY = ("--rejoin-empty", "the node sets its saved state aside and joins without it")
@@ -112,7 +112,7 @@ class Member:
     node: NodeId
     pid: int = 0
     reason: str = ""
-    """Why a dead process exited, if it recorded that."""
+    """Why a dead process exited, if it recorded a reason."""
 
     @property
     def condition(self) -> str:
@@ -157,7 +157,7 @@ class Driver(Protocol):
         ...
 
     async def end(self, name: str, pid: int = 0) -> None:
-        """Terminate a process (SIGTERM) and wait for it to exit. If `pid` is given, a newer process is left alone."""
+        """Terminate a process (SIGTERM) and wait for it to exit. If `pid` is given, skip a process with another pid."""
         ...
 
     async def wipe(self, name: str) -> None:
@@ -173,7 +173,7 @@ class Driver(Protocol):
         ...
 
     async def degrade(self, name: str, quality: LinkQuality) -> None:
-        """Apply `quality` to a node's links until it is changed or the node's process exits."""
+        """Apply `quality` to a node's links. It lasts until the next call or until the node's process exits."""
         ...
 
 

@@ -27,7 +27,7 @@ PROJECT: Final = "com.docker.compose.project"
 SERVICE: Final = "com.docker.compose.service"
 """The labels that identify a container's compose project and service."""
 TIMEOUT_S: Final = 60.0
-"""A busy engine can take seconds per container."""
+"""The request timeout. A busy engine can take several seconds per container."""
 PREFERRED: Final = ("cluster", "storage", "heartbeat-a", "heartbeat-b")
 SOCKET: Final = "/var/run/docker.sock"
 """The Docker socket in the container `engine-proxy`."""
@@ -57,7 +57,7 @@ ContainerAction = Literal["kill", "start", "stop", "pause", "unpause"]
 
 
 class ContainerEngine(Protocol):
-    """What the compose driver needs from an engine. `Engine` documents the methods."""
+    """The operations that the compose driver needs from an engine. See `Engine` for their documentation."""
 
     async def containers(self, project: str) -> dict[str, Container]: ...
     async def control(self, container_id: str, action: ContainerAction) -> None: ...
@@ -121,7 +121,7 @@ class Engine:
             await found.connect({"Container": container_id, "EndpointConfig": {"Aliases": list(names)}})
 
     async def wipe(self, project: str, container: Container) -> None:
-        """Empty the data volume of a container, from a temporary container without a network."""
+        """Empty the data volume of a container, using a temporary container that has no network access."""
         command = ("find", "/wipe", "-mindepth", "1", "-delete")
         config: dict[str, JSONValue] = {
             "Image": container.image,
@@ -145,7 +145,7 @@ class Engine:
         import aiodocker
 
         try:
-            # aiodocker 0.27 prefers the context in ~/.docker to DOCKER_HOST; `docker` does the opposite.
+            # aiodocker 0.27 prefers the context in ~/.docker to DOCKER_HOST, but `docker` prefers DOCKER_HOST.
             client = aiodocker.Docker(os.environ.get("DOCKER_HOST") or None, api_version=self._version)
         except (AssertionError, ValueError, aiodocker.DockerError) as error:  # aiodocker asserts that a socket exists
             raise _unreachable(str(error) or "no Docker socket was found") from None

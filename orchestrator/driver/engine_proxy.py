@@ -1,6 +1,6 @@
-"""A proxy that limits the console's access to the Docker engine to the containers of its own compose project.
+"""A Docker engine proxy that lets the console control only the containers of its own compose project.
 
-The Docker socket is equivalent to root on the machine, so only the `engine-proxy` service has it. That service has no
+The Docker socket grants root access to the machine, so only the `engine-proxy` service mounts it. That service has no
 network, and listens on a Unix socket in a volume that it shares with the console. It does not forward Docker's API: it
 offers the five operations of `ContainerEngine`, and checks that each container belongs to its project.
 
@@ -25,7 +25,7 @@ from .state import ProcessState
 
 
 class EngineProxy:
-    """The server. `networks`: the short names of the networks that containers may join and leave."""
+    """The proxy server. `networks` holds the short names of the networks that containers may join and leave."""
 
     def __init__(self, engine: ContainerEngine, project: str, networks: Collection[str]) -> None:
         self._engine = engine
@@ -40,7 +40,7 @@ class EngineProxy:
         await runner.setup()
         try:
             await web.UnixSite(runner, socket).start()
-            await asyncio.to_thread(socket.chmod, 0o666)  # the console is another user; the volume limits access
+            await asyncio.to_thread(socket.chmod, 0o666)  # the console runs as another user; the volume limits access
             ready()
             await asyncio.Event().wait()
         finally:
@@ -90,7 +90,7 @@ class ProxiedEngine:
         self._socket = socket
 
     async def containers(self, project: str) -> dict[str, Container]:
-        """Return the containers of the project by service."""
+        """Return the containers of the project, keyed by service."""
         rows = await self._call("containers", project=project)
         return {row["service"]: Container(**{**row, "state": ProcessState(row["state"])}) for row in rows}
 

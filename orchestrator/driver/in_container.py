@@ -1,8 +1,8 @@
 """The driver for commands that run in a container of the compose project.
 
-With the engine proxy, such a command can do everything that one on the host can. Without it, service names serve as
-addresses and an open port shows that a process is alive. Links can still be cut through the nodes' chaos services;
-all other faults are refused.
+If the engine proxy is available, these commands can do everything that they can do on the host. Otherwise, service
+names are used as addresses and a process counts as alive if its port is open. Links can then still be cut through the
+nodes' chaos services, but all other faults are refused.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The driver for a lab of local processes.
 
 It signals and restarts the processes listed in the lab's record, regardless of which command started them. It does not
-check the effect on the cluster.
+check how its actions affect the cluster.
 """
 
 from __future__ import annotations
@@ -118,7 +118,7 @@ class Local:
                 raise Failure(Exit.NOT_FOUND, f"lab {self.directory.name!r} is not running", "start it with `hvc up`")
             if process_state(record, runtime.boot) is not ProcessState.DEAD:
                 return
-            if runtime.boot != boot_id():  # the record could not identify the new process
+            if runtime.boot != boot_id():  # a record from an earlier boot cannot identify the new process
                 text = f"the machine has restarted since lab {self.directory.name!r} was started"
                 raise Failure(Exit.REFUSED, text, "start the whole lab with `hvc up`")
             if not ports.is_free(record.spec.port, record.spec.host) and record.spec.port:
@@ -135,7 +135,7 @@ class Local:
             self._children |= started
 
     def _tie(self, runtime: Runtime) -> tuple[Tie, int]:
-        """Return the tie and a descriptor to close (or -1), so that a restarted process also exits with the owner."""
+        """Return the `Tie` that makes a restarted process exit with the lab's owner, and an fd to close (or -1)."""
         if not runtime.tied_to:
             return NO_TIE, -1
         if runtime.tied_to == os.getpid() and runtime.tied_started == start_time(os.getpid()):

@@ -77,7 +77,7 @@ def _wake(future: asyncio.Future[None]) -> None:
 class Tie:
     """Makes a child exit when the lab's owner exits.
 
-    `own`: this process is the owner. `fd`: the read end of the lab's tie pipe, if another process is the owner.
+    `own` is True if this process is the owner. Otherwise, `fd` is the read end of a pipe that the owner keeps open.
     """
 
     own: bool = False
@@ -90,7 +90,7 @@ NO_TIE: Final = Tie()
 def environment(lab: LabDir) -> dict[str, str]:
     """Return the environment for a lab's processes, including the variable that identifies the lab."""
     inherited = dict(os.environ)
-    inherited.pop(python_child.SAFE_PATH_VARIABLE, None)  # a user's Generic Application may import its neighbours
+    inherited.pop(python_child.SAFE_PATH_VARIABLE, None)  # a user's Generic Application may import sibling modules
     return {**inherited, MARK: str(lab.path), "PYTHONUNBUFFERED": "1"}
 
 
@@ -117,7 +117,7 @@ def spawn(
         argv += ["--parent-fd", str(tie.fd)]
     keep_fds = [*keep_fds, *([tie.fd] if tie.fd >= 0 else [])]
     Path(spec.log).parent.mkdir(exist_ok=True, mode=0o700)
-    log_rotation.rotate(Path(spec.log))  # the switch does this continuously, unless it is down
+    log_rotation.rotate(Path(spec.log))  # the switch also rotates logs, but it may be down
     with open(spec.log, "ab", buffering=0) as log:
         if server is not None:
             for package in server.packages:
@@ -147,9 +147,9 @@ async def start(
     on_recorded: Callable[[], None] = lambda: None,
     tolerated: Collection[int] = (),
 ) -> dict[str, Child]:
-    """Start processes, record them, and wait until each is ready. Return the ready ones by name.
+    """Start processes, record them, and wait until each is ready. Return the ready processes, keyed by name.
 
-    The caller holds the lab's lock, and may release it in `on_recorded`. A node that exits with a status in `tolerated`
+    The caller must hold the lab's lock until `on_recorded` is called. A node that exits with a status in `tolerated`
     is left out of the result. Any other failure kills all of the processes and raises Failure.
     """
     children: dict[str, Child] = {}
@@ -201,7 +201,7 @@ def _start_failure(spec: ProcessSpec, lab: LabDir, error: ready.NotReady) -> Fai
 def send(record: ProcessRecord, boot: str, number: signal.Signals) -> bool:
     """Send a signal to a recorded process. Return False if the process is dead.
 
-    SIGKILL, SIGSTOP and SIGCONT emulate events of the whole machine, so they go to every process in the session,
+    SIGKILL, SIGSTOP and SIGCONT emulate machine-wide events, so they are sent to every process in the session,
     including a node's resource monitor and applications.
     """
     if process_state(record, boot) is ProcessState.DEAD:
@@ -241,7 +241,7 @@ async def wait_for_exit(record: ProcessRecord, boot: str, deadline_s: float) -> 
 
 
 async def end(records: Sequence[ProcessRecord], boot: str, grace_s: float = STOP_S) -> None:
-    """Send SIGTERM, then SIGKILL after `grace_s`, and wait for all to exit. Frozen processes are killed immediately."""
+    """Send SIGTERM, then SIGKILL after `grace_s`, and wait for all to exit. Frozen processes are killed at once."""
     loop = asyncio.get_running_loop()
     last = loop.time() + grace_s
     for record in records:
@@ -254,19 +254,19 @@ async def end(records: Sequence[ProcessRecord], boot: str, grace_s: float = STOP
 
 
 async def sweep(lab: LabDir) -> int:
-    """Kill every process that still has the lab's mark, wait until all have exited, and return their number.
+    """Kill every process whose MARK variable names the lab, wait for them to exit, and return how many there were.
 
-    Raises Failure TIMEOUT if one survives SIGKILL, for example in uninterruptible I/O.
+    Raises Failure TIMEOUT if a process survives SIGKILL, for example because it is in uninterruptible I/O.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + READY_S
     killed: dict[int, int] = {}
     while True:
-        for pid in marked(lab.path):  # on every round: a process may have forked before it was killed
+        for pid in marked(lab.path):  # scan on every pass: a process may have forked before it was killed
             killed[pid] = start_time(pid)
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, signal.SIGKILL)
-        # An exiting process loses its environment, and thus its mark, before it releases its files and ports.
+        # An exiting process loses its environment, including MARK, before it releases its files and ports.
         left = [pid for pid, started in killed.items() if started and start_time(pid) == started]
         if not left and not (killed and marked(lab.path)):
             return len(killed)

@@ -29,7 +29,7 @@ LOCK_TIMEOUT_S: Final = 120.0
 """How long a command waits for another command that starts or stops processes of the same lab."""
 _LOCK_POLL_S: Final = 0.02
 MARK: Final = "HVCLUSTER_STATE"
-"""An environment variable set in every lab process, so that `hvc down` finds even processes missing from the record."""
+"""An environment variable set in every lab process, so that `hvc down` can also find unrecorded processes."""
 
 
 class Unreadable(Failure):
@@ -61,8 +61,8 @@ class ProcessState(Enum):
 class ProcessSpec:
     """How to start one process.
 
-    `announces`: the program supports --ready-fd and the parent options. Otherwise readiness is detected by connecting
-    to its port.
+    `announces` is True if the program supports --ready-fd and the options that tie it to a parent process. Otherwise,
+    readiness is detected by connecting to its port.
     """
 
     name: str
@@ -156,7 +156,7 @@ class LabDir:
 
     @property
     def is_lab(self) -> bool:
-        """Whether hvcluster created this directory. Either of two entries is enough, so a damaged lab still counts."""
+        """Whether hvcluster created this directory. It did if `genesis` or `luns.json` exists."""
         return os.path.isdir(self.path / "genesis") or os.path.isfile(self.lun_sizes)
 
     @property
@@ -165,7 +165,7 @@ class LabDir:
         return any(self.path.glob("data/*/*")) or any(self.path.glob("genesis/*"))
 
     def guest(self, name: str) -> LabDir:
-        """Return the directory of a guest cluster, which is inside that of its host lab."""
+        """Return the directory of a guest cluster, which is inside the directory of its host lab."""
         return LabDir(self.path / GUESTS / name)
 
     def guests(self) -> list[LabDir]:
@@ -188,12 +188,12 @@ class LabDir:
 
     @property
     def is_started(self) -> bool:
-        """Whether the lab was started and has not been stopped. Its processes may still have died."""
+        """Whether the lab was started and has not been stopped. Its processes may have died in the meantime."""
         return (self.path / RECORD).is_file()
 
     @property
     def tie(self) -> Path:
-        """The named pipe that the owner of a tied lab keeps open for writing."""
+        """The named pipe that the lab's owner keeps open for writing, so that other processes can detect its exit."""
         return self.path / "tie"
 
     def data(self, name: str) -> Path:
@@ -201,7 +201,7 @@ class LabDir:
         return self.path / "data" / name
 
     def marker(self, name: str) -> Path:
-        """Return the genesis marker, which shows that a node has had saved state. `hvc wipe` does not remove it."""
+        """Return the marker file that shows that a node has saved state before. `hvc wipe` does not remove it."""
         return self.path / "genesis" / name
 
     @property
@@ -223,7 +223,7 @@ class LabDir:
             (self.path / part).mkdir(parents=True, exist_ok=True, mode=0o700)
 
     def try_lock(self) -> contextlib.ExitStack | None:
-        """Take the lab's lock and return a context manager that releases it, or None if it is already held.
+        """Take the lab's lock and return a context manager that releases it. Return None if the lock is already held.
 
         A command must hold the lock to start processes, change the record or remove data. Raises FileNotFoundError.
         """
@@ -284,7 +284,7 @@ class LabDir:
         _cache(data, runtime)
 
     def update(self, *records: ProcessRecord) -> None:
-        """Replace processes in the record. The caller holds the lock."""
+        """Replace processes in the record. The caller must hold the lock."""
         runtime = self.load()
         assert runtime is not None, "the lab's record must exist before a process is recorded"
         for record in records:
@@ -292,7 +292,7 @@ class LabDir:
         self.save(runtime)
 
     def forget(self) -> None:
-        """Remove the record and the other files that only a running lab needs. Data and logs stay."""
+        """Remove the record and the other files that only a running lab needs. Data and logs are kept."""
         for pattern in (RECORD, "tie", "bus-?.conf", "*.program.json", "exits/*"):
             for path in self.path.glob(pattern):
                 path.unlink()
@@ -320,7 +320,7 @@ def remove_tree(path: Path) -> None:
 
 
 _LAST: Final[dict[bytes, Runtime]] = {}
-"""Caches the last record read or written. Every poll reads the record, which is a megabyte with 1,000 VMs."""
+"""Caches the last record read or written. Every poll reads the record, which reaches 1 MB in a lab of 1,000 VMs."""
 
 
 def _cache(data: bytes, runtime: Runtime) -> Runtime:
@@ -348,7 +348,7 @@ def start_time(pid: int) -> int:
 
 
 def _has_exited(fields: list[str]) -> bool:
-    """Return True if all threads of a process have exited. Its sockets stay open until the last one exits."""
+    """Return True if all threads of a process have exited. Its sockets stay open until the last thread exits."""
     return fields[0] == "X" or (fields[0] == "Z" and int(fields[17]) <= 1)
 
 

@@ -1,12 +1,12 @@
-"""Checks that the data of a stopped lab is readable and matches its lab file, before anything is started or written.
+"""Check that the data of a stopped lab is readable and matches its lab file, before anything is started or written.
 
     format        the version of this layout; labs written before the file existed have format 1
     cluster.json  the cluster definition, with the cluster id that all saved state belongs to
-    luns.json     the size of every LUN that the lab ever had
-    genesis/      one marker for each node that has had saved state
+    luns.json     the size of every LUN that the lab has ever had
+    genesis/      one marker file for each node that has ever saved state
     data/         one directory for each process; each process checks its own files
 
-Missing or unreadable state raises `Unreadable`. It is never treated as a new lab.
+Missing or unreadable state raises `Unreadable`. Such a lab is never treated as a new one.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ _RESTORE: Final = f"restore the file, use the version of hvcluster that wrote it
 
 @dataclass(frozen=True, slots=True)
 class LunSizes:
-    """Every LUN the lab ever had, as (number, bytes)."""
+    """Every LUN that the lab has ever had, as (LUN number, size in bytes)."""
 
     sizes: tuple[tuple[int, int], ...] = ()
 
 
 def check_location(directory: LabDir) -> None:
-    """Raise Failure REFUSED if a new lab would take over other files, or differ from another lab only by case."""
+    """Raise Failure REFUSED if a new lab's directory holds other files, or its name matches another's ignoring case."""
     if directory.is_lab:
         return
     if directory.path.exists() and any(directory.path.iterdir()):
@@ -83,17 +83,17 @@ def check(lab: Lab, directory: LabDir) -> None:
 
 
 def check_array(directory: LabDir) -> None:
-    """Raise Unreadable if nodes have run but the array's database is gone: the array would serve blank LUNs."""
+    """Raise Unreadable if nodes have run but the array's database is missing. The array would serve blank LUNs."""
     database = directory.data("array") / "array.sqlite"
     if not database.exists() and any((directory.path / "genesis").glob("*")):
         raise Unreadable(database, "the file is missing, but the lab has data", _RESTORE)
 
 
 def _check_witness(path: Path) -> None:
-    """Raise Unreadable for a damaged or missing witness file. Removing its folder is the way to request a new one.
+    """Raise Unreadable if the witness file is damaged or missing. To get a new witness, the user removes its folder.
 
-    The nodes would see a damaged file as a witness that is offline, and a missing file as a new witness, with which a
-    node that has an outdated cluster database can form the cluster.
+    The nodes would treat a damaged file as an offline witness, and a missing file as a new witness. A new witness would
+    allow a node with an outdated cluster database to form the cluster.
     """
     remedy = f"restore the file, or remove {path.parent} and start all nodes together: the cluster writes a new one"
     try:
@@ -119,7 +119,7 @@ def save_cluster(directory: LabDir, definition: ClusterDefinition) -> None:
 
 
 def remember(lab: Lab, directory: LabDir) -> None:
-    """Store the format and the LUN sizes. LUNs that left the lab file stay listed, as the array keeps them."""
+    """Store the format and the LUN sizes. LUNs removed from the lab file stay listed, because the array keeps them."""
     sizes = _lun_sizes(directory) | {int(lun.id): lun.size_bytes for lun in lab.luns}
     _save(directory.lun_sizes, LunSizes(tuple(sorted(sizes.items()))))
     _save(directory.format, FORMAT)
@@ -152,7 +152,7 @@ def _save(path: Path, value: object) -> None:
 
 
 def _differences(where: str, old: object, new: object) -> Iterator[str]:
-    """Yield one line for each difference between two parts of a definition. `where` is the path to both."""
+    """Yield one line for each difference between `old` and `new`. `where` is their location in the definition."""
     if old == new:
         return
     before, after = _by_name(old), _by_name(new)

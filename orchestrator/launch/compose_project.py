@@ -80,7 +80,7 @@ class OrchestratorContainer:
 
 
 def project(lab: Lab, image: str, folder: Path) -> dict[str, Any]:
-    """Return the compose file for a lab whose cluster definition and broker configuration are in `folder`."""
+    """Return the compose file for a lab. `folder` holds the lab's cluster definition and broker configuration."""
     ours: Service = {"image": image, "restart": "no", "stop_grace_period": "2s", "pull_policy": "never", **HARDENING}
     shared = [f"{folder}/cluster.json:{DEFINITION}:ro"]
     services: dict[str, Service] = {f"bus-{name.lower()}": _bus(name, folder) for name in BUS_NAMES}

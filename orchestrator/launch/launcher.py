@@ -1,9 +1,10 @@
 """Start and stop a whole local lab. Any command can stop a lab that another command started.
 
-Processes are recorded before the launcher waits for them. If one fails to start, all are stopped again, unless it is a
-node with a damaged store: the other nodes can run without it.
+Processes are recorded before the launcher waits for them. If a process fails to start, all of them are stopped again.
+The exception is a node with a damaged store, because the other nodes can run without it.
 
-A tied lab stops when its owner process exits. Starting and stopping hold the lab's lock, so they never interleave.
+A tied lab is one that stops when its owner process exits. Both starting and stopping take the lab's lock, so they never
+interleave.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ FORKED: Final = ("node", "san", "orchestrator.switch")
 _STORE_FAILURES: Final = (os.EX_DATAERR, os.EX_IOERR)
 """Exit statuses of a node that cannot read or write its own store."""
 _DEMO_PREFIX: Final = "demo."
-"""Cluster names cannot contain a dot, so a user's lab is never mistaken for a demo."""
+"""The name prefix of demo labs. Cluster names cannot contain a dot, so a user's lab is never mistaken for a demo."""
 
 
 def silent(_: str) -> None:
@@ -121,13 +122,13 @@ def _fork_server(directory: LabDir, stack: contextlib.ExitStack) -> ForkServer |
 
 
 def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
-    """Check the stored lab, then write the files that its processes need. The caller holds the lock."""
+    """Check the stored lab, then write the files that its processes need. The caller must hold the lock."""
     _require_stopped(directory, fresh=options.fresh)
     try:
         stored.check_location(directory)
     except Failure:
         with contextlib.suppress(OSError):
-            directory.path.rmdir()  # only if it is empty: taking the lock created it
+            directory.path.rmdir()  # taking the lock created the directory; this removes it only if it is empty
         raise
     if options.fresh:
         directory.reset()
@@ -162,7 +163,7 @@ def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
 
 
 def _require_stopped(directory: LabDir, *, fresh: bool) -> None:
-    """Raise Failure REFUSED if the lab has running processes, or an unreadable record that `fresh` does not discard."""
+    """Raise Failure REFUSED if the lab has running processes, or if its record is unreadable and `fresh` is not set."""
     if not fresh:
         directory.load()
     runtime = _record(directory)
@@ -183,7 +184,7 @@ def _make_share(share: Path, cluster_id: str) -> None:
 
 
 def _record(directory: LabDir) -> Runtime | None:
-    """Return the record if its process ids can be trusted. Without it, processes are found by their mark."""
+    """Return the record if its pids can be trusted. Otherwise return None; processes are then found by MARK."""
     try:
         runtime = directory.load()
     except Unreadable:
@@ -192,7 +193,7 @@ def _record(directory: LabDir) -> Runtime | None:
         return runtime
     written_for = Path(runtime.processes[0].spec.log).parent.parent
     is_copy = written_for.exists() and not written_for.samefile(directory.path)
-    return None if is_copy else runtime  # the record in a copy of a lab lists the processes of the original
+    return None if is_copy else runtime  # a copied lab's record still lists the original lab's processes
 
 
 def _open_tie(directory: LabDir) -> int:
@@ -207,10 +208,10 @@ def _open_tie(directory: LabDir) -> int:
 
 
 async def down(directory: LabDir, purge: bool = False, progress: Progress = silent, *, only_own: bool = False) -> int:
-    """Stop every process of a lab, wait until all have exited, and return their number.
+    """Stop every process of a lab, wait for them to exit, and return how many were stopped.
 
-    Data and logs stay unless `purge` is set. With `only_own`, a running lab that is not tied to this process is left
-    alone: another command has started it since. Raises Failure TIMEOUT.
+    Data and logs are kept unless `purge` is set. If `only_own` is set, a running lab that is not tied to this process
+    is left alone, because another command must have started it. Raises Failure TIMEOUT.
     """
     try:
         lock = await directory.lock()
@@ -256,7 +257,7 @@ async def tied(
 
 
 def demo_directory(home: Path) -> LabDir:
-    """Return the directory for a demo of this process, after removing those of abandoned demos."""
+    """Remove the directories of abandoned demos, and return the directory for this process's demo."""
     remove_abandoned_demos(home)
     return LabDir(home / f"{_DEMO_PREFIX}{os.getpid()}")
 

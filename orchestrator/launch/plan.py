@@ -29,8 +29,9 @@ from runtime.process.durable_files import boot_id
 NO_FSYNC: Final = "--no-power-loss-safe"
 """The option that stops a lab's nodes, array and witness from flushing their files to the device.
 
-A power loss stops all processes of a lab anyway. But a flush can take seconds while the machine copies a large file,
-and a node that waits for it sends no heartbeats, so the whole cluster would lose quorum.
+Flushing gains little, because a power loss stops all processes of a lab anyway. It is also risky: a flush can take
+seconds while the machine copies a large file. Nodes send no heartbeats while they wait for it, so the whole cluster
+would lose quorum.
 """
 
 
@@ -61,9 +62,9 @@ def named(names: Sequence[str], host: str, numbers: Sequence[int]) -> list[str]:
 def guest_runtime(
     guest: Lab, directory: LabDir, definition: ClusterDefinition, hosts: HostLabPorts, ports: Sequence[int]
 ) -> Runtime:
-    """Write the program files of a guest cluster's VMs, and return its record. `ports`: its roles' client ports.
+    """Write the program files of a guest cluster's VMs, and return its record.
 
-    The record has no pids, because guest nodes start and stop with their VMs.
+    `ports` are its roles' client ports. The record has no pids, because guest nodes start and stop with their VMs.
     """
     directory.make()
     stored.save_cluster(directory, definition)
@@ -110,7 +111,7 @@ def _arguments(guest: Lab, node: LabNode, directory: LabDir, hosts: HostLabPorts
 
 
 CLUSTER_ID_BYTES: Final = 6
-"""The cluster id distinguishes clusters that share a bus. It is short because it appears in MQTT topics."""
+"""The length of the cluster id, which distinguishes clusters on a shared bus. It is kept short for MQTT topics."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +133,7 @@ class LabPorts:
 
 
 class PortsBusy(Exception):
-    """Ports that the lab file specifies are in use. `busy` lists them, with the process using each if known."""
+    """Ports specified in the lab file are in use. `busy` lists each port and, if known, the process that uses it."""
 
     def __init__(self, busy: list[tuple[str, ports.PortBusy]]) -> None:
         self.busy = tuple(busy)
@@ -176,11 +177,11 @@ def _cluster_id(directory: LabDir, name: str) -> str:
 
 
 def ports_of_other_labs(directory: LabDir) -> set[int]:
-    """Return the ports recorded by other labs. The port of a dead process is free now, but needed when it restarts."""
+    """Return the ports recorded by other labs, including those of dead processes, which need them to restart."""
     taken: set[int] = set()
     beside = [other for other in labs(directory.path.parent) if other.path != directory.path]
     for other in [each for lab in beside for each in (lab, *lab.guests())]:
-        with contextlib.suppress(Unreadable):  # a damaged neighbour must not keep this lab from starting
+        with contextlib.suppress(Unreadable):  # another lab's damaged record must not stop this lab from starting
             runtime = other.load()
             if runtime is not None:
                 taken |= {record.spec.port for record in runtime.processes} | {

@@ -191,7 +191,7 @@ def sessions(status: ArrayStatus) -> list[Row]:
 
 
 def reservations(status: ArrayStatus) -> list[Row]:
-    """Return a row for each registration. `Holds` is the reservation type, for the holder only."""
+    """Return a row for each registration. `Holds` shows the reservation type and is set only for the holder."""
     return [
         {
             "LUN": row.lun,

@@ -84,7 +84,7 @@ _CLUSTER_WIDE: Final = frozenset(
 )
 """Cluster-wide facts, which are included if they occur during the failover."""
 _LOSSES: Final = frozenset({"QUORUM_LOST", "NODE_REMOVED", "SERVICE_STOPPED", "SERVICE_STARTED", "PATH_DOWN"})
-"""Facts that a lost node may have recorded about its own failure."""
+"""Facts that a failed node may have recorded about its own failure."""
 _DELAYS: Final = frozenset(
     {"GROUP_WAITING", "GROUP_FAILED", "GROUP_CONFLICT", "GROUP_PREEMPTED", "GROUP_NOT_ONLINE", "GROUP_MOVED_OFFLINE"}
 )
@@ -95,7 +95,7 @@ _ENDED_BY: Final = {
     "NODE_UNREACHABLE": ("ROUTE_UP", "peer"),
     "CONNECTION_LOST": ("ROUTE_UP", "peer"),
 }
-"""Maps a cause to the fact that ends it on the same node, and to the attribute on which the two must match."""
+"""Maps each kind of cause to the fact that ends it on the same node, and to the attribute that must match in both."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +133,7 @@ def explain(
     generation: int = 0,
     unread: Sequence[NodeId] = (),
 ) -> Account | None:
-    """Explain the assignment with fencing token `generation` (0: the latest). Return None if it was not recorded.
+    """Explain the assignment with fencing token `generation` (0 for the latest). Return None if it was not recorded.
 
     `facts` holds the facts of all nodes in time order. `unread` lists the nodes whose logs could not be read.
     """
@@ -209,13 +209,13 @@ class _Analysis:
         return fact.about.get("group") == self._group and fact.number("generation") == generation
 
     def _reason(self, trigger: Trigger, cause: RecordedFact | None, decision: str) -> str:
-        """Return the leader's reason, followed by the reason of a failure or preemption if that adds detail."""
+        """Return the leader's reason, followed by the reason for the failure or preemption if that adds detail."""
         has_detail = trigger in (Trigger.FAILURE, Trigger.PREEMPTED)
         detail = cause.reason if has_detail and cause is not None and cause.reason not in decision else ""
         return with_node_names("; ".join(text for text in (decision, detail) if text), self._definition)
 
     def _trigger(self, assignment: RecordedFact, previous: NodeId, since: int) -> tuple[Trigger, RecordedFact | None]:
-        """Return the trigger and its fact: the latest one before the assignment that explains it."""
+        """Return the trigger, and the most recent earlier fact that explains the assignment."""
         old_token = assignment.number("generation") - 1
         window = [f for f in self._facts if since <= f.wall_us <= assignment.wall_us]
         for fact in reversed(window):
@@ -282,7 +282,7 @@ class _Analysis:
         return self._is_failure(fact, assignment.number("generation") - 1, assignment)
 
     def _detection(self, window: list[RecordedFact], lost: NodeId, down: RecordedFact) -> list[RecordedFact]:
-        """Return each peer's latest detection of the lost node, and the facts that the node itself recorded."""
+        """Return the latest fact in which each peer detected the failure, and the failed node's own facts."""
         noticed: dict[tuple[NodeId, str], RecordedFact] = {}
         for fact in window:
             if _PHASES.get(fact.kind) is Phase.DETECTION and fact.number("peer") == lost:

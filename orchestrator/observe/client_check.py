@@ -1,7 +1,7 @@
 """Check that a client can reach each running VM and role through the switch.
 
-Every check opens a new connection, because an open one keeps working when the switch cannot accept new ones. A check
-changes nothing and causes no disk I/O.
+Every check opens a new connection, because an existing connection keeps working even if the switch has stopped
+accepting clients. A check changes nothing and causes no disk I/O.
 """
 
 from __future__ import annotations
@@ -18,11 +18,13 @@ TIMEOUT_S: Final = 2.0
 CONCURRENCY: Final = 64
 MAX_REPLY_BYTES: Final = 4096
 EMPTY_PAGE: Final = f"/records?from={1 << 62}&limit=1"
-"""The guest itself replies to this with `[]`. Its host replies to `/`, even if the guest hangs."""
+"""A request that the guest itself answers, with `[]`. A request for `/` is answered by the host, even for a hung
+guest.
+"""
 
 
 async def client_errors(addresses: Addresses, groups: Iterable[str]) -> dict[str, str]:
-    """Return the error for each of `groups` that fails a request. Groups without a client port are skipped."""
+    """Send a request to each of `groups` and return the errors by group. Groups without a client port are skipped."""
     limit = asyncio.Semaphore(CONCURRENCY)
 
     async def check(name: str) -> str:
@@ -38,7 +40,7 @@ async def client_errors(addresses: Addresses, groups: Iterable[str]) -> dict[str
         if status == HTTPStatus.INSUFFICIENT_STORAGE:
             return "its disk is full"
         if not is_vm:
-            return ""  # each type of service has its own protocol on top of HTTP; any reply shows that it is reached
+            return ""  # each type of service has its own HTTP-based protocol, so any reply counts as success
         if status != HTTPStatus.OK:
             return f"HTTP {status} from {address}"
         return "" if body == b"[]" else f"unexpected reply from {address}"
@@ -49,7 +51,7 @@ async def client_errors(addresses: Addresses, groups: Iterable[str]) -> dict[str
 
 
 async def _get(address: Address, path: str) -> tuple[int, bytes]:
-    """Return status and body of an HTTP/1.0 GET. Raises OSError, or ValueError if the reply is not HTTP.
+    """Return the status and body of an HTTP/1.0 GET. Raises OSError, or ValueError if the reply is not HTTP.
 
     Importing aiohttp for this would slow down every `hvc status`.
     """

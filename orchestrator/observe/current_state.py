@@ -1,4 +1,4 @@
-"""Describe the current state of a group and its cause. This is the first line of `hvc why`."""
+"""Describe the current state of a group and the reason for it. This is the first line of `hvc why`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def describe(snapshot: Snapshot, name: str) -> str:
 
 
 def _without_quorum(snapshot: Snapshot, name: str) -> str:
-    """Return the state from what each node runs. Without quorum, a node's copy of the database may be out of date."""
+    """Infer the state from the groups that each node runs. Without quorum, the database may be out of date."""
     for node, reply in sorted(snapshot.replies.items()):
         if any(run.group == name for run in reply.vms):
             return f"unmonitored on {snapshot.node_name(node)}"

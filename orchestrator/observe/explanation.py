@@ -26,7 +26,7 @@ class Explanation:
     snapshot: Snapshot
     records: Records
     now: str
-    """The current state of the group and its cause."""
+    """The current state of the group and the reason for it."""
 
 
 class NeverStarted(Failure):
@@ -38,7 +38,7 @@ class NeverStarted(Failure):
 
 
 async def why(observer: Observer, group: str, generation: int = 0) -> Explanation:
-    """Explain the group's assignment with fencing token `generation` (0: the latest).
+    """Explain the group's assignment with fencing token `generation` (0 for the latest).
 
     Raises NeverStarted, or Failure if the group is unknown or no readable log contains the assignment.
     """

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 Row = dict[str, Json]
 NETWORK_PREFIX: Final = "Cluster Network "
-"""Followed by the bus letter, this is the name of a heartbeat network."""
+"""The name of a heartbeat network is this prefix followed by the bus letter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,7 +197,7 @@ def _broker(snapshot: Snapshot, bus: str) -> ProcessState:
 
 
 def network_state(snapshot: Snapshot, bus: str) -> str:
-    """Return Up, Partitioned (some routes are down), Down (all are) or Unavailable (no node responds)."""
+    """Return Up, Partitioned (some routes are down), Down (all routes are down) or Unavailable (no node responds)."""
     if not snapshot.replies:
         return "Unavailable"
     ups = [up for node in members(snapshot) for name, _, up in snapshot.routes(node.id) if name == bus]

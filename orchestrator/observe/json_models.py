@@ -12,8 +12,8 @@ from typing_extensions import TypedDict  # pydantic requires this TypedDict befo
 class Waiting(TypedDict):
     """A group or resource that should be online but is not.
 
-    `retry_in_s`: seconds until the cluster retries; 0 if it retries as soon as the cause is gone, null if it does not
-    retry. `remedy`: the command that retries now.
+    `retry_in_s` is the number of seconds until the cluster retries: 0 if it retries as soon as the cause is gone, or
+    null if it does not retry. `remedy` is the command that retries immediately.
     """
 
     name: str
@@ -23,7 +23,7 @@ class Waiting(TypedDict):
 
 
 class Quorum(TypedDict):
-    """The votes and the witness. Quorum requires `votes_needed` of `votes`, unless it is `forced`."""
+    """The votes and the witness. Unless quorum is `forced`, it requires `votes_needed` out of `votes` votes."""
 
     held: bool
     mode: str
@@ -91,7 +91,7 @@ class Group(TypedDict):
 
 
 class Registration(TypedDict):
-    """A persistent reservation key on a LUN. `node` is the host behind `initiator`; `meaning` is the decoded key."""
+    """A persistent reservation key on a LUN. `node` is the host that uses `initiator`; `meaning` is the decoded key."""
 
     node: str
     initiator: str
@@ -113,7 +113,7 @@ class Lun(TypedDict):
 
 
 class Process(TypedDict):
-    """A process of the lab: running, frozen or dead. `reason` explains an exit that the process recorded."""
+    """A process of the lab: running, frozen or dead. `reason` says why it exited, if it recorded a reason."""
 
     name: str
     role: str

@@ -1,4 +1,4 @@
-"""Converts snapshots and facts to the documents of `json_models`."""
+"""Convert snapshots and facts to the documents defined in `json_models`."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def witness_holder(snapshot: Snapshot) -> str | None:
 
 
 def members(snapshot: Snapshot) -> list[NodeDefinition]:
-    """Return the cluster's nodes, without those that were evicted or never added."""
+    """Return the cluster's nodes, excluding those that were evicted or never added."""
     outside = snapshot.outside()
     return [node for node in snapshot.definition.nodes if node.id not in outside]
 
@@ -120,7 +120,7 @@ def group_state(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
 
 
 def resource_state(snapshot: Snapshot, row: node_pb2.GroupRow, resource: node_pb2.ResourceRow) -> str:
-    """Return the resource state to display. An online resource is only as certain as its group."""
+    """Return the resource state to display. If the group's recorded state is stale, an online resource's is too."""
     state = group_state(snapshot, row)
     return state if resource.state == "ONLINE" and state != row.state else resource.state
 
@@ -218,7 +218,7 @@ def lun_use(snapshot: Snapshot, number: int) -> str:
 
 
 def lun_for(snapshot: Snapshot, row: san_pb2.LunRow) -> str:
-    """Return `lun_use`, or the other hosts that see a LUN which this cluster does not use: `others: G1, G2`."""
+    """Return `lun_use`. For a LUN that only other hosts use, list those hosts instead: `others: G1, G2`."""
     use = lun_use(snapshot, row.lun)
     ours = {initiator_name(node.name) for node in snapshot.definition.nodes}
     others = [machine(snapshot, initiator) for initiator in row.initiators if initiator not in ours]
@@ -226,7 +226,7 @@ def lun_for(snapshot: Snapshot, row: san_pb2.LunRow) -> str:
 
 
 def machine(snapshot: Snapshot, initiator: str) -> str:
-    """Return the node or VM with this initiator name. A foreign initiator keeps its own name."""
+    """Return the name of the node or VM that uses an initiator name. An unknown name is returned unchanged."""
     definition = snapshot.definition
     names = [node.name for node in definition.nodes] + [group.name for group in definition.groups]
     known = next((name for name in names if initiator_name(name) == initiator), None)

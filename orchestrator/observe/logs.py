@@ -60,7 +60,10 @@ def line(fact: RecordedFact, definition: ClusterDefinition, local: bool = False)
 
 
 def written(fact: RecordedFact, definition: ClusterDefinition, log_level: int = LOG_LEVEL) -> bool:
-    """Return True if the fact is logged at `log_level`. Verbose lines need level 4 before 2016, and level 1 since."""
+    """Return True if the fact is logged at `log_level`.
+
+    Verbose lines need level 4 before Windows Server 2016, and only level 1 from that version on.
+    """
     level = level_of(fact.kind, fact.event_id)
     verbose = level is Level.DEBUG and definition.properties.profile in WITH_SECTIONS and log_level > 0
     return verbose or level.number <= log_level
@@ -166,7 +169,7 @@ def row(entry: EventLogEntry, definition: ClusterDefinition) -> json_models.Even
 def since_us(text: str, now_us: int) -> int | None:
     """Parse a `--since` value into microseconds since the epoch. Return None if it is invalid.
 
-    The value is an age (`30s`, `90m`, `2h`, `1d`; minutes by default) or a date and time in GMT.
+    The value is a duration (`30s`, `90m`, `2h`, `1d`; a plain number means minutes) or a date and time in GMT.
     """
     span = _SPAN.fullmatch(text.strip())
     if span is not None:

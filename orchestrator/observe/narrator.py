@@ -109,7 +109,7 @@ class Narrator(ABC):
         return time.monotonic_ns() // 1000
 
     def reset_clock(self) -> int:
-        """Measure the times of later facts from now. Return the current time in microseconds."""
+        """Make the current time the origin for later facts, and return it in microseconds."""
         self._zero_us = self.now_us()
         return self._zero_us
 

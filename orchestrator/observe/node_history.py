@@ -40,7 +40,7 @@ def describe(snapshot: Snapshot, node: NodeId) -> str:
 def recent_changes(facts: Iterable[RecordedFact], node: NodeId) -> list[RecordedFact]:
     """Return the last MAX_CHANGES membership changes of a node, oldest first.
 
-    Every node logs a committed change, so only the first in a series of identical facts is kept.
+    Every node logs each committed change, so only the first in a series of identical facts is kept.
     """
     changes: list[RecordedFact] = []
     for fact in facts:

@@ -26,30 +26,30 @@ from .client_check import client_errors
 from .snapshot import Snapshot
 
 STATUS_TIMEOUT_S: Final = 1.0
-"""A healthy process replies in milliseconds, and a frozen one must not delay the snapshot for long."""
+"""The status timeout. A healthy process replies in milliseconds, and a frozen one must not hold up the snapshot."""
 BUSY_TIMEOUT_S: Final = 4.0
 """The timeout for a large lab, or for a retry when the machine is so busy that no node replied in time."""
 POLL_S: Final = 0.05
 """The initial polling interval."""
 SLOW_POLL_S: Final = 0.2
-"""A long wait slows its polling to this interval, because each poll takes CPU time from the lab."""
+"""Long waits slow down to this polling interval, because each poll takes CPU time away from the lab."""
 POLL_PER_ROUTE_S: Final = 0.0005
-"""The minimum polling interval per pair of nodes. Status replies list routes, so their total size is quadratic."""
+"""The minimum polling interval per pair of nodes. The total size of the replies grows with the number of pairs."""
 MAX_GROUP_ROWS: Final = 500
-"""If the replies would hold more group rows in total, only the most authoritative node reports all groups."""
+"""If the replies would hold more group rows than this in total, only the most authoritative node reports all groups."""
 REQUEST_S: Final = 60.0
-"""Long enough for a move that boots a VM. The Windows Server pending timeout, 180 s, is too long for a command."""
+"""The request timeout, long enough for a move that boots a VM. Windows Server's 180 s is too long for a command."""
 RESTARTED: Final = "restarted"
 """Reply code: the cluster service restarted before the request completed."""
 LEADERLESS: Final = "no-leader"
-"""Reply code: the node knows no leader, or has just lost leadership."""
+"""Reply code: the node does not know of a leader, or has just lost leadership."""
 ELECTION_S: Final = 5.0
-"""With lab timing, failure detection and an election take less than this. Without quorum, waiting does not help."""
+"""How long to wait for a leader. With lab timing, this is enough for failure detection and an election."""
 READ_S: Final = 10.0
 MAX_PARALLEL_READS: Final = 4
-"""With dozens of nodes read in parallel, every read would time out."""
+"""How many nodes are read at once. If dozens were read in parallel, every read would time out."""
 MAX_FACTS: Final = 200_000
-"""The limit per node, enough for a long campaign. Further facts are dropped to bound memory use."""
+"""The maximum number of facts read per node, enough for a long campaign. The rest are dropped to limit memory use."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +150,7 @@ class Observer:
         return None if reply is None else tuple(reply.luns)
 
     async def conflicts(self) -> dict[int, int]:
-        """Return the RESERVATION CONFLICT count of each LUN since the array started; {} if it does not respond."""
+        """Return each LUN's RESERVATION CONFLICT count since the array started, or {} if the array does not respond."""
         address = (await self.driver.addresses()).san
         if address is None:
             return {}
@@ -170,8 +170,8 @@ class Observer:
     ) -> Snapshot:
         """Poll until `condition` is true, and return that snapshot.
 
-        With `clients`, the condition must also be true after the client check of `snapshot`. Raises Failure TIMEOUT;
-        its message reads "timed out ... waiting for `description`" and lists the lab's problems.
+        If `clients` is set, the condition must also hold after the client check that `snapshot` performs. Raises
+        Failure TIMEOUT; its message reads "timed out ... waiting for `description`" and lists the lab's problems.
         """
         loop = asyncio.get_running_loop()
         end = loop.time() + deadline_s

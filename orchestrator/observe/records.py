@@ -1,4 +1,4 @@
-"""Read the facts that the nodes of a lab have recorded, including nodes that are dead.
+"""Read the facts recorded by all nodes of a lab, including dead nodes.
 
 A node's fact log outlives its process, so it is read from disk if it is on this machine. Running nodes are queried too,
 and duplicates are removed.
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 _NUMBERED: Final = re.compile(r"\bnode (\d+)\b")
 FILES: Final = ("facts.jsonl.1", "facts.jsonl")
-"""Oldest first. A node rotates its log when it grows large."""
+"""The fact log files, oldest first. A node rotates its log when the log grows large."""
 
 
 @dataclass(frozen=True, slots=True)

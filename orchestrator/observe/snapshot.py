@@ -58,7 +58,7 @@ class Snapshot:
 
     @property
     def quorum(self) -> bool:
-        """Whether any node has evidence of quorum. This stays true during the election after a leader fails."""
+        """Whether any node has evidence of quorum. This stays true while a failed leader is being replaced."""
         return any(reply.quorum for reply in self.replies.values())
 
     @property
@@ -84,8 +84,9 @@ class Snapshot:
         return next((g.migration for g in rows if g.name == name and g.moving_to), row.migration)
 
     def problems(self) -> list[OnlineProblem]:
-        """Return the groups (as reported by the leader) and resources (by their owners) that should be online but are
-        not.
+        """Return the groups and resources that should be online but are not.
+
+        The leader reports the groups, and each owner reports its resources.
         """
         best, found = self.best, list[OnlineProblem]()
         for row in best.groups if best is not None else ():

@@ -200,7 +200,7 @@ def _groups(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
 
 
 def _votes(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
-    """Yield the steps that add votes before those that remove votes, to protect quorum."""
+    """Yield the steps that restore the votes. To protect quorum, votes are added before any are removed."""
     added, removed = set(backup.voters) - set(now.voters), set(now.voters) - set(backup.voters)
     if backup.disk_only != now.disk_only or (backup.witness and not now.witness):
         text = "switch to Disk Only quorum" if backup.disk_only else "use the witness"

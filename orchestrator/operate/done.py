@@ -10,7 +10,7 @@ Node: TypeAlias = Annotated[str, "A node's name (case-insensitive) or id."]
 Vm: TypeAlias = Annotated[str, "A VM's name (case-insensitive)."]
 Group: TypeAlias = Annotated[str, "The name of a VM or another group (case-insensitive)."]
 Wait: TypeAlias = Annotated[
-    float | None, "Seconds to wait for completion. 0: return once the operation has started. null: wait until it ends."
+    float | None, "Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it ends."
 ]
 
 Progress = Callable[[str], None]

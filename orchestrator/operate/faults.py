@@ -36,11 +36,11 @@ _START_NOTES: Final = {
 }
 
 STOP_S: Final = 60.0
-"""Long enough to drain the node, including a boot of each VM."""
+"""How long a graceful stop may take. This is enough to drain the node and boot each of its VMs elsewhere."""
 
 
 async def kill(driver: Driver, name: Process) -> Done:
-    """Kill a process with SIGKILL, like a power failure."""
+    """Kill a process with SIGKILL to simulate a power failure."""
     from .guest_lab import GuestLab
 
     found = await member(driver, name)
@@ -78,7 +78,7 @@ async def clear_quarantine(observer: Observer, name: Node, mode: StartMode = Sta
 
 
 async def freeze(driver: Driver, name: Process) -> Done:
-    """Freeze a process with SIGSTOP, like a stalled machine."""
+    """Freeze a process with SIGSTOP to simulate a stalled machine."""
     found = await member(driver, name)
     if found.state is not ProcessState.RUNNING:
         raise Failure(Exit.REFUSED, f"{found.name} is {found.state.value}", "only a running process can be frozen")
@@ -151,7 +151,7 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
 
 
 async def cut(driver: Driver, name: Node, links: Links, direction: CutDirection = CutDirection.BOTH) -> Done:
-    """Cut links of a node. The direction `out` drops what it sends, and `in` drops what it receives."""
+    """Cut links of a node. The direction `out` drops what the node sends, and `in` drops what it receives."""
     found = await member(driver, name, Role.NODE)
     for wire in [await parse_link(driver, text, direction) for text in links]:
         await driver.cut(found.name, wire)
@@ -186,8 +186,8 @@ async def break_vm(observer: Observer, vm: Vm, fault: Fault = "crash") -> Done:
 
 
 async def break_on(driver: Driver, name: str, vm: str, how: str) -> Member:
-    """Inject a fault into a VM on node `name`, or into the service shared by its VMs if `vm` is "". Raises Failure."""
-    from orchestrator.driver import chaos  # loads gRPC, which `hvc --help` must not wait for
+    """Inject a fault into a VM on node `name`. If `vm` is "", target the service that its VMs share. Raises Failure."""
+    from orchestrator.driver import chaos  # imports gRPC, which would slow down `hvc --help`
 
     found = await member(driver, name, Role.NODE)
     address = (await driver.addresses()).nodes.get(found.node)

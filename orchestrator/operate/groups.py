@@ -52,11 +52,11 @@ async def move(
     wait_s: Wait = None,
     progress: Progress = no_progress,
 ) -> Done:
-    """Move a VM to another node; by default, to the best available one.
+    """Move a VM to another node. By default, the best available node is chosen.
 
     `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target. `offline-action`
-    follows the VM's policy. The other types reboot the VM. VMs tied to it by an affinity rule move too, and are listed
-    in the result.
+    follows the VM's policy. The other move types reboot the VM. Any VMs that an affinity rule ties to this VM also
+    move, and are listed in the result.
     """
     driver = observer.driver
     name = group_name(driver.definition, vm)
@@ -131,7 +131,7 @@ def resource_names(definition: ClusterDefinition) -> list[str]:
 
 
 def known_resource(name: str, snapshot: Snapshot) -> dict[str, str]:
-    """Return the Name, OwnerGroup and ResourceType of a resource. Raises Failure if it is unknown or the witness."""
+    """Return the Name, OwnerGroup and ResourceType of a resource. Raises Failure for the witness or an unknown name."""
     if snapshot.best is None:
         raise Failure(Exit.UNREACHABLE, "no node is responding", "start one with `hvc start NODE`")
     rows = {str(row["Name"]): row for row in NOUNS["resource"].rows(snapshot, Addresses())}
@@ -148,8 +148,8 @@ Kind: TypeAlias = Literal["group", "resource"] | None
 async def online(observer: Observer, name: Group, kind: Kind = None, wait_s: Wait = None) -> Done:
     """Bring a VM, group or resource online.
 
-    A failed file share or cloud witness can be brought online too ("File Share Witness", "Cloud Witness").
-    A resource's dependencies are brought online too. Use `kind` if a group and a resource have the same name.
+    A resource's dependencies are also brought online. Use `kind` if a group and a resource have the same name. To bring
+    a failed witness online, pass "File Share Witness" or "Cloud Witness" as the name.
     """
     return await _set_online(observer, name, kind, True, wait_s)
 
@@ -201,7 +201,7 @@ async def _start_witness(observer: Observer, name: str, wait_s: float | None) ->
 
 
 async def fail(observer: Observer, resource: str) -> Done:
-    """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what follows."""
+    """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what happens next."""
     found = known_resource(resource, await observer.snapshot())
     if found["ResourceType"].startswith("Virtual Machine"):
         remedy = f"use `hvc break vm {found['OwnerGroup']}`"

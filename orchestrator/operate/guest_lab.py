@@ -53,7 +53,7 @@ class GuestLab:
         return (*shared, *found, replace(host_lab[self._host_lab_name(SWITCH)], name=SWITCH))
 
     async def addresses(self) -> Addresses:
-        """Return the addresses. Guest nodes are reached through the host lab's switch, wherever their VMs run."""
+        """Return the lab's addresses. Guest nodes are reached through the host lab's switch, wherever their VMs run."""
         host_lab = await self.hosts.addresses()
         nodes = {NodeId(p.spec.node): Address(p.spec.host, p.spec.port) for p in self._runtime.processes}
         vms, services = (
@@ -63,7 +63,7 @@ class GuestLab:
         return Addresses(nodes, host_lab.san, vms, services)
 
     def data_directory(self, name: str) -> Path | None:
-        """Return the folder of a node's fact log. Its store is on its VM's disk instead."""
+        """Return the folder of a node's fact log. The node's store is not there, but on its VM's disk."""
         record = self._runtime.process(name)
         return None if record is None else Path(record.spec.data)
 
@@ -163,7 +163,7 @@ class GuestLab:
         for pid in marked(self.hosts.directory.path):
             environment, started = _environment(pid), start_time(pid)
             if "HVC_VM" in environment and started:
-                # Children inherit the environment, so pick the oldest process; the lower pid wins a tie.
+                # Children inherit the environment, so pick the oldest process. In a tie, pick the lower pid.
                 rank = (int(environment["HVC_GENERATION"]), -started, -pid)
                 newest[environment["HVC_VM"]] = max(rank, newest.get(environment["HVC_VM"], rank))
         found = []

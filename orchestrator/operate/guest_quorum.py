@@ -21,7 +21,8 @@ from orchestrator.observe.snapshot import Snapshot
 from .guest_lab import GuestLab
 
 REJOIN_S: Final = 20.0
-"""Long enough for a restored node to rejoin, or for a lone survivor to win the witness."""
+"""How long to wait for quorum: enough for a restored node to rejoin, or for the only survivor to acquire the witness.
+"""
 
 
 async def require_quorum_without(hosts: Observer, vm: str) -> None:
@@ -45,7 +46,7 @@ async def _require_quorum(guests: Observer, vm: str) -> None:
     nodes = [each for each in await guests.driver.members() if each.role is Role.NODE]
     text = f"replacing the disk of {vm} would destroy the guest cluster {lab}"
     online = " and ".join(f"`hvc online {node.name}`" for node in guests.driver.definition.nodes)
-    remedy = f"bring online the nodes that still start ({online}), then restore one node at a time"
+    remedy = f"start the nodes that can still boot ({online}), then restore one node at a time"
     if not others:
         raise Failure(Exit.REFUSED, f"{text}: it has no other node", "start over with `hvc up --fresh`")
     if not any(each.state is ProcessState.RUNNING for each in nodes if each.name in others):
@@ -57,7 +58,7 @@ async def _require_quorum(guests: Observer, vm: str) -> None:
 
 
 def has_quorum_without(snapshot: Snapshot, vm: str) -> bool:
-    """Return True if the other nodes that are up, and the witness if it is online, hold a majority of the votes."""
+    """Return True if the other running nodes, together with an online witness, hold a majority of the votes."""
     excluded = next(node.id for node in snapshot.definition.nodes if node.name == vm)
     up = {node: reply for node, reply in snapshot.replies.items() if node != excluded and reply.service == "UP"}
     best = replace(snapshot, replies=up).best

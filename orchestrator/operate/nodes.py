@@ -23,11 +23,11 @@ async def pause(
     observer: Observer,
     name: Node,
     drain: Annotated[bool, "Move the node's VMs to other nodes."] = False,
-    force: Annotated[bool, "With `drain`: turn off VMs that no other node can take."] = False,
-    to: Annotated[str | None, "With `drain`: the preferred target node."] = None,
+    force: Annotated[bool, "When draining, turn off VMs that no other node can take."] = False,
+    to: Annotated[str | None, "The preferred target node for the drain."] = None,
     wait_s: Wait = None,
 ) -> Done:
-    """Pause a node so that it receives no VMs. It keeps its vote, and keeps its VMs unless it is drained."""
+    """Pause a node so that no VMs are placed on it. The node keeps its vote, and keeps its VMs unless it is drained."""
     driver = observer.driver
     found = await member(driver, name, Role.NODE)
     if not drain:
@@ -53,7 +53,7 @@ async def resume(
 ) -> Done:
     """Resume a paused node and wait for any failback.
 
-    Fails if an immediate failback leaves a VM on another node; the node is still resumed.
+    The operation fails if an immediate failback leaves a VM on another node, but the node is resumed regardless.
     """
     found = await member(observer.driver, name, Role.NODE)
     mode = {"none": "NO_FAILBACK"}.get(failback, failback.upper())
@@ -81,7 +81,7 @@ async def resume(
 
 
 async def set_node(observer: Observer, name: Node, weight: Literal[0, 1]) -> Done:
-    """Give a node a vote (NodeWeight 1) or remove its vote (0). It remains a member and keeps its VMs."""
+    """Grant (NodeWeight 1) or remove (NodeWeight 0) a node's vote. The node remains a member and keeps its VMs."""
     found = await member(observer.driver, name, Role.NODE)
     vote = node_pb2.SetNodeWeightRequest(node=found.node, weight=weight)
     return Done((await observer.request_with_retry(node_pb2.OperatorRequest(set_node_weight=vote))).text)
@@ -103,7 +103,7 @@ async def evict(
     observer: Observer,
     name: Node,
     force: Annotated[
-        bool, "Evict the node even if it owns VMs. They are turned off and restart on other nodes."
+        bool, "Evict the node even if it owns VMs. The VMs are turned off and restart on other nodes."
     ] = False,
 ) -> Done:
     """Evict a node, whether it is up or down. It loses its vote and cannot rejoin until it is added again.
@@ -125,7 +125,7 @@ async def clear(
     driver = observer.driver
     found = await member(driver, name, Role.NODE)
     if isinstance(driver, GuestLab):
-        await driver.wipe(found.name)  # always raises; do it before the node is killed
+        await driver.wipe(found.name)  # always raises, so call it before killing the node
     snapshot = await observer.snapshot()
     best = snapshot.best
     has_quorum = best is not None and best.quorum

@@ -1,4 +1,4 @@
-"""Send an operator request and wait for it, with an optional time limit.
+"""Send an operator request and wait for it to complete, with an optional time limit.
 
 A wait never ends before the request is either refused or visible in a snapshot, so even the shortest wait reports a
 refusal. The operation continues in the cluster after the wait ends.
@@ -30,7 +30,7 @@ async def wait_for_reply(
 ) -> str | None:
     """Return the text of the reply, or None if `wait_s` has elapsed and `has_started` is true for a snapshot.
 
-    With `wait_s=None`, wait for the reply. Raises Failure if the request is refused or times out.
+    If `wait_s` is None, always wait for the reply. Raises Failure if the request is refused or times out.
     """
     task = asyncio.create_task(pending, name="request")
     began = asyncio.get_running_loop().time()
@@ -49,10 +49,10 @@ async def wait_for_reply(
 async def drain(
     observer: Observer, node: NodeId, *, force: bool = False, target: NodeId = NO_NODE, wait_s: float | None = None
 ) -> bool:
-    """Pause a node and move its groups away. Return True if the drain completed within `wait_s` (None: no limit).
+    """Pause a node and move its groups away. Return True if the drain completed within `wait_s` (None for no limit).
 
     `force` turns off groups that no other node can take. `target` is the preferred destination. A drain can outlast the
-    request's timeout, so its progress is polled. Raises Failure if it is refused, fails or is interrupted.
+    request's timeout, so its progress is polled. Raises Failure if the drain is refused, fails or is interrupted.
     """
     request = node_pb2.SetNodePausedRequest(node=node, paused=True, drain=True, force=force, target=target)
     pending = observer.request_with_retry(node_pb2.OperatorRequest(set_node_paused=request))
@@ -112,7 +112,7 @@ async def failback(observer: Observer, node: NodeId, drained: Collection[str], w
         return changing and (row.name in drained or node in (row.owner, row.moving_to))
 
     def settled(snapshot: Snapshot) -> bool:
-        # Only the leader's view counts, and only without uncommitted entries: one of them may begin a move.
+        # Trust only the leader's view, and only if it has no uncommitted entries, which might start a move.
         best = snapshot.best
         if best is None or not best.quorum or best.leader != best.node or best.commit != best.last_index:
             return False

@@ -23,13 +23,13 @@ from .nodes import resume
 from .requests import drain
 
 REJOIN_S: Final = 120.0
-"""A node normally rejoins in seconds, but a slow machine with many VMs needs longer."""
+"""How long to wait for a node to rejoin. This normally takes seconds, but longer on a slow machine with many VMs."""
 
 
 def order(snapshot: Snapshot) -> list[NodeDefinition]:
     """Return the members in update order: fewest VMs first, and the leader last.
 
-    A drained leader transfers leadership, so updating it last causes only one transfer.
+    A drained leader transfers leadership, so updating it last means that leadership moves only once.
     """
     best = snapshot.best
     vms = {node.id: 0 for node in snapshot.definition.nodes}

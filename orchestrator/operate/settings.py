@@ -40,7 +40,7 @@ async def set_group(
     name: Group,
     settings: Annotated[
         dict[str, Any],
-        "Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default` resets one.",
+        "Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. Use `default` to reset one.",
     ],
 ) -> Done:
     """Change a VM's policy, preferred owners or possible owners. Other settings keep their values."""
@@ -104,9 +104,10 @@ async def set_quorum(
     witness: Witness,
     disk: Annotated[str | None, "The LUN of the disk witness. Default: the one in the lab file."] = None,
 ) -> Done:
-    """Stop using the lab file's witness (`none`), or use it again. Votes then change one at a time.
+    """Stop using the witness defined in the lab file (`none`), or start using it again.
 
-    With `disk-only`, the disk has the only vote: the cluster has quorum exactly as long as a node holds the disk.
+    The votes are then adjusted one at a time. In `disk-only` mode, the disk has the only vote, so the cluster has
+    quorum if and only if a node holds the disk.
     """
     definition = observer.driver.definition
     if witness != "none":

@@ -25,7 +25,7 @@ async def state(observer: Observer, vm: str) -> node_pb2.GroupRow:
 
 
 async def take_offline(observer: Observer, vm: str) -> None:
-    """Take a VM offline and wait until it has stopped. Raises Failure if that is refused or times out."""
+    """Take a VM offline and wait until it has stopped. Raises Failure if the request is refused or times out."""
     await _set_online(observer, vm, False, is_off)
 
 
@@ -64,7 +64,7 @@ async def _set_online(observer: Observer, vm: str, online: bool, condition: Cond
 
 
 async def _request(observer: Observer, vm: str, online: bool) -> str:
-    """Send the request until the cluster has recorded it. Return the reply text, or "" after a timeout.
+    """Resend the request until the cluster has recorded it. Return the reply text, or "" after a timeout.
 
     Each request restarts a failed VM, so a request that was recorded must not be repeated.
     """
@@ -76,7 +76,7 @@ async def _request(observer: Observer, vm: str, online: bool) -> str:
             if error.status is not Exit.TIMEOUT:
                 raise
         if (await state(observer, vm)).desired_online == online:
-            return ""  # a long boot outlasts the request's timeout and continues
+            return ""  # a long boot continues after the request has timed out
 
 
 def is_off(row: node_pb2.GroupRow) -> bool:

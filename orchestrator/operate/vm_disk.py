@@ -29,7 +29,7 @@ TIMEOUT_S: Final = 5.0
 
 @dataclass(frozen=True, slots=True)
 class VmDisk:
-    """The location of a VM's VHD: `blocks` blocks from block `first` of a LUN. The last block is the VHD footer."""
+    """The location of a VM's VHD on a LUN. It starts at block `first` and is `blocks` long, including the footer."""
 
     vm: str
     lun: LunId

@@ -1,6 +1,6 @@
 """Takes and restores VM checkpoints for a scenario on real processes.
 
-Client writes made after a checkpoint are rolled back by its restore, and do not count as lost.
+Restoring a checkpoint rolls back the client writes made after it. Those writes do not count as lost.
 """
 
 from __future__ import annotations

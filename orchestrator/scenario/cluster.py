@@ -1,4 +1,4 @@
-"""Observes one cluster of a scenario's lab, and checks its invariants from the array's journal and the nodes' facts."""
+"""Observes one cluster of a scenario, and checks its invariants using the array's journal and the nodes' facts."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from orchestrator.observe.snapshot import Snapshot
 from .injector import FaultInjector, Orchestrator, poll_all
 
 LAST_FACTS: Final = 100
-"""Number of facts printed after a failure. A failover records about 20; forming a cluster, about 50."""
+"""How many facts are printed after a failure. A failover records about 20, and forming a cluster about 50."""
 
 
 class ClusterUnderTest:

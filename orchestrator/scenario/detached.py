@@ -62,7 +62,7 @@ class Detached:
 async def started(
     definition: ClusterDefinition, directory: LabDir, write_cache: bool = False, transports: Sequence[Transport] = ()
 ) -> AsyncIterator[tuple[Local, Detached]]:
-    """Start a lab from a separate process. Both are removed when the block exits, even on an error."""
+    """Start a lab from a separate process. The lab and the process are removed on exit, even after an error."""
     options = (*((WRITE_CACHE,) if write_cache else ()), *(each.value for each in transports))
     process = await asyncio.create_subprocess_exec(
         *python_child.command(__name__, str(directory.path), *options),
@@ -78,13 +78,13 @@ async def started(
         up = True
         yield Local(directory), other
     finally:
-        refused = not up and (process.returncode or 0) > 0  # then a running lab in this directory is not ours
+        refused = not up and (process.returncode or 0) > 0  # if the start was refused, any running lab here is not ours
         if not refused:
             await asyncio.shield(_clean_up(other, directory))
 
 
 async def _clean_up(other: Detached, directory: LabDir) -> None:
-    await other.end()  # first, so that it starts no more processes
+    await other.end()  # stop it first, so that it starts no more processes
     await launcher.down(directory, purge=True)
 
 

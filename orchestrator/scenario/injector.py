@@ -1,8 +1,8 @@
 """Injects a scenario's faults into a lab of processes or containers.
 
-A fault takes effect immediately, or raises Failure. Operator actions are sent as requests without waiting for the
-reply; the scenario's expectations check their result. `model.scenario.injection` has the rules shared with the
-simulator.
+Injecting a fault either takes effect immediately or raises Failure. Operator actions are sent as requests without
+waiting for the reply; the scenario's expectations check their result. The rules that are shared with the simulator are
+in `model.scenario.injection`.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ from .links import PERFECT, Links
 
 POLL_RETRIES: Final = 3
 MESSAGE_US: Final = 1_100
-"""Average latency of a peer message in the simulator. A slowdown is a multiple of it."""
+"""The average latency of a peer message in the simulator. A slowdown is expressed as a multiple of this latency."""
 RETRY_S: Final = 0.2
 ROLE_TIMEOUT_S: Final = 5.0
-"""How long a step waits for some node to have the role that it targets."""
+"""How long a step that targets a role, such as the leader, waits for a node to have that role."""
 
 _WAYS: Final = {Direction.BOTH: CutDirection.BOTH, Direction.OUT: CutDirection.OUT, Direction.IN: CutDirection.IN}
 _CUTS: Final = {
@@ -246,7 +246,10 @@ class FaultInjector:
         await self._links.cut(name, [Cut(wire, each, way) for each in names])
 
     async def _partition(self, targets: Iterable[str]) -> None:
-        """Cut all links between two sides, except to the array. A bus cannot be split, so both sides may lose it."""
+        """Cut all links between two sets of nodes, but not their links to the array.
+
+        A bus cannot be split in two, so the nodes on both sides may be disconnected from it.
+        """
         side: list[str] = []
         for target in targets:
             side.append(await self.resolve(target, side))
@@ -254,7 +257,7 @@ class FaultInjector:
         here = [node for node in nodes if node.name in side]
         there = [node for node in nodes if node.name not in side]
         if not here or not there:
-            raise Failure(Exit.USAGE, "a partition needs nodes on both sides", "name some of them in `side`")
+            raise Failure(Exit.USAGE, "a partition needs nodes on both sides", "list some but not all nodes in `side`")
         self.other_side = tuple(node.name for node in there)
         self._progress(f"partition: {', '.join(side)} from {', '.join(self.other_side)}")
         between = [Cut(LinkKind.PEERS, str(other.id)) for other in there]
@@ -292,7 +295,7 @@ class FaultInjector:
     # Repair
 
     async def repair_all(self, *, start: bool = True) -> None:
-        """Repair all links and thaw every process. With `start`, also start the dead ones."""
+        """Repair all links and thaw every process. If `start` is set, also start the dead processes."""
         await self._links.heal()
         await self._links.degrade(PERFECT)
         for name in await self._in_state(ProcessState.FROZEN):
@@ -302,9 +305,9 @@ class FaultInjector:
         self._later(self._readmit_all(), "resume all nodes")
 
     async def _readmit_all(self) -> None:
-        """Resume, re-add and release nodes from quarantine, retrying until none is left.
+        """Resume paused nodes, re-add evicted nodes and clear all quarantines, retrying until nothing is left to do.
 
-        A new leader briefly reports a stale database, so the result must be seen twice in a row.
+        A new leader briefly reports a stale database, so two consecutive polls must confirm the result.
         """
         clear = 0
         while clear < 2:
@@ -347,7 +350,7 @@ def _roles(snapshot: Snapshot) -> NodeRoles:
     return NodeRoles(
         nodes=[node.name for node in snapshot.definition.nodes],
         running=[name(node) for node in sorted(replies)],
-        # Followers keep naming a dead leader until they detect its failure.
+        # Followers keep reporting a dead node as the leader until they detect its failure.
         leader=name(best.leader) if best is not None and best.leader in replies else "",
         witness_holder=next((name(node) for node in sorted(replies) if replies[node].quorum_row.witness_held_here), ""),
         owners={group.name: name(group.owner) for group in best.groups if group.owner} if best is not None else {},

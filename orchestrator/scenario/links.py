@@ -1,7 +1,7 @@
 """Applies a scenario's link cuts and link degradation to real nodes.
 
 A restarted process has forgotten its cuts, and a frozen one cannot be reached, so the desired state is kept here and
-sent again when the process runs.
+sent again when the process starts or is thawed.
 """
 
 from __future__ import annotations
@@ -70,7 +70,9 @@ class Links:
             await self._apply(name, forgotten=False)
 
     async def _apply(self, name: str, *, forgotten: bool) -> None:
-        """Make a node's cuts match the desired ones. With `forgotten`, resend the cuts it was already sent."""
+        """Make a node's cuts match the desired ones. If `forgotten` is set, also resend the cuts that were sent
+        before.
+        """
         wanted, applied = list(self._wanted.get(name, [])), self._applied.get(name, [])
         if any(cut not in wanted for cut in applied):
             await self._call(name, self._driver.heal(name, None))

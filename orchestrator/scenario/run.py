@@ -42,7 +42,7 @@ POLL_S: Final = 0.1
 ON_DISK: Final = (FaultKind.CORRUPT_OS, FaultKind.CORRUPT_APP, FaultKind.INFECT, FaultKind.FILL_DISK)
 """Faults that a restart does not repair."""
 GUESTS_HEALTHY_S: Final = 120.0
-"""Longer, because guest nodes start only after their VMs boot."""
+"""How long to wait for a healthy guest cluster, whose nodes start only after their VMs have booted."""
 
 Progress = Callable[[str], None]
 
@@ -65,7 +65,7 @@ in the simulator.
 
 
 STALL_S: Final = 0.5
-"""Half the time after which a lab declares a silent node dead."""
+"""The shortest pause of this machine that counts as a stall: half the time that a lab takes to declare a node dead."""
 _TICK_S: Final = 0.05
 
 
@@ -79,8 +79,8 @@ class ScenarioResult:
     stalled_s: float = 0.0
     """The longest stall of this machine, in seconds, if that alone may explain an unmet expectation.
 
-    Nodes that get no CPU time declare each other dead. It is 0 after an invariant violation or a failure to recover,
-    which a stall does not excuse.
+    Nodes that get no CPU time declare each other dead. The value is 0 after an invariant violation or a failure to
+    recover, because a stall cannot explain those.
     """
 
 
@@ -91,7 +91,7 @@ async def run(
     image: str | None = None,
     transports: Sequence[Transport] = (),
 ) -> ScenarioResult:
-    """Run a scenario in a new lab: in containers of `image` if one is given, otherwise in processes.
+    """Run a scenario in a new lab: in containers of `image` if one is given, otherwise as local processes.
 
     `transports` are assigned to the nodes round-robin; the default is Fibre Channel. Raises Failure if the lab cannot
     be started or a fault cannot be injected.
@@ -136,7 +136,7 @@ async def _stalls() -> AsyncIterator[list[float]]:
 async def _play(
     scenario: Scenario, levels: Sequence[ClusterUnderTest], runner: ScenarioRunner, stalls: Sequence[float]
 ) -> tuple[str, float]:
-    """Run the steps and the final checks. Return the result's `broken` and `stalled_s`."""
+    """Run the steps and the final checks. Return the values for `ScenarioResult.broken` and `stalled_s`."""
     switched_on = asyncio.get_running_loop().time()
     if not scenario.timed:
         for level in levels:
@@ -237,7 +237,7 @@ class ScenarioRunner:
         return ""
 
     async def check_recovery(self) -> str:
-        """Repair an unhealthy lab and wait for it to recover. Return the failure, or ""."""
+        """Repair an unhealthy lab and wait for it to recover. Return an error message, or "" on success."""
         if not [missing for level in self._levels for missing in self._missing(await level.observer.snapshot())]:
             return ""
         self._progress("scenario finished; repairing the lab to verify its disks")
@@ -283,7 +283,7 @@ class ScenarioRunner:
             await self._levels[1].injector.inject(fault)
 
     async def step(self, step: ScenarioStep) -> str:
-        """Perform one step. Return why its expectation was not met, or "". Raises Failure if its fault fails."""
+        """Perform one step. Return why its expectation was not met, or "". Raises Failure if fault injection fails."""
         if step.remember:
             self._remembered = await self._observe()
         if step.fault is not None:

@@ -29,9 +29,10 @@ from .routes import RouteChange, Routes, split_address
 
 BUSY_EXIT_STATUS: Final = 3
 RECONNECT_S: Final = 0.25
-"""Delay between attempts to connect to a bus. A restarted broker is reconnected within about one heartbeat."""
+"""The delay between attempts to connect to a bus. The switch reconnects to a restarted broker in about one heartbeat.
+"""
 POLL_S: Final = 2.0
-"""Poll interval while both buses are up. Polling is still needed: a node cut off from the buses keeps serving its VMs.
+"""The poll interval while both buses are up. Polling finds nodes that still serve VMs but are cut off from the buses.
 """
 FAST_POLL_S: Final = 0.2
 """Poll interval while a bus is down."""
@@ -39,7 +40,7 @@ MIN_POLL_GAP_S: Final = 0.05
 """Minimum time between polls, so that a burst of refused clients does not flood the nodes with requests."""
 POLL_TIMEOUT_S: Final = 0.5
 MAX_PAYLOAD_BYTES: Final = 4096
-"""An announcement contains only a few names and numbers."""
+"""The maximum size of an announcement, which contains only a few names and numbers."""
 
 _Caller: TypeAlias = "channels.Caller[node_pb2_grpc.NodeAdminAsyncStub]"
 

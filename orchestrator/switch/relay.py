@@ -1,7 +1,7 @@
 """Relay TCP connections between clients and a VM's owner, with bounded buffers in both directions.
 
 The relay preserves half-closes, limits the number of connections, and never inspects the data. It uses asyncio
-protocols because streams would copy every byte once more.
+protocols because streams would make an extra copy of every byte.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ MAX_CONNECTIONS: Final = 4096
 SPARE_FILES: Final = 128
 """File descriptors reserved for the buses, the log and the event loop."""
 LINGER_S: Final = 5.0
-"""After the owner has closed its side, a silent client is disconnected after this time (nginx's lingering_timeout)."""
+"""How long to wait for a silent client after the owner has closed its side (like nginx's lingering_timeout)."""
 REPLY_S: Final = 120.0
 """How long to wait for a silent owner after the client has closed its side. A VM waits up to 60 s for its disk."""
 
@@ -115,7 +115,7 @@ class _Half(asyncio.Protocol):
 class _Link:
     """A relayed connection. It counts towards the limit until both of its sockets are closed."""
 
-    busy = False  # unknown, because the switch does not parse the data
+    busy = False  # the switch cannot tell, because it does not parse the data
 
     def __init__(self, port: Port) -> None:
         self._port = port
@@ -130,7 +130,7 @@ class _Link:
         self._port.limit.touch(self, self._port)
 
     def check_ends(self) -> None:
-        """Close both sockets if both sides have sent their FIN. If only one has, start the timeout for the other."""
+        """Close both sockets if both sides have sent a FIN. If only one side has, start the timeout for the other."""
         if self.client.peer is None:
             return  # not connected to the owner yet
         if self.client.ended and self.far.ended:
@@ -140,7 +140,7 @@ class _Link:
             self._check_timeout()
 
     def check_lost(self) -> None:
-        """Release the slot if both sockets are closed."""
+        """Stop counting the connection towards the limit if both sockets are closed."""
         if not self._transports():
             if self._timer is not None:
                 self._timer.cancel()
@@ -223,12 +223,12 @@ class Port:
         link.check_ends()
 
     def release(self, link: _Link) -> None:
-        """Stop counting a connection."""
+        """Stop counting a connection towards the limit."""
         self._open.pop(link, None)
         self.limit.release(link, self)
 
     def drop_older(self, generation: int) -> int:
-        """Reset all connections to owners with a lower fencing token, and return their number."""
+        """Reset all connections to owners with a lower fencing token, and return how many were reset."""
         old = [link for link, owner in self._open.items() if owner.generation < generation]
         for link in old:
             self.release(link)

@@ -1,4 +1,4 @@
-"""The switch's routing table: the current owner of each VM. No I/O.
+"""The switch's routing table: the current owner of each VM. Performs no I/O.
 
 A route's fencing token never decreases, so a late announcement from a previous owner is ignored.
 """

@@ -104,14 +104,14 @@ def quorum(snapshot: Snapshot) -> list[ReportLine]:
     elif count % 2 == 0:
         lines.append(warning(f"{count} nodes and no witness: add a witness so that the cluster survives an even split"))
     if row.votes == 1 and count > 1:
-        lines.append(warning("only one vote is left: the cluster stops if the voter fails"))
+        lines.append(warning("only one vote is left: the cluster stops if that voter fails"))
     if row.votes % 2 == 0 and count > 1 and snapshot.definition.properties.dynamic_quorum:
         lines.append(warning(f"the number of votes is even ({row.votes}): a split could leave no side with a majority"))
     return lines
 
 
 def communication(snapshot: Snapshot) -> list[ReportLine]:
-    """Check the heartbeats between all pairs of nodes. A missing route is a warning; a pair with no route fails."""
+    """Check the heartbeats between all nodes. Warn about a missing route, and fail if two nodes have no route."""
     nodes = [node for node in members(snapshot) if node.id in snapshot.replies]
     if len(nodes) < 2:
         return [skipped("fewer than two nodes are responding")]

@@ -50,7 +50,7 @@ class Finding:
 
     @property
     def outcome(self) -> CheckStatus:
-        """The status of the worst line. It is NOT_APPLICABLE only if every line is."""
+        """The status of the worst line. The result is NOT_APPLICABLE only if all lines have that status."""
         return max((line.outcome for line in self.lines), key=_RANK.index, default=CheckStatus.SUCCESS)
 
 

@@ -1,6 +1,6 @@
 """List, select and run the validation tests.
 
-Tests are listed in report order. A test that cannot run fails with the reason, and the others still run.
+Tests are listed in report order. A test that cannot run fails and reports why, and the other tests still run.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ def names() -> list[str]:
 
 
 async def validate(driver: Driver, tests: Iterable[Test], on_result: Callable[[Finding], None]) -> Report:
-    """Run tests on a lab and call `on_result` for each result. Problems in the lab fail tests; they do not raise."""
+    """Run tests on a lab and call `on_result` for each result. A problem in the lab fails a test instead of raising."""
     chosen = tuple(tests)
     findings: list[Finding] = []
     when = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime())

@@ -1,7 +1,7 @@
 """Create temporary LUNs for the storage tests, with one session for each node and path.
 
-Validation uses its own initiator names, so it touches no session or disk of the cluster. LUNs left by an interrupted
-validation are removed by the next one.
+Validation uses its own initiator names, so it does not affect the cluster's sessions or disks. If a validation is
+interrupted, the next one removes the LUNs that it left behind.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ if TYPE_CHECKING:
 
 
 PREFIX: Final = "iqn.2026-01.lab.hvcluster:validation-"
-"""Followed by a node's name, this is the initiator name that validation uses for the node."""
+"""The initiator name that validation uses for a node is this prefix followed by the node's name."""
 DISKS: Final = 2
-"""Most tests use one disk; Validate Simultaneous Failover uses two."""
+"""The number of scratch disks. Most tests use one; Validate Simultaneous Failover uses two."""
 BLOCKS: Final = 2_048
-"""1 MiB is enough, because the tests write single blocks."""
+"""The size of a scratch disk. 1 MiB is enough, because the tests write single blocks."""
 TIMEOUT_S: Final = 5.0
 
 
@@ -77,7 +77,7 @@ def key_of(node: NodeId) -> int:
 async def scratch(
     admin: san_pb2_grpc.SanAdminAsyncStub, address: Address, definition: ClusterDefinition
 ) -> AsyncIterator[Scratch]:
-    """Create scratch disks, and delete them on exit. Raises Failure if the array is unreachable or refuses."""
+    """Create scratch disks, and delete them on exit. Raises Failure if a request to the array fails."""
     nodes = [(node.id, node.name) for node in definition.nodes]
     if len(nodes) == 1:
         nodes.append((NodeId(nodes[0][0] + 1), "a-second-host"))

@@ -1,7 +1,7 @@
 """The storage validation tests: send the SCSI commands that a cluster relies on, and check each status.
 
-Each test starts and ends with a scratch disk that has no registrations. It reports one line per command, which fails if
-the status differs from the one that the SCSI standard requires.
+Each test starts and ends with a scratch disk that has no registrations. It reports one line per command. A line fails
+if the status differs from the one that the SCSI standard requires.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from .scratch_disks import Host, Scratch
 
 TYPE = ReservationType.WRITE_EXCLUSIVE_REGISTRANTS_ONLY
 SLOW_MS = 500.0
-"""The array normally replies in a few milliseconds. Clients notice latencies above this."""
+"""The latency above which clients notice a delay. The array normally replies in a few milliseconds."""
 ROUNDS = 16
 
 
@@ -233,7 +233,7 @@ async def _round(disks: Scratch, lun: LunId) -> DiskTester:
 
 
 async def latency(disks: Scratch) -> list[ReportLine]:
-    """Validate Disk Access Latency: write and read single blocks, and warn if any takes more than SLOW_MS."""
+    """Validate Disk Access Latency: write and read single blocks, and warn if a command takes more than SLOW_MS."""
     lines = []
     for host in disks.hosts:
         worst_ms = 0.0
